@@ -172,6 +172,12 @@ impl Context {
         silent.cloned().collect()
     }
 
+    /// True for a voter that has said something lately.
+    pub(crate) fn is_heard(&self, region: &Region) -> bool {
+        let last = self.peers.get(region).and_then(|peer| peer.last_heard);
+        last.is_some_and(|last| self.now.millis_since(last) < self.config.silence_ms)
+    }
+
     pub(crate) fn is_majority<'a>(&self, regions: impl IntoIterator<Item = &'a Region>) -> bool {
         self.state
             .directory()

@@ -161,7 +161,8 @@ impl Machine {
         }
         // Who is the primary (rules 7 and 8); the rounds know which records may still win.
         self.rounds.follow(cx);
-        self.unfinished.report(cx, &self.promotions);
+        self.unfinished
+            .report(cx, &self.promotions, &mut self.voter);
         let mut own = update_primary::to_promote(cx, &self.watched);
         own.extend(self.unfinished.keys_to_take_back(cx, &self.rounds));
         self.promotions.promote_own(cx, own);

@@ -4,13 +4,17 @@
 //! UpdatePrimaryRegion ends whose successor died after it had collected promises; one that died
 //! before is in update_primary.rs. Where the primary is lost too, only an operator
 //! knows who should follow it, and is alarmed.
+//!
+//! A record that this Region has accepted and whose end it never hears of is told in the same way:
+//! its primary has forgotten it, or somebody else has asked with the primary's keys.
 
-use kms_types::{Epoch, KeyId, Region, Timestamp};
+use kms_state::{AcceptAnswer, ControlRecord};
+use kms_types::{Epoch, KeyId, RecordVersion, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Alarm, Message, context::Context, learn, message::batches, promote::Promotions, rounds::Rounds,
-    rules,
+    rules, voter::Voter,
 };
 
 /// Promises above the committed record; noticed anew by the next leader.
@@ -18,8 +22,14 @@ use crate::{
 pub(crate) struct Unfinished {
     /// Those of this Region, for keys of other primaries.
     held: BTreeMap<KeyId, Held>,
+    /// Records that this Region has accepted and that are not committed, by keys of other
+    /// primaries, with the time at which to say so.
+    accepted: BTreeMap<KeyId, (RecordVersion, Timestamp)>,
     /// The highest that other voters have reported, for keys of this primary.
     reported: BTreeMap<KeyId, Epoch>,
+    /// Records that other voters have accepted and that this primary does not know, and since when
+    /// that is so.
+    forgotten: BTreeMap<KeyId, (RecordVersion, Timestamp)>,
     /// Since when this primary can change nothing about a key, because somebody was promised a
     /// higher epoch.
     fenced_since: BTreeMap<KeyId, Timestamp>,
@@ -49,9 +59,10 @@ pub struct UnfinishedPromotions {
 
 impl Unfinished {
     /// As a voter: reports the promises that this Region holds.
-    pub(crate) fn report(&mut self, cx: &mut Context, promotions: &Promotions) {
+    pub(crate) fn report(&mut self, cx: &mut Context, promotions: &Promotions, voter: &mut Voter) {
         self.follow(cx, promotions);
         self.tell_primaries(cx);
+        self.repeat_acceptances(cx, voter);
         self.alarm(cx);
     }
 
@@ -93,6 +104,33 @@ impl Unfinished {
         for (primary, epochs) in batch {
             for epochs in batches(epochs) {
                 cx.send(&primary, Message::Unfinished { epochs });
+            }
+        }
+    }
+
+    /// Answers once more to who has asked to accept a record and has not said what became of it.
+    fn repeat_acceptances(&mut self, cx: &mut Context, voter: &mut Voter) {
+        let mut before = std::mem::take(&mut self.accepted);
+        let mut due: BTreeMap<Region, Vec<ControlRecord>> = BTreeMap::new();
+        for key in cx.state.unsettled() {
+            let Some(record) = accepted_of_another(cx, key) else {
+                continue;
+            };
+            let same = before.remove(key);
+            let same = same.filter(|(version, _)| *version == record.version);
+            let first = cx.now.plus_millis(cx.config.reclaim_ms);
+            let (version, mut next) = same.unwrap_or_else(|| (record.version.clone(), first));
+            // One that is silent asks again by itself when it is back, if it still knows.
+            if rules::is_to_be_reported(next, cx.now) && cx.is_heard(&record.primary) {
+                next = cx.now.plus_millis(cx.config.resend_most_ms);
+                let records = due.entry(record.primary.clone()).or_default();
+                records.push(record.clone());
+            }
+            self.accepted.insert(*key, (version, next));
+        }
+        for (primary, records) in due {
+            for records in batches(records) {
+                voter.on_accept(cx, primary.clone(), records);
             }
         }
     }
@@ -158,12 +196,31 @@ impl Unfinished {
         }
     }
 
+    /// As the primary: a voter has accepted records, perhaps some that this Region did not propose:
+    /// whoever had its keys did, or the Region itself before it lost its newest entries.
+    pub(crate) fn on_accepted(&mut self, cx: &Context, answers: &[AcceptAnswer]) {
+        let accepted = answers.iter().filter(|answer| answer.accepted);
+        for AcceptAnswer { key, version, .. } in accepted {
+            if is_forgotten(cx, key, version) {
+                let known = self.forgotten.entry(*key);
+                known.or_insert_with(|| (version.clone(), cx.now));
+            }
+        }
+    }
+
     /// As the primary: the keys to take back, by promoting this Region to a still higher epoch.
     pub(crate) fn keys_to_take_back(&mut self, cx: &Context, rounds: &Rounds) -> Vec<KeyId> {
         let mut keys = self.fenced_for_long(cx, rounds);
         self.reported
             .retain(|key, epoch| is_above_own(cx, key, epoch));
         keys.extend(self.reported.keys());
+        self.forgotten
+            .retain(|key, (version, _)| is_forgotten(cx, key, version));
+        // A new leader may still be reading its own log.
+        let for_long = |since: Timestamp| cx.now.millis_since(since) >= cx.config.resend_most_ms;
+        let forgotten = self.forgotten.iter();
+        let forgotten = forgotten.filter(|(_, (_, since))| for_long(*since));
+        keys.extend(forgotten.map(|(key, _)| *key));
         keys
     }
 
@@ -194,6 +251,30 @@ fn promised_to_another(cx: &Context, key: &KeyId) -> Option<(Epoch, Region)> {
     let committed = register.committed.as_ref()?;
     let above = *promised > committed.version.epoch && committed.primary != cx.region;
     above.then(|| (promised.clone(), committed.primary.clone()))
+}
+
+/// The record of another primary that this Region has accepted in the epoch of the committed one,
+/// and that is not committed as far as it knows. Records of higher epochs are promises, too.
+fn accepted_of_another<'a>(cx: &'a Context, key: &KeyId) -> Option<&'a ControlRecord> {
+    let register = cx.register(key).filter(|r| r.has_outstanding())?;
+    let accepted = register.accepted.as_deref()?;
+    let committed = register.committed.as_ref()?;
+    let same = accepted.version.epoch == committed.version.epoch;
+    (same && committed.primary != cx.region).then_some(accepted)
+}
+
+/// True for a record of this primary's present epoch that it has neither accepted nor committed. It
+/// accepts each before it asks others (rule 2), so no late or repeated answer names such a one.
+fn is_forgotten(cx: &Context, key: &KeyId, version: &RecordVersion) -> bool {
+    let Some(committed) = cx.committed_as_primary(key) else {
+        return false;
+    };
+    let register = cx.register(key);
+    let accepted = register.and_then(|register| register.accepted.as_ref());
+    let newest = accepted.map_or(&committed.version, |accepted| {
+        (&accepted.version).max(&committed.version)
+    });
+    !committed.is_destroyed() && version.epoch == committed.version.epoch && version > newest
 }
 
 /// True when the epoch keeps this Region from changing a key of which it is the primary. A late or

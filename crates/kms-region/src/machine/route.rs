@@ -61,7 +61,10 @@ impl Machine {
                     .on_promise(cx, &mut self.learning, &from, answers);
             }
             Message::Accept { records } => self.voter.on_accept(cx, from, records),
-            Message::Accepted { answers } => self.rounds.on_accepted(&from, &answers),
+            Message::Accepted { answers } => {
+                self.rounds.on_accepted(&from, &answers);
+                self.unfinished.on_accepted(cx, &answers);
+            }
             Message::Pull { cursor, acks } => {
                 for ack in &acks {
                     self.primary.displaced.take(cx, ack);

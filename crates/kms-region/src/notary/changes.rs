@@ -77,6 +77,10 @@ impl Grounds<'_> {
         if before == record {
             return Ok(());
         }
+        // Rule 2: one record at a time. What has been left out may say who holds the key.
+        if record.version > before.version.next() && record.version.epoch == before.version.epoch {
+            return Err(format!("it does not follow record {}", before.version));
+        }
         if !before.has_identity_of(record) {
             return Err("it changes what never changes".to_owned());
         }
@@ -104,8 +108,12 @@ impl Grounds<'_> {
         // One that is to join again holds nothing either, as far as the record says.
         let leaves = |member: &&Region| !record.is_active_member(member);
         let stays = |member: &&Region| !self.may_leave(directory, record, member, endorsements);
-        // One that has not joined yet holds nothing that could be taken from it.
-        match before.active_members().filter(leaves).find(stays) {
+        // One that has not joined yet holds nothing that could be taken from it, as far as others
+        // know. It may have everything, and be a member by a record that has not come here.
+        let own = self.state.region().into_iter();
+        let own = own.filter(|own| before.is_member(own) && !record.is_member(own));
+        let leaving = before.active_members().filter(leaves).chain(own);
+        match leaving.into_iter().find(stays) {
             Some(member) => Err(format!("it takes the key from `{member}`, which holds it")),
             None => Ok(()),
         }

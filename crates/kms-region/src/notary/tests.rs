@@ -582,7 +582,8 @@ fn k2_a_primary_takes_the_key_from_no_region_that_holds_it() {
     );
     world.lie("a", "b", accept.clone());
     // Nor has it to join again.
-    let joins_again = without_b.replicate(region("b"), seed()).unwrap();
+    let mut joins_again = without_b.replicate(region("b"), seed()).unwrap();
+    joins_again.version = without_b.version.clone();
     let refused = world.lie(
         "a",
         "w",
@@ -611,7 +612,7 @@ fn k2_a_primary_takes_the_key_from_no_region_that_holds_it() {
     let signed = order("a", 1, action.clone());
     let Site { state, notary, .. } = world.site("a");
     notary.take_order(state, &signed, &action).unwrap();
-    world.agree(without_b);
+    let without_b = world.agree(without_b);
     assert!(
         world
             .site("b")
@@ -621,6 +622,35 @@ fn k2_a_primary_takes_the_key_from_no_region_that_holds_it() {
             .held
             .is_empty()
     );
+    // While it joins, only the Region itself knows what it holds.
+    let joining = world.agree(without_b.replicate(region("b"), seed()).unwrap());
+    let accept = Message::Accept {
+        records: vec![joining.remove(&region("b")).unwrap()],
+    };
+    let refused = world.lie("a", "b", accept);
+    assert!(
+        matches!(refused.last(), Some(Unproven::Change { .. })),
+        "{refused:?}"
+    );
+}
+
+/// The record in between may say who holds the key.
+#[test]
+fn k2_a_primary_leaves_out_no_record() {
+    let mut world = Deployment::new();
+    let record = world.site("a").committed();
+    let next = record.set_automatic_rotation(None).unwrap();
+    let after_next = next.set_automatic_rotation(None).unwrap();
+    let accept = |record: &ControlRecord| Message::Accept {
+        records: vec![record.clone()],
+    };
+    let refused = world.lie("a", "w", accept(&after_next));
+    assert!(
+        matches!(refused.last(), Some(Unproven::Change { .. })),
+        "{refused:?}"
+    );
+    world.agree(next);
+    assert_eq!(world.hear("a", "w", &accept(&after_next)).refused, []);
 }
 
 #[test]

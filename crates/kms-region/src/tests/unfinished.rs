@@ -286,6 +286,31 @@ fn a_lost_primary_is_left_to_the_operator_who_is_told() {
     );
 }
 
+/// Whoever has the primary's keys, or the primary itself before it was set back to an older disk,
+/// asked one voter to accept a record that the primary does not know.
+#[test]
+fn a_record_that_its_primary_has_forgotten() {
+    for voter in ["b", "w"] {
+        for also_lost in [None, Some("c")] {
+            let mut world = World::replicated(&ALL);
+            let mut record = world.committed("a");
+            record.version = record.version.next();
+            let accept = Command::AcceptRecords {
+                records: vec![record],
+            };
+            world.run(voter, accept);
+            assert_eq!(world.state(voter).unsettled().count(), 1);
+            if let Some(other) = also_lost {
+                world.stop(other);
+            }
+            world.settle(LONG_MS);
+            world.assert_settled();
+            assert_eq!(world.assert_converged().primary, region("a"));
+            world.rotate("a").expect("nothing is left under way");
+        }
+    }
+}
+
 /// The new primary's epoch may be below a promise that a voter gave to somebody else.
 #[test]
 fn a_promotion_below_a_promise_that_a_voter_has_given() {
