@@ -11,7 +11,9 @@ const FAR: [&str; 3] = ["members", "regained", "force"];
 /// In the long test run enough to exhaust most of them, otherwise to reach every goal;
 /// docs/verification.md has the larger runs.
 fn limits(name: &str) -> Limits {
-    let is_long = std::env::var_os("MERIDIAN_TEST_FULL").is_some() || FAR.contains(&name);
+    let is_long = std::env::var_os("MERIDIAN_TEST_FULL")
+        .is_some_and(|full| !full.is_empty() && full != "0")
+        || FAR.contains(&name);
     Limits {
         states: if is_long { 300_000 } else { 100_000 },
         time: Duration::from_secs(300),

@@ -129,7 +129,8 @@ fn regions_whose_clocks_are_all_wrong_end_no_waiting_period() {
 
 #[test]
 fn three_regions_and_a_witness_keep_their_promises() {
-    let is_long = std::env::var_os("MERIDIAN_TEST_FULL").is_some();
+    let is_long =
+        std::env::var_os("MERIDIAN_TEST_FULL").is_some_and(|full| !full.is_empty() && full != "0");
     let summary = good_runs(
         if is_long { 100 } else { 10 },
         Options {
