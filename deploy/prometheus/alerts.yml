@@ -45,6 +45,11 @@ groups:
         expr: meridian_certificate_end_seconds - time() < 60 * 86400
         labels: {severity: ticket}
         annotations: {summary: A certificate of a node ends within 60 days.}
+      - alert: MeridianAuditNotRemembered
+        expr: meridian_audit_lag_seconds > 3600
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: What a node records could be changed unnoticed since no other Region remembers it.}
       - alert: MeridianBackupOverdue
         expr: meridian_backup_overdue == 1
         for: 10m

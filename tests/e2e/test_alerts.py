@@ -2,12 +2,12 @@
 
 import json
 import re
-import shutil
 import subprocess
 
 import pytest
 import yaml
 from harness import settings
+from harness.prometheus import program
 
 RULES = settings.ROOT / "deploy" / "prometheus" / "alerts.yml"
 METRICS = settings.ROOT / "crates" / "kms-node" / "src" / "metrics.rs"
@@ -36,6 +36,7 @@ WELL = {
     "meridian_region_time_held_back_seconds": "3+0",
     "meridian_region_directory_proposed": "0+0",
     "meridian_access_key_days_left": "88+0",
+    "meridian_audit_lag_seconds": "1+0",
     "meridian_root_keys": "1+0",
 }
 ILL = {
@@ -54,6 +55,7 @@ ILL = {
     "MeridianProtocolAlarm": {"meridian_region_alarms_total": "0+1"},
     "MeridianClocksDisagree": {"meridian_region_time_held_back_seconds": "3601+0"},
     "MeridianDirectoryUndecided": {"meridian_region_directory_proposed": "1+0"},
+    "MeridianAuditNotRemembered": {"meridian_audit_lag_seconds": "3601+0"},
     "MeridianAccessKeysAge": {"meridian_access_key_days_left": "59+0"},
     "MeridianRootKeysOpen": {"meridian_root_keys": "2+0"},
 }
@@ -61,15 +63,7 @@ ILL = {
 
 @pytest.fixture(scope="module")
 def promtool(tmp_path_factory):
-    """Prometheus' own checker, from Debian's package, of which nothing is installed."""
-    if found := shutil.which("promtool"):
-        return found
-    if not shutil.which("apt-get"):
-        pytest.skip("there is neither promtool nor apt-get")
-    place = tmp_path_factory.mktemp("prometheus")
-    subprocess.run(["apt-get", "download", "-qq", "prometheus"], cwd=place, check=True, timeout=120)
-    subprocess.run(["dpkg-deb", "-x", *place.glob("*.deb"), place], check=True)
-    return place / "usr/bin/promtool"
+    return program("promtool", tmp_path_factory.mktemp("alerts"))
 
 
 def rules() -> list[dict]:

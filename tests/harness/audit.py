@@ -7,8 +7,8 @@ from harness.cluster import Cluster
 
 
 def files(cluster: Cluster) -> list[pathlib.Path]:
-    """Every audit file of every node."""
-    return sorted(path for path in cluster.data_dir.glob("*/node-*/data/audit/**/*") if path.is_file())
+    """Every file of records of every node."""
+    return sorted(cluster.data_dir.glob("*/node-*/data/audit/audit-*.jsonl"))
 
 
 def records(cluster: Cluster) -> list[dict]:

@@ -5,6 +5,7 @@
 //! audit-<node>.jsonl                     appended to
 //! audit-<node>-<first time>.jsonl        full, never touched again
 //! audit-<node>-<first time>.index        beside it: see search.rs
+//! audit-<node>-<first time>.tree         beside it: see record_tree.rs
 //! audit-<node>.jsonl.<offset>.torn       what a crash left behind the last whole record; was never acknowledged
 //! ```
 
@@ -12,37 +13,44 @@ pub(crate) mod scan;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use kms_tlog::Hash;
 use kms_types::{NodeId, Timestamp};
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
     io::{self, Read, Seek, SeekFrom, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
 };
 
 use crate::{
-    AuditError, AuditOptions,
-    search::{INDEX, index_full_file},
+    AuditError, AuditOptions, full_file::full_files, record_tree::RecordTree,
+    search::index_full_file,
 };
 use scan::Scan;
 
 /// Only the owner reads an audit log: it names keys, callers and encryption contexts.
-const MODE: u32 = 0o600;
+pub(crate) const MODE: u32 = 0o600;
 const INDEXING_NICENESS: i32 = 10;
 /// How many files of one name are tried before giving up.
 const MOST_SIBLINGS: u32 = 10_000;
 
 pub(crate) struct ActiveFile {
+    /// See [`crate::AuditLog::id`].
+    id: String,
     directory: PathBuf,
     stem: String,
     path: PathBuf,
     file: File,
     length_bytes: u64,
     first: Option<Timestamp>,
+    tree: SharedTree,
     options: AuditOptions,
 }
+
+/// The writer's, and of those who ask how far the log has come.
+pub(crate) type SharedTree = Arc<Mutex<RecordTree>>;
 
 /// Why lines are not in the file.
 #[derive(Debug)]
@@ -70,19 +78,23 @@ impl ActiveFile {
         let path = directory.join(format!("{stem}.jsonl"));
         let mut file = open_regular(&path)?;
         let scan = recover(directory, &path, &mut file).map_err(open_error("recover", &path))?;
-        let length_bytes = scan.whole_bytes;
-        let first = scan.first;
+        let full = full_files(directory, &stem).map_err(open_error("list", &path))?;
+        let tree = RecordTree::open(&full, scan.leaves);
+        let tree = tree.map_err(open_error("continue the tree of", &path))?;
+        let id = log_id(&directory.join(format!("{stem}.id")), options.new_id);
         let opened = Self {
+            id: id.map_err(open_error("name", &path))?,
             directory: directory.to_owned(),
             stem,
             path,
             file,
-            length_bytes,
-            first,
+            length_bytes: scan.whole_bytes,
+            first: scan.first,
+            tree: Arc::new(Mutex::new(tree)),
             options,
         };
         // Those of an earlier release, and the last one before a crash.
-        index_full_files(opened.full_files().unwrap_or_default());
+        index_full_files(full);
         Ok(opened)
     }
 
@@ -90,11 +102,32 @@ impl ActiveFile {
         &self.path
     }
 
+    pub(crate) fn id(&self) -> &str {
+        &self.id
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    pub(crate) fn stem(&self) -> &str {
+        &self.stem
+    }
+
+    pub(crate) fn tree(&self) -> SharedTree {
+        self.tree.clone()
+    }
+
+    fn lock_tree(&self) -> MutexGuard<'_, RecordTree> {
+        self.tree.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Appends whole lines, the first of which is of time `first`, and returns when they are
-    /// durable.
+    /// durable. `leaves` has one for each.
     pub(crate) fn append_durably(
         &mut self,
         lines: &[u8],
+        leaves: &[Hash],
         first: Timestamp,
     ) -> Result<(), AppendError> {
         self.check_room(lines.len() as u64)?;
@@ -114,6 +147,9 @@ impl ActiveFile {
         }
         // Also writes the new length of the file, without which the lines could not be read back.
         self.file.sync_data()?;
+        let mut tree = self.lock_tree();
+        leaves.iter().for_each(|leaf| tree.push(*leaf));
+        drop(tree);
         self.first.get_or_insert(first);
         self.length_bytes += lines.len() as u64;
         Ok(())
@@ -143,6 +179,7 @@ impl ActiveFile {
                 .directory
                 .join(format!("{}-{time}-{n}.jsonl", self.stem)),
         })?;
+        self.lock_tree().close(&full)?;
         // A crash right after this leaves no active file, and the next start makes one.
         fs::rename(&self.path, &full)?;
         self.file = options().create_new(true).open(&self.path)?;
@@ -153,47 +190,29 @@ impl ActiveFile {
         self.first = None;
         tracing::info!(path = %full.display(), "rotated the audit log");
         index_full_files(vec![full]);
-        // What is too much now is too much after the next rotation, too.
-        if let Err(error) = self.delete_oldest() {
-            tracing::warn!(%error, "old audit files stay");
-        }
         Ok(())
     }
+}
 
-    fn delete_oldest(&self) -> io::Result<()> {
-        let Some(keep_bytes) = self.options.keep_bytes else {
-            return Ok(());
-        };
-        let mut newer_bytes = 0;
-        for path in self.full_files()?.into_iter().rev() {
-            newer_bytes += fs::metadata(&path)?.len();
-            if newer_bytes > keep_bytes {
-                // First: without its records nobody would find it again.
-                let _ = fs::remove_file(path.with_extension(INDEX));
-                fs::remove_file(&path)?;
-                tracing::info!(path = %path.display(), "deleted an old audit file");
-            }
+/// The name that the log has, or gets now.
+fn log_id(path: &Path, new: [u8; 8]) -> io::Result<String> {
+    match fs::read_to_string(path) {
+        Ok(known) if known.len() == 16 => Ok(known),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => {
+            let id = format!("{:016x}", u64::from_be_bytes(new));
+            let unfinished = path.with_extension("id-new");
+            let mut file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(MODE)
+                .open(&unfinished)?;
+            file.write_all(id.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(unfinished, path)?;
+            Ok(id)
         }
-        Ok(())
-    }
-
-    /// Oldest first: their names have the time of their first record.
-    fn full_files(&self) -> io::Result<Vec<PathBuf>> {
-        let start = format!("{}-", self.stem);
-        let mut found = Vec::new();
-        for entry in fs::read_dir(&self.directory)? {
-            let path = entry?.path();
-            let is_full = |name: &str| name.starts_with(&start) && name.ends_with(".jsonl");
-            if path
-                .file_name()
-                .and_then(|name| name.to_str())
-                .is_some_and(is_full)
-            {
-                found.push(path);
-            }
-        }
-        found.sort_by_cached_key(|path| path.with_extension(""));
-        Ok(found)
     }
 }
 
@@ -304,7 +323,14 @@ fn free_name(name: impl Fn(u32) -> PathBuf) -> io::Result<PathBuf> {
         .ok_or_else(|| io::Error::from(io::ErrorKind::AlreadyExists))
 }
 
-fn sync_directory(directory: &Path) -> io::Result<()> {
+/// Whether so much more fits on the disk of a directory, above what is kept free.
+pub(crate) fn has_room(directory: &Path, bytes: u64, reserve_bytes: u64) -> io::Result<bool> {
+    let disk = rustix::fs::statvfs(directory)?;
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    Ok(free_bytes >= reserve_bytes.saturating_add(bytes))
+}
+
+pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 

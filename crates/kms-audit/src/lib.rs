@@ -1,28 +1,40 @@
 //! CloudTrail-format records, durable before the answer leaves (G1), the append-only files that
 //! hold them, and the search in these files.
 //!
-//! Does not decide what is recorded and for whom: `kms-node` builds one record per call. Not here
-//! yet: the hash chain.
+//! Does not decide what is recorded and for whom: `kms-node` builds one record per call.
 
 mod active_file;
+mod copies;
 mod error;
 mod event;
+mod full_file;
 #[doc(hidden)]
 pub mod fuzzing;
 mod log;
 mod members;
+mod memory;
+mod read_back;
 mod record;
+mod record_tree;
 mod search;
+mod tree_file;
 mod user_identity;
+mod verify;
 mod writer;
 
+pub use copies::{Copies, CopyError, Part};
 pub use error::AuditError;
 pub use event::{Event, ServiceEvent};
+pub use full_file::{FullFile, Retention};
 pub use log::{AuditLog, AuditOptions, AuditStats};
 pub use members::human_date;
+pub use memory::{Memory, MemoryError};
+pub use read_back::{DELETED, LogText, RememberedLog, find_record};
 pub use record::{Record, RecordBuilder, TlsDetails};
+pub use record_tree::Growth;
 pub use search::{
     Answer, Coverage, Event as FoundEvent, Events, Filter, Page, Position, Question, Search, Term,
     TermKind, Use, Uses,
 };
 pub use user_identity::{SessionIssuer, UserIdentity};
+pub use verify::{Problem, Verdict, verify};

@@ -1,18 +1,25 @@
 //! The audit log of one node: append, and return when the record is durable (G1).
 
+use kms_tlog::{Frontier, Hash, leaf};
 use kms_types::{NodeId, Timestamp};
 use std::{
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
-        Arc, OnceLock,
+        Arc, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{AuditError, Record, active_file::ActiveFile, writer};
+use crate::{
+    AuditError, FullFile, Growth, Record,
+    active_file::{ActiveFile, SharedTree},
+    full_file::full_files,
+    record_tree::{RecordTree, growth_of_files},
+    writer,
+};
 
 /// How the log is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,8 +30,8 @@ pub struct AuditOptions {
     pub queue_records: usize,
     /// Free space that records never take.
     pub reserve_bytes: u64,
-    /// The oldest full files are deleted while there is more than this; none are without it.
-    pub keep_bytes: Option<u64>,
+    /// What the log is called if it begins now.
+    pub new_id: [u8; 8],
 }
 
 impl Default for AuditOptions {
@@ -33,7 +40,7 @@ impl Default for AuditOptions {
             rotate_bytes: 64 << 20,
             queue_records: 4096,
             reserve_bytes: 0,
-            keep_bytes: None,
+            new_id: [0; 8],
         }
     }
 }
@@ -52,6 +59,10 @@ pub struct AuditStats {
 pub struct AuditLog(Arc<Handle>);
 
 struct Handle {
+    id: String,
+    directory: PathBuf,
+    stem: String,
+    tree: SharedTree,
     queue: Option<mpsc::Sender<Entry>>,
     shared: Arc<Shared>,
     writer: Option<JoinHandle<()>>,
@@ -60,6 +71,8 @@ struct Handle {
 /// One line on its way to the disk.
 pub(crate) struct Entry {
     pub(crate) line: Vec<u8>,
+    /// The line as it counts in the tree.
+    pub(crate) leaf: Hash,
     pub(crate) time: Timestamp,
     pub(crate) done: oneshot::Sender<Result<(), AuditError>>,
 }
@@ -94,7 +107,13 @@ impl AuditLog {
         let (queue, entries) = mpsc::channel(options.queue_records.max(1));
         let shared = Arc::new(Shared::default());
         let path = file.path().to_owned();
+        let (directory, stem, tree) = (
+            file.directory().to_owned(),
+            file.stem().to_owned(),
+            file.tree(),
+        );
         let told = Arc::clone(&shared);
+        let id = file.id().to_owned();
         // A thread of its own, because an fsync would hold up the other tasks of a runtime thread.
         let writer = thread::Builder::new()
             .name("audit-writer".to_owned())
@@ -105,6 +124,10 @@ impl AuditLog {
                 source: source.into(),
             })?;
         Ok(Self(Arc::new(Handle {
+            id,
+            directory,
+            stem,
+            tree,
             queue: Some(queue),
             shared,
             writer: Some(writer),
@@ -117,8 +140,10 @@ impl AuditLog {
     /// A record whose `append` is abandoned half-way may still be written.
     pub async fn append(&self, record: Record) -> Result<(), AuditError> {
         let (done, answer) = oneshot::channel();
+        let line = encode(&record)?;
         let entry = Entry {
-            line: encode(&record)?,
+            leaf: leaf(line.strip_suffix(b"\n").unwrap_or(&line)),
+            line,
             time: record.time(),
             done,
         };
@@ -145,6 +170,35 @@ impl AuditLog {
             records: shared.records.load(Ordering::Relaxed),
             syncs: shared.syncs.load(Ordering::Relaxed),
         }
+    }
+
+    /// Tells this log from others that a node of this number has had: 16 hex digits.
+    pub fn id(&self) -> &str {
+        &self.0.id
+    }
+
+    /// The files that are full, the oldest first.
+    pub fn full_files(&self) -> io::Result<Vec<FullFile>> {
+        FullFile::all(&self.0.directory, &self.0.stem)
+    }
+
+    /// The tree over all durable records.
+    pub fn tree(&self) -> Frontier {
+        self.lock_tree().now().clone()
+    }
+
+    /// At most `most` records after the first `from`; a later beginning where some were deleted.
+    /// None when there are not so many. May read files.
+    pub fn growth(&self, from: u64, most: usize) -> io::Result<Option<Growth>> {
+        let active = self.lock_tree().growth(from, most);
+        if let Some(growth) = active {
+            return Ok(Some(growth));
+        }
+        growth_of_files(&full_files(&self.0.directory, &self.0.stem)?, from, most)
+    }
+
+    fn lock_tree(&self) -> MutexGuard<'_, RecordTree> {
+        self.0.tree.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn gone(&self) -> AuditError {

@@ -163,6 +163,11 @@ pub(crate) fn index_full_file(path: &Path) -> io::Result<()> {
     full_index(path).map(|_| ())
 }
 
+/// The time of the newest record of a full file, in seconds since 1970.
+pub(crate) fn newest_s(path: &Path) -> io::Result<u32> {
+    full_index(path).map(|index| index.head().last_s)
+}
+
 fn full_index(path: &Path) -> io::Result<Index> {
     let beside = path.with_extension(INDEX);
     let length = fs::metadata(path)?.len();

@@ -2,6 +2,7 @@
 //! retries: a failed sync may have dropped the pages it failed on, so the next one would succeed
 //! over a hole. A disk without room is no such failure: nothing was written, and it goes on.
 
+use kms_tlog::Hash;
 use std::{io, sync::Arc, sync::atomic::Ordering};
 use tokio::sync::mpsc::Receiver;
 
@@ -45,7 +46,8 @@ fn write(file: &mut ActiveFile, batch: &[Entry]) -> Result<(), AppendError> {
         return Ok(());
     };
     let lines: Vec<&[u8]> = batch.iter().map(|entry| entry.line.as_slice()).collect();
-    file.append_durably(&lines.concat(), first.time)
+    let leaves: Vec<Hash> = batch.iter().map(|entry| entry.leaf).collect();
+    file.append_durably(&lines.concat(), &leaves, first.time)
 }
 
 /// Answers a batch. The failure is published before anyone learns of it, so that who is told finds

@@ -78,8 +78,18 @@ impl SigningKey {
 
     /// Signs `message` for one use; the signature verifies under the same `context` only.
     pub fn sign(&self, context: &str, message: &[u8]) -> Signature {
+        self.sign_bytes(&to_be_signed(context, message))
+    }
+
+    /// Signs a text as it is, for formats of others that say what it is for: no text begins like
+    /// what [`Self::sign`] signs, whose first byte is zero.
+    pub fn sign_text(&self, text: &str) -> Signature {
+        self.sign_bytes(text.as_bytes())
+    }
+
+    fn sign_bytes(&self, message: &[u8]) -> Signature {
         let mut bytes = [0; 64];
-        let made = self.pair.sign(&to_be_signed(context, message));
+        let made = self.pair.sign(message);
         bytes
             .iter_mut()
             .zip(made.as_ref())
@@ -98,6 +108,13 @@ impl VerifyingKey {
     ) -> Result<(), CryptoError> {
         UnparsedPublicKey::new(&ED25519, self.0)
             .verify(&to_be_signed(context, message), &signature.0)
+            .map_err(|_| CryptoError::InvalidSignature)
+    }
+
+    /// Checks a signature of [`SigningKey::sign_text`].
+    pub fn verify_text(&self, text: &str, signature: &Signature) -> Result<(), CryptoError> {
+        UnparsedPublicKey::new(&ED25519, self.0)
+            .verify(text.as_bytes(), &signature.0)
             .map_err(|_| CryptoError::InvalidSignature)
     }
 }

@@ -16,6 +16,7 @@ pub mod shapes;
 pub mod sigv4;
 pub mod target;
 pub mod tls;
+mod trace_context;
 pub mod validate;
 
 pub use client::{ClientError, KmsClient};
@@ -30,4 +31,5 @@ pub use sigv4::{
     Api, Authenticated, Authenticator, Credential, Credentials, IamScopes, SignatureError, Validity,
 };
 pub use target::TargetError;
+pub use trace_context::TraceContext;
 pub use validate::InputError;

@@ -10,7 +10,7 @@ use kms_types::{Operation, Principal, Region, RequestId, Timestamp};
 use serde_json::{Map, Value};
 use std::{future::Future, net::IpAddr, pin::Pin};
 
-use crate::{ApiError, Authenticated, Credentials, tls::TlsSession};
+use crate::{ApiError, Authenticated, Credentials, TraceContext, tls::TlsSession};
 
 /// A future that the service answers with.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -120,6 +120,8 @@ pub struct Origin {
     pub referer: Option<String>,
     /// The `host` header or `:authority`, cut to 256 characters.
     pub host: Option<String>,
+    /// The caller's span, if it has one.
+    pub trace: Option<TraceContext>,
 }
 
 /// A typed request with its verified caller.

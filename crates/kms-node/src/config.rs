@@ -2,13 +2,17 @@
 //!
 //! What a configuration is refused for is in `config/check.rs`.
 
+mod archive;
 mod backup;
 mod check;
 mod oidc;
+mod traces;
 
+pub use archive::ArchiveConfig;
 pub use backup::BackupConfig;
 pub use check::ConfigError;
 pub use oidc::OidcIssuerEntry;
+pub use traces::TracesConfig;
 
 use kms_crypto::{RecipientId, VerifyingKey};
 use kms_ops::Settings;
@@ -105,6 +109,19 @@ pub struct NodeConfig {
     /// without it, and 1024 by nodes of a local cluster.
     #[serde(default)]
     pub audit_keep_mib: Option<u64>,
+    /// For how many days at most to keep a full file of the audit log, counted from its newest
+    /// record.
+    #[serde(default)]
+    pub audit_keep_days: Option<u32>,
+    /// When a file of the audit log is full, in MiB.
+    #[serde(default = "default_audit_file")]
+    pub audit_file_mib: u64,
+    /// Where full files of the audit log are kept as well. None is deleted here before it is there.
+    #[serde(default)]
+    pub audit_archive: Option<ArchiveConfig>,
+    /// Who is told what single calls went through; nobody without it.
+    #[serde(default)]
+    pub traces: Option<TracesConfig>,
     /// How much of everything there may be; AWS's quotas unless named.
     #[serde(default)]
     pub quotas: Quotas,
@@ -122,6 +139,10 @@ pub struct NodeConfig {
 
 fn default_usage_interval() -> u64 {
     30
+}
+
+fn default_audit_file() -> u64 {
+    64
 }
 
 /// What only a cluster for development and tests may do.

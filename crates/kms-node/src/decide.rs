@@ -9,12 +9,14 @@ use kms_ops::{
 };
 use kms_state::{Outcome, State};
 use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 
 use crate::{
     entropy::OsEntropy,
     group::Group,
     heavy::{GivenUp, HeavyPool},
     keyring::RegionKeyRing,
+    traces::Course,
 };
 
 /// How often a call is authorized again because the key changed between its view and its entry
@@ -49,6 +51,7 @@ impl Decider {
         call: &Call,
         admitted: State,
         facts: &mut AuditFacts,
+        course: &mut Course,
     ) -> Result<Response, Error> {
         let mut admitted = Some(admitted);
         for _ in 0..ATTEMPTS {
@@ -60,7 +63,7 @@ impl Decider {
                 Decision::Answer(response) => return Ok(response),
                 Decision::Propose(pending) => {
                     self.ask_elsewhere(pending.elsewhere.as_ref()).await?;
-                    match self.carry_out(*pending).await {
+                    match self.carry_out(*pending, course).await {
                         Ok(response) => return Ok(response),
                         Err(RespondError::Failed(error)) => return Err(error),
                         Err(RespondError::Retry(refusal)) => {
@@ -177,7 +180,12 @@ impl Decider {
         state.map_or(Ok(()), |state| copy.check(state))
     }
 
-    async fn carry_out(&self, pending: Pending) -> Result<Response, RespondError> {
+    async fn carry_out(
+        &self,
+        pending: Pending,
+        course: &mut Course,
+    ) -> Result<Response, RespondError> {
+        let proposed = Instant::now();
         let committed = self
             .group
             .commit(pending.proposal.clone())
@@ -188,6 +196,7 @@ impl Decider {
                 tracing::warn!(%error, "proposal without a known outcome");
                 Error::Internal("the outcome of the change is unknown; look before you retry")
             })?;
+        course.committed(proposed, committed.index);
         if matches!(committed.outcome, Outcome::RecordProposed { .. }) {
             let wait = pending.wait.clone();
             // Given up silently: `respond` then tells the caller that the outcome is unknown.

@@ -4,24 +4,30 @@
 //! The node that verified a call records it as well, with everything that CloudTrail has. This
 //! record is of what arrived: a member whose files were stolen writes no record of its own.
 
-use kms_audit::{Answer, AuditLog, Event, Question, Record, Search, UserIdentity};
+use kms_audit::{Answer, AuditLog, Copies, Event, Part, Question, Record, Search, UserIdentity};
 use kms_raft::{Applied, blocking};
 use kms_state::{Command, Origin, Proposal};
-use kms_transport::async_trait;
+use kms_transport::{
+    KeepAuditRequest, async_trait,
+    region_messages::{RememberRequest, remember_reply::Answer as RememberAnswer},
+};
 use kms_types::{NodeId, Region};
 use serde_json::{Value, json};
 use std::{io, sync::Arc};
 use tokio::sync::watch;
 
-use crate::group::AuditRecords;
+use crate::{countersigned::RememberedLogs, group::AuditRecords};
 
 /// Writes the records, and finds them.
 pub(crate) struct ForwardedChanges {
     pub(crate) audit: AuditLog,
     pub(crate) search: Arc<Search>,
+    /// Of other nodes' files.
+    pub(crate) copies: Arc<Copies>,
     pub(crate) region: Region,
     /// Says what time it is.
     pub(crate) applied: watch::Receiver<Arc<Applied>>,
+    pub(crate) remembered: Arc<RememberedLogs>,
 }
 
 #[async_trait]
@@ -50,6 +56,41 @@ impl AuditRecords for ForwardedChanges {
         let search = self.search.clone();
         let found = blocking(move || search.answer(&question)).await;
         found.map_err(io::Error::other)?
+    }
+
+    async fn search_copies(&self, of: NodeId, question: Question) -> io::Result<Option<Answer>> {
+        let copies = self.copies.clone();
+        let found = blocking(move || copies.answer(of, &question)).await;
+        found.map_err(io::Error::other)?
+    }
+
+    async fn keep_copy(&self, from: NodeId, piece: KeepAuditRequest) -> Result<u64, String> {
+        let now = self.applied.borrow().state.region_time();
+        let copies = self.copies.clone();
+        let kept = blocking(move || {
+            let part = Part {
+                file: &piece.file,
+                length_bytes: piece.length_bytes,
+                offset_bytes: piece.offset_bytes,
+                data: &piece.data,
+            };
+            copies.take(from, part, now)
+        });
+        let kept = kept.await.map_err(|error| error.to_string())?;
+        kept.map_err(|error| error.to_string())
+    }
+
+    async fn remember(
+        &self,
+        region: &Region,
+        node: NodeId,
+        growth: RememberRequest,
+    ) -> RememberAnswer {
+        let state = self.applied.borrow().state.clone();
+        let (region, remembered) = (region.clone(), self.remembered.clone());
+        let answer = blocking(move || remembered.remember(&state, &region, node, &growth));
+        let answer = answer.await.map_err(|error| error.to_string());
+        answer.unwrap_or_else(RememberAnswer::Refused)
     }
 }
 

@@ -5,12 +5,14 @@
 
 mod access_keys;
 mod admin;
+mod audit_files;
 pub mod backup;
 mod bootstrap;
 mod calls;
 mod certificates;
 pub mod clock;
 pub mod config;
+mod countersigned;
 mod credentials;
 mod data_dir;
 mod decide;
@@ -44,6 +46,7 @@ mod space;
 #[cfg(feature = "simulation")]
 pub mod thief;
 mod timers;
+mod traces;
 mod unidentified;
 mod usage;
 mod web_identity;

@@ -10,6 +10,7 @@ use crate::{
     backup::{BackupPlan, BackupWatch},
     calls::{BOUNDS_S, Calls, Figures},
     certificates::Certificates,
+    countersigned::Covered,
     domain_keys::earlier_materials,
     group::Group,
     readiness::Readiness,
@@ -26,6 +27,7 @@ pub(crate) struct Metrics {
     pub(crate) unidentified: Arc<UnidentifiedRefusals>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) space: Arc<Space>,
+    pub(crate) covered: Arc<Covered>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) backups: Option<Arc<BackupPlan>>,
 }
@@ -95,6 +97,13 @@ impl Metrics {
             "Free space below which calls are refused, because it is the log's.",
             whole(self.space.reserve_bytes()),
         );
+        if let Some(lag) = self.covered.lag() {
+            page.gauge(
+                "meridian_audit_lag_seconds",
+                "How old the oldest audit record may be that no other Region remembers.",
+                lag.as_secs_f64(),
+            );
+        }
         let name = "meridian_certificate_end_seconds";
         page.family(
             name,

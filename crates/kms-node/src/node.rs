@@ -8,6 +8,7 @@ mod tasks;
 pub(crate) use open::read_signing_keys;
 
 use futures::future::BoxFuture;
+use kms_archive::Archive;
 use kms_audit::{AuditError, AuditLog};
 use kms_crypto::{RecoveryKey, SelfTestError, self_test};
 use kms_http::tls::{ApiTls, ApiTlsError};
@@ -26,6 +27,7 @@ use crate::{
     certificates::Certificates,
     clock::Clock,
     config::{ConfigError, NodeConfig},
+    countersigned::Covered,
     data_dir::{self, DataDirError},
     disturbance::{Disturbance, Disturbances},
     group::{Group, RegionInput},
@@ -35,6 +37,7 @@ use crate::{
     root_keys::KeyFiles,
     signing_keys::SigningKeys,
     space::{self, Space},
+    traces::{Exporter, Traces},
     usage::{self, UsageLog},
 };
 
@@ -78,6 +81,9 @@ pub enum NodeError {
     /// The place for backups, or whoever can open them.
     #[error("[backup]")]
     Backup(#[source] BoxError),
+    /// The place for full audit files.
+    #[error("[audit_archive]")]
+    AuditArchive(#[source] BoxError),
     /// The certificates cannot be used.
     #[error("tls")]
     Tls(#[from] TlsError),
@@ -183,6 +189,9 @@ struct Node {
     key_files: Arc<KeyFiles>,
     invitation: Option<Invitation>,
     audit: AuditLog,
+    audit_archive: Option<Archive>,
+    covered: Arc<Covered>,
+    traces: Option<Traces>,
     space: Arc<Space>,
     readiness: Arc<Readiness>,
     usage: Arc<UsageLog>,
@@ -215,6 +224,7 @@ struct Inlets {
     cluster: TcpListener,
     tls: CurrentTls,
     snapshots: SnapshotInbox,
+    traced: Option<Exporter>,
     /// Messages of other Regions and questions to them, while this node leads.
     region_messages: mpsc::Receiver<RegionInput>,
 }

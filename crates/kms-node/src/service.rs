@@ -33,6 +33,7 @@ use crate::{
     metrics::Metrics,
     rates::Rates,
     readiness::Readiness,
+    traces::{Course, Traces},
     unidentified::UnidentifiedRefusals,
     usage::UsageLog,
     web_identity::OidcIssuers,
@@ -66,6 +67,7 @@ pub(crate) struct Service {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) unidentified: Arc<UnidentifiedRefusals>,
     pub(crate) calls: Arc<Calls>,
+    pub(crate) traces: Option<Traces>,
     pub(crate) issuers: Arc<OidcIssuers>,
 }
 
@@ -95,8 +97,7 @@ impl Asker {
 /// A call's view of the state, with the service behind it.
 struct Admitted {
     service: Service,
-    /// When the request came in.
-    since: Instant,
+    course: Course,
     credentials: StateCredentials,
 }
 
@@ -104,9 +105,10 @@ impl Service {
     async fn carry_out(
         &self,
         view: State,
-        since: Instant,
+        mut course: Course,
         call: Authenticated<ApiCall>,
     ) -> Result<Answer, AuditFailure> {
+        course.passed("authenticate");
         let Asker {
             identity,
             principal,
@@ -130,19 +132,23 @@ impl Service {
             circumstances: circumstances(&origin, via),
         };
         let mut facts = AuditFacts::default();
-        let answer = self.decider.decide(&call, view, &mut facts).await;
+        let answer = self
+            .decider
+            .decide(&call, view, &mut facts, &mut course)
+            .await;
+        course.passed("decide");
         // Drawn here, because GetKeyLastUsage names the record of the last use.
         let event_id = fresh_bytes();
         let record = self.begin(Event::Call(operation), identity, &origin, event_id);
         let record = concluded(record.request_parameters(audit_parameters), &facts, &answer);
         // The record is durable before the answer leaves, or there is no answer (invariant G1).
         self.append(record).await?;
+        course.passed("record");
         let error = answer
             .as_ref()
             .err()
             .map(|error| ApiError::from(error).code);
-        self.calls
-            .answered(operation.name(), error, since.elapsed());
+        self.answered(("KMS", operation.name()), &origin, error, course);
         // A call whose record failed was not answered, and is no use of the key.
         if answer.is_ok() {
             self.note_use(operation, &facts, origin.request_id, event_id);
@@ -153,7 +159,7 @@ impl Service {
     async fn carry_out_query(
         &self,
         view: State,
-        since: Instant,
+        course: Course,
         call: Authenticated<QueryCall>,
     ) -> Result<IamAnswer, AuditFailure> {
         let asker = Asker::of(&call);
@@ -166,7 +172,7 @@ impl Service {
         if let Some(used) = used {
             self.note_access_key(&asker.credential, used);
         }
-        self.answer_query(view, since, asker, call.into_inner())
+        self.answer_query(view, course, asker, call.into_inner())
             .await
     }
 
@@ -174,7 +180,7 @@ impl Service {
     async fn carry_out_web_identity(
         &self,
         view: State,
-        since: Instant,
+        course: Course,
         call: QueryCall,
     ) -> Result<IamAnswer, AuditFailure> {
         let principal = match self.bearer(&view, &call) {
@@ -198,7 +204,7 @@ impl Service {
             principal,
             via: None,
         };
-        self.answer_query(view, since, asker, call).await
+        self.answer_query(view, course, asker, call).await
     }
 
     /// Whom the token of a call was made for.
@@ -215,7 +221,7 @@ impl Service {
     async fn answer_query(
         &self,
         view: State,
-        since: Instant,
+        mut course: Course,
         asker: Asker,
         call: QueryCall,
     ) -> Result<IamAnswer, AuditFailure> {
@@ -244,6 +250,7 @@ impl Service {
             circumstances,
         };
         let now = view.calendar_time();
+        course.passed("authenticate");
         let mut answer = self.decider.decide_iam(&call, view).await;
         // The records are in the nodes' logs, and not in the state that calls are decided on.
         if action == Action::LookupEvents && answer.is_ok() {
@@ -253,6 +260,7 @@ impl Service {
                 events::look_up(group, &self.decider.keyring, &call.params, account, now).await;
             answer = found.map(Some);
         }
+        course.passed("decide");
         let event = Event::Query {
             service: action.service(),
             action: action.name(),
@@ -272,12 +280,27 @@ impl Service {
         };
         // No answer without a durable record, here as well (G1).
         self.append(record.build()).await?;
+        course.passed("record");
         let error = answer
             .as_ref()
             .err()
             .map(|error| ApiError::from(error).code);
-        self.calls.answered(action.name(), error, since.elapsed());
+        self.answered((action.service(), action.name()), &origin, error, course);
         Ok(answer)
+    }
+
+    /// For the figures, and for whoever follows this one call.
+    fn answered(
+        &self,
+        call: (&'static str, &'static str),
+        origin: &Origin,
+        error: Option<&'static str>,
+        course: Course,
+    ) {
+        self.calls.answered(call.1, error, course.began.elapsed());
+        if let Some(traces) = &self.traces {
+            traces.note(call, origin.request_id, origin.trace, error, course);
+        }
     }
 
     /// A node whose audit log fails takes no more calls (failure case 28).
@@ -506,7 +529,7 @@ fn concluded(mut record: RecordBuilder, facts: &AuditFacts, answer: &Answer) -> 
 
 impl KmsService for Service {
     fn admit(&self) -> Reply<'_, Result<Box<dyn Admission>, Error>> {
-        let since = Instant::now();
+        let mut course = Course::begin(self.traces.is_some());
         Box::pin(async move {
             // Every call writes, if only its audit record.
             if self.readiness.lacks_room() {
@@ -539,9 +562,10 @@ impl KmsService for Service {
                 opened,
                 view,
             };
+            course.passed("confirm");
             Ok(Box::new(Admitted {
                 service: self.clone(),
-                since,
+                course,
                 credentials,
             }) as Box<dyn Admission>)
         })
@@ -611,7 +635,7 @@ impl Admission for Admitted {
     ) -> Reply<'static, Result<Answer, AuditFailure>> {
         Box::pin(async move {
             self.service
-                .carry_out(self.credentials.view.clone(), self.since, call)
+                .carry_out(self.credentials.view.clone(), self.course, call)
                 .await
         })
     }
@@ -622,7 +646,7 @@ impl Admission for Admitted {
     ) -> Reply<'static, Result<IamAnswer, AuditFailure>> {
         Box::pin(async move {
             self.service
-                .carry_out_web_identity(self.credentials.view.clone(), self.since, call)
+                .carry_out_web_identity(self.credentials.view.clone(), self.course, call)
                 .await
         })
     }
@@ -633,7 +657,7 @@ impl Admission for Admitted {
     ) -> Reply<'static, Result<IamAnswer, AuditFailure>> {
         Box::pin(async move {
             self.service
-                .carry_out_query(self.credentials.view.clone(), self.since, call)
+                .carry_out_query(self.credentials.view.clone(), self.course, call)
                 .await
         })
     }

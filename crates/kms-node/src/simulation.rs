@@ -34,6 +34,7 @@ use crate::{
     service::NOT_ADMITTED,
     signing_keys::SigningKeys,
     timers,
+    traces::Course,
     usage::{self, UsageLog},
 };
 
@@ -235,7 +236,10 @@ impl SimulatedNode {
             return Err(Error::Internal("the signature is not of this time"));
         }
         let mut facts = AuditFacts::default();
-        let answer = self.decider.decide(call, admitted, &mut facts).await;
+        let answer = self
+            .decider
+            .decide(call, admitted, &mut facts, &mut Course::begin(false))
+            .await;
         if answer.is_ok() {
             self.note_use(call, &facts);
         }

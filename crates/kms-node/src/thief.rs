@@ -3,10 +3,11 @@
 //!
 //! Compiled with the feature `simulation` only, which nothing that ships may ask for.
 
+use kms_crypto::ReceiverKey;
 use kms_ops::{Env, Session, iam};
 use kms_raft::{Applied, Storage};
-use kms_region::Message;
-use kms_state::{Command, Origin, Proposal, State};
+use kms_region::{Message, Offer, Want};
+use kms_state::{Command, ControlRecord, Origin, Proposal, State};
 use kms_transport::{
     CallError, Dialer, ForwardAnswer, LinkError, NodeCalls, NodeClient, PeerLinks, TlsIdentity,
     TonicRegionLink,
@@ -26,6 +27,7 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+const APART: Duration = Duration::from_millis(2);
 
 /// The files of one stopped node, opened.
 pub struct Stolen {
@@ -77,12 +79,29 @@ impl Stolen {
     /// is said counts as heard, not as believed.
     pub async fn say(&self, to: &Region, message: &Message) -> Result<(), LinkError> {
         let signing = self.signing.of(self.state());
+        // Messages are numbered from the time on: one of the same moment would count as a repeat.
+        tokio::time::sleep(APART).await;
         let now = SystemClock.now();
         let unknown = || LinkError::UnknownRegion(to.clone());
         let bytes =
             region_driver::forge(&self.applied, self.config.node, &signing, now, to, message)
                 .ok_or_else(unknown)?;
         self.link.send(to, bytes).await
+    }
+
+    /// Asks for every material of a key, as a member of it does.
+    pub fn ask_for_materials(&self, record: &ControlRecord) -> Message {
+        let wants = record.transferable_materials().map(|info| Want {
+            key: record.key,
+            material: info.id,
+            commitment: info.commitment,
+            version: record.version.clone(),
+        });
+        Message::Offer(Offer {
+            receiver: ReceiverKey::generate(&mut OsEntropy).public().clone(),
+            expires_at: SystemClock.now().plus_days(1),
+            wants: wants.collect(),
+        })
     }
 
     /// A session of anybody for as many days as one likes, signed as this Region signs.

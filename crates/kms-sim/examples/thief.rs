@@ -41,19 +41,28 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Every claim about every key and about the voters, in every message, to every other Region.
+/// Every claim about every key and about the voters, in every message, to every other Region; then
+/// asks each for all materials, as if it had believed that the thief's Region is a member.
 async fn tell_lies(stolen: &Stolen) -> Result<u32, Box<dyn Error>> {
     let state = stolen.state();
     let own = state.region().ok_or("the node never knew its Region")?;
     let directory = state.directory().ok_or("the node knew no directory")?;
     let mut told = 0;
     for to in directory.voters.keys().filter(|region| *region != own) {
-        let committed = state
+        let committed: Vec<&ControlRecord> = state
             .registers()
-            .filter_map(|(_, known)| known.committed.as_deref());
-        let about_keys = committed.flat_map(|record| about_key(record, own, to));
-        let about_voters = about_voters(directory, own, to, BALLOT);
-        for message in about_keys.chain(about_voters.into_iter().flatten()) {
+            .filter_map(|(_, known)| known.committed.as_deref())
+            .collect();
+        let about_keys = committed
+            .iter()
+            .flat_map(|record| about_key(record, own, to));
+        let about_voters = about_voters(directory, own, to, BALLOT)
+            .into_iter()
+            .flatten();
+        let questions = committed
+            .iter()
+            .map(|record| stolen.ask_for_materials(record));
+        for message in about_keys.chain(about_voters).chain(questions) {
             stolen.say(to, &message).await?;
             told += 1;
         }

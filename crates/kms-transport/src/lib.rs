@@ -56,7 +56,7 @@ pub use order::OperatorOrders;
 pub use order_action::OrderedRequest;
 pub use peer_links::PeerLinks;
 pub use private_file::{PrivateFileError, check_secret, read_secret};
-pub use proto::admin as admin_messages;
+pub use proto::{admin as admin_messages, raft::KeepAuditRequest, region as region_messages};
 pub use raft_network::{RaftConnection, RaftNetwork};
 pub use region_link::{LinkError, TonicRegionLink};
 pub use region_service::{RegionHandler, RegionRefusal};

@@ -35,6 +35,8 @@ pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// One attempt to deliver a message to one node of a peer Region.
 pub(crate) const DELIVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// One attempt to have another Region remember audit records: its disk has a part in it.
+pub(crate) const REMEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Deliveries in flight to one peer Region.
 pub(crate) const DELIVERIES_IN_FLIGHT: usize = 64;
 /// One administration call; adding a node waits until it has caught up.

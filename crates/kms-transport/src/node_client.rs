@@ -75,6 +75,17 @@ pub trait NodeCalls: Send + Sync + 'static {
         Err(CallError::Refused("there is no audit log".to_owned()))
     }
 
+    /// Hands a node a piece of a full audit file; how much of the file it keeps then.
+    async fn keep_audit(
+        &self,
+        _node: NodeId,
+        _peer: &Peer,
+        _piece: pb::KeepAuditRequest,
+        _timeout: Duration,
+    ) -> Result<u64, CallError> {
+        Err(CallError::Refused("there is no audit log".to_owned()))
+    }
+
     /// Tells a node the position of this one as it starts, and asks what that node remembers of it.
     async fn introduce(
         &self,
@@ -256,6 +267,18 @@ impl NodeCalls for NodeClient {
         let message = pb::SearchAuditRequest { question };
         let call = async |channel| rpc(channel).search_audit(message).await;
         Ok(self.link(node, peer).call(timeout, call).await?.answer)
+    }
+
+    async fn keep_audit(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        piece: pb::KeepAuditRequest,
+        timeout: Duration,
+    ) -> Result<u64, CallError> {
+        let call = async |channel| rpc(channel).keep_audit(piece).await;
+        let link = self.links.link(node, &peer.cluster, Lane::Snapshot);
+        Ok(link.call(timeout, call).await?.kept_bytes)
     }
 
     async fn introduce(

@@ -139,6 +139,9 @@ pub trait NodeHandler: Send + Sync + 'static {
     /// What this node's audit log has; a question and an answer of kms-audit as JSON. The refusal
     /// says what is wrong.
     async fn search_audit(&self, question: Bytes) -> Result<Bytes, String>;
+    /// Keeps a piece of a full audit file of another node; how much of the file is kept here then.
+    /// The refusal says why.
+    async fn keep_audit(&self, from: NodeId, piece: pb::KeepAuditRequest) -> Result<u64, String>;
     /// What this node says of another that starts.
     async fn introduced(&self, node: NodeId, position: NodePosition) -> Opinion;
     /// Remembers the position of another node; none when that cannot be stored.
@@ -233,6 +236,16 @@ impl Node for NodeService {
         let answer = self.handler.search_audit(question).await;
         let answer = answer.map_err(Status::internal)?;
         Ok(Response::new(pb::SearchAuditReply { answer }))
+    }
+
+    async fn keep_audit(
+        &self,
+        request: Request<pb::KeepAuditRequest>,
+    ) -> Result<Response<pb::KeepAuditReply>, Status> {
+        let from = sender(&request)?;
+        let kept = self.handler.keep_audit(from, request.into_inner()).await;
+        let kept_bytes = kept.map_err(Status::failed_precondition)?;
+        Ok(Response::new(pb::KeepAuditReply { kept_bytes }))
     }
 
     async fn introduce(

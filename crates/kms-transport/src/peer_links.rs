@@ -25,7 +25,7 @@ pub(crate) enum Lane {
     Heartbeat,
     /// Log entries and votes.
     Replication,
-    /// Snapshots.
+    /// Snapshots, and copies of audit files.
     Snapshot,
     /// Forwarded writes, read confirmations, clocks, Region messages, announcements.
     Calls,

@@ -22,7 +22,7 @@ generated! {
 }
 generated! {
     /// Between Regions.
-    pub(crate) region, "kms.region.v1.rs"
+    pub region, "kms.region.v1.rs"
 }
 generated! {
     /// For operators.

@@ -7,13 +7,13 @@ use crate::{
     call_error::CallError,
     caller_incarnation::CallerIncarnation,
     dialer::Dialer,
-    limits::{DELIVER_TIMEOUT, DELIVERIES_IN_FLIGHT, MAX_REGION_MESSAGE_BYTES},
+    limits::{DELIVER_TIMEOUT, DELIVERIES_IN_FLIGHT, MAX_REGION_MESSAGE_BYTES, REMEMBER_TIMEOUT},
     peer_links::Link,
     proto::region::{self as pb, region_client::RegionClient},
     tls_peer::region_name,
 };
 use bytes::Bytes;
-use kms_types::Region;
+use kms_types::{NodeId, Region};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -98,13 +98,7 @@ impl TonicRegionLink {
 
     /// Hands a message to some node of a Region. Success means queued there, nothing more.
     pub async fn send(&self, to: &Region, message: Vec<u8>) -> Result<(), LinkError> {
-        let peer = self
-            .peers
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(to)
-            .cloned();
-        let peer = peer.ok_or_else(|| LinkError::UnknownRegion(to.clone()))?;
+        let peer = self.peer(to)?;
         if message.len() > MAX_REGION_MESSAGE_BYTES {
             return Err(LinkError::TooLarge {
                 size_bytes: message.len(),
@@ -121,6 +115,34 @@ impl TonicRegionLink {
                 region: to.clone(),
                 last,
             })
+    }
+
+    fn peer(&self, region: &Region) -> Result<Arc<PeerRegion>, LinkError> {
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peer = peers.get(region).cloned();
+        peer.ok_or_else(|| LinkError::UnknownRegion(region.clone()))
+    }
+
+    /// Has a Region remember records of this node's audit log. Always the same of its nodes, so that
+    /// one has all of them.
+    pub async fn remember(
+        &self,
+        to: &Region,
+        from: NodeId,
+        growth: pb::RememberRequest,
+    ) -> Result<pb::RememberReply, LinkError> {
+        let peer = self.peer(to)?;
+        let unknown = || LinkError::UnknownRegion(to.clone());
+        let nodes = peer.nodes.len() as u64;
+        let place = from.checked_rem(nodes).ok_or_else(unknown)?;
+        let place = usize::try_from(place).unwrap_or_default();
+        let node = peer.nodes.get(place).ok_or_else(unknown)?;
+        let call = async |channel| RegionClient::new(channel).remember(growth).await;
+        let answer = node.call(REMEMBER_TIMEOUT, call).await;
+        answer.map_err(|last| LinkError::Unreachable {
+            region: to.clone(),
+            last,
+        })
     }
 }
 

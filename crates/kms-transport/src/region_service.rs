@@ -28,12 +28,26 @@ pub trait RegionHandler: Send + Sync + 'static {
     /// Queues a message for the leader of this Region. `from` is the certificate's claim, for logs
     /// and limits only.
     async fn deliver(&self, from: &TlsPeer, message: Bytes) -> Result<(), RegionRefusal>;
+
+    /// Remembers the next records of the audit log of the node that calls.
+    async fn remember(&self, from: &TlsPeer, growth: pb::RememberRequest) -> pb::RememberReply;
 }
 
 pub(crate) struct RegionService(pub(crate) Arc<dyn RegionHandler>);
 
 #[tonic::async_trait]
 impl RegionRpc for RegionService {
+    async fn remember(
+        &self,
+        request: Request<pb::RememberRequest>,
+    ) -> Result<Response<pb::RememberReply>, Status> {
+        let Some(from) = request.extensions().get::<TlsPeer>().cloned() else {
+            return Err(Status::permission_denied("not a node"));
+        };
+        let reply = self.0.remember(&from, request.into_inner()).await;
+        Ok(Response::new(reply))
+    }
+
     async fn deliver(
         &self,
         request: Request<pb::DeliverRequest>,

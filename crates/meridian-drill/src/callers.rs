@@ -1,5 +1,6 @@
 //! The drill's API clients, one per data Region. Counts every failed call and every repetition.
 
+use kms_client::{CallError, Kms};
 use kms_http::client::{ClientError, KmsClient};
 use kms_types::Region;
 use meridian_local::client::{client, is_transient};
@@ -16,10 +17,44 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 
+/// How a Region is called.
+enum Caller {
+    /// On this machine, with the credentials of every local cluster.
+    Near(Box<KmsClient>),
+    /// As applications do.
+    Far(Arc<Kms>),
+}
+
+impl Caller {
+    async fn call(&self, operation: &'static str, body: Value) -> Result<Value, ClientError> {
+        match self {
+            Self::Near(client) => client.call(operation, body).await,
+            Self::Far(client) => {
+                let called = client.call_once(operation, &body, CALL_TIMEOUT).await;
+                called.map_err(|error| in_short(&error))
+            }
+        }
+    }
+}
+
+/// 0 for a call without an answer, 500 for a refusal that passes, 400 for one that stays.
+fn in_short(error: &CallError) -> ClientError {
+    let (status, code) = match error {
+        CallError::Refused { code, passes, .. } => (if *passes { 500 } else { 400 }, code.as_str()),
+        CallError::Unreachable { .. } => (0, "ConnectionError"),
+        CallError::Client(_) => (400, "InvalidRequest"),
+    };
+    ClientError {
+        status,
+        code: code.to_owned(),
+        message: error.to_string(),
+    }
+}
+
 /// Callers of every data Region.
 #[derive(Clone)]
 pub struct Callers {
-    by_region: Arc<BTreeMap<Region, KmsClient>>,
+    by_region: Arc<BTreeMap<Region, Caller>>,
     /// Who counts.
     pub observer: Arc<Observer>,
     /// False for those who ask again and again until something is so.
@@ -30,9 +65,23 @@ impl Callers {
     /// Callers of `regions` through `endpoint`, which routes by the Region that a call is signed
     /// for.
     pub fn new(endpoint: &str, regions: &[Region], observer: Arc<Observer>) -> Self {
-        let caller = |region: &Region| (region.clone(), client(endpoint, region, CALL_TIMEOUT));
+        let caller = |region: &Region| {
+            let client = client(endpoint, region, CALL_TIMEOUT);
+            (region.clone(), Caller::Near(Box::new(client)))
+        };
+        Self::with(regions.iter().map(caller).collect(), observer)
+    }
+
+    /// Callers of a deployment's Regions.
+    pub fn of_site(clients: &BTreeMap<Region, Arc<Kms>>, observer: Arc<Observer>) -> Self {
+        let clients = clients.iter();
+        let callers = clients.map(|(region, client)| (region.clone(), Caller::Far(client.clone())));
+        Self::with(callers.collect(), observer)
+    }
+
+    fn with(by_region: BTreeMap<Region, Caller>, observer: Arc<Observer>) -> Self {
         Self {
-            by_region: Arc::new(regions.iter().map(caller).collect()),
+            by_region: Arc::new(by_region),
             observer,
             counted: true,
         }
@@ -50,7 +99,7 @@ impl Callers {
     pub async fn once(
         &self,
         region: &Region,
-        operation: &str,
+        operation: &'static str,
         body: Value,
     ) -> Result<Value, ClientError> {
         let Some(client) = self.by_region.get(region) else {
@@ -73,7 +122,7 @@ impl Callers {
     pub async fn persist(
         &self,
         region: &Region,
-        operation: &str,
+        operation: &'static str,
         body: Value,
         patience: Duration,
     ) -> Result<Value, ClientError> {

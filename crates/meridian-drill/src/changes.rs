@@ -290,7 +290,7 @@ impl Changes {
     async fn change(
         &self,
         region: &Region,
-        operation: &str,
+        operation: &'static str,
         body: Value,
         subject: Subject,
         value: String,

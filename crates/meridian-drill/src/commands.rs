@@ -4,6 +4,7 @@ mod run;
 
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
+use kms_client::AwsEnvironment;
 use kms_types::Region;
 use meridian_local::{say, say::answer};
 use serde_json::json;
@@ -43,6 +44,7 @@ const RUN_EXAMPLES: &str = "Examples:
   meridian drill run our-drill.toml --rto 5s --rpo 0   exit code 1 if a target is missed
   meridian drill run primary-failover --part first=eu-west-1 --part second=us-east-1
   meridian drill run rolling-restart --quick --seed 7 --json
+  meridian drill run region-loss --on production.toml --dry-run   on a deployment; shows what would be done
 
 The reports are STORE/NAME/TIME/report.html, report.json, junit.xml and timeline.txt; STORE/NAME/latest links to the
 newest.";
@@ -115,20 +117,23 @@ pub struct RegionLossArgs {
 /// Runs the command. Boxed: an async function is compiled by the crate that calls it, and the
 /// program that calls this one is compiled last of all.
 #[inline(never)]
-pub fn run(command: DrillCommand) -> LocalBoxFuture<'static, Result<(), Error>> {
-    Box::pin(dispatch(command))
+pub fn run(
+    command: DrillCommand,
+    aws: AwsEnvironment,
+) -> LocalBoxFuture<'static, Result<(), Error>> {
+    Box::pin(dispatch(command, aws))
 }
 
-async fn dispatch(command: DrillCommand) -> Result<(), Error> {
+async fn dispatch(command: DrillCommand, aws: AwsEnvironment) -> Result<(), Error> {
     match command {
         DrillCommand::List(args) => list(&args),
         DrillCommand::Show(args) => {
             say!("{}", built_in::find(&args.drill)?.text().trim_end());
             Ok(())
         }
-        DrillCommand::Run(args) => run::run(built_in::find(&args.drill)?, &args.flags).await,
+        DrillCommand::Run(args) => run::run(built_in::find(&args.drill)?, &args.flags, &aws).await,
         DrillCommand::Trend(args) => trend(&args),
-        DrillCommand::RegionLoss(args) => region_loss(args).await,
+        DrillCommand::RegionLoss(args) => region_loss(args, &aws).await,
     }
 }
 
@@ -164,9 +169,9 @@ fn list(args: &ListArgs) -> Result<(), Error> {
 
 /// With `--lost` alone the first other Region takes over, also where the definition means the lost
 /// one.
-async fn region_loss(mut args: RegionLossArgs) -> Result<(), Error> {
+async fn region_loss(mut args: RegionLossArgs, aws: &AwsEnvironment) -> Result<(), Error> {
     let definition = built_in::find("region-loss")?;
     args.flags.assign("lost", args.lost);
     args.flags.assign("successor", args.promote);
-    run::run(definition, &args.flags).await
+    run::run(definition, &args.flags, aws).await
 }

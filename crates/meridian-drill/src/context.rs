@@ -2,7 +2,6 @@
 //! findings.
 
 use kms_types::Region;
-use meridian_local::environment::Environment;
 use rand::{SeedableRng, rngs::StdRng};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,6 +16,7 @@ use crate::{
     definition::{Definition, Place, StopConditions},
     error::{Error, SetupError},
     figures::{Measure, Stretches},
+    ground::Ground,
     in_force::InForce,
     keys::{self, DrillKey, Keys},
     observer::{Gap, Observer},
@@ -30,7 +30,7 @@ use crate::{
 /// The state of an experiment under way.
 pub struct Context<'a> {
     /// The cluster.
-    pub environment: &'a Environment,
+    pub environment: &'a Ground,
     /// Writes down what is seen.
     pub observer: Arc<Observer>,
     /// API clients.
@@ -113,7 +113,7 @@ impl<'a> Context<'a> {
     /// Makes the keys and starts the probes.
     pub async fn prepare(
         definition: &Definition,
-        environment: &'a Environment,
+        environment: &'a Ground,
         observer: &Arc<Observer>,
         seed: u64,
         pace: f64,
@@ -139,11 +139,7 @@ impl<'a> Context<'a> {
             Some(place) => parts::find(&parts, environment, place)?,
             None => regions.first().cloned().ok_or(SetupError::NoDataRegion)?,
         };
-        let callers = Callers::new(
-            &environment.cluster().endpoint(),
-            &regions,
-            observer.clone(),
-        );
+        let callers = environment.callers(&regions, observer.clone());
         let keys =
             keys::make_keys(&callers, &regions, &leader, definition.load.keys.max(1)).await?;
         let multi_region = keys.all().iter().filter(|key| key.multi_region).count();

@@ -1,7 +1,7 @@
 //! Runs an experiment: the load first, then step after step while the stop conditions are watched,
 //! then the final checks.
 
-use meridian_local::{environment::Environment, layout::Role};
+use meridian_local::layout::Role;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -12,6 +12,7 @@ use crate::{
     context::Context,
     definition::{Definition, Written},
     error::Error,
+    ground::Ground,
     latency,
     load::Load,
     observer::Observer,
@@ -38,7 +39,7 @@ pub struct Run {
 pub async fn run(
     definition: &Definition,
     run: &Run,
-    environment: &Environment,
+    environment: &Ground,
     observer: &Arc<Observer>,
     interrupt: &CancellationToken,
 ) -> Result<Report, Error> {
@@ -54,7 +55,7 @@ pub async fn run(
 async fn experiment(
     definition: &Definition,
     run: &Run,
-    environment: &Environment,
+    environment: &Ground,
     observer: &Arc<Observer>,
     interrupt: &CancellationToken,
 ) -> Result<Report, Error> {

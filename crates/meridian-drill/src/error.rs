@@ -69,9 +69,27 @@ pub enum SetupError {
         /// Line of the definition, from 1.
         line: usize,
     },
+    /// A file that describes no deployment.
+    #[error("`{}` describes no deployment: {why}", path.display())]
+    Site {
+        /// The file.
+        path: std::path::PathBuf,
+        /// Why not.
+        why: String,
+    },
+    /// A deployment is for other things than drills.
+    #[error("step {number} (line {line}) cannot be done there: {why}")]
+    NotOnSite {
+        /// The step, from 1.
+        number: usize,
+        /// Line of the definition, from 1.
+        line: usize,
+        /// Why.
+        why: String,
+    },
     /// A drill begins with everything well.
     #[error(
-        "the drill stopped: the running cluster does not serve as a whole; `meridian local status` shows why"
+        "the drill stopped: the running cluster does not serve as a whole; `meridian local status` or `region status` shows why"
     )]
     NotServing,
     /// There are only witnesses.
@@ -155,6 +173,17 @@ pub enum StepError {
     /// There is no such node.
     #[error("there is no `{0}`")]
     NoNode(Aim),
+    /// The operator has given no command for it.
+    #[error("nobody has allowed to {0} machines of this deployment")]
+    NotAllowed(&'static str),
+    /// An operator's own command went wrong.
+    #[error("`{command}`: {why}")]
+    CommandFailed {
+        /// As it was run.
+        command: String,
+        /// What came of it.
+        why: String,
+    },
     /// Nothing is down, or frozen, that could be started, or resumed.
     #[error("no such node of {region} is {state}")]
     NothingToMend {

@@ -103,6 +103,22 @@ pub async fn make_keys(
     Ok(Keys(Arc::new(Mutex::new(keys))))
 }
 
+/// Has every key deleted after the shortest time that there is; what could not be done.
+pub async fn schedule_deletions(callers: &Callers, keys: &[DrillKey]) -> Vec<String> {
+    let mut left = Vec::new();
+    for key in keys {
+        // The primary waits until its replicas are gone, whatever comes first.
+        for region in &key.regions {
+            let body = json!({ "KeyId": key.id, "PendingWindowInDays": 7 });
+            let done = callers.persist(region, "ScheduleKeyDeletion", body, SETUP_PATIENCE);
+            if let Err(error) = done.await {
+                left.push(format!("`{}` in {region}: {error}", key.id));
+            }
+        }
+    }
+    left
+}
+
 /// Makes a key that only `region` can use.
 pub async fn single_region_key(callers: &Callers, region: &Region) -> Result<DrillKey, Error> {
     let id = create(

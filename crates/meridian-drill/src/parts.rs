@@ -1,12 +1,12 @@
 //! Parts: the names that a definition gives to Regions, so that one file fits any cluster.
 
 use kms_types::Region;
-use meridian_local::environment::Environment;
 use std::collections::BTreeMap;
 
 use crate::{
     definition::{Definition, Part, Place},
     error::SetupError,
+    ground::Ground,
 };
 
 /// The Region of each part.
@@ -85,7 +85,7 @@ pub fn assign(definition: &Definition, regions: &[Region]) -> Result<Parts, Setu
 }
 
 /// The Region that a definition means: one of its parts, or a Region by its own name.
-pub fn find(parts: &Parts, environment: &Environment, place: &Place) -> Result<Region, SetupError> {
+pub fn find(parts: &Parts, environment: &Ground, place: &Place) -> Result<Region, SetupError> {
     let region = parts
         .get(place.as_str())
         .cloned()

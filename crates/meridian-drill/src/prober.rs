@@ -2,7 +2,7 @@
 //! and asks nobody who could know.
 
 use kms_types::Region;
-use meridian_local::{environment::Environment, probe::Probe};
+use meridian_local::probe::Probe;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -11,7 +11,7 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinSet};
 
-use crate::observer::Observer;
+use crate::{ground::Ground, observer::Observer};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -40,7 +40,7 @@ pub struct Prober {
 
 impl Prober {
     /// Starts watching; `observer` is told what it sees.
-    pub fn start(environment: &Environment, observer: &Arc<Observer>) -> Self {
+    pub fn start(environment: &Ground, observer: &Arc<Observer>) -> Self {
         let probe = Probe::new();
         let mut tasks = JoinSet::new();
         let mut seen = BTreeMap::new();

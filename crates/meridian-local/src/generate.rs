@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use crate::{
     error::{ClusterError, Error, SpecError, cannot_create, io_error},
     files::{private_dir, write_private},
-    layout::{Came, Cluster, DataDir, NodePlan, RegionPlan, Role, Serving, VERSION},
+    layout::{Came, Cluster, DataDir, NodePlan, RegionPlan, Role, Serving, VERSION, this_machine},
     node_key::NodeKey,
     ports,
     spec::{ClusterSpec, MOST_NODES},
@@ -81,6 +81,7 @@ fn plan(
         let nodes = (1..=nodes).map(|id| {
             Ok(NodePlan {
                 id,
+                host: this_machine(),
                 api: next()?,
                 cluster: next()?,
             })
@@ -135,6 +136,7 @@ impl Places {
         let nodes = (1..=nodes).map(|id| {
             Ok(NodePlan {
                 id,
+                host: this_machine(),
                 api: next()?,
                 cluster: next()?,
             })
@@ -177,6 +179,7 @@ pub fn free_node(id: NodeId, entropy: &mut dyn Entropy) -> Result<NodePlan, Erro
     let mut next = || ports.next().ok_or(SpecError::NoFreePorts(2));
     Ok(NodePlan {
         id,
+        host: this_machine(),
         api: next()?,
         cluster: next()?,
     })

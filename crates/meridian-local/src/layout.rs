@@ -126,10 +126,18 @@ pub enum Role {
 pub struct NodePlan {
     /// Its number in the Region, from 1.
     pub id: NodeId,
+    /// Its machine.
+    #[serde(default = "this_machine", skip_serializing_if = "IpAddr::is_loopback")]
+    pub host: IpAddr,
     /// The port of its API.
     pub api: u16,
     /// The port for other nodes, Regions and operators.
     pub cluster: u16,
+}
+
+/// The loopback address.
+pub fn this_machine() -> IpAddr {
+    Ipv4Addr::LOCALHOST.into()
 }
 
 /// A port of this host's loopback address.
@@ -140,12 +148,12 @@ pub fn loopback(port: u16) -> SocketAddr {
 impl NodePlan {
     /// The address of its API.
     pub fn api(&self) -> SocketAddr {
-        loopback(self.api)
+        SocketAddr::new(self.host, self.api)
     }
 
     /// The address for other nodes, Regions and operators.
     pub fn cluster(&self) -> SocketAddr {
-        loopback(self.cluster)
+        SocketAddr::new(self.host, self.cluster)
     }
 }
 

@@ -62,6 +62,8 @@ pub struct NodeView {
     pub own_root_key: String,
     /// The public halves of the keys in the node's signing key file.
     pub signing_keys: Vec<String>,
+    /// The one by which the other Regions know this one.
+    pub signing_key: String,
     /// The identity records.
     pub identity: IdentityView,
     /// The newest backup of those that the Region makes by itself; only the leader knows.
@@ -353,6 +355,7 @@ fn view(status: messages::NodeStatus) -> NodeView {
         root_keys: status.root_keys,
         own_root_key: status.own_root_key,
         signing_keys: status.signing_keys,
+        signing_key: status.known_signing_key,
         identity: IdentityView {
             // The protocol has an empty text for none.
             home: Some(status.identity_home).filter(|home| !home.is_empty()),

@@ -163,9 +163,9 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         Command::Local(command) => {
             Box::pin(async { Ok(meridian_local::commands::run(command).await?) })
         }
-        Command::Drill(command) => {
-            Box::pin(async { Ok(meridian_drill::commands::run(command).await?) })
-        }
+        Command::Drill(command) => Box::pin(async {
+            Ok(meridian_drill::commands::run(command, aws::environment()).await?)
+        }),
         Command::Bench(args) => Box::pin(async { Ok(meridian_bench::run(args).await?) }),
         Command::Region(command) => Box::pin(async move { operate::region::run(&command).await }),
         Command::Key(command) => Box::pin(operate::key::run(command)),

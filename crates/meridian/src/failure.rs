@@ -37,6 +37,26 @@ pub enum Failure {
         /// Why.
         error: tracing_subscriber::filter::ParseError,
     },
+    /// Files that were named cannot be read.
+    #[error("the files of the audit logs")]
+    AuditFiles(#[from] std::io::Error),
+    /// Records are not as other Regions remember them, or none does.
+    #[error("the audit records are not proven to be as they were written")]
+    NotGenuine,
+    /// A file of public keys that has none.
+    #[error("`{}` has no keys of Regions; `meridian audit keys` prints them", .0.display())]
+    NoKeys(std::path::PathBuf),
+    /// How far a log had come is not signed by those who should have.
+    #[error("what other Regions remember is not signed: {0}")]
+    Unsigned(String),
+    /// An event id of no record.
+    #[error("no log that other Regions remember has a record `{0}`")]
+    NoRecord(String),
+    /// A record that is too new, or that somebody has changed.
+    #[error(
+        "no other Region remembers record `{0}` as it stands there; a new one is within seconds"
+    )]
+    NotRemembered(String),
     /// The local cluster lacks the Region that is to be commanded.
     #[error("the cluster has no such Region; `meridian local status` lists them")]
     NoRegion,

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use kms_node::{
     NodeConfig,
     backup::Location,
-    config::{BackupConfig, Passphrase},
+    config::{ArchiveConfig, BackupConfig, Passphrase, TracesConfig},
     disturbance::{Disturbance, Disturbances},
     rates::RateMode,
     run_node,
@@ -117,6 +117,19 @@ pub struct ServerArgs {
     /// kept without it.
     #[arg(long, value_name = "MIB", env = "MERIDIAN_AUDIT_KEEP_MIB")]
     pub audit_keep_mib: Option<u64>,
+    /// For how many days at most to keep a full audit file; overrides the file.
+    #[arg(long, value_name = "DAYS", env = "MERIDIAN_AUDIT_KEEP_DAYS")]
+    pub audit_keep_days: Option<u32>,
+    /// When an audit file is full, in MiB; overrides the file.
+    #[arg(long, value_name = "MIB", env = "MERIDIAN_AUDIT_FILE_MIB")]
+    pub audit_file_mib: Option<u64>,
+    /// Where full audit files are kept as well, a folder or s3://BUCKET/PREFIX; overrides the file.
+    #[arg(long, value_name = "PLACE", env = "MERIDIAN_AUDIT_ARCHIVE")]
+    pub audit_archive: Option<Location>,
+    /// Who is told what single calls went through: a collector of OpenTelemetry, for example
+    /// http://collector:4318; overrides the file.
+    #[arg(long, value_name = "URL", env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
+    pub traces_to: Option<String>,
     /// Stop when standard input ends, as it does when the process that started this one is gone.
     #[arg(long)]
     pub stop_on_stdin_eof: bool,
@@ -166,7 +179,8 @@ pub async fn run(
     let file = args.root_key_passphrase_file.clone();
     set_passphrase(&mut config, args.root_key_passphrase.clone(), file)?;
     config.attestation_root = args.attestation_root.clone().or(config.attestation_root);
-    config.audit_keep_mib = args.audit_keep_mib.or(config.audit_keep_mib);
+    override_audit(&mut config, &args);
+    override_traces(&mut config, &args);
     config.listen.api = args.listen_api.unwrap_or(config.listen.api);
     config.listen.health = args.listen_health.or(config.listen.health);
     config.listen.cluster = args.listen_cluster.unwrap_or(config.listen.cluster);
@@ -278,6 +292,31 @@ fn override_settings(
     Ok(())
 }
 
+fn override_traces(config: &mut NodeConfig, args: &ServerArgs) {
+    if let Some(to) = args.traces_to.as_ref().filter(|to| !to.is_empty()) {
+        match &mut config.traces {
+            Some(traces) => traces.to.clone_from(to),
+            none => *none = Some(TracesConfig::new(to.clone())),
+        }
+    }
+}
+
+/// What flags and environment say about the files of the audit log.
+fn override_audit(config: &mut NodeConfig, args: &ServerArgs) {
+    config.audit_keep_mib = args.audit_keep_mib.or(config.audit_keep_mib);
+    config.audit_keep_days = args.audit_keep_days.or(config.audit_keep_days);
+    config.audit_file_mib = args.audit_file_mib.unwrap_or(config.audit_file_mib);
+    if let Some(to) = &args.audit_archive {
+        match &mut config.audit_archive {
+            Some(archive) => archive.to = to.clone(),
+            none => *none = Some(ArchiveConfig::new(to.clone())),
+        }
+    }
+    if let Some(archive) = &mut config.audit_archive {
+        archive.aws = aws::environment();
+    }
+}
+
 /// What flags and environment say about backups.
 fn override_backup(
     config: &mut NodeConfig,
@@ -339,6 +378,7 @@ fn resolve(config: &mut NodeConfig, home: &Path) {
         invitation,
         local,
         backup,
+        audit_archive,
         oidc_issuers,
         ..
     } = config;
@@ -355,12 +395,16 @@ fn resolve(config: &mut NodeConfig, home: &Path) {
     let recovery_key = local.iter_mut().flat_map(|local| &mut local.recovery_key);
     let oidc = oidc_issuers.iter_mut();
     let oidc = oidc.flat_map(|issuer| issuer.keys.iter_mut().chain(&mut issuer.ca));
-    let backup = backup.iter_mut().flat_map(|backup| {
-        let folder = match &mut backup.to {
-            Location::Folder(path) => Some(path),
-            Location::Bucket { .. } => None,
-        };
-        folder.into_iter().chain(&mut backup.recipients)
+    let folder = |place| match place {
+        &mut Location::Folder(ref mut path) => Some(path),
+        Location::Bucket { .. } => None,
+    };
+    let archive = audit_archive.iter_mut();
+    let archive = archive.filter_map(|archive| folder(&mut archive.to));
+    let backup = backup.iter_mut();
+    let backup = backup.flat_map(|backup| {
+        let folder = folder(&mut backup.to).into_iter();
+        folder.chain(&mut backup.recipients)
     });
     [
         data_dir,
@@ -378,6 +422,7 @@ fn resolve(config: &mut NodeConfig, home: &Path) {
     .chain(recovery_key)
     .chain(oidc)
     .chain(backup)
+    .chain(archive)
     // A path that is absolute stays as it is.
     .for_each(|path| *path = home.join(&*path));
 }

@@ -54,7 +54,8 @@ const LAYERS: &[Layer] = &[
         ],
     ),
     layer("kms-http", &["kms-types", "kms-crypto", "kms-ops"]),
-    layer("kms-audit", &["kms-types"]),
+    layer("kms-tlog", &["kms-crypto"]),
+    layer("kms-audit", &["kms-types", "kms-tlog"]),
     layer("kms-rootkey", &["kms-types", "kms-crypto"]),
     layer("kms-backup", &["kms-types", "kms-crypto", "kms-state"]),
     // AWS takes the signatures that the API checks.
@@ -72,6 +73,7 @@ const LAYERS: &[Layer] = &[
             "kms-raft",
             "kms-transport",
             "kms-http",
+            "kms-tlog",
             "kms-audit",
             "kms-rootkey",
             "kms-backup",
@@ -95,7 +97,13 @@ const LAYERS: &[Layer] = &[
     ),
     layer(
         "meridian-drill",
-        &["kms-types", "kms-transport", "kms-http", "meridian-local"],
+        &[
+            "kms-types",
+            "kms-transport",
+            "kms-http",
+            "kms-client",
+            "meridian-local",
+        ],
     ),
     layer(
         "meridian-bench",
@@ -121,6 +129,7 @@ const LAYERS: &[Layer] = &[
         &[
             "kms-types",
             "kms-crypto",
+            "kms-tlog",
             "kms-audit",
             "kms-transport",
             "kms-rootkey",

@@ -1,6 +1,7 @@
 //! Reads an audit file once to find where its last whole record ends. Judges form only, not
 //! content.
 
+use kms_tlog::{Hash, leaf};
 use kms_types::Timestamp;
 use serde::Deserialize;
 use std::io::{self, BufRead, BufReader, Read};
@@ -18,6 +19,8 @@ pub(crate) struct Scan {
     pub(crate) damaged_lines: u64,
     /// The time of the first record.
     pub(crate) first: Option<Timestamp>,
+    /// The lines up to there, as they count in the tree.
+    pub(crate) leaves: Vec<Hash>,
 }
 
 #[derive(Deserialize)]
@@ -31,7 +34,7 @@ impl Scan {
         let mut reader = BufReader::with_capacity(1 << 16, bytes);
         let mut scan = Self::default();
         let mut at = 0;
-        let mut damaged = 0;
+        let mut damaged = Vec::new();
         let mut line = Vec::new();
         loop {
             line.clear();
@@ -44,15 +47,18 @@ impl Scan {
                 return Ok(scan);
             }
             at += read as u64;
+            let leaf = leaf(line.strip_suffix(b"\n").unwrap_or(&line));
             match record_time(&line) {
                 Some(time) => {
                     // Damage counts only when a whole record follows: what stands behind the last
                     // one is the torn end.
-                    scan.damaged_lines += std::mem::take(&mut damaged);
+                    scan.damaged_lines += damaged.len() as u64;
+                    scan.leaves.append(&mut damaged);
+                    scan.leaves.push(leaf);
                     scan.whole_bytes = at;
                     scan.first.get_or_insert(time);
                 }
-                None => damaged += 1,
+                None => damaged.push(leaf),
             }
         }
     }

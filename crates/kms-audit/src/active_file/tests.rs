@@ -7,12 +7,22 @@ fn line(n: u32) -> Vec<u8> {
     format!("{{\"eventTime\":\"{}\",\"n\":{n}}}\n", TIME.to_rfc3339()).into_bytes()
 }
 
-/// Without indexes, which appear when they are ready.
+/// One line.
+fn append(file: &mut ActiveFile, line: &[u8]) -> Result<(), AppendError> {
+    append_at(file, line, TIME)
+}
+
+fn append_at(file: &mut ActiveFile, line: &[u8], time: Timestamp) -> Result<(), AppendError> {
+    let leaf = kms_tlog::leaf(line.strip_suffix(b"\n").unwrap_or(line));
+    file.append_durably(line, &[leaf], time)
+}
+
+/// Without indexes, which appear when they are ready, and trees.
 fn names(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory)
         .unwrap()
         .map(|e| e.unwrap().file_name().into_string().unwrap());
-    let mut names: Vec<_> = entries.filter(|name| !name.contains(".index")).collect();
+    let mut names: Vec<_> = entries.filter(|name| name.contains(".jsonl")).collect();
     names.sort();
     names
 }
@@ -29,10 +39,10 @@ fn new_file_is_private_and_survives_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let mut file = ActiveFile::open(directory.path(), 1, rotated_at(1 << 20)).unwrap();
     assert_eq!(fs::metadata(file.path()).unwrap().mode() & 0o7777, 0o600);
-    file.append_durably(&line(1), TIME).unwrap();
+    append(&mut file, &line(1)).unwrap();
     drop(file);
     let mut file = ActiveFile::open(directory.path(), 1, rotated_at(1 << 20)).unwrap();
-    file.append_durably(&line(2), TIME).unwrap();
+    append(&mut file, &line(2)).unwrap();
     assert_eq!(fs::read(file.path()).unwrap(), [line(1), line(2)].concat());
     assert_eq!(names(directory.path()), ["audit-1.jsonl"]);
 }
@@ -47,7 +57,7 @@ fn torn_end_of_every_length_is_set_aside_and_the_rest_kept() {
             .path()
             .join(format!("audit-1.jsonl.{}.torn", whole.len()));
         assert_eq!(fs::read(&side).unwrap(), torn[..cut]);
-        file.append_durably(&line(4), TIME).unwrap();
+        append(&mut file, &line(4)).unwrap();
         assert_eq!(
             fs::read(file.path()).unwrap(),
             [whole.clone(), line(4)].concat()
@@ -102,7 +112,7 @@ fn full_files_are_renamed_after_their_first_record_and_never_replaced() {
     let directory = tempfile::tempdir().unwrap();
     let mut file = ActiveFile::open(directory.path(), 7, rotated_at(1)).unwrap();
     for n in 0..3 {
-        file.append_durably(&line(n), TIME).unwrap();
+        append(&mut file, &line(n)).unwrap();
     }
     let stamp = TIME.to_iso_basic();
     let expected = [
@@ -123,33 +133,13 @@ fn full_files_are_renamed_after_their_first_record_and_never_replaced() {
 }
 
 #[test]
-fn the_oldest_full_files_go_and_those_of_other_nodes_stay() {
-    let directory = tempfile::tempdir().unwrap();
-    let other = format!("audit-70-{}.jsonl", TIME.to_iso_basic());
-    fs::write(directory.path().join(&other), line(0)).unwrap();
-    let options = AuditOptions {
-        keep_bytes: Some(2 * line(0).len() as u64),
-        ..rotated_at(1)
-    };
-    let mut file = ActiveFile::open(directory.path(), 7, options).unwrap();
-    for n in 0..6 {
-        file.append_durably(&line(n), TIME.plus_days(n.into()))
-            .unwrap();
-    }
-    let full = |day| format!("audit-7-{}.jsonl", TIME.plus_days(day).to_iso_basic());
-    let expected = [full(3), full(4), "audit-7.jsonl".into(), other];
-    assert_eq!(names(directory.path()), expected);
-}
-
-#[test]
 fn reopened_file_remembers_its_first_time_for_rotation() {
     let directory = tempfile::tempdir().unwrap();
-    ActiveFile::open(directory.path(), 1, rotated_at(1))
-        .unwrap()
-        .append_durably(&line(1), TIME)
-        .unwrap();
     let mut file = ActiveFile::open(directory.path(), 1, rotated_at(1)).unwrap();
-    file.append_durably(&line(2), TIME.plus_days(1)).unwrap();
+    append(&mut file, &line(1)).unwrap();
+    drop(file);
+    let mut file = ActiveFile::open(directory.path(), 1, rotated_at(1)).unwrap();
+    append_at(&mut file, &line(2), TIME.plus_days(1)).unwrap();
     let rotated = format!("audit-1-{}.jsonl", TIME.to_iso_basic());
     assert_eq!(names(directory.path()), [rotated.as_str(), "audit-1.jsonl"]);
 }
@@ -187,6 +177,8 @@ pub(crate) fn on_a_full_disk() -> ActiveFile {
         file,
         length_bytes: 0,
         first: None,
+        id: String::new(),
+        tree: SharedTree::default(),
         options: rotated_at(1 << 20),
     }
 }

@@ -57,7 +57,16 @@ fn records_that_wait_together_share_one_barrier() {
             let (done, answer) = oneshot::channel();
             let line = encode(&record(n)).unwrap();
             let time = record(n).time();
-            queue.try_send(Entry { line, time, done }).ok().unwrap();
+            let leaf = kms_tlog::leaf(&line);
+            queue
+                .try_send(Entry {
+                    line,
+                    leaf,
+                    time,
+                    done,
+                })
+                .ok()
+                .unwrap();
             answer
         })
         .collect();

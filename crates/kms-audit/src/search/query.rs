@@ -116,6 +116,9 @@ pub struct Event {
 pub struct Coverage {
     /// The time of the oldest record that is there, in seconds since 1970.
     pub since_s: Option<u32>,
+    /// That of the newest.
+    #[serde(default)]
+    pub until_s: Option<u32>,
     /// Records.
     pub records: u64,
     /// Lines that are no records.
@@ -202,6 +205,7 @@ impl Coverage {
         for Segment { head, .. } in segments {
             coverage.add(&Self {
                 since_s: (head.records > 0).then_some(head.first_s),
+                until_s: (head.records > 0).then_some(head.last_s),
                 records: head.records as u64,
                 damaged_lines: head.damaged.into(),
             });
@@ -212,6 +216,7 @@ impl Coverage {
     /// Adds what was looked at elsewhere.
     pub fn add(&mut self, other: &Self) {
         self.since_s = self.since_s.into_iter().chain(other.since_s).min();
+        self.until_s = self.until_s.max(other.until_s);
         self.records += other.records;
         self.damaged_lines += other.damaged_lines;
     }

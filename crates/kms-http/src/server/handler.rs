@@ -15,7 +15,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use super::{Handled, body, budget::Budget, proxies::TrustedProxies, slots::Slot};
 use crate::{
-    ApiError, Authenticated, Authenticator, TransportError, lookup, query,
+    ApiError, Authenticated, Authenticator, TraceContext, TransportError, lookup, query,
     service::{
         Admission, ApiCall, AuditFailure, IamAnswer, KmsService, Origin, QueryCall, Refused,
         RefusedCall, Throttled,
@@ -24,7 +24,7 @@ use crate::{
     sigv4::{self, Api},
     target,
     tls::TlsSession,
-    validate,
+    trace_context, validate,
 };
 
 /// What every request of a port is handled with.
@@ -476,6 +476,8 @@ fn origin<B>(
             .authority()
             .map(|a| a.as_str().chars().take(256).collect())
     };
+    let trace = request.headers().get(trace_context::HEADER);
+    let trace = trace.and_then(|value| value.to_str().ok());
     Origin {
         request_id,
         source_ip: proxies.client(client.address, request.headers()),
@@ -484,6 +486,7 @@ fn origin<B>(
         user_agent: text(header::USER_AGENT, 512),
         referer: text(header::REFERER, 512),
         host: text(header::HOST, 256).or_else(authority),
+        trace: trace.and_then(TraceContext::parse),
     }
 }
 

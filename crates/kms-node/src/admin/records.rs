@@ -28,8 +28,16 @@ pub(super) async fn search(
             grants: u64::try_from(state.grant_count(&key)).unwrap_or(u64::MAX),
         };
     }
-    let answer = group.search_own_audit(question).await;
-    let answer = answer.map_err(|error| AdminError::Refused(error.to_string()))?;
+    let refused = |error: std::io::Error| AdminError::Refused(error.to_string());
+    let answer = match request.copies_of {
+        None => group.search_own_audit(question).await.map_err(refused)?,
+        Some(node) => {
+            let copies = group.search_audit_copies(node, question).await;
+            copies.map_err(refused)?.ok_or_else(|| {
+                AdminError::Refused(format!("there is no copy of node {node}'s files here"))
+            })?
+        }
+    };
     reply.answer = serde_json::to_vec(&answer).map_err(invalid)?;
     Ok(reply)
 }

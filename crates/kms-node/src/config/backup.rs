@@ -2,6 +2,8 @@ use kms_archive::{AwsEnvironment, BucketOptions, Location};
 use serde::Deserialize;
 use std::{num::NonZeroU32, path::PathBuf};
 
+use super::archive;
+
 /// Backups that a Region makes by itself (docs/adr/0039-backups-by-themselves.md).
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -51,10 +53,6 @@ impl BackupConfig {
     }
 
     pub(crate) fn bucket(&self) -> BucketOptions {
-        BucketOptions {
-            endpoint: self.s3_endpoint.clone(),
-            region: self.s3_region.clone(),
-            environment: self.aws.clone(),
-        }
+        archive::bucket(&self.s3_endpoint, &self.s3_region, &self.aws)
     }
 }

@@ -49,6 +49,12 @@ pub enum ConfigError {
     /// Uses of keys would never, or hardly ever, be brought into the state.
     #[error("usage_interval_s is {0}, it must be between 1 and 60")]
     UsageInterval(u64),
+    /// A share that is none.
+    #[error("[traces] share is {0}, it must be between 0 and 1")]
+    TracesShare(String),
+    /// Files that are never full, or too large to be copied.
+    #[error("audit_file_mib is {0}, it must be between 1 and 64")]
+    AuditFile(u64),
     /// Backups that nobody could open.
     #[error(
         "[backup] needs recipients: `meridian backup key backup.key` makes one, name its `backup.key.pub`"
@@ -122,6 +128,14 @@ impl NodeConfig {
             if !(1..=604_800).contains(&backup.every_s) {
                 return Err(ConfigError::BackupInterval(backup.every_s));
             }
+        }
+        if let Some(traces) = &self.traces
+            && !(0.0..=1.0).contains(&traces.share)
+        {
+            return Err(ConfigError::TracesShare(traces.share.to_string()));
+        }
+        if !(1..=64).contains(&self.audit_file_mib) {
+            return Err(ConfigError::AuditFile(self.audit_file_mib));
         }
         match (1..=60).contains(&self.usage_interval_s) {
             true => Ok(()),

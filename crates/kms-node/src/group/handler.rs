@@ -7,9 +7,12 @@ use super::{Group, LEADER_CALL_TIMEOUT, RegionInput, leader::Leader, rules};
 use bytes::Bytes;
 use kms_raft::{Boot, KeyPin, NodePosition, PeerNodePosition};
 use kms_state::{OperatorKey, Proposal};
+use kms_transport::region_messages::{
+    RememberReply, RememberRequest, remember_reply::Answer as RememberAnswer,
+};
 use kms_transport::{
-    DeliverAnswer, ForwardAnswer, MembersOpinion, NodeHandler, Opinion, ReadIndexAnswer,
-    RegionHandler, RegionRefusal, Release, TlsPeer, async_trait,
+    DeliverAnswer, ForwardAnswer, KeepAuditRequest, MembersOpinion, NodeHandler, Opinion,
+    ReadIndexAnswer, RegionHandler, RegionRefusal, Release, TlsPeer, async_trait,
 };
 use kms_types::{KeyId, KeyState, NodeId, Region, Timestamp};
 
@@ -74,6 +77,10 @@ impl NodeHandler for Group {
         Ok(answer.into())
     }
 
+    async fn keep_audit(&self, from: NodeId, piece: KeepAuditRequest) -> Result<u64, String> {
+        self.core.records.keep_copy(from, piece).await
+    }
+
     async fn introduced(&self, node: NodeId, position: NodePosition) -> Opinion {
         self.core.opinion_with_address(node, position.boot).await
     }
@@ -93,6 +100,18 @@ impl NodeHandler for Group {
 
 #[async_trait]
 impl RegionHandler for Group {
+    async fn remember(&self, from: &TlsPeer, growth: RememberRequest) -> RememberReply {
+        let answer = match from {
+            TlsPeer::Node { region, node } => {
+                self.core.records.remember(region, *node, growth).await
+            }
+            TlsPeer::Operator => RememberAnswer::Refused("not a node".to_owned()),
+        };
+        RememberReply {
+            answer: Some(answer),
+        }
+    }
+
     async fn deliver(&self, from: &TlsPeer, message: Bytes) -> Result<(), RegionRefusal> {
         let answer = match self.core.find_leader(None) {
             None => DeliverAnswer::NotLeader(None),

@@ -45,8 +45,11 @@ use access::HeardLists;
 use kms_audit::{Answer, Question};
 use kms_raft::{Applied, KeyPin, NodePositions, Raft};
 use kms_state::Proposal;
-use kms_transport::{NodeCalls, Release, async_trait};
-use kms_types::NodeId;
+use kms_transport::{
+    KeepAuditRequest, NodeCalls, Release, async_trait,
+    region_messages::{RememberRequest, remember_reply::Answer as RememberAnswer},
+};
+use kms_types::{NodeId, Region};
 use read::ReadQueue;
 use std::{fmt, io, sync::Arc, time::Duration};
 use tokio::sync::{RwLock, mpsc, watch};
@@ -71,6 +74,21 @@ pub trait AuditRecords: Send + Sync {
 
     /// What the log has.
     async fn search(&self, question: Question) -> io::Result<Answer>;
+
+    /// What the copies of another node's full files have; none when there are none.
+    async fn search_copies(&self, _: NodeId, _: Question) -> io::Result<Option<Answer>> {
+        Ok(None)
+    }
+
+    /// Keeps a piece of a full file of another node; how much of the file is here then.
+    async fn keep_copy(&self, _: NodeId, _: KeepAuditRequest) -> Result<u64, String> {
+        Err("no copies are kept here".to_owned())
+    }
+
+    /// Remembers the next records of the log of another Region's node.
+    async fn remember(&self, _: &Region, _: NodeId, _: RememberRequest) -> RememberAnswer {
+        RememberAnswer::Refused("no log is remembered here".to_owned())
+    }
 }
 
 /// What a group is made of.

@@ -1,17 +1,27 @@
 //! What the audit logs of all nodes of the Region have: each node keeps the records of the calls
-//! that it answered.
+//! that it answered, and another one a copy of what is full.
 
 use futures::future::join_all;
-use kms_audit::{Answer, Question};
-use kms_raft::TypeConfig;
+use kms_audit::{Answer, FullFile, Question};
+use kms_raft::{TypeConfig, blocking};
+use kms_transport::KeepAuditRequest;
 use kms_types::NodeId;
 use openraft::{async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
-use std::{io, time::Duration};
+use std::{
+    fs::File,
+    io::{self, Read, Seek, SeekFrom},
+    path::PathBuf,
+    time::Duration,
+};
 
 use super::{Group, leader::Leader};
 
 /// Reading many files takes a while; who waits for longer asks for less.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The receiver's disk has a part in it.
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Of a file that is copied, at a time.
+const PIECE_BYTES: u64 = 1 << 20;
 
 /// What the nodes of the Region say.
 #[derive(Debug, Default)]
@@ -45,6 +55,74 @@ impl Group {
         self.core.records.search(question).await
     }
 
+    /// Asks this node for its copies of another one's full files; none when it has none.
+    pub async fn search_audit_copies(
+        &self,
+        of: NodeId,
+        question: Question,
+    ) -> io::Result<Option<Answer>> {
+        self.core.records.search_copies(of, question).await
+    }
+
+    /// Has another node keep a copy of a full file of this one: the next by its number that can.
+    /// None where there is no other.
+    pub async fn copy_audit_file(&self, file: &FullFile) -> io::Result<Option<NodeId>> {
+        let members = members(&self.core.raft.server_metrics().borrow_watched());
+        let own = self.core.node;
+        let (before, after): (Vec<NodeId>, Vec<NodeId>) =
+            members.into_iter().partition(|node| *node < own);
+        let others = after.into_iter().chain(before);
+        let mut failure = None;
+        for node in others.filter(|node| *node != own) {
+            match self.copy_to(node, file).await {
+                Ok(()) => return Ok(Some(node)),
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.map_or(Ok(None), Err)
+    }
+
+    /// True for a node of this Region.
+    pub fn has_member(&self, node: NodeId) -> bool {
+        self.core.peer(node).is_some()
+    }
+
+    async fn copy_to(&self, node: NodeId, file: &FullFile) -> io::Result<()> {
+        let peer = self.core.peer(node).ok_or(io::ErrorKind::NotFound)?;
+        let length_bytes = file.path().metadata()?.len();
+        let mut kept = None;
+        loop {
+            let offset_bytes = kept.unwrap_or_default();
+            let data = match kept {
+                // A part of it may be there.
+                None => Vec::new(),
+                Some(_) => {
+                    let path = file.path().to_owned();
+                    let piece = blocking(move || read_piece(path, offset_bytes)).await;
+                    piece.map_err(io::Error::other)??
+                }
+            };
+            let piece = KeepAuditRequest {
+                file: file.name().to_owned(),
+                length_bytes,
+                offset_bytes,
+                data: data.into(),
+            };
+            let call = self
+                .core
+                .client
+                .keep_audit(node, &peer, piece, COPY_TIMEOUT);
+            let now = call.await.map_err(io::Error::other)?;
+            if now >= length_bytes {
+                return Ok(());
+            }
+            if kept.is_some_and(|before| now <= before) {
+                return Err(io::Error::other("the other node takes no more of it"));
+            }
+            kept = Some(now);
+        }
+    }
+
     async fn search_one(&self, node: NodeId, question: &Question) -> Result<Answer, String> {
         // Not about leading: it tells this node from one that has to be called.
         match self.core.find_leader(Some(node)) {
@@ -62,6 +140,14 @@ impl Group {
             }
         }
     }
+}
+
+fn read_piece(path: PathBuf, offset_bytes: u64) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(offset_bytes))?;
+    let mut piece = Vec::new();
+    file.take(PIECE_BYTES).read_to_end(&mut piece)?;
+    Ok(piece)
 }
 
 fn members(metrics: &RaftServerMetrics<TypeConfig>) -> Vec<NodeId> {

@@ -1,7 +1,8 @@
 //! What a node opens, in this order: keys and certificates, ports, the audit log, storage,
 //! consensus. What is wrong with the first of them is said before anything is written.
 
-use kms_audit::{AuditLog, AuditOptions, Search};
+use kms_archive::{Archive, ArchiveError};
+use kms_audit::{AuditLog, AuditOptions, Copies, Memory, Retention, Search};
 use kms_crypto::{CryptoError, RecoveryKey, SigningKey};
 use kms_http::tls::ApiTls;
 use kms_ops::Settings;
@@ -27,6 +28,7 @@ use crate::{
     certificates::{Certificates, renew_own},
     clock::{Clock, SkewedClock, SystemClock},
     config::NodeConfig,
+    countersigned::RememberedLogs,
     data_dir::{self, DataDirError},
     disturbance::Disturbances,
     entropy::OsEntropy,
@@ -38,11 +40,14 @@ use crate::{
     root_keys::{self, KeyFiles},
     signing_keys::SigningKeys,
     space::Space,
+    traces::{Exporter, Traces},
 };
 
 /// Messages of other Regions that may wait for the leader's machine; more are refused and resent by
 /// their senders.
 const REGION_INBOX: usize = 4096;
+/// Of each remembered log: 64 million records in 2 GiB.
+const REMEMBERED_FILES: usize = 64;
 /// Audit files that a node of a local cluster keeps: nobody looks after its disk.
 const LOCAL_AUDIT_MIB: u64 = 1024;
 impl Node {
@@ -72,6 +77,8 @@ impl Node {
             None => Arc::new(SystemClock),
         };
         let backups = BackupPlan::open(&config, clock.clone()).map_err(NodeError::Backup)?;
+        let audit_archive = open_audit_archive(&config, clock.clone())?;
+        let (traces, traced) = open_traces(&config).unzip();
         let api = listen(config.listen.api, "api").await?;
         let health = match config.listen.health {
             Some(address) => Some(listen(address, "health").await?),
@@ -103,6 +110,9 @@ impl Node {
             clock: clock.clone(),
             region_inbox,
             audit: audit.clone(),
+            copies: copies_of_others(&config, &space),
+            memory: open_memory(&config, &space)?,
+            signing: signing.clone(),
         };
         let group = join_group(&config, storage, outside).await?;
         let certificates = Certificates::new(&config, tls.clone(), clock.clone());
@@ -113,6 +123,7 @@ impl Node {
             cluster,
             tls,
             snapshots,
+            traced,
             region_messages,
         };
         let keyring = Arc::new(RegionKeyRing::new(roots, signing.clone()));
@@ -135,6 +146,9 @@ impl Node {
             config,
             group,
             audit,
+            audit_archive,
+            covered: Arc::default(),
+            traces,
             clock,
             disturbances,
             signing,
@@ -154,6 +168,9 @@ struct Outside<'a> {
     clock: Arc<dyn Clock>,
     region_inbox: mpsc::Sender<RegionInput>,
     audit: AuditLog,
+    copies: Copies,
+    memory: Memory,
+    signing: Arc<SigningKeys>,
 }
 
 /// Starts consensus on the storage. The node takes no part in it before it is admitted.
@@ -168,6 +185,9 @@ async fn join_group(
         clock,
         region_inbox,
         audit,
+        copies,
+        memory,
+        signing,
     } = outside;
     let links = PeerLinks::new(config.region.clone(), config.incarnation, dialer.clone());
     // Read before consensus takes the storage over and applies more.
@@ -186,7 +206,9 @@ async fn join_group(
         .map_err(|e| NodeError::Raft(e.to_string()))?;
     let recorder = ForwardedChanges {
         audit,
+        remembered: Arc::new(RememberedLogs { memory, signing }),
         search: Arc::new(Search::new(audit_directory(config))),
+        copies: Arc::new(copies),
         region: config.region.clone(),
         applied: storage.applied.clone(),
     };
@@ -291,15 +313,67 @@ fn audit_directory(config: &NodeConfig) -> PathBuf {
     config.data_dir.join("audit")
 }
 
-fn open_audit(config: &NodeConfig, space: &Space) -> Result<AuditLog, NodeError> {
-    let dir = audit_directory(config);
-    data_dir::private_dir(&dir)?;
+/// How much of an audit log stays, this node's and each of which it has copies.
+pub(super) fn audit_retention(config: &NodeConfig) -> Retention {
     let keep_mib = config
         .audit_keep_mib
         .or_else(|| config.local.as_ref().map(|_| LOCAL_AUDIT_MIB));
+    Retention {
+        most_bytes: keep_mib.map(|mib| mib << 20),
+        days: config.audit_keep_days,
+    }
+}
+
+/// What records of other nodes leave free. More than calls need: their own records come first.
+fn reserve_of_others(space: &Space) -> u64 {
+    2 * space.reserve_bytes()
+}
+
+fn copies_of_others(config: &NodeConfig, space: &Space) -> Copies {
+    let directory = config.data_dir.join("audit-copies");
+    Copies::new(directory, audit_retention(config), reserve_of_others(space))
+}
+
+fn open_memory(config: &NodeConfig, space: &Space) -> Result<Memory, NodeError> {
+    let directory = config.data_dir.join("remembered");
+    let opened = Memory::open(&directory, REMEMBERED_FILES, reserve_of_others(space));
+    let failed = |source| DataDirError::Io {
+        path: directory.clone(),
+        source,
+    };
+    Ok(opened.map_err(failed)?)
+}
+
+fn open_audit_archive(
+    config: &NodeConfig,
+    clock: Arc<dyn Clock>,
+) -> Result<Option<Archive>, NodeError> {
+    let Some(archive) = &config.audit_archive else {
+        return Ok(None);
+    };
+    let writer = format!("{}-audit-{}", config.region, config.node);
+    let clock = Arc::new(move || clock.now());
+    let opened = Archive::open(archive.to.clone(), &writer, &archive.bucket(), clock);
+    let failed = |error: ArchiveError| NodeError::AuditArchive(error.into());
+    opened.map(Some).map_err(failed)
+}
+
+/// Calls are answered without a collector as well.
+fn open_traces(config: &NodeConfig) -> Option<(Traces, Exporter)> {
+    let traces = config.traces.as_ref()?;
+    let opened = Traces::open(traces, &config.region, config.node);
+    opened
+        .inspect_err(|error| tracing::warn!(%error, "nobody is told what calls go through"))
+        .ok()
+}
+
+fn open_audit(config: &NodeConfig, space: &Space) -> Result<AuditLog, NodeError> {
+    let dir = audit_directory(config);
+    data_dir::private_dir(&dir)?;
     let options = AuditOptions {
-        keep_bytes: keep_mib.map(|mib| mib << 20),
+        rotate_bytes: config.audit_file_mib << 20,
         reserve_bytes: space.audit_reserve_bytes(),
+        new_id: (&mut OsEntropy as &mut dyn Entropy).array(),
         ..AuditOptions::default()
     };
     Ok(AuditLog::open_with(dir, config.node, options)?)

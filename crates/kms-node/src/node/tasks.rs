@@ -11,12 +11,14 @@ use std::{
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use super::{Ending, Inlets, Node, NodeError};
+use super::{Ending, Inlets, Node, NodeError, open::audit_retention};
 use crate::{
     access_keys::AccessKeys,
     admin::Admin,
+    audit_files::AuditFiles,
     backup::ScheduledBackups,
     calls::Calls,
+    countersigned::Countersigning,
     credentials::ConfiguredCredentials,
     decide::Decider,
     domain_keys::Rewrapping,
@@ -96,6 +98,7 @@ impl Node {
             cluster,
             tls,
             snapshots,
+            traced,
             region_messages,
         } = inlets;
         let mut tasks = Tasks {
@@ -152,6 +155,30 @@ impl Node {
         self.start_group_tasks(&mut tasks);
         tasks.add(region.task);
         self.start_leader_tasks(&mut tasks);
+
+        tasks.add_endless(
+            Countersigning {
+                node: self.config.node,
+                audit: self.audit.clone(),
+                group: self.group.clone(),
+                link: self.link.clone(),
+                signing: self.signing.clone(),
+                covered: self.covered.clone(),
+            }
+            .run(),
+        );
+        if let Some(exporter) = traced {
+            tasks.add_endless(exporter.run());
+        }
+
+        let audit_files = AuditFiles {
+            audit: self.audit.clone(),
+            group: self.group.clone(),
+            region: self.config.region.clone(),
+            retention: audit_retention(&self.config),
+            archive: self.audit_archive.clone(),
+        };
+        tasks.add_endless(audit_files.run());
 
         // The API comes last: what calls need is running by now.
         let service = Arc::new(self.service(region.handle, access_keys.configured.clone()));
@@ -306,6 +333,7 @@ impl Node {
             unidentified: unidentified.clone(),
             calls: calls.clone(),
             space: self.space.clone(),
+            covered: self.covered.clone(),
             certificates: self.certificates.clone(),
             backups: self.backups.clone(),
         };
@@ -327,6 +355,7 @@ impl Node {
             metrics: Arc::new(metrics),
             unidentified,
             calls,
+            traces: self.traces.clone(),
         }
     }
 }

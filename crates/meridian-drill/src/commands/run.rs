@@ -1,8 +1,10 @@
 //! `meridian drill run` and its short forms: flags, the cluster, the files of a run.
 
 use clap::Args;
+use kms_client::AwsEnvironment;
 use kms_types::{NodeId, Region};
 use meridian_local::{
+    confirm::{ConfirmArgs, Cost},
     control,
     environment::Environment,
     layout::DataDir,
@@ -23,13 +25,16 @@ use crate::{
     definition::{Definition, Part, Targets, Time},
     engine::{self, Run},
     error::{Error, SetupError},
+    ground::Ground,
     history, html,
     interrupt::interrupts,
     junit,
     observer::Observer,
     parts,
+    plan::Plan,
     report::Report,
     series::Series,
+    site::Site,
     store::RunDir,
     terminal::Paint,
     verdict::Verdict,
@@ -45,6 +50,15 @@ pub(super) struct RunFlags {
     /// Use the local cluster that runs in --data-dir instead of one of the drill's own.
     #[arg(long)]
     use_running: bool,
+    /// Run on a deployment that applications may use: this file says where it is and what the drill
+    /// may do there. See docs/operations/drills.md.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "data_dir", "fresh"])]
+    on: Option<PathBuf>,
+    /// With --on: show every step and command, and do nothing.
+    #[arg(long, requires = "on")]
+    dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     /// The directory of the cluster to use, or to make [default: below the report].
     #[arg(long, value_name = "DIR", env = "MERIDIAN_DATA_DIR")]
     data_dir: Option<PathBuf>,
@@ -115,14 +129,14 @@ struct Shape {
         long,
         value_delimiter = ',',
         value_name = "REGION,...",
-        conflicts_with = "use_running"
+        conflicts_with_all = ["use_running", "on"]
     )]
     regions: Vec<Region>,
     /// Nodes per Region of the drill's own cluster [default: as the definition says, or 3].
-    #[arg(long, conflicts_with = "use_running")]
+    #[arg(long, conflicts_with_all = ["use_running", "on"])]
     nodes: Option<NodeId>,
     /// Add a witness Region to the drill's own cluster.
-    #[arg(long, value_name = "REGION", num_args = 0..=1, default_missing_value = "eu-central-1", conflicts_with = "use_running")]
+    #[arg(long, value_name = "REGION", num_args = 0..=1, default_missing_value = "eu-central-1", conflicts_with_all = ["use_running", "on"])]
     witness: Option<Region>,
 }
 
@@ -213,13 +227,30 @@ impl RunFlags {
 }
 
 /// Runs `definition` once or as often as the flags say; an error if anything was not as promised.
-pub(super) async fn run(definition: Definition, args: &RunFlags) -> Result<(), Error> {
+pub(super) async fn run(
+    definition: Definition,
+    args: &RunFlags,
+    aws: &AwsEnvironment,
+) -> Result<(), Error> {
     let definition = args.apply(definition)?;
+    if let Some(path) = &args.on {
+        let site = Site::read(path, aws)?;
+        let plan = Plan::new(&definition, &site)?;
+        if args.dry_run {
+            say!("{plan}.");
+            return Ok(());
+        }
+        args.confirm.of(&Cost {
+            losses: vec![plan.to_string()],
+            name: site.name().to_owned(),
+        })?;
+    }
     let store = RunDir::create(&args.store, &definition.name)?;
     let interrupt = interrupts()?;
     let runner = Runner {
         definition: &definition,
         args,
+        aws,
         interrupt: &interrupt,
     };
     match args.repeat {
@@ -231,6 +262,7 @@ pub(super) async fn run(definition: Definition, args: &RunFlags) -> Result<(), E
 struct Runner<'a> {
     definition: &'a Definition,
     args: &'a RunFlags,
+    aws: &'a AwsEnvironment,
     interrupt: &'a CancellationToken,
 }
 
@@ -266,7 +298,7 @@ impl Runner<'_> {
     async fn series(&self, store: &RunDir, times: u32) -> Result<(), Error> {
         let first_seed = self.first_seed();
         let mut series = Series::new(&self.definition.name, first_seed, times);
-        let mut environment: Option<Environment> = None;
+        let mut environment: Option<Ground> = None;
         let mut reports = Vec::new();
         let mut ended = Ok(());
         for number in 0..times {
@@ -338,14 +370,21 @@ impl Runner<'_> {
         self.args.keep || report.verdict == Verdict::Failed
     }
 
-    async fn open(&self, store: &RunDir, observer: &Observer) -> Result<Environment, Error> {
+    async fn open(&self, store: &RunDir, observer: &Observer) -> Result<Ground, Error> {
+        if let Some(path) = &self.args.on {
+            let site = Site::read(path, self.aws)?;
+            return match site.serves().await {
+                true => Ok(Ground::Site(Box::new(site))),
+                false => Err(SetupError::NotServing.into()),
+            };
+        }
         let dir = self.args.data_dir.clone();
         if self.args.use_running {
             let dir = DataDir::new(&dir.unwrap_or_else(|| ".meridian/local".into()))?;
             let environment = Environment::running(dir)?;
             // What is down before the first fault would be taken for a finding.
             return match control::report(&environment.dir).await?.serves() {
-                true => Ok(environment),
+                true => Ok(Ground::Local(environment)),
                 false => Err(SetupError::NotServing.into()),
             };
         }
@@ -370,14 +409,14 @@ impl Runner<'_> {
         let environment =
             Environment::temporary(dir, &spec, Carriage::Supervisor, self.interrupt).await?;
         observer.event("every Region serves");
-        Ok(environment)
+        Ok(Ground::Local(environment))
     }
 
     /// Runs the experiment once and writes everything down.
     async fn run(
         &self,
         seed: u64,
-        environment: &Environment,
+        environment: &Ground,
         observer: &Arc<Observer>,
         store: &RunDir,
     ) -> Result<Ended, Error> {

@@ -297,8 +297,13 @@ fn every_definition_of_the_document_is_one() {
         .skip(1)
         .filter_map(|rest| rest.split("```").next())
         .collect();
-    assert_eq!(texts.len(), 2);
-    for text in texts {
+    let (drills, sites): (Vec<&str>, Vec<&str>) =
+        texts.iter().partition(|text| text.starts_with("version"));
+    assert_eq!((drills.len(), sites.len()), (2, 1));
+    for text in drills {
         Definition::parse(text).unwrap();
+    }
+    for text in sites {
+        crate::site::parse(text).unwrap();
     }
 }

@@ -78,23 +78,20 @@ impl Context<'_> {
 
     async fn called(&self, probe: &Probe) -> Result<Called, Error> {
         let region = self.region(&probe.at.place)?;
-        let (name, endpoint) = match probe.at.nodes {
-            // Through the gateway, which passes over nodes that do not serve, as it does for any
-            // client.
-            Selector::All => (region.to_string(), self.environment.cluster().endpoint()),
+        let one = std::slice::from_ref(&region);
+        let observer = Arc::clone(&self.observer);
+        let (name, callers) = match probe.at.nodes {
+            // As any client, which is passed over nodes that do not serve.
+            Selector::All => (region.to_string(), self.environment.callers(one, observer)),
             Selector::Id(_) | Selector::Leader => {
                 let nodes = self.resolve(&probe.at).await?;
                 let cluster = self.environment.cluster();
                 let found = cluster.nodes().find(|(key, _)| nodes.first() == Some(key));
                 let (key, plan) = found.ok_or_else(|| StepError::NoNode(probe.at.clone()))?;
-                (key.to_string(), format!("http://{}", plan.api()))
+                let endpoint = format!("http://{}", plan.api());
+                (key.to_string(), Callers::new(&endpoint, one, observer))
             }
         };
-        let callers = Callers::new(
-            &endpoint,
-            std::slice::from_ref(&region),
-            Arc::clone(&self.observer),
-        );
         Ok(Called {
             region,
             name,

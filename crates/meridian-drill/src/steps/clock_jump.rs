@@ -5,7 +5,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use kms_http::ClientError;
 use kms_transport::admin_messages::{ClockReply, ClockRequest};
 use kms_types::Region;
-use meridian_local::{node_fault::NodeFault, operator::Operator};
+use meridian_local::node_fault::NodeFault;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -157,7 +157,7 @@ impl Context<'_> {
     async fn called_once(
         &self,
         region: &Region,
-        operation: &str,
+        operation: &'static str,
         body: Value,
     ) -> Result<Value, Error> {
         let answer: Result<Value, ClientError> = self.callers.once(region, operation, body).await;
@@ -166,7 +166,7 @@ impl Context<'_> {
 
     async fn region_clock(&self, region: &Region) -> Result<ClockReply, Error> {
         let plan = self.plan_of(region)?;
-        let operator = Operator::of_cluster(&self.environment.dir)?;
+        let operator = self.environment.operator()?;
         let mut leader = operator.connect_leader(&plan).await?;
         let clock = leader.clock(ClockRequest {}).await;
         Ok(clock.map_err(StepError::CommandRefused)?)

@@ -40,10 +40,10 @@ impl Context<'_> {
         );
         // All of them are down before the first disk is copied: copies of different moments would
         // not be one state of the Region.
-        ended(&self.environment.dir, &nodes).await?;
+        ended(self.environment.dir()?, &nodes).await?;
         for node in &nodes {
-            let from = self.data(node);
-            let to = self.copy_of(node);
+            let from = self.data(node)?;
+            let to = self.copy_of(node)?;
             copy_tree(&from, &to)?;
         }
         self.bring_up(Action::Start, nodes).await?;
@@ -55,7 +55,10 @@ impl Context<'_> {
     pub(super) async fn restore(&mut self, place: &Place) -> Result<(), Error> {
         let region = self.region(place)?;
         let nodes = self.nodes_of(&region);
-        if let Some(node) = nodes.iter().find(|node| !self.copy_of(node).exists()) {
+        if let Some(node) = nodes
+            .iter()
+            .find(|node| !self.copy_of(node).is_ok_and(|copy| copy.exists()))
+        {
             return Err(StepError::NoSnapshot(node.clone()).into());
         }
         self.disturbance_begins();
@@ -69,11 +72,11 @@ impl Context<'_> {
             Ill::Down,
             at_ms,
         );
-        ended(&self.environment.dir, &nodes).await?;
+        ended(self.environment.dir()?, &nodes).await?;
         for node in &nodes {
-            let data = self.data(node);
+            let data = self.data(node)?;
             fs::remove_dir_all(&data).map_err(io_error("remove", &data))?;
-            copy_tree(&self.copy_of(node), &data)?;
+            copy_tree(&self.copy_of(node)?, &data)?;
         }
         // Before a node starts: from its first answer on, nothing that the Region says proves
         // anything.
@@ -127,14 +130,14 @@ impl Context<'_> {
         Ok(())
     }
 
-    fn data(&self, node: &NodeKey) -> PathBuf {
-        self.environment.dir.node(node).join("data")
+    fn data(&self, node: &NodeKey) -> Result<PathBuf, Error> {
+        Ok(self.environment.dir()?.node(node).join("data"))
     }
 
-    fn copy_of(&self, node: &NodeKey) -> PathBuf {
-        snapshots(self.environment.dir.root())
+    fn copy_of(&self, node: &NodeKey) -> Result<PathBuf, Error> {
+        Ok(snapshots(self.environment.dir()?.root())
             .join(node.region.as_str())
-            .join(node.id.to_string())
+            .join(node.id.to_string()))
     }
 }
 

@@ -10,7 +10,9 @@ use crate::{
     engine::Traffic,
     error::{Error, StepError},
     figures::{self, Seen},
+    ground::Ground,
     in_force::Ill,
+    keys,
     latency::percentile,
     ledger::Outcome,
     recovery::{self, Kind, Moment},
@@ -55,6 +57,19 @@ impl Context<'_> {
             std::mem::replace(&mut self.findings.rpo.missing_during_loss, before);
         self.judge(targets);
         self.delete_snapshots();
+        self.delete_keys().await;
+    }
+
+    /// Others use a deployment as well: nothing of the drill stays there.
+    async fn delete_keys(&mut self) {
+        if matches!(self.environment, Ground::Site(_)) {
+            let left = keys::schedule_deletions(&self.callers, &self.keys.all()).await;
+            self.findings.checks.none(
+                "the drill's keys are scheduled for deletion",
+                &left,
+                "in 7 days",
+            );
+        }
     }
 
     async fn recover(&mut self) -> Result<(), Error> {
@@ -79,6 +94,11 @@ impl Context<'_> {
             return Ok(());
         }
         self.observer.event("mending what is still broken");
+        let limit = match self.environment {
+            Ground::Local(_) => MEND_TIMEOUT,
+            // Frozen machines first, then those that are down.
+            Ground::Site(site) => MEND_TIMEOUT + 2 * site.patience(),
+        };
         let mending = async {
             // Links and disks before processes: a node that starts on a full disk ends again.
             if self.faults.any_to_heal() {
@@ -93,9 +113,9 @@ impl Context<'_> {
             Ok(())
         };
 
-        tokio::time::timeout(MEND_TIMEOUT, mending)
+        tokio::time::timeout(limit, mending)
             .await
-            .unwrap_or_else(|_| Err(StepError::NotMended(MEND_TIMEOUT).into()))
+            .unwrap_or_else(|_| Err(StepError::NotMended(limit).into()))
     }
 
     /// What clients felt until `end_ms`, and how long they waited in general.
@@ -168,6 +188,7 @@ impl Context<'_> {
             // Calls to whoever is still away would be waited for.
             let _ = tokio::time::timeout(STOP_TIMEOUT, traffic.stop()).await;
         }
+        self.delete_keys().await;
         self.observe_outages(end_ms);
         self.count_changes();
         // Without the final checks nobody knows whether a target was reached.

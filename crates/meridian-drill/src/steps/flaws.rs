@@ -78,7 +78,7 @@ impl Context<'_> {
         self.disturbance_begins();
         let what = fault.to_string();
         let at_ms = self.observer.event(what.clone());
-        control::request(&self.environment.dir, &Request::FailCalls { fault }).await?;
+        control::request(self.environment.dir()?, &Request::FailCalls { fault }).await?;
         self.faults.calls_fail(what, at_ms);
         Ok(())
     }
@@ -111,7 +111,7 @@ impl Context<'_> {
             fault,
             nodes: nodes.to_vec(),
         };
-        control::request(&self.environment.dir, &request).await?;
+        control::request(self.environment.dir()?, &request).await?;
         Ok(())
     }
 }

@@ -194,7 +194,7 @@ impl Context<'_> {
         };
         let from = regions(&sides.from);
         let to = regions(&sides.to);
-        faults::disturb(&self.environment.dir, fault, sides, way).await?;
+        faults::disturb(self.environment.dir()?, fault, sides, way).await?;
         let links = from
             .iter()
             .flat_map(|a| to.iter().map(move |b| Link::between(a, b)));
@@ -228,7 +228,7 @@ impl Context<'_> {
     /// Mends every link, disk and clock. Nodes that ended for want of room are started, and not
     /// waited for.
     pub(super) async fn heal_all(&mut self) -> Result<(), Error> {
-        faults::mend(&self.environment.dir, None).await?;
+        faults::mend(self.environment.dir()?, None).await?;
         let at_ms = self.observer.event("every link, disk and clock is mended");
         self.faults.calls_pass(at_ms);
         self.faults.healed(|_| true, at_ms);
@@ -244,7 +244,7 @@ impl Context<'_> {
             .flat_map(|region| self.nodes_of(region))
             .collect();
         faults::mend(
-            &self.environment.dir,
+            self.environment.dir()?,
             Some(Sides {
                 from: self.nodes_of(a),
                 to,

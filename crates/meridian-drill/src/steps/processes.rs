@@ -3,10 +3,9 @@
 
 use kms_transport::admin_messages as messages;
 use meridian_local::{
-    clock, control,
+    clock,
     node_key::NodeKey,
-    operator::Operator,
-    protocol::{Action, Request},
+    protocol::Action,
     span::Span,
     target::{Selector, Target},
 };
@@ -142,14 +141,10 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// The supervisor takes a node for ready only after the process that it asked for has answered.
     pub(super) async fn ready(&self, node: &NodeKey) -> Result<(), Error> {
         let until = Instant::now() + RESTART_TIMEOUT;
         loop {
-            let report = control::report(&self.environment.dir).await?;
-            if report.nodes().any(|(region, seen)| {
-                region.name == node.region && seen.id == node.id && seen.ready
-            }) {
+            if self.environment.is_ready(node).await? {
                 return Ok(());
             }
             if Instant::now() > until {
@@ -164,7 +159,7 @@ impl Context<'_> {
     pub(super) async fn transfer_leader(&mut self, place: &Place) -> Result<(), Error> {
         let region = self.region(place)?;
         let plan = self.plan_of(&region)?;
-        let operator = Operator::of_cluster(&self.environment.dir)?;
+        let operator = self.environment.operator()?;
         // For a `wait-until` that follows: the node that leads now is not a new leader.
         if let Some(leader) = operator.leader(&self.environment.cluster(), &region).await {
             let succession = self.succession(&region, Some(leader))?;
@@ -184,7 +179,7 @@ impl Context<'_> {
     pub(super) async fn advance_clock(&mut self, by: Span) -> Result<(), Error> {
         self.observer
             .event(format!("moving the time of every Region forward by {by}"));
-        clock::move_forward(&self.environment.dir, by, CLOCK_TIMEOUT).await?;
+        clock::move_forward(self.environment.dir()?, by, CLOCK_TIMEOUT).await?;
         Ok(())
     }
 
@@ -203,7 +198,8 @@ impl Context<'_> {
         let region = self.region(&aim.place)?;
         let leader = match aim.is_leader() {
             true => {
-                Operator::of_cluster(&self.environment.dir)?
+                self.environment
+                    .operator()?
                     .leader(&self.environment.cluster(), &region)
                     .await
             }
@@ -218,12 +214,7 @@ impl Context<'_> {
     }
 
     pub(super) async fn act(&self, action: Action, nodes: &[NodeKey]) -> Result<(), Error> {
-        let request = Request::Fault {
-            action,
-            nodes: nodes.to_vec(),
-        };
-        control::request(&self.environment.dir, &request).await?;
-        Ok(())
+        self.environment.act(action, nodes).await
     }
 
     /// Nodes in words: a whole Region by its name.

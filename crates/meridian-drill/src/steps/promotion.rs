@@ -3,7 +3,7 @@
 
 use kms_transport::admin_messages as messages;
 use kms_types::Region;
-use meridian_local::operator::{Operator, PromotedKey};
+use meridian_local::operator::PromotedKey;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use crate::{
     definition::{Expect, Promote, UpdatePrimary},
     error::{Error, StepError},
     figures::{Stretch, keep_longest},
+    ground::Ground,
     keys::DrillKey,
 };
 
@@ -78,7 +79,7 @@ impl Context<'_> {
         to: &Region,
         keys: &[DrillKey],
     ) -> Result<(), Error> {
-        let asked = self.ask_to_promote(wanted, from, to).await;
+        let asked = self.ask_to_promote(wanted, from, to, keys).await;
         for key in keys {
             let seen = catch_up::shared(&self.callers, to, key).await;
             if seen.is_none_or(|seen| seen.primary != to.as_str()) {
@@ -99,31 +100,39 @@ impl Context<'_> {
         wanted: &Promote,
         from: &Region,
         to: &Region,
+        keys: &[DrillKey],
     ) -> Result<Vec<PromotedKey>, Error> {
-        let operator = Operator::of_cluster(&self.environment.dir)?;
+        use messages::region_promote_request::What;
+
+        // Others use a deployment as well: a drill moves its own keys there, and nobody else's.
+        let what: Vec<What> = match self.environment {
+            Ground::Local(_) => vec![What::LostRegion(from.to_string())],
+            Ground::Site(_) => keys.iter().map(|key| What::Key(key.id.clone())).collect(),
+        };
+        let operator = self.environment.operator()?;
         let plan = self.plan_of(to)?;
         let confirmed = wanted.without_majority && wanted.confirm;
-        let request = messages::RegionPromoteRequest {
-            what: Some(messages::region_promote_request::What::LostRegion(
-                from.to_string(),
-            )),
-            unsafe_without_majority: wanted.without_majority,
-            confirmation: if confirmed {
-                to.to_string()
-            } else {
-                String::new()
-            },
-            // Signed by the client.
-            order: None,
-            // The nodes of a local cluster have it.
-            recovery_key: Vec::new(),
+        let confirmation = match confirmed {
+            true => to.to_string(),
+            false => String::new(),
         };
         let mut client = operator.connect_leader(&plan).await?;
-        let reply = client
-            .region_promote(request)
-            .await
-            .map_err(StepError::CommandRefused)?;
-        Ok(reply.keys.into_iter().map(PromotedKey::from).collect())
+        let mut promoted = Vec::new();
+        for what in what {
+            let request = messages::RegionPromoteRequest {
+                what: Some(what),
+                unsafe_without_majority: wanted.without_majority,
+                confirmation: confirmation.clone(),
+                // Signed by the client.
+                order: None,
+                // The nodes of a local cluster have it, and others keep what they have.
+                recovery_key: Vec::new(),
+            };
+            let reply = client.region_promote(request).await;
+            let reply = reply.map_err(StepError::CommandRefused)?;
+            promoted.extend(reply.keys.into_iter().map(PromotedKey::from));
+        }
+        Ok(promoted)
     }
 
     async fn promotion_is_refused(
@@ -135,7 +144,7 @@ impl Context<'_> {
         let keys = self.keys.led_by(from);
         // Either the whole command is refused, as without its confirmation, or each key with a
         // reason.
-        let words = match self.ask_to_promote(wanted, from, to).await {
+        let words = match self.ask_to_promote(wanted, from, to, &keys).await {
             Ok(said) => {
                 if let Some(promoted) = said.iter().find(|key| key.promoted) {
                     return Err(StepError::Promoted(promoted.key.clone()).into());

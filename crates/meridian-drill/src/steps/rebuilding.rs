@@ -31,7 +31,12 @@ impl Context<'_> {
         self.observer.went_back(&region);
         self.excluded.insert(region.clone());
         self.update_changes();
-        turn_out(&self.environment.dir, &region, &ConfirmArgs::typed(&region)).await?;
+        turn_out(
+            self.environment.dir()?,
+            &region,
+            &ConfirmArgs::typed(&region),
+        )
+        .await?;
         let at_ms = self
             .observer
             .event(format!("{region} is removed, and its data deleted"));
@@ -47,7 +52,7 @@ impl Context<'_> {
             },
             wait: wanted.within.duration(),
         };
-        let plan = let_in(&self.environment.dir, newcomer).await?;
+        let plan = let_in(self.environment.dir()?, newcomer).await?;
         self.environment.refresh()?;
         self.observer.event(format!(
             "{region} is let in as incarnation {}, serves and votes",

@@ -21,7 +21,7 @@ impl Context<'_> {
             let key = key.id.clone();
             return Err(StepError::StillPrimary { region, key }.into());
         }
-        let dir = self.environment.dir.clone();
+        let dir = self.environment.dir()?.clone();
         let backup = dir.root().join(format!("{region}.backup"));
         // What is acknowledged after a backup is lost with the disks, and so is what the last disk
         // has not heard of yet. How long that is, is not judged here: nothing changes meanwhile.

@@ -9,7 +9,6 @@ use meridian_local::{
     generate::{certificate, free_node},
     layout::{NodePlan, RegionPlan},
     node_key::NodeKey,
-    operator::Operator,
     probe::Probe,
     protocol::{Action, Request},
     regions::ended,
@@ -71,8 +70,8 @@ impl Context<'_> {
         );
         // Until probes have seen it the Region counts as whole.
         let _ = tokio::time::timeout(NOTICE_TIMEOUT, self.prober.broken(&node.region)).await;
-        ended(&self.environment.dir, std::slice::from_ref(node)).await?;
-        let data = self.environment.dir.node(node).join("data");
+        ended(self.environment.dir()?, std::slice::from_ref(node)).await?;
+        let data = self.environment.dir()?.node(node).join("data");
         std::fs::remove_dir_all(&data).map_err(io_error("remove", &data))?;
         Ok(())
     }
@@ -84,7 +83,7 @@ impl Context<'_> {
         // Not the old one's number: its votes and its place in the log are not the new one's.
         let plan = free_node(last + 1, &mut OsEntropy)?;
         let new = NodeKey::new(&old.region, plan.id);
-        certificate(&self.environment.dir, &new)?;
+        certificate(self.environment.dir()?, &new)?;
         Ok((new, plan))
     }
 
@@ -96,7 +95,7 @@ impl Context<'_> {
     /// The supervisor runs these nodes from now on, and the gateway routes to them.
     async fn set_region(&self, plan: &RegionPlan) -> Result<(), Error> {
         control::request(
-            &self.environment.dir,
+            self.environment.dir()?,
             &Request::SetRegion { plan: plan.clone() },
         )
         .await?;
@@ -143,7 +142,7 @@ impl Context<'_> {
     }
 
     pub(super) async fn region_leader(&self, region: &Region) -> Result<AdminClient, Error> {
-        let operator = Operator::of_cluster(&self.environment.dir)?;
+        let operator = self.environment.operator()?;
         let plan = self.plan_of(region)?;
         let until = Instant::now() + LEADER_TIMEOUT;
         loop {
@@ -205,7 +204,9 @@ impl Context<'_> {
 
     /// Deletes what `snapshot` steps put aside.
     pub(super) fn delete_snapshots(&self) {
-        let _ = std::fs::remove_dir_all(snapshots(self.environment.dir.root()));
+        if let Ok(dir) = self.environment.dir() {
+            let _ = std::fs::remove_dir_all(snapshots(dir.root()));
+        }
     }
 }
 

@@ -36,7 +36,7 @@ impl Context<'_> {
         region: &Region,
         old: Option<NodeId>,
     ) -> Result<Succession, Error> {
-        let operator = Operator::of_cluster(&self.environment.dir)?;
+        let operator = self.environment.operator()?;
         let plan = self.plan_of(region)?;
         let others = plan.nodes.iter().filter(|node| {
             Some(node.id) != old && self.faults.is_well(&NodeKey::new(region, node.id))

@@ -128,7 +128,7 @@ impl Context<'_> {
         let until = Instant::now() + within.duration();
         let mut since = Instant::now();
         while since.elapsed() < EXCLUDED_FOR {
-            let report = control::report(&self.environment.dir).await?;
+            let report = control::report(self.environment.dir()?).await?;
             let silent = |node: &NodeReport| node.process == ProcessState::Running && !node.ready;
             let excluded = report
                 .region(region)

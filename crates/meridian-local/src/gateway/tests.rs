@@ -15,7 +15,7 @@ use std::{
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::layout::{Came, NodePlan, VERSION};
+use crate::layout::{self, Came, NodePlan, VERSION};
 
 const SCOPE: &str = "AWS4-HMAC-SHA256 Credential=test/20260203/eu-west-1/kms/aws4_request, SignedHeaders=host, Signature=00";
 
@@ -24,6 +24,7 @@ fn region(name: &str, ports: &[u16]) -> RegionPlan {
         .zip(ports)
         .map(|(id, port)| NodePlan {
             id,
+            host: layout::this_machine(),
             api: *port,
             cluster: 1,
         })

@@ -3,7 +3,10 @@
 //!
 //! Each node has the records of the calls that it answered, so that an answer says whose it lacks.
 
+mod prove;
+mod signers;
 mod table;
+mod verify;
 
 pub(super) use table::ago;
 
@@ -56,6 +59,34 @@ pub enum AuditCommand {
   meridian audit tail --key alias/payments --event Decrypt --context tenant=blue
   meridian audit tail -n 1000 --since 2h --json > records.json")]
     Tail(TailArgs),
+    /// Whether records were changed, dropped, moved or added, by what other Regions remember.
+    #[command(after_help = "Examples:
+  meridian audit verify                                  every node of the local cluster
+  meridian audit verify --log copies/node-1/audit --remembered copies/witness/remembered")]
+    Verify(verify::VerifyArgs),
+    /// Writes a record and the proof that the log has it, for somebody who sees nothing else.
+    #[command(after_help = "Examples:
+  meridian audit prove 4c1b9d5e-1f0a-4f0e-9c4e-0b9f3a2d7c11     by the record's eventID")]
+    Prove(prove::ProveArgs),
+    /// Checks such a proof. Needs neither the log nor the deployment.
+    #[command(after_help = "Examples:
+  meridian audit keys > keys                             once, from the deployment
+  meridian audit check 4c1b9d5e-....json 4c1b9d5e-....tlog-proof --keys keys")]
+    Check(prove::CheckArgs),
+    /// The public key of each Region, for `verify` and `check`.
+    #[command(after_help = "Examples:
+  meridian audit keys > keys")]
+    Keys(KeysArgs),
+}
+
+/// Flags of `audit keys`.
+#[derive(Debug, Args)]
+pub struct KeysArgs {
+    #[command(flatten)]
+    access: AccessArgs,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 /// Where and when to look.
@@ -133,8 +164,26 @@ pub async fn run(command: &AuditCommand) -> Result<(), Failure> {
             let refused = Term::new(TermKind::Refused, "");
             events(args, vec![refused], false).await
         }
+        AuditCommand::Verify(args) => verify::run(args),
+        AuditCommand::Prove(args) => prove::prove(args),
+        AuditCommand::Check(args) => prove::check(args),
+        AuditCommand::Keys(args) => keys(args).await,
         AuditCommand::Tail(args) => events(&args.events, Vec::new(), args.follow).await,
     }
+}
+
+async fn keys(args: &KeysArgs) -> Result<(), Failure> {
+    let views = args.access.open()?.views().await?;
+    let keys = views
+        .into_iter()
+        .map(|view| (view.region, view.signing_key));
+    let keys: BTreeMap<String, String> = keys.filter(|(_, key)| !key.is_empty()).collect();
+    say::answer(args.json, &json!({ "keys": keys }), || {
+        for (region, key) in &keys {
+            say!("{region} {key}");
+        }
+    });
+    Ok(())
 }
 
 async fn who(args: &WhoArgs) -> Result<(), Failure> {
@@ -417,18 +466,23 @@ impl Asked {
             let answers = self.ask_nodes(question, key).await;
             for ((region, node, _), answer) in self.nodes.iter().zip(answers) {
                 let answer = answer.and_then(|reply| {
-                    let answer = serde_json::from_slice(&reply.answer)
-                        .map_err(|error| Failure::OtherAnswer(error.to_string()))?;
+                    let answer = read(&reply)?;
                     found.keys.push(reply);
                     Ok(answer)
                 });
-                match answer {
-                    Ok(Answer::Events(part)) => events.push(part),
-                    Ok(Answer::Uses(part)) => uses.push(part),
+                let answer = match answer {
+                    Ok(answer) => Some(answer),
                     Err(error) => {
-                        found.miss(region, *node, error.explain());
+                        let (why, copied) = self.ask_copies(question, key, region, *node).await;
+                        found.miss(region, *node, why.unwrap_or_else(|| error.explain()));
                         first_error.get_or_insert(error);
+                        copied
                     }
+                };
+                match answer {
+                    Some(Answer::Events(part)) => events.push(part),
+                    Some(Answer::Uses(part)) => uses.push(part),
+                    None => {}
                 }
             }
         }
@@ -450,17 +504,66 @@ impl Asked {
         question: &Question,
         key: &str,
     ) -> Vec<Result<messages::SearchAuditReply, Failure>> {
-        let request = messages::SearchAuditRequest {
-            // A question is texts and numbers: it always encodes.
-            question: serde_json::to_vec(question).unwrap_or_default(),
-            key: key.to_owned(),
-        };
-        let asked = self.nodes.iter().map(async |(_, _, address)| {
-            let mut node = self.access.operator().connect(address).await?;
-            Ok::<_, Failure>(node.search_audit(request.clone()).await?)
-        });
+        let asked = self
+            .nodes
+            .iter()
+            .map(|(_, _, address)| self.ask_node(address, request(question, key, None)));
         join_all(asked).await
     }
+
+    async fn ask_node(
+        &self,
+        address: &str,
+        request: messages::SearchAuditRequest,
+    ) -> Result<messages::SearchAuditReply, Failure> {
+        let mut node = self.access.operator().connect(address).await?;
+        Ok(node.search_audit(request).await?)
+    }
+
+    /// What another node of its Region has of the files of one that does not answer, and what is
+    /// missing all the same.
+    async fn ask_copies(
+        &self,
+        question: &Question,
+        key: &str,
+        region: &str,
+        of: NodeId,
+    ) -> (Option<String>, Option<Answer>) {
+        let others = self.nodes.iter();
+        let others = others.filter(|(place, node, _)| place == region && *node != of);
+        for (_, _, address) in others {
+            let reply = self.ask_node(address, request(question, key, Some(of)));
+            let Ok(answer) = reply.await.and_then(|reply| read(&reply)) else {
+                continue;
+            };
+            let coverage = match &answer {
+                Answer::Events(found) => &found.coverage,
+                Answer::Uses(found) => &found.coverage,
+            };
+            let until = coverage.until_s.map(table::date).unwrap_or_default();
+            let why = format!("it does not answer: its records until {until} are from a copy");
+            return (Some(why), Some(answer));
+        }
+        (None, None)
+    }
+}
+
+fn request(
+    question: &Question,
+    key: &str,
+    copies_of: Option<NodeId>,
+) -> messages::SearchAuditRequest {
+    messages::SearchAuditRequest {
+        // A question is texts and numbers: it always encodes.
+        question: serde_json::to_vec(question).unwrap_or_default(),
+        key: key.to_owned(),
+        copies_of,
+    }
+}
+
+fn read(reply: &messages::SearchAuditReply) -> Result<Answer, Failure> {
+    let answer = serde_json::from_slice(&reply.answer);
+    answer.map_err(|error| Failure::OtherAnswer(error.to_string()))
 }
 
 impl Found {

@@ -1,0 +1,174 @@
+//! Reads a log and what is remembered of it from their directories, to hold one against the other
+//! wherever they were copied to.
+
+use kms_tlog::{Checkpoint, Frontier, Hash, Note, Proof, Tree, leaf};
+use kms_types::NodeId;
+use serde::Deserialize;
+use std::{
+    fs::{self, File},
+    io::{self, BufRead, BufReader},
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    full_file::full_files,
+    memory::{CHECKPOINT, files},
+    tree_file::TreePart,
+};
+
+/// The event of a node that deletes its oldest records, as it was told to.
+pub const DELETED: &str = "DeleteAuditRecords";
+
+/// The records of a log as they lie there now.
+#[derive(Debug, Clone, Default)]
+pub struct LogText {
+    /// A hash for each line of each file, the oldest first.
+    pub leaves: Vec<Hash>,
+    /// The files, and which line of all is their first.
+    files: Vec<(PathBuf, usize)>,
+    /// Up to which record the node says that it has deleted the oldest.
+    pub deleted_until: u64,
+}
+
+/// A record of [`DELETED`].
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Deletion {
+    event_name: String,
+    request_parameters: DeletedRecords,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DeletedRecords {
+    deleted_until: u64,
+}
+
+/// What somebody remembers of a log.
+#[derive(Debug, Clone)]
+pub struct RememberedLog {
+    /// Which record is the first that is remembered, from 0.
+    pub first: u64,
+    /// The records from there on.
+    pub leaves: Vec<Hash>,
+    /// The tree before them.
+    before: Frontier,
+    /// How far the log had come, signed by it and by who remembers it.
+    pub checkpoint: Note,
+}
+
+impl LogText {
+    /// Reads all files of a node's log.
+    pub fn read(directory: &Path, node: NodeId) -> io::Result<Self> {
+        let mut text = Self::default();
+        for path in all_files(directory, node)? {
+            let lines = BufReader::with_capacity(1 << 16, File::open(&path)?).split(b'\n');
+            text.files.push((path, text.leaves.len()));
+            for line in lines {
+                let line = line?;
+                text.leaves.push(leaf(&line));
+                text.deleted_until = text.deleted_until.max(deletion(&line).unwrap_or_default());
+            }
+        }
+        Ok(text)
+    }
+
+    /// In which file a line stands, and which line of it that is, from 1.
+    pub fn place(&self, found: usize) -> Option<(&Path, usize)> {
+        let after = self.files.partition_point(|(_, first)| *first <= found);
+        let (path, first) = self.files.get(after.checked_sub(1)?)?;
+        Some((path, found - first + 1))
+    }
+}
+
+impl RememberedLog {
+    /// Reads one log of a directory of remembered ones. What a gap separates from the newest is left
+    /// out. Refuses what is not what was signed.
+    pub fn read(directory: &Path) -> io::Result<Self> {
+        let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
+        let note = fs::read_to_string(directory.join(CHECKPOINT))?;
+        let checkpoint: Note = note.parse().map_err(io::Error::other)?;
+        let mut parts = Vec::new();
+        for path in files(directory)?.iter().rev() {
+            let part = TreePart::read(path)?;
+            let follows = |next: &TreePart| part.after() == next.before;
+            if !parts.last().is_none_or(follows) {
+                break;
+            }
+            parts.push(part);
+        }
+        let newest = parts
+            .first()
+            .ok_or_else(|| invalid("nothing is remembered"))?;
+        let (mut tree, oldest) = (newest.before.clone(), parts.last());
+        let first = oldest.map_or(0, |part| part.before.size());
+        let signed = Checkpoint::read(&checkpoint).map_err(io::Error::other)?;
+        let covered =
+            usize::try_from(signed.size.saturating_sub(tree.size())).unwrap_or(usize::MAX);
+        // A crash may have come between the hashes and the checkpoint.
+        tree.extend(newest.leaves.iter().take(covered).copied());
+        if (tree.size(), tree.root()) != (signed.size, signed.root) {
+            return Err(invalid(
+                "the records that are remembered are not those that were signed",
+            ));
+        }
+        let before = oldest.map_or_else(Frontier::default, |part| part.before.clone());
+        let leaves = parts.into_iter().rev().flat_map(|part| part.leaves);
+        let most = usize::try_from(signed.size - first).unwrap_or(usize::MAX);
+        Ok(Self {
+            first,
+            before,
+            leaves: leaves.take(most).collect(),
+            checkpoint,
+        })
+    }
+
+    /// That a record is among those that are remembered; none if it is not.
+    pub fn prove(&self, record: &[u8]) -> Option<Proof> {
+        let hash = leaf(record);
+        let place = self.leaves.iter().position(|known| *known == hash)?;
+        let index = self.first + u64::try_from(place).ok()?;
+        let tree = Tree::new(self.before.clone(), self.leaves.clone());
+        Some(Proof {
+            index,
+            path: tree.path(index, tree.size())?,
+            checkpoint: self.checkpoint.clone(),
+        })
+    }
+}
+
+/// The line of the record with this event id, as it stands there.
+pub fn find_record(directory: &Path, node: NodeId, event_id: &str) -> io::Result<Option<Vec<u8>>> {
+    let wanted = format!("\"eventID\":\"{event_id}\"");
+    for path in all_files(directory, node)? {
+        for line in BufReader::with_capacity(1 << 16, File::open(&path)?).split(b'\n') {
+            let line = line?;
+            if contains(&line, wanted.as_bytes()) {
+                return Ok(Some(line));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Oldest first, the one that still grows last.
+fn all_files(directory: &Path, node: NodeId) -> io::Result<Vec<PathBuf>> {
+    let stem = format!("audit-{node}");
+    let mut paths = full_files(directory, &stem)?;
+    // Somebody may have deleted it.
+    let active = directory.join(format!("{stem}.jsonl"));
+    paths.extend(Some(active).filter(|path| path.exists()));
+    Ok(paths)
+}
+
+fn deletion(line: &[u8]) -> Option<u64> {
+    if !contains(line, DELETED.as_bytes()) {
+        return None;
+    }
+    let said: Deletion = serde_json::from_slice(line).ok()?;
+    (said.event_name == DELETED).then_some(said.request_parameters.deleted_until)
+}
+
+fn contains(line: &[u8], text: &[u8]) -> bool {
+    memchr::memmem::find(line, text).is_some()
+}

@@ -1,0 +1,296 @@
+//! Holds the records of a log against what others remember of it, and names each that was changed,
+//! dropped, moved or added since.
+//!
+//! Nothing beside the records is believed: neither their places nor the tree that lies beside them.
+
+use kms_tlog::Hash;
+use std::collections::{HashMap, HashSet};
+
+/// What became of one record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Problem {
+    /// Another text stands in its place.
+    Changed {
+        /// Which record of the log, from 0.
+        record: u64,
+        /// Which of the texts that were read.
+        found: usize,
+    },
+    /// It is gone.
+    Dropped {
+        /// Which record of the log, from 0.
+        record: u64,
+    },
+    /// It stands elsewhere.
+    Moved {
+        /// Which record of the log, from 0.
+        record: u64,
+        /// Which of the texts that were read.
+        found: usize,
+    },
+    /// Nobody remembers it, between others that are remembered; or it is there twice.
+    Added {
+        /// Which of the texts that were read.
+        found: usize,
+    },
+}
+
+/// What a log is worth.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// How many records are as they are remembered.
+    pub genuine: u64,
+    /// The newest, which nobody remembers yet.
+    pub not_covered: u64,
+    /// In the order of the log.
+    pub problems: Vec<Problem>,
+}
+
+/// A text that was read, and which record it is.
+struct Known {
+    found: usize,
+    /// Its place among those that are remembered.
+    place: usize,
+}
+
+/// `found` has a hash for each record that was read, in this order; `remembered` those of the log
+/// from its record `first` on. The oldest may be missing, as far as the node says that it has deleted
+/// them: `deleted_until`. One that is missing behind a record that is there did not go by its age.
+pub fn verify(found: &[Hash], remembered: &[Hash], first: u64, deleted_until: u64) -> Verdict {
+    let read: HashSet<&Hash> = found.iter().collect();
+    let deleted = remembered.iter().zip(first..deleted_until);
+    let deleted = deleted.take_while(|(hash, _)| !read.contains(hash)).count();
+    let (_, remembered) = remembered.split_at(deleted);
+    let first = first + deleted as u64;
+    let places: HashMap<&Hash, usize> = remembered.iter().zip(0..).collect();
+    let mut seen = HashSet::new();
+    let known: Vec<Known> = found
+        .iter()
+        .enumerate()
+        .filter_map(|(found, hash)| {
+            let place = *places.get(hash)?;
+            // A second copy is no record of its own.
+            seen.insert(place).then_some(Known { found, place })
+        })
+        .collect();
+    let in_order = longest_rise(&known);
+    let record = |place: usize| first + place as u64;
+    let moved = known
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| !in_order.contains(at));
+    let mut problems: Vec<Problem> = moved
+        .map(|(_, known)| Problem::Moved {
+            record: record(known.place),
+            found: known.found,
+        })
+        .collect();
+    // Between two records that stand in their order: what is missing, and what nobody remembers.
+    let is_known: HashSet<usize> = known.iter().map(|known| known.found).collect();
+    let fixed = known
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| in_order.contains(at));
+    let mut next = (0, 0);
+    for (_, known) in fixed {
+        let gone = (next.0..known.place).filter(|place| !seen.contains(place));
+        let unknown = (next.1..known.found).filter(|found| !is_known.contains(found));
+        problems.extend(pair(gone.map(record), unknown));
+        next = (known.place + 1, known.found + 1);
+    }
+    let gone = (next.0..remembered.len()).filter(|place| !seen.contains(place));
+    let gone: Vec<u64> = gone.map(record).collect();
+    let unknown = (next.1..found.len()).filter(|found| !is_known.contains(found));
+    let unknown: Vec<usize> = unknown.collect();
+    // Behind the last that is remembered: as many as are gone stand in their places.
+    let (replacing, newer) = unknown.split_at(gone.len().min(unknown.len()));
+    problems.extend(pair(gone.into_iter(), replacing.iter().copied()));
+    problems.sort_by_key(|problem| place_of(problem, found.len()));
+    Verdict {
+        genuine: in_order.len() as u64,
+        not_covered: newer.len() as u64,
+        problems,
+    }
+}
+
+/// A text in the place of a record is that record, changed.
+fn pair(
+    mut gone: impl Iterator<Item = u64>,
+    mut unknown: impl Iterator<Item = usize>,
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    loop {
+        problems.push(match (gone.next(), unknown.next()) {
+            (Some(record), Some(found)) => Problem::Changed { record, found },
+            (Some(record), None) => Problem::Dropped { record },
+            (None, Some(found)) => Problem::Added { found },
+            (None, None) => return problems,
+        });
+    }
+}
+
+fn place_of(problem: &Problem, last: usize) -> (u64, usize) {
+    match *problem {
+        Problem::Changed { record, found } | Problem::Moved { record, found } => (record, found),
+        Problem::Dropped { record } => (record, last),
+        Problem::Added { found } => (u64::MAX, found),
+    }
+}
+
+/// Which of them stand in their order, as many as can: the others were moved. By patience sorting
+/// [FREDMAN1975].
+fn longest_rise(known: &[Known]) -> HashSet<usize> {
+    // The last of the best rise of each length, and for each the one before it.
+    let mut ends: Vec<usize> = Vec::new();
+    let mut before: Vec<Option<usize>> = Vec::with_capacity(known.len());
+    let place = |at: usize| known.get(at).map(|known| known.place);
+    for (at, known) in known.iter().enumerate() {
+        let length = ends.partition_point(|end| place(*end) < Some(known.place));
+        before.push(
+            length
+                .checked_sub(1)
+                .and_then(|shorter| ends.get(shorter).copied()),
+        );
+        match ends.get_mut(length) {
+            Some(end) => *end = at,
+            None => ends.push(at),
+        }
+    }
+    let mut rise = HashSet::with_capacity(ends.len());
+    let mut next = ends.last().copied();
+    while let Some(at) = next {
+        rise.insert(at);
+        next = before.get(at).copied().flatten();
+    }
+    rise
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kms_tlog::leaf;
+
+    fn log(text: &str) -> Vec<Hash> {
+        text.bytes().map(|byte| leaf(&[byte])).collect()
+    }
+
+    #[test]
+    fn each_kind_of_change_has_its_name() {
+        use Problem::{Added, Changed, Dropped, Moved};
+        let cases: [(&str, u64, &[Problem]); 10] = [
+            ("abcdef", 0, &[]),
+            ("abcdefXY", 2, &[]),
+            (
+                "abXdef",
+                0,
+                &[Changed {
+                    record: 2,
+                    found: 2,
+                }],
+            ),
+            ("abdef", 0, &[Dropped { record: 2 }]),
+            ("abdefX", 1, &[Dropped { record: 2 }]),
+            ("abcXdef", 0, &[Added { found: 3 }]),
+            ("abccdef", 0, &[Added { found: 3 }]),
+            (
+                "acdefb",
+                0,
+                &[Moved {
+                    record: 1,
+                    found: 5,
+                }],
+            ),
+            ("abcd", 0, &[Dropped { record: 4 }, Dropped { record: 5 }]),
+            (
+                "abcdeX",
+                0,
+                &[Changed {
+                    record: 5,
+                    found: 5,
+                }],
+            ),
+        ];
+        for (found, not_covered, problems) in cases {
+            let verdict = verify(&log(found), &log("abcdef"), 0, 0);
+            assert_eq!(verdict.problems, problems, "{found}");
+            assert_eq!(verdict.not_covered, not_covered, "{found}");
+        }
+        let later = verify(&log("dXf"), &log("def"), 1_000, 0);
+        assert_eq!(
+            later.problems,
+            [Changed {
+                record: 1_001,
+                found: 1
+            }]
+        );
+    }
+
+    #[test]
+    fn only_the_oldest_records_are_deleted_by_age_or_size() {
+        let judge = |found: &str, deleted_until| {
+            let verdict = verify(&log(found), &log("abcdef"), 10, deleted_until);
+            (verdict.problems, verdict.not_covered)
+        };
+        let gone = |record| Problem::Dropped { record };
+        assert_eq!(judge("cdef", 12), (vec![], 0));
+        assert_eq!(judge("cdef", 11), (vec![gone(11)], 0));
+        assert_eq!(judge("cdef", 0), (vec![gone(10), gone(11)], 0));
+        assert_eq!(judge("def", 12), (vec![gone(12)], 0));
+        // Nothing that is there is remembered yet.
+        assert_eq!(judge("XYZ", 16), (vec![], 3));
+        // Whoever takes one out of the middle says in vain that all before it are deleted.
+        assert_eq!(judge("abdef", 13), (vec![gone(12)], 0));
+        assert_eq!(judge("bdef", 13), (vec![gone(12)], 0));
+        let added = vec![Problem::Added { found: 0 }];
+        assert_eq!(judge("Xbcdef", 13), (added, 0));
+    }
+
+    /// A thousand random deletions, edits and reorderings: each record that was touched is named,
+    /// and no other.
+    #[test]
+    fn every_record_that_was_touched_is_named() {
+        let mut random = 88_172_645_463_325_252_u64;
+        let mut below = |n: usize| {
+            random ^= random << 13;
+            random ^= random >> 7;
+            random ^= random << 17;
+            usize::try_from(random % n as u64).unwrap()
+        };
+        for _ in 0..1_000 {
+            let genuine: Vec<Hash> = (0..200_u32).map(|n| leaf(&n.to_be_bytes())).collect();
+            let mut found = genuine.clone();
+            let at = below(found.len());
+            let touched = genuine.iter().position(|hash| *hash == found[at]).unwrap() as u64;
+            let expected = match below(3) {
+                0 => {
+                    found.remove(at);
+                    Problem::Dropped { record: touched }
+                }
+                1 => {
+                    found[at] = leaf(b"another");
+                    Problem::Changed {
+                        record: touched,
+                        found: at,
+                    }
+                }
+                _ => {
+                    let moved = found.remove(at);
+                    // Further than its neighbour: of two that change places either was moved.
+                    let to = (at + 2 + below(190)) % (found.len() + 1);
+                    let to = if to.abs_diff(at) < 2 {
+                        (at + 50) % (found.len() + 1)
+                    } else {
+                        to
+                    };
+                    found.insert(to, moved);
+                    Problem::Moved {
+                        record: touched,
+                        found: to,
+                    }
+                }
+            };
+            let verdict = verify(&found, &genuine, 0, 0);
+            assert_eq!(verdict.problems, [expected]);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! What a drill runs on: a local cluster, which it may do everything to, or a deployment, which its
+//! operator has described.
+
+use kms_types::Region;
+use meridian_local::{
+    control,
+    environment::Environment,
+    layout::{Cluster, DataDir, RegionPlan},
+    node_key::NodeKey,
+    operator::Operator,
+    protocol::{Action, Request},
+};
+use std::{net::SocketAddr, sync::Arc};
+
+use crate::{
+    callers::Callers,
+    error::{Error, StepError},
+    observer::Observer,
+    site::Site,
+};
+
+/// Regions to work on.
+pub enum Ground {
+    /// On this machine.
+    Local(Environment),
+    /// Anywhere.
+    Site(Box<Site>),
+}
+
+impl Ground {
+    /// What it consists of now.
+    pub fn cluster(&self) -> Arc<Cluster> {
+        match self {
+            Self::Local(environment) => environment.cluster(),
+            Self::Site(site) => site.cluster(),
+        }
+    }
+
+    /// One of its Regions.
+    pub fn region(&self, name: &Region) -> Option<RegionPlan> {
+        self.cluster().region(name).cloned()
+    }
+
+    /// The data Regions.
+    pub fn data_regions(&self) -> Vec<Region> {
+        let cluster = self.cluster();
+        let regions = cluster.data_regions();
+        regions.map(|region| region.name.clone()).collect()
+    }
+
+    /// Where each node of a Region says whether it serves.
+    pub fn nodes(&self, region: &Region) -> Vec<SocketAddr> {
+        let plan = self.region(region).into_iter();
+        plan.flat_map(|plan| plan.nodes)
+            .map(|node| node.api())
+            .collect()
+    }
+
+    /// True if it ends with the drill.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::Local(environment) if environment.is_temporary())
+    }
+
+    /// Looks at it anew, after a change of its nodes or Regions.
+    pub fn refresh(&self) -> Result<(), Error> {
+        match self {
+            Self::Local(environment) => Ok(environment.refresh()?),
+            Self::Site(_) => Ok(()),
+        }
+    }
+
+    /// The directory of a local cluster. Steps that need it are refused elsewhere, before anything
+    /// begins.
+    pub fn dir(&self) -> Result<&DataDir, Error> {
+        match self {
+            Self::Local(environment) => Ok(&environment.dir),
+            Self::Site(_) => Err(StepError::NotAllowed("do this with").into()),
+        }
+    }
+
+    /// Gives operators' commands.
+    pub fn operator(&self) -> Result<Operator, Error> {
+        match self {
+            Self::Local(environment) => Ok(Operator::of_cluster(&environment.dir)?),
+            Self::Site(site) => site.operator(),
+        }
+    }
+
+    /// Clients of these Regions, as applications reach them.
+    pub fn callers(&self, regions: &[Region], observer: Arc<Observer>) -> Callers {
+        match self {
+            Self::Local(environment) => {
+                Callers::new(&environment.cluster().endpoint(), regions, observer)
+            }
+            Self::Site(site) => Callers::of_site(site.clients(), observer),
+        }
+    }
+
+    /// Does something to nodes.
+    pub async fn act(&self, action: Action, nodes: &[NodeKey]) -> Result<(), Error> {
+        match self {
+            Self::Local(environment) => {
+                let nodes = nodes.to_vec();
+                control::request(&environment.dir, &Request::Fault { action, nodes }).await?;
+                Ok(())
+            }
+            Self::Site(site) => site.act(action, nodes).await,
+        }
+    }
+
+    /// Whether a node serves. A local supervisor takes it for ready only after the process that it
+    /// asked for has answered.
+    pub async fn is_ready(&self, node: &NodeKey) -> Result<bool, Error> {
+        match self {
+            Self::Local(environment) => {
+                let report = control::report(&environment.dir).await?;
+                let mut nodes = report.nodes();
+                Ok(nodes.any(|(region, seen)| {
+                    region.name == node.region && seen.id == node.id && seen.ready
+                }))
+            }
+            Self::Site(site) => Ok(site.is_ready(node).await),
+        }
+    }
+
+    /// Ends what ends with the drill; its data stays if somebody may want to look.
+    pub async fn close(self, keep: bool) -> Result<(), Error> {
+        match self {
+            Self::Local(environment) => Ok(environment.close(keep).await?),
+            Self::Site(_) => Ok(()),
+        }
+    }
+}

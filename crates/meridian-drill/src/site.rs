@@ -1,0 +1,389 @@
+//! A deployment that others rely on, and what its operator lets a drill do to it: a file.
+//!
+//! Machines are stopped and started by the operator's own commands. What the drill does itself, it
+//! does as a client and as an operator of Meridian, and to keys of its own alone.
+
+use kms_client::{AwsEnvironment, ClientError, Credentials, Kms};
+use kms_types::{DeploymentId, Incarnation, NodeId, Region};
+use meridian_local::{
+    layout::{Came, Cluster, NodePlan, RegionPlan, Role, Serving, VERSION},
+    node_key::NodeKey,
+    operator::Operator,
+    probe::Probe,
+    protocol::Action,
+    system::now,
+    target::Selector,
+};
+use serde::Deserialize;
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    process::Stdio,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::process::Command;
+
+use crate::{
+    definition::{Aim, Call, Condition, Definition, Promote, Step, Time, Written},
+    error::{Error, SetupError, StepError},
+};
+
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The file.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct File {
+    /// What is typed to confirm a drill.
+    name: String,
+    operator: OperatorFiles,
+    #[serde(rename = "region")]
+    regions: Vec<SiteRegion>,
+    #[serde(default = "nothing")]
+    commands: Commands,
+}
+
+/// The certificate of an operator of the deployment, in PEM files.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OperatorFiles {
+    ca: PathBuf,
+    cert: PathBuf,
+    key: PathBuf,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SiteRegion {
+    name: Region,
+    /// Where clients call; none for a witness.
+    endpoint: Option<String>,
+    #[serde(rename = "node")]
+    nodes: Vec<SiteNode>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SiteNode {
+    id: NodeId,
+    address: IpAddr,
+    /// The port for nodes and operators.
+    cluster: u16,
+    /// The port that answers `/ready`.
+    health: u16,
+}
+
+/// Programs with their arguments, in which `{region}` and `{node}` stand for the machine.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+struct Commands {
+    kill: Option<Vec<String>>,
+    stop: Option<Vec<String>>,
+    start: Option<Vec<String>>,
+    pause: Option<Vec<String>>,
+    resume: Option<Vec<String>>,
+    /// How long one may take.
+    #[serde(default = "a_minute")]
+    within: Time,
+}
+
+impl Commands {
+    fn of(&self, action: Action) -> Option<&Vec<String>> {
+        let words = match action {
+            Action::Kill => &self.kill,
+            Action::Stop => &self.stop,
+            Action::Start => &self.start,
+            Action::Pause => &self.pause,
+            Action::Resume => &self.resume,
+        };
+        words.as_ref()
+    }
+}
+
+fn nothing() -> Commands {
+    Commands {
+        kill: None,
+        stop: None,
+        start: None,
+        pause: None,
+        resume: None,
+        within: a_minute(),
+    }
+}
+
+fn a_minute() -> Time {
+    Time::from_ms(60_000)
+}
+
+pub(crate) fn parse(text: &str) -> Result<File, toml::de::Error> {
+    toml::from_str(text)
+}
+
+/// The deployment, ready to be worked on.
+pub struct Site {
+    name: String,
+    cluster: Arc<Cluster>,
+    operator: OperatorFiles,
+    commands: Commands,
+    clients: BTreeMap<Region, Arc<Kms>>,
+    probe: Probe,
+}
+
+impl Site {
+    /// Reads the file; the credentials are those that AWS's own programs would use.
+    pub fn read(path: &Path, environment: &AwsEnvironment) -> Result<Self, Error> {
+        let fail = |why: String| SetupError::Site {
+            path: path.to_owned(),
+            why,
+        };
+        let text = fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
+        let File {
+            name,
+            operator,
+            regions,
+            commands,
+        } = parse(&text).map_err(|error| fail(error.to_string()))?;
+        let credentials = Arc::new(Credentials::new(environment.clone()));
+        let mut clients = BTreeMap::new();
+        for region in &regions {
+            if let Some(endpoint) = &region.endpoint {
+                let open = || -> Result<Kms, ClientError> {
+                    let credentials = credentials.clone();
+                    let clock = Arc::new(now);
+                    let (name, endpoint) = (region.name.as_str(), Some(endpoint.as_str()));
+                    Kms::open(name, endpoint, environment, credentials, clock)
+                };
+                let client = open().map_err(|error| fail(error.to_string()))?;
+                clients.insert(region.name.clone(), Arc::new(client));
+            }
+        }
+        let home = path.parent().unwrap_or(Path::new(""));
+        let OperatorFiles { ca, cert, key } = operator;
+        Ok(Self {
+            name,
+            cluster: Arc::new(shape(regions)),
+            operator: OperatorFiles {
+                ca: home.join(ca),
+                cert: home.join(cert),
+                key: home.join(key),
+            },
+            commands,
+            clients,
+            probe: Probe::new(),
+        })
+    }
+
+    /// What is typed to confirm a drill.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Regions and nodes.
+    pub fn cluster(&self) -> Arc<Cluster> {
+        self.cluster.clone()
+    }
+
+    /// A client for each data Region.
+    pub fn clients(&self) -> &BTreeMap<Region, Arc<Kms>> {
+        &self.clients
+    }
+
+    /// Gives operators' commands.
+    pub fn operator(&self) -> Result<Operator, Error> {
+        let OperatorFiles { ca, cert, key } = &self.operator;
+        Ok(Operator::load(ca, cert, key)?)
+    }
+
+    /// How long the operator's commands may take.
+    pub fn patience(&self) -> Duration {
+        self.commands.within.duration()
+    }
+
+    /// Whether a node serves.
+    pub async fn is_ready(&self, node: &NodeKey) -> bool {
+        let mut nodes = self.cluster.nodes();
+        let plan = nodes.find(|(key, _)| key == node).map(|(_, plan)| plan);
+        match plan {
+            Some(plan) => self.probe.ready(plan.api(), READY_TIMEOUT).await == Some(true),
+            None => false,
+        }
+    }
+
+    /// Whether every node does.
+    pub async fn serves(&self) -> bool {
+        let nodes = self.cluster.nodes();
+        let asked = nodes.map(|(_, plan)| self.probe.ready(plan.api(), READY_TIMEOUT));
+        let answers = futures::future::join_all(asked).await;
+        answers.into_iter().all(|answer| answer == Some(true))
+    }
+
+    /// Runs the operator's command for each of the nodes, side by side.
+    pub async fn act(&self, action: Action, nodes: &[NodeKey]) -> Result<(), Error> {
+        let ran = nodes.iter().map(|node| self.run(action, node));
+        let ran = futures::future::join_all(ran).await;
+        ran.into_iter().collect()
+    }
+
+    async fn run(&self, action: Action, node: &NodeKey) -> Result<(), Error> {
+        let words = self.command(action, &node.region, &node.id.to_string());
+        let words = words.ok_or(StepError::NotAllowed(word(action)))?;
+        let failed = |why: String| StepError::CommandFailed {
+            command: words.join(" "),
+            why,
+        };
+        let Some((program, arguments)) = words.split_first() else {
+            return Err(failed("it is empty".to_owned()).into());
+        };
+        let output = Command::new(program)
+            .args(arguments)
+            .stdin(Stdio::null())
+            .kill_on_drop(true)
+            .output();
+        let limit = self.commands.within;
+        let output = tokio::time::timeout(limit.duration(), output).await;
+        let output = output.map_err(|_| failed(format!("no end after {limit}")))?;
+        let output = output.map_err(|error| failed(error.to_string()))?;
+        if !output.status.success() {
+            let said = String::from_utf8_lossy(&output.stderr);
+            return Err(failed(format!("{}: {}", output.status, said.trim())).into());
+        }
+        Ok(())
+    }
+
+    fn command(&self, action: Action, region: &Region, node: &str) -> Option<Vec<String>> {
+        let filled = |word: &String| {
+            word.replace("{region}", region.as_str())
+                .replace("{node}", node)
+        };
+        Some(self.commands.of(action)?.iter().map(filled).collect())
+    }
+
+    /// Refuses a definition with steps that the operator has not allowed, or that need a cluster of
+    /// the drill's own. Also the way back has to be allowed.
+    pub fn check(&self, definition: &Definition) -> Result<(), Error> {
+        for Written {
+            number, line, step, ..
+        } in definition.steps()
+        {
+            if let Err(why) = self.allows(step) {
+                let refused = SetupError::NotOnSite { number, line, why };
+                return Err(refused.into());
+            }
+        }
+        Ok(())
+    }
+
+    fn allows(&self, step: &Step) -> Result<(), String> {
+        let commands = |actions: &[Action]| {
+            let is_missing = |action: &&Action| self.commands.of(**action).is_none();
+            match actions.iter().find(is_missing) {
+                Some(action) => Err(format!(
+                    "the file has no command to {} a machine",
+                    word(*action)
+                )),
+                None => Ok(()),
+            }
+        };
+        match step {
+            Step::Kill(_) => commands(&[Action::Kill, Action::Start]),
+            Step::Stop(_) | Step::Restart(_) => commands(&[Action::Stop, Action::Start]),
+            Step::Pause(_) => commands(&[Action::Pause, Action::Resume]),
+            Step::Start(_) => commands(&[Action::Start]),
+            Step::Resume(_) => commands(&[Action::Resume]),
+            Step::Promote(Promote {
+                without_majority: true,
+                ..
+            }) => Err("an unsafe promotion can lose changes".to_owned()),
+            Step::WaitUntil(wait) if wait.condition == Condition::Excluded => {
+                Err("it waits for a Region that is set back".to_owned())
+            }
+            Step::Probe(probe) if probe.at.nodes != Selector::All => {
+                Err("single nodes are not called there, only Regions".to_owned())
+            }
+            Step::Probe(probe) if probe.call == Call::CreateKey => {
+                Err("its key would stay".to_owned())
+            }
+            Step::Hold(_)
+            | Step::TransferLeader(_)
+            | Step::Probe(_)
+            | Step::Promote(_)
+            | Step::UpdatePrimary(_)
+            | Step::BeginRotations(_)
+            | Step::Rotate(_)
+            | Step::TryChange(_)
+            | Step::WaitUntil(_)
+            | Step::Check(_) => Ok(()),
+            _ => Err("it needs a local cluster".to_owned()),
+        }
+    }
+
+    /// The commands of a step as they would be run; `{leader}` for whoever leads then.
+    pub fn commands_of(&self, step: &Step, region: impl Fn(&Aim) -> Option<Region>) -> Vec<String> {
+        let (actions, aim): (&[Action], _) = match step {
+            Step::Kill(aim) => (&[Action::Kill], aim),
+            Step::Stop(aim) => (&[Action::Stop], aim),
+            Step::Start(aim) => (&[Action::Start], aim),
+            Step::Pause(aim) => (&[Action::Pause], aim),
+            Step::Resume(aim) => (&[Action::Resume], aim),
+            Step::Restart(aim) => (&[Action::Stop, Action::Start], aim),
+            _ => return Vec::new(),
+        };
+        let Some(plan) = region(aim).and_then(|region| self.cluster.region(&region).cloned())
+        else {
+            return Vec::new();
+        };
+        let nodes: Vec<String> = match aim.nodes {
+            Selector::All => plan.nodes.iter().map(|node| node.id.to_string()).collect(),
+            Selector::Id(id) => vec![id.to_string()],
+            Selector::Leader => vec!["{leader}".to_owned()],
+        };
+        let of_node = |node: &String| {
+            let commands = actions.iter();
+            let commands = commands.filter_map(|action| self.command(*action, &plan.name, node));
+            commands.map(|words| words.join(" ")).collect::<Vec<_>>()
+        };
+        nodes.iter().flat_map(of_node).collect()
+    }
+}
+
+fn word(action: Action) -> &'static str {
+    match action {
+        Action::Kill => "kill",
+        Action::Stop => "stop",
+        Action::Start => "start",
+        Action::Pause => "pause",
+        Action::Resume => "resume",
+    }
+}
+
+/// As a local cluster is described. Who the Regions are to each other, no drill asks.
+fn shape(regions: Vec<SiteRegion>) -> Cluster {
+    let node = |node: SiteNode| NodePlan {
+        id: node.id,
+        host: node.address,
+        api: node.health,
+        cluster: node.cluster,
+    };
+    let region = |region: SiteRegion| RegionPlan {
+        name: region.name,
+        role: match region.endpoint {
+            Some(_) => Role::Data,
+            None => Role::Witness,
+        },
+        incarnation: Incarnation::from_random([0; 16]),
+        verifying_key: String::new(),
+        came: Came::Founding,
+        gateway: None,
+        nodes: region.nodes.into_iter().map(node).collect(),
+    };
+    Cluster {
+        version: VERSION,
+        deployment: DeploymentId::from_random([0; 16]),
+        gateway: 0,
+        serving: Serving::default(),
+        regions: regions.into_iter().map(region).collect(),
+    }
+}

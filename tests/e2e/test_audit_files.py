@@ -1,0 +1,96 @@
+"""What becomes of full audit files: copies on a second node and where the operator wants them, and an end that shows."""
+
+import json
+
+import pytest
+from harness import settings
+from harness.clients import node
+from harness.cluster import Cluster, meridian, wait_until
+from harness.fixtures import serve
+
+HOME, OTHER = settings.REGIONS[:2]
+# Some 6 KB a record: 180 of them fill a file.
+CONTEXT = {"order": "x" * 5_000}
+CALLS = 1_000
+
+
+@pytest.fixture(scope="module")
+def archive(tmp_path_factory):
+    return tmp_path_factory.mktemp("archive")
+
+
+@pytest.fixture(scope="module")
+def cluster(binary, archive, tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
+        patch.setenv("MERIDIAN_AUDIT_KEEP_MIB", "2")
+        patch.setenv("MERIDIAN_AUDIT_ARCHIVE", str(archive))
+        yield from serve(Cluster(tmp_path_factory.mktemp("files") / "data", (HOME, OTHER), nodes="3,1"))
+
+
+@pytest.fixture(scope="module")
+def key(cluster, archive):
+    """Used so often through node 1 that its log has five full files, of which it keeps two at most."""
+    kms = node(cluster, HOME, 1)
+    key = kms.create_key()["KeyMetadata"]["KeyId"]
+    for _ in range(CALLS):
+        kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext=CONTEXT)
+    wait_until(lambda: len(list(archive.glob(f"{HOME}-audit-1-*.jsonl"))) >= 5, "full files are archived")
+    return key
+
+
+def full_files(directory) -> list:
+    return sorted(path.name for path in directory.glob("audit-1-*.jsonl"))
+
+
+def audit(cluster, *words, **options) -> dict:
+    return json.loads(meridian("audit", *words, "--data-dir", cluster.data_dir, "--json", **options).stdout)
+
+
+def verified(cluster) -> dict:
+    return next(log for log in audit(cluster, "verify")["logs"] if log["log"] == f"{HOME}-1")
+
+
+def test_old_files_are_deleted_once_they_are_archived_and_the_rest_verifies(cluster, archive, key):
+    own = cluster.data_dir / HOME / "node-1" / "data" / "audit"
+    wait_until(lambda: len(full_files(own)) <= 2, "what is too much is deleted")
+    archived = {path.name.removeprefix(f"{HOME}-") for path in archive.iterdir()}
+    assert set(full_files(own)) < archived
+    said = verified(cluster)
+    assert said["problems"] == [] and said["deletedUntil"] > 300
+    deleted = meridian("audit", "tail", "--event", "DeleteAuditRecords", "--data-dir", cluster.data_dir).stdout
+    assert deleted.count("DeleteAuditRecords") >= 3
+
+
+def test_a_record_is_proven_to_somebody_who_sees_nothing_else(cluster, key, tmp_path):
+    event = audit(cluster, "tail", "--key", key, "--limit", "1")["events"][0]["eventID"]
+    prove = ("audit", "prove", event, "--out", tmp_path, "--data-dir", cluster.data_dir)
+    wait_until(lambda: meridian(*prove, check=False).returncode == 0, "other Regions remember it", every_s=0.5)
+    keys = tmp_path / "keys"
+    keys.write_text(meridian("audit", "keys", "--data-dir", cluster.data_dir).stdout)
+    record, proof = tmp_path / f"{event}.json", tmp_path / f"{event}.tlog-proof"
+    check = ("audit", "check", record, proof, "--keys", keys)
+    assert f"{HOME}, {OTHER} signed it" in meridian(*check).stdout
+    genuine = record.read_text()
+    record.write_text(genuine.replace("Encrypt", "Decrypt"))
+    assert meridian(*check, check=False).returncode == 1
+    # With the key of somebody else.
+    record.write_text(genuine)
+    keys.write_text("\n".join(f"{name} {'ab' * 32}" for name in (HOME, OTHER)))
+    assert "has not signed it" in meridian(*check, check=False).stderr
+
+
+def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key):
+    before = audit(cluster, "who", key)
+    assert before["unseen"] == []
+    own = cluster.data_dir / HOME / "node-1" / "data" / "audit"
+    copies = lambda: [full_files(path) for path in (cluster.data_dir / HOME).glob("*/data/audit-copies/1")]  # noqa: E731
+    wait_until(lambda: full_files(own) in copies(), "another node has a copy of each full file")
+    cluster.kill(f"{HOME}/1")
+    found = audit(cluster, "who", key)
+    calls = sum(use["done"].get("Encrypt", 0) for use in found["uses"])
+    assert calls > 100
+    [unseen] = found["unseen"]
+    assert unseen["node"] == 1 and "from a copy" in unseen["why"]
+    verdict = meridian("key", "safe-to-delete", key, "--data-dir", cluster.data_dir, "--json", check=False)
+    assert json.loads(verdict.stdout)["verdict"] != "safe"

@@ -1,0 +1,72 @@
+"""What other Regions remember of the audit logs: who owns a Region cannot change what was recorded (G2)."""
+
+import json
+import pathlib
+import random
+
+import pytest
+from harness import settings
+from harness.clients import node
+from harness.cluster import Cluster, meridian, wait_until
+from harness.fixtures import serve
+
+HOME, OTHER = settings.REGIONS[:2]
+
+
+NODES = (1, 2, 3)
+CALLS = 200
+# Records that others remember only after the first look at them are left alone.
+NEWEST = 60
+
+
+@pytest.fixture
+def cluster(binary, tmp_path):
+    yield from serve(Cluster(tmp_path / "data", (HOME, OTHER), nodes="3,1", witness=True))
+
+
+def verify(cluster: Cluster, expect: int) -> dict:
+    result = meridian("audit", "verify", "--data-dir", cluster.data_dir, "--json", check=False)
+    assert result.returncode == expect, result.stdout + result.stderr
+    return {log["log"]: log for log in json.loads(result.stdout)["logs"]}
+
+
+def records(cluster: Cluster, number: int) -> pathlib.Path:
+    return cluster.data_dir / HOME / f"node-{number}" / "data" / "audit" / f"audit-{number}.jsonl"
+
+
+def test_the_owner_of_a_region_changes_no_record_unseen(cluster):
+    for number in NODES:
+        kms = node(cluster, HOME, number)
+        for _ in range(CALLS):
+            kms.generate_random(NumberOfBytes=8)
+
+    def are_covered() -> bool:
+        logs = verify(cluster, 0)
+        return all(logs.get(f"{HOME}-{number}", {}).get("genuine", 0) >= CALLS for number in NODES)
+
+    wait_until(are_covered, "other Regions remember the records", every_s=0.5)
+    cluster.down()
+    genuine = {number: records(cluster, number).read_text().splitlines(keepends=True) for number in NODES}
+    chosen = random.Random(settings.SEED)
+    for _ in range(1_000 if settings.FULL else 60):
+        number = chosen.choice(NODES)
+        lines = genuine[number].copy()
+        at = chosen.randrange(len(lines) - NEWEST)
+        kind = chosen.choice(["changed", "gone", "moved"])
+        if kind == "changed":
+            lines[at] = lines[at].replace("GenerateRandom", "ListKeys") if "GenerateRandom" in lines[at] else "{}\n"
+        line = None if kind == "changed" else lines.pop(at)
+        if kind == "moved":
+            lines.insert(at + chosen.randrange(2, 50), line)
+        records(cluster, number).write_text("".join(lines))
+        logs = verify(cluster, 1)
+        problems = logs[f"{HOME}-{number}"]["problems"]
+        assert len(problems) == 1 and f"record {at} " in problems[0] and kind in problems[0], (at, kind, problems)
+        assert all(not logs[f"{HOME}-{other}"]["problems"] for other in NODES if other != number)
+        records(cluster, number).write_text("".join(genuine[number]))
+    records(cluster, 1).write_text("".join(genuine[1][:10] + genuine[1][11:]))
+    # The node starts with what is there, and the others do not go along.
+    cluster.up()
+    node(cluster, HOME, 1).generate_random(NumberOfBytes=8)
+    logs = lambda: "".join(path.read_text() for path in cluster.log_files())  # noqa: E731
+    wait_until(lambda: "is not countersigned" in logs() or "lacks records" in logs(), "an alarm")

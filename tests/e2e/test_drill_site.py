@@ -1,0 +1,87 @@
+"""A drill on a deployment that others use: its operator's commands stop and start the machines."""
+
+import json
+import os
+
+import pytest
+from harness import settings
+from harness.clients import gateway, multi_region_key
+from harness.cluster import Cluster, meridian
+from harness.fixtures import serve
+from harness.guest import views
+
+HOME, OTHER, THIRD = settings.REGIONS
+
+
+@pytest.fixture(scope="module")
+def cluster(binary, tmp_path_factory):
+    yield from serve(Cluster(tmp_path_factory.mktemp("site") / "data", nodes=1, witness=True))
+
+
+def site(cluster: Cluster, *allowed: str) -> dict:
+    port = lambda address: int(address.rpartition(":")[2])  # noqa: E731
+    seen = views(cluster)
+
+    def node(found: dict, region: str) -> dict:
+        [member] = [member for member in seen[region]["members"] if member["node"] == found["id"]]
+        ports = {"cluster": port(member["cluster"]), "health": port(found["api"])}
+        return {"id": found["id"], "address": "127.0.0.1", **ports}
+
+    regions = []
+    for found in cluster.status()["regions"]:
+        region = {"name": found["name"], "node": [node(each, found["name"]) for each in found["nodes"]]}
+        if found["role"] == "data":
+            region["endpoint"] = found["endpoint"]
+        regions.append(region)
+    pki = cluster.data_dir / "pki"
+    command = lambda verb: [  # noqa: E731
+        str(settings.BINARY), "local", verb, "{region}/{node}", "--data-dir", str(cluster.data_dir)
+    ]  # fmt: skip
+    return {
+        "name": "ours",
+        "operator": {"ca": f"{pki}/ca.pem", "cert": f"{pki}/operator.pem", "key": f"{pki}/operator.key"},
+        "region": regions,
+        "commands": {verb: command(verb) for verb in allowed},
+    }
+
+
+def as_toml(site: dict) -> str:
+    """JSON's texts, numbers and lists are TOML's."""
+    lines = [f"name = {json.dumps(site['name'])}"]
+    for table in ("operator", "commands"):
+        lines += [f"[{table}]", *(f"{name} = {json.dumps(value)}" for name, value in site[table].items())]
+    for region in site["region"]:
+        lines += ["[[region]]", *(f"{name} = {json.dumps(region[name])}" for name in region if name != "node")]
+        for node in region["node"]:
+            lines += ["[[region.node]]", *(f"{name} = {json.dumps(value)}" for name, value in node.items())]
+    return "\n".join(lines)
+
+
+def drill(path, *flags, check=True):
+    env = {**os.environ, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+    words = ("drill", "region-loss", "--quick", "--lost", HOME, "--on", path, "--store", path.parent / "store")
+    return meridian(*words, *flags, env=env, check=check, timeout_s=300)
+
+
+def test_a_region_of_a_deployment_is_lost_and_comes_back(cluster, tmp_path):
+    path = tmp_path / "ours.toml"
+    path.write_text(as_toml(site(cluster, "kill")))
+    refused = drill(path, "--dry-run", check=False)
+    assert refused.returncode != 0 and "no command to start a machine" in refused.stderr
+    path.write_text(as_toml(site(cluster, "kill", "start")))
+    plan = drill(path, "--dry-run").stdout
+    assert f"local kill {HOME}/1" in plan
+    asked = drill(path, check=False)
+    assert asked.returncode != 0 and f"local kill {HOME}/1" in asked.stderr and "ours" in asked.stderr
+    somebody_elses = multi_region_key(cluster, HOME, OTHER)
+    before = {key["KeyId"] for key in gateway(cluster, HOME).list_keys()["Keys"]}
+    report = json.loads(drill(path, "--confirm", "ours", "--json").stdout)
+    assert report["verdict"] == "passed"
+    assert report["figures"]["crypto_rto_ms"] >= 0
+    kms = gateway(cluster, HOME)
+    described = kms.describe_key(KeyId=somebody_elses)["KeyMetadata"]
+    assert described["MultiRegionConfiguration"]["PrimaryKey"]["Region"] == HOME and described["Enabled"]
+    left = {key["KeyId"] for key in kms.list_keys()["Keys"]} - before
+    states = {kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] for key in left}
+    assert states <= {"PendingDeletion", "PendingReplicaDeletion"}, states
+    assert left

@@ -1,0 +1,21 @@
+"""Prometheus' own programs, from Debian's package, of which nothing is installed."""
+
+import pathlib
+import shutil
+import subprocess
+
+import pytest
+
+
+def program(name: str, place: pathlib.Path) -> pathlib.Path:
+    """`prometheus` or `promtool`: the one on the PATH, or one that is unpacked below `place`."""
+    if found := shutil.which(name):
+        return pathlib.Path(found)
+    if not shutil.which("apt-get"):
+        pytest.skip(f"there is neither {name} nor apt-get")
+    unpacked = place / "prometheus"
+    if not unpacked.exists():
+        place.mkdir(exist_ok=True)
+        subprocess.run(["apt-get", "download", "-qq", "prometheus"], cwd=place, check=True, timeout=120)
+        subprocess.run(["dpkg-deb", "-x", *place.glob("*.deb"), unpacked], check=True)
+    return unpacked / "usr/bin" / name
