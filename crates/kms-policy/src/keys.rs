@@ -36,6 +36,7 @@ const KNOWN: &[&str] = &[
     "aws:sourceorgid",
     "aws:sourceorgpaths",
     "aws:sourcevpc",
+    "aws:sourcevpcarn",
     "aws:sourcevpce",
     "aws:tagkeys",
     "aws:tokenissuetime",
