@@ -8,7 +8,7 @@ pub struct AwsEnvironment(BTreeMap<&'static str, Zeroizing<String>>);
 
 impl AwsEnvironment {
     /// The variables that mean something here.
-    pub const NAMES: [&'static str; 19] = [
+    pub const NAMES: [&'static str; 25] = [
         "AWS_ACCESS_KEY_ID",
         "AWS_CA_BUNDLE",
         "AWS_CONTAINER_AUTHORIZATION_TOKEN",
@@ -19,8 +19,14 @@ impl AwsEnvironment {
         "AWS_EC2_METADATA_DISABLED",
         "AWS_EC2_METADATA_SERVICE_ENDPOINT",
         "AWS_ENDPOINT_URL",
+        "AWS_ENDPOINT_URL_CLOUDTRAIL",
+        "AWS_ENDPOINT_URL_EC2",
+        "AWS_ENDPOINT_URL_IAM",
         "AWS_ENDPOINT_URL_KMS",
+        "AWS_ENDPOINT_URL_ORGANIZATIONS",
         "AWS_ENDPOINT_URL_S3",
+        "AWS_ENDPOINT_URL_SERVICE_QUOTAS",
+        "AWS_ENDPOINT_URL_STS",
         "AWS_KMS_ENDPOINT",
         "AWS_PROFILE",
         "AWS_REGION",

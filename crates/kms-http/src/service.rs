@@ -118,6 +118,8 @@ pub struct Origin {
     pub user_agent: Option<String>,
     /// The `referer` header, cut to 512 characters.
     pub referer: Option<String>,
+    /// The `x-twin-conditions` header, cut to 2,048 characters. Only a twin believes it.
+    pub twin_conditions: Option<String>,
     /// The `host` header or `:authority`, cut to 256 characters.
     pub host: Option<String>,
     /// The caller's span, if it has one.

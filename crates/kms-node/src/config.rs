@@ -168,6 +168,10 @@ pub struct LocalConfig {
     /// that does not exist yet (docs/adr/0040).
     #[serde(default)]
     pub knows_level: Option<u32>,
+    /// Makes this the twin of an account at AWS, with the condition keys that every call has there
+    /// (docs/adr/0053).
+    #[serde(default)]
+    pub twin: Option<kms_ops::SuppliedConditions>,
 }
 
 /// Without the secret.
@@ -361,7 +365,13 @@ impl NodeConfig {
             managed_services: self.aws_managed_services.clone(),
             attestation_root: None,
             is_local: self.local.is_some(),
+            twin: self.twin().cloned(),
         }
+    }
+
+    /// Only a local cluster can be a twin.
+    pub(crate) fn twin(&self) -> Option<&kms_ops::SuppliedConditions> {
+        self.local.as_ref()?.twin.as_ref()
     }
 
     /// Which clock Region time follows.

@@ -8,7 +8,7 @@ use kms_ops::{
     iam::{self, ConfiguredSecret, OpenedToken},
 };
 use kms_state::State;
-use kms_types::{AccountId, Principal, ServicePrincipal};
+use kms_types::{AccountId, Principal, RoleSession, ServicePrincipal};
 use sha2::{Digest, Sha256};
 use std::{collections::HashMap, sync::Arc};
 use zeroize::Zeroizing;
@@ -136,6 +136,31 @@ impl StateCredentials {
         })
     }
 
+    /// In a twin, whose users have no access keys and whose roles trust what is not here, each calls
+    /// with its `aws:userid`: `AIDA...`, `AROA...` or `AROA...:SESSION`.
+    fn of_twin(&self, id: &str) -> Option<Credential> {
+        self.settings.twin.as_ref()?;
+        let (unique_id, session) = id.split_once(':').unwrap_or((id, "session"));
+        let principal = match self.view.identity().role_by_id(unique_id) {
+            Some(role) => Principal::AssumedRole(RoleSession {
+                account: role.account,
+                path: role.path.clone(),
+                role: role.name.clone(),
+                role_id: role.id.clone(),
+                session: session.to_owned(),
+            }),
+            None => self.view.identity().user_by_id(id)?.principal(),
+        };
+        Some(Credential {
+            access_key_id: id.to_owned(),
+            secret: self.configured.well_known_secret.clone()?,
+            reference: CredentialRef::Configured(principal.clone()),
+            principal,
+            validity: Validity::Current,
+            acts_for_callers: false,
+        })
+    }
+
     fn long_term(&self, id: &str) -> Option<Credential> {
         let reference = CredentialRef::AccessKey(id.to_owned());
         let principal = self.view.caller(&reference).ok()?;
@@ -207,7 +232,9 @@ impl Credentials for StateCredentials {
             (Some(_), Some(_)) => None,
             (None, None) => {
                 let well_known = self.configured.well_known(access_key_id);
-                well_known.or_else(|| self.long_term(access_key_id))
+                well_known
+                    .or_else(|| self.long_term(access_key_id))
+                    .or_else(|| self.of_twin(access_key_id))
             }
             (None, Some(token)) => self.temporary(access_key_id, token),
         }

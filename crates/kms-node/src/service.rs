@@ -129,7 +129,7 @@ impl Service {
             credential,
             request_id: origin.request_id,
             node: self.node,
-            circumstances: circumstances(&origin, via),
+            circumstances: circumstances(&origin, via, &self.decider.settings),
         };
         let mut facts = AuditFacts::default();
         let answer = self
@@ -237,7 +237,7 @@ impl Service {
             origin,
         } = call;
         let parameters = iam_audit::parameters(&params);
-        let circumstances = circumstances(&origin, via);
+        let circumstances = circumstances(&origin, via, &self.decider.settings);
         let request_id = origin.request_id;
         let node = self.node;
         let call = IamCall {
@@ -475,16 +475,22 @@ fn tls_details(origin: &Origin) -> Option<TlsDetails> {
     })
 }
 
-fn circumstances(origin: &Origin, via: Option<Arc<ServicePrincipal>>) -> Circumstances {
+fn circumstances(
+    origin: &Origin,
+    via: Option<Arc<ServicePrincipal>>,
+    settings: &kms_ops::Settings,
+) -> Circumstances {
     Circumstances {
         source_ip: Some(origin.source_ip),
         user_agent: origin.user_agent.clone(),
         referer: origin.referer.clone(),
-        transport: match origin.is_encrypted {
+        // AWS takes no call without TLS, and policies there rely on it.
+        transport: match origin.is_encrypted || settings.twin.is_some() {
             true => Transport::Tls,
             false => Transport::Plain,
         },
         via,
+        supplied: settings.supplied(origin.twin_conditions.as_deref()),
     }
 }
 

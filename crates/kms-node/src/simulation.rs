@@ -177,6 +177,7 @@ impl SimulatedNode {
             signing,
             link: parts.link,
             operators: Arc::new(UnsignedOrders),
+            key_ids: kms_region::KeyIds::Drawn,
             clock: parts.clock,
             disturbances: Disturbance::none(),
             inbox,

@@ -49,6 +49,8 @@ pub struct Circumstances {
     /// The service that calls with the caller's identity, and what it says of itself:
     /// `kms:ViaService`, `aws:CalledVia`.
     pub via: Option<Arc<ServicePrincipal>>,
+    /// Empty, except in a twin.
+    pub supplied: crate::SuppliedConditions,
 }
 
 /// Whether a request came encrypted.

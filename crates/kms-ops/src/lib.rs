@@ -48,4 +48,4 @@ pub use kms_policy::{MalformedPolicy, PolicySource};
 pub use kms_state::{CredentialRef, LastUsage, Session};
 pub use operations::{create_grant::GrantConstraintMembers, *};
 pub use rewrap::{RewrapBatch, rewrap_batch};
-pub use settings::Settings;
+pub use settings::{Settings, SuppliedConditions};

@@ -1,5 +1,5 @@
 use kms_types::Quotas;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a deployment is configured to allow. The node that decides a call applies its own; what
 /// `apply` needs of it travels in the entry.
@@ -15,4 +15,26 @@ pub struct Settings {
     /// Whether this is a cluster for development and tests on one machine: calls may fix the id and
     /// the material of a new key, and the identity home checks IAM requests for any Region.
     pub is_local: bool,
+    /// Present in a local cluster that is the twin of an account at AWS, and takes what only AWS can
+    /// make: its ids, aliases and policies (docs/adr/0053). Holds what every call has there.
+    pub twin: Option<SuppliedConditions>,
+}
+
+/// Values of condition keys that a node cannot see for itself, such as `aws:SourceVpce`. An empty
+/// one takes the key away.
+pub type SuppliedConditions = BTreeMap<String, String>;
+
+impl Settings {
+    /// What a call is believed that says `KEY=VALUE,KEY=VALUE` of itself.
+    pub fn supplied(&self, said: Option<&str>) -> SuppliedConditions {
+        // Anywhere else a caller could meet every condition by saying so.
+        let Some(mut supplied) = self.twin.clone() else {
+            return SuppliedConditions::new();
+        };
+        let pairs = said.unwrap_or_default().split(',');
+        for (key, value) in pairs.filter_map(|pair| pair.split_once('=')) {
+            supplied.insert(key.trim().into(), value.trim().into());
+        }
+        supplied
+    }
 }

@@ -68,7 +68,7 @@ pub use machine::{
     status::{HeldUp, PeerStatus, Status},
 };
 pub use message::{Ack, Delivery, MAX_ITEMS, Message, MessageError, Offer, SealedMaterial, Want};
-pub use notary::{Admitted, Attachments, Notary, OrderError, Unproven, endorsed};
+pub use notary::{Admitted, Attachments, KeyIds, Notary, OrderError, Unproven, endorsed};
 pub use order::{Order, OrderAuthority, OrderedAction};
 pub use output::{Alarm, CarryOut, DirectoryResult, KeyResult, Output};
 pub use sender::{Sender, SenderRefused, check_sender};

@@ -132,11 +132,21 @@ pub struct Admitted {
     pub refused: Vec<Unproven>,
 }
 
+/// Where the ids of new multi-Region keys come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyIds {
+    /// Each names the Region that made it, and no other is believed to have (K1).
+    Drawn,
+    /// From an account at AWS, and so they name no Region: only in its twin (docs/adr/0053).
+    Given,
+}
+
 /// Judges what other Regions say, and adds to this Region's words what proves them. One for each
 /// leadership: what it has verified and is not in the log yet comes again.
 #[derive(Debug, Clone)]
 pub struct Notary {
     authority: Arc<dyn OrderAuthority>,
+    key_ids: KeyIds,
     /// Verified signatures on their way into the log.
     verified: BTreeMap<Digest, Verified>,
     /// Above this size it is looked through for what the log has.
@@ -194,6 +204,7 @@ impl Notary {
     pub fn new(authority: Arc<dyn OrderAuthority>) -> Self {
         Self {
             authority,
+            key_ids: KeyIds::Drawn,
             verified: BTreeMap::new(),
             most_verified: MOST_WAITING,
             waiting: BTreeMap::new(),
@@ -202,6 +213,11 @@ impl Notary {
             signed: BTreeMap::new(),
             signed_with: None,
         }
+    }
+
+    /// The same for a deployment with these ids.
+    pub fn with_key_ids(self, key_ids: KeyIds) -> Self {
+        Self { key_ids, ..self }
     }
 
     /// Writes everything that later judgements depend on besides the state. Not a stable format.

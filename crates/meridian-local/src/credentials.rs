@@ -25,7 +25,7 @@ pub const SECOND_ACCESS_KEY: &str = "second";
 /// The second account.
 pub const SECOND_ACCOUNT: &str = "111111111111";
 
-/// A credential of the first account's root.
+/// A credential of the first account's root; in a twin, of its account's.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootCredential {
     /// The public half.
@@ -46,7 +46,9 @@ impl RootCredential {
         match cluster.serving.is_open() {
             true => Self::drawn(dir),
             false => Ok(Self {
-                access_key_id: ACCESS_KEY_ID.to_owned(),
+                access_key_id: cluster
+                    .twin_account()
+                    .unwrap_or_else(|| ACCESS_KEY_ID.to_owned()),
                 secret_access_key: SECRET_ACCESS_KEY.to_owned(),
             }),
         }

@@ -46,6 +46,18 @@ pub struct Serving {
     /// The identity providers whose tokens it takes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub oidc_issuers: Vec<OidcIssuer>,
+    /// The account at AWS that it is the twin of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub twin_of: Option<TwinOf>,
+}
+
+/// What `meridian twin up` has made a cluster for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TwinOf {
+    /// The account.
+    pub account: kms_types::AccountId,
+    /// The condition keys that every call has there, such as `aws:PrincipalOrgID`.
+    pub conditions: std::collections::BTreeMap<String, String>,
 }
 
 /// An identity provider, as nodes are configured with it.
@@ -158,6 +170,11 @@ impl NodePlan {
 }
 
 impl Cluster {
+    /// The number of the account that it is the twin of, which is the access key id of its root.
+    pub(crate) fn twin_account(&self) -> Option<String> {
+        Some(self.serving.twin_of.as_ref()?.account.to_string())
+    }
+
     /// The Region of this name.
     pub fn region(&self, name: &Region) -> Option<&RegionPlan> {
         self.regions.iter().find(|r| r.name == *name)

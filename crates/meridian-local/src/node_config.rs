@@ -65,6 +65,8 @@ pub struct Local {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery_key: Option<PathBuf>,
     pub well_known_secret: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub twin: Option<BTreeMap<String, String>>,
 }
 
 /// The ports.
@@ -199,7 +201,7 @@ fn credentials(dir: &DataDir, cluster: &Cluster) -> Result<Vec<Credential>, Erro
         credentials.push(credential(
             &root.access_key_id,
             &root.secret_access_key,
-            ACCOUNT,
+            cluster.twin_account().as_deref().unwrap_or(ACCOUNT),
         ));
     }
     Ok(credentials)
@@ -275,6 +277,7 @@ fn file(
             // A cluster that an older program made has none.
             recovery_key: Some(dir.recovery_key()).filter(|path| path.exists()),
             well_known_secret: SECRET_ACCESS_KEY.to_owned(),
+            twin: cluster.serving.twin_of.clone().map(|of| of.conditions),
         }),
     }
 }

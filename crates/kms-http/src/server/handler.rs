@@ -485,11 +485,13 @@ fn origin<B>(
         tls: client.tls,
         user_agent: text(header::USER_AGENT, 512),
         referer: text(header::REFERER, 512),
+        twin_conditions: text(TWIN_CONDITIONS, 2048),
         host: text(header::HOST, 256).or_else(authority),
         trace: trace.and_then(TraceContext::parse),
     }
 }
 
+const TWIN_CONDITIONS: header::HeaderName = header::HeaderName::from_static("x-twin-conditions");
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
 
 /// A refusal of a call of IAM, STS or CloudTrail.

@@ -114,6 +114,10 @@ impl Node {
             signing: self.signing.clone(),
             link: self.link.clone(),
             operators: self.operators.clone(),
+            key_ids: match self.config.twin() {
+                Some(_) => kms_region::KeyIds::Given,
+                None => kms_region::KeyIds::Drawn,
+            },
             clock: self.clock.clone(),
             disturbances: self.disturbances.clone(),
             inbox: region_messages,

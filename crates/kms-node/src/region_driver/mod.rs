@@ -40,7 +40,7 @@ pub use peer_status::{LinkStatus, PeerStatus};
 pub use unsigned_orders::{UnsignedOrders, order};
 
 use kms_ops::KeyRing;
-use kms_region::{Config, OrderAuthority};
+use kms_region::{Config, KeyIds, OrderAuthority};
 use kms_state::{Command, LeadershipId, Origin, Outcome, Proposal};
 use kms_types::{Entropy, NodeId, ProposalId, Region};
 use std::{sync::Arc, time::Duration};
@@ -85,6 +85,8 @@ pub struct Parts {
     pub link: Arc<dyn RegionLink>,
     /// Tells operators' signatures.
     pub operators: Arc<dyn OrderAuthority>,
+    /// Where the ids of new keys come from.
+    pub key_ids: KeyIds,
     /// For the times that operators see; timers run by a clock that never goes back.
     pub clock: Arc<dyn Clock>,
     /// What a cluster for tests does to this node.
@@ -111,6 +113,7 @@ pub fn start(parts: Parts, stop: CancellationToken) -> Started<impl Future<Outpu
         signing,
         link,
         operators,
+        key_ids,
         clock,
         disturbances,
         inbox,
@@ -123,6 +126,7 @@ pub fn start(parts: Parts, stop: CancellationToken) -> Started<impl Future<Outpu
         keyring,
         link,
         operators,
+        key_ids,
         own,
         inbox,
         clock,
@@ -140,6 +144,7 @@ struct Driver {
     keyring: Arc<dyn KeyRing + Send + Sync>,
     link: Arc<dyn RegionLink>,
     operators: Arc<dyn OrderAuthority>,
+    key_ids: KeyIds,
     own: Arc<dyn OwnRegion>,
     inbox: mpsc::Receiver<RegionInput>,
     clock: Arc<dyn Clock>,

@@ -131,7 +131,7 @@ impl Session {
             node: driver.node,
             id,
             machine: Machine::new(driver.region.clone(), started_at, driver.config),
-            notary: Notary::new(driver.operators.clone()),
+            notary: Notary::new(driver.operators.clone()).with_key_ids(driver.key_ids),
             signing: driver.signing.clone(),
             own: driver.own.clone(),
             keyring: driver.keyring.clone(),

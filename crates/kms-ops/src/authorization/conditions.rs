@@ -1,7 +1,7 @@
 //! The condition keys that every request on a key carries (sections 9.7 and 9.8). One that does not
 //! apply is absent.
 
-use kms_policy::{Caller, Context};
+use kms_policy::{Caller, Context, Value};
 use kms_state::{ContextConstraint, GrantConstraints, GrantTerms, Key, State};
 use kms_types::{
     AccountId, EncryptionAlgorithm, EncryptionContext, GrantPrincipal, KeyOrigin, KeySpec,
@@ -72,6 +72,7 @@ impl<'a> Setting<'a> {
             referer,
             transport,
             via,
+            supplied,
         } = self.circumstances;
         if let Some(address) = source_ip {
             conditions.add("aws:SourceIp", *address);
@@ -85,6 +86,12 @@ impl<'a> Setting<'a> {
         conditions.add("aws:SecureTransport", *transport == Transport::Tls);
         if let Some(service) = via {
             describe_via(service, &mut conditions);
+        }
+        for (key, text) in supplied {
+            let value = text
+                .parse()
+                .map_or_else(|_| text.as_str().into(), Value::Ip);
+            conditions.set(key, (!text.is_empty()).then_some(value));
         }
         conditions
     }

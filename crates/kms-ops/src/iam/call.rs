@@ -68,6 +68,8 @@ pub(super) struct IamContext<'a> {
     pub(super) identity: &'a Caller,
     /// Markers of lists are made and checked with it.
     pub(super) keyring: &'a dyn KeyRing,
+    /// See [`crate::Settings::twin`].
+    pub(super) is_twin: bool,
 }
 
 impl<'a> IamContext<'a> {
@@ -110,6 +112,7 @@ pub fn prepare(call: &IamCall, view: &State, env: &mut Env<'_>) -> Result<IamDec
         region,
         identity,
         keyring: env.keyring,
+        is_twin: env.settings.twin.is_some(),
     };
     match call.action.decide(context, env)? {
         Decided::Answer(answer) => Ok(IamDecision::Answer(answer)),

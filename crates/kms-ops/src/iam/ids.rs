@@ -4,6 +4,8 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_types::Entropy;
 use zeroize::Zeroizing;
 
+use super::{IamError, call::IamContext};
+
 const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
 /// The prefix of an id says what it names.
@@ -27,6 +29,28 @@ impl Kind {
             Self::AccessKey => ("AKIA", 16),
             Self::SessionKey => ("ASIA", 16),
         }
+    }
+}
+
+/// The id of a new user or role: in a twin the parameter `UniqueId`, if there is one.
+pub(super) fn given_or_drawn(
+    context: &IamContext<'_>,
+    kind: Kind,
+    entropy: &mut dyn Entropy,
+) -> Result<String, IamError> {
+    // Anywhere else this would hand what a deleted role was allowed to whoever may create one.
+    let Some(id) = context.params().get("UniqueId").filter(|_| context.is_twin) else {
+        return Ok(draw(kind, entropy));
+    };
+    let (prefix, _) = kind.prefix_and_length();
+    let is_plain = id.len() <= 128 && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let known = context.view.identity();
+    let is_free = known.role_by_id(id).is_none() && known.user_by_id(id).is_none();
+    match id.starts_with(prefix) && is_plain && is_free {
+        true => Ok(id.to_owned()),
+        false => Err(IamError::InvalidInput(format!(
+            "UniqueId must begin with {prefix}, have letters and digits only, and be nobody's."
+        ))),
     }
 }
 

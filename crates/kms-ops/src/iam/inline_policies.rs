@@ -24,7 +24,8 @@ pub(super) fn put(context: &IamContext<'_>, kind: OwnerKind) -> Result<Decided, 
         .map(|policy| size(policy.text()))
         .sum::<usize>();
     let most = kind.inline_limit();
-    if total > most {
+    // In a twin they stand for managed policies as well, and those of AWS keep to no quota.
+    if total > most && !context.is_twin {
         return Err(IamError::LimitExceeded(format!(
             "Maximum policy size of {most} bytes exceeded for {} {}",
             kind.word().to_lowercase(),

@@ -94,7 +94,10 @@ impl OwnerKind {
         let name = self.name(context)?;
         context.authorize(action, &self.arn(context, name), extra)?;
         let owner = self.find(context, name)?;
-        if let (Owner::Role(role), false) = (&owner, context.call.action.is_read()) {
+        // A twin is given the policies that AWS has put on its service-linked roles.
+        if let (Owner::Role(role), false) = (&owner, context.call.action.is_read())
+            && !context.is_twin
+        {
             service_linked::check_modifiable(&role.path, &role.name)?;
         }
         Ok(owner)

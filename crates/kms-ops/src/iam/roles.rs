@@ -69,6 +69,8 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         .from(&IdentityKey::role(account, ""))
         .count()
         >= MOST_ROLES
+        // The account of a twin may have had its quota raised.
+        && !context.is_twin
     {
         return Err(IamError::LimitExceeded(format!(
             "Cannot exceed quota for RolesPerAccount: {MOST_ROLES}"
@@ -79,7 +81,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         account,
         path: path.into(),
         name: name.into(),
-        id: ids::draw(Kind::Role, env.entropy),
+        id: ids::given_or_drawn(context, Kind::Role, env.entropy)?,
         created_at: context.now(),
         trust_policy,
         description: description.into(),

@@ -56,7 +56,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         account,
         path: path.into(),
         name: name.into(),
-        id: ids::draw(Kind::User, env.entropy),
+        id: ids::given_or_drawn(context, Kind::User, env.entropy)?,
         created_at: context.now(),
         inline_policies: BTreeMap::new(),
         attached_policies: BTreeSet::new(),

@@ -58,8 +58,8 @@ fn id(context: &DecisionContext<'_>, text: &str, is_multi_region: bool) -> Resul
     if id.is_multi_region() != is_multi_region {
         return refused("ids of multi-Region keys, and no others, begin with mrk-.".into());
     }
-    // Other Regions would not believe that this one made the key.
-    if is_multi_region && !is_made_by(&id, context.region) {
+    // Other Regions would not believe that this one made the key; those of a twin do.
+    if is_multi_region && context.settings.twin.is_none() && !is_made_by(&id, context.region) {
         return refused(format!(
             "a multi-Region id says by its last 12 digits which Region made the key, and this one is none of \
              {}. Take an id that CreateKey has given in this Region.",

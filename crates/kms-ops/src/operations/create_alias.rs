@@ -35,7 +35,11 @@ pub(crate) fn decide(
     env: &mut Env<'_>,
     facts: &mut AuditFacts,
 ) -> Result<Decision, Error> {
-    let alias = alias_name::parse_new(&request.alias_name)?;
+    let alias = match request.alias_name.parse::<kms_types::AliasName>() {
+        // A twin has the keys that AWS manages in its account, under their names.
+        Ok(alias) if alias.is_reserved() && context.settings.twin.is_some() => alias,
+        _ => alias_name::parse_new(&request.alias_name)?,
+    };
     let arn = alias_arn(context, alias.clone());
     // Noted before authorization: the record of a refusal names the alias.
     facts.aliases.push(arn.to_string());

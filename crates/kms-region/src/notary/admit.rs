@@ -278,7 +278,7 @@ impl Claim<'_> {
         let endorsements = self.endorsements(record, &digest);
         let order = self.orders(&digest).pop();
         let is_proven = is_agreed_on(self.state, record, &endorsements)
-            || is_first_of_its_maker(self.state, record, &endorsements)
+            || is_first_of_its_maker(self.state, record, &endorsements, self.notary.key_ids)
             || is_forced_by(self.state, record, &endorsements, order.as_ref());
         self.keep(record, digest, endorsements);
         if !is_proven {

@@ -5,6 +5,7 @@ use kms_state::{
 };
 use kms_types::Region;
 
+use super::KeyIds;
 use crate::{Force, Order};
 
 /// True when a record is agreed on: `endorsements` are genuine, and this Region's own word counts
@@ -46,6 +47,7 @@ pub(super) fn is_first_of_its_maker(
     state: &State,
     record: &ControlRecord,
     endorsements: &Endorsements,
+    key_ids: KeyIds,
 ) -> bool {
     let maker = &record.primary;
     let version = &record.version;
@@ -62,7 +64,7 @@ pub(super) fn is_first_of_its_maker(
         && is_unknown
         && endorsements.contains_key(maker)
         // The identity key has a fixed id. It is made once, when the deployment begins.
-        && (is_made_by(&record.key, maker) || is_identity_key)
+        && (is_made_by(&record.key, maker) || is_identity_key || key_ids == KeyIds::Given)
 }
 
 /// Rule 9: a promotion without a majority counts by an operator's command to exactly that Region.

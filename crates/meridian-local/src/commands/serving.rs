@@ -68,6 +68,7 @@ impl ServingArgs {
             listen,
             names,
             oidc_issuers,
+            twin_of: _,
         } = &mut cluster.serving;
         *listen = self
             .listen

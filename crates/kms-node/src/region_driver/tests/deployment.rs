@@ -313,6 +313,7 @@ impl Deployment {
                 keyring: site.ring.clone(),
                 link: self.post.clone(),
                 operators: Arc::new(UnsignedOrders),
+                key_ids: kms_region::KeyIds::Drawn,
                 own: site.log.clone(),
                 inbox: received,
                 clock: Arc::new(SystemClock),
