@@ -46,6 +46,9 @@ enum Command {
     /// Rehearse a failure and check that every promise held.
     #[command(subcommand)]
     Drill(meridian_drill::commands::DrillCommand),
+    /// Find out whether an account at AWS would survive the loss of a Region.
+    #[command(subcommand, after_help = meridian_twin::EXAMPLES)]
+    Twin(meridian_twin::TwinCommand),
     /// Look at Regions, let them in and remove them, promote, evict.
     #[command(subcommand)]
     Region(operate::region::RegionCommand),
@@ -166,6 +169,9 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         Command::Drill(command) => Box::pin(async {
             Ok(meridian_drill::commands::run(command, aws::environment()).await?)
         }),
+        Command::Twin(command) => {
+            Box::pin(async { Ok(meridian_twin::run(command, aws::environment()).await?) })
+        }
         Command::Bench(args) => Box::pin(async { Ok(meridian_bench::run(args).await?) }),
         Command::Region(command) => Box::pin(async move { operate::region::run(&command).await }),
         Command::Key(command) => Box::pin(operate::key::run(command)),
@@ -247,7 +253,7 @@ mod tests {
     /// What prints is printed by `say::answer`, but for these.
     #[test]
     fn every_command_that_answers_has_json() {
-        const OTHERS: [&str; 9] = [
+        const OTHERS: [&str; 10] = [
             // They serve until they are stopped, or write a file and say nothing.
             "meridian agent",
             "meridian console",
@@ -259,6 +265,8 @@ mod tests {
             "meridian server",
             // For `eval`.
             "meridian local env",
+            // JSON as it is.
+            "meridian twin policy",
         ];
         fn without(command: &clap::Command, path: &str) -> Vec<String> {
             let has_json = command.get_arguments().any(|arg| arg.get_id() == "json");

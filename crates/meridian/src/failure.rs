@@ -14,6 +14,9 @@ pub enum Failure {
     /// A drill.
     #[error(transparent)]
     Drill(#[from] meridian_drill::error::Error),
+    /// The twin of an account.
+    #[error(transparent)]
+    Twin(#[from] meridian_twin::Error),
     /// A benchmark.
     #[error(transparent)]
     Bench(#[from] meridian_bench::error::Error),

@@ -106,6 +106,17 @@ const LAYERS: &[Layer] = &[
         ],
     ),
     layer(
+        "meridian-twin",
+        &[
+            "kms-types",
+            "kms-policy",
+            "kms-state",
+            "kms-http",
+            "kms-client",
+            "meridian-local",
+        ],
+    ),
+    layer(
         "meridian-bench",
         &["kms-types", "kms-crypto", "kms-http", "meridian-local"],
     ),
@@ -136,6 +147,7 @@ const LAYERS: &[Layer] = &[
             "kms-node",
             "meridian-local",
             "meridian-drill",
+            "meridian-twin",
             "meridian-bench",
             "meridian-files",
             "meridian-kubernetes",

@@ -1,0 +1,204 @@
+//! An account as it was read: all that decides a call of KMS, and no material. Policies and grants
+//! stay in AWS's JSON, since a mend hands them back.
+
+use kms_types::{AccountId, KeyArn, KeyId, Region, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+use crate::{json::Lenient, traffic::Pool};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Account {
+    pub(crate) id: AccountId,
+    pub(crate) read_at: Timestamp,
+    pub(crate) regions: BTreeMap<Region, Regional>,
+    /// Roles, users and groups by ARN.
+    pub(crate) identities: BTreeMap<String, Identity>,
+    /// The default versions by ARN, those of AWS included.
+    pub(crate) managed_policies: BTreeMap<String, Value>,
+    pub(crate) organization: Organization,
+    /// What could not be read, in sentences for the report.
+    pub(crate) gaps: Vec<String>,
+}
+
+/// What the account has in one Region.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Regional {
+    /// An opt-in Region that the account has not opted in to.
+    pub(crate) is_disabled: bool,
+    pub(crate) keys: BTreeMap<KeyId, Key>,
+    /// Keys that are there, and whose policy shuts the reader out.
+    pub(crate) unreadable_keys: Vec<KeyId>,
+    pub(crate) aliases: BTreeMap<String, KeyId>,
+    /// VPC endpoints of KMS by id; none if they could not be read.
+    pub(crate) endpoints: Option<BTreeMap<String, VpcEndpoint>>,
+    /// Requests a second, as far as they could be read.
+    pub(crate) quotas: BTreeMap<Pool, u32>,
+}
+
+/// Specs, origins and states are texts: one that AWS adds must not keep an account from being read.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Key {
+    pub(crate) description: String,
+    pub(crate) spec: String,
+    pub(crate) usage: String,
+    pub(crate) origin: String,
+    pub(crate) state: String,
+    pub(crate) is_aws_managed: bool,
+    /// Of a multi-Region key.
+    pub(crate) primary: Option<Region>,
+    pub(crate) policy: Value,
+    pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) grants: Vec<Value>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct VpcEndpoint {
+    pub(crate) vpc: String,
+    pub(crate) policy: Option<Value>,
+}
+
+/// A role, a user or a group.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Identity {
+    pub(crate) unique_id: String,
+    pub(crate) inline_policies: BTreeMap<String, Value>,
+    pub(crate) attached_policies: Vec<String>,
+    pub(crate) boundary: Option<String>,
+    pub(crate) trust_policy: Value,
+    /// By name.
+    pub(crate) groups: Vec<String>,
+    pub(crate) tags: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Organization {
+    /// `aws:PrincipalOrgID` and its like.
+    pub(crate) conditions: BTreeMap<String, String>,
+    /// The policies of one type on the account, on a unit above it or on the root. Each level has to
+    /// allow a call.
+    pub(crate) levels: Vec<Vec<ControlPolicy>>,
+}
+
+pub(crate) const SERVICE_CONTROL: &str = "SERVICE_CONTROL_POLICY";
+pub(crate) const RESOURCE_CONTROL: &str = "RESOURCE_CONTROL_POLICY";
+
+/// A service control policy or a resource control policy.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ControlPolicy {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) kind: String,
+    pub(crate) document: Value,
+}
+
+impl Account {
+    pub(crate) fn key_arn(&self, region: &Region, key: KeyId) -> KeyArn {
+        KeyArn {
+            region: region.clone(),
+            account: self.id,
+            key,
+        }
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.regions
+            .values()
+            .flat_map(|region| region.keys.values())
+    }
+
+    pub(crate) fn role_count(&self) -> usize {
+        self.identities
+            .keys()
+            .filter(|arn| IamName::of(arn).kind == "role")
+            .count()
+    }
+
+    /// Every policy that may have a say in a call of KMS.
+    pub(crate) fn documents(&self) -> impl Iterator<Item = &Value> {
+        let endpoints = self
+            .regions
+            .values()
+            .flat_map(|region| region.endpoints.iter().flatten());
+        let controls = self.organization.levels.iter().flatten();
+        let identities = self.identities.values();
+        self.keys()
+            .map(|key| &key.policy)
+            .chain(identities.flat_map(|identity| identity.inline_policies.values()))
+            .chain(self.managed_policies.values())
+            .chain(endpoints.filter_map(|(_, endpoint)| endpoint.policy.as_ref()))
+            .chain(controls.map(|policy| &policy.document))
+    }
+
+    /// The groups of a user, with their ARNs.
+    pub(crate) fn groups_of(&self, user: &Identity) -> impl Iterator<Item = (&String, &Identity)> {
+        user.groups.iter().filter_map(|group| {
+            self.identities.iter().find(|(arn, _)| {
+                let found = IamName::of(arn);
+                found.kind == "group" && found.name == *group
+            })
+        })
+    }
+}
+
+impl Key {
+    /// Without those that only AWS may set.
+    pub(crate) fn own_tags(&self) -> impl Iterator<Item = (&str, &str)> {
+        let tags = self
+            .tags
+            .iter()
+            .filter(|(name, _)| !name.starts_with("aws:"));
+        tags.map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Those as the API takes them.
+    pub(crate) fn tag_list(&self) -> Value {
+        self.own_tags()
+            .map(|(name, value)| json!({ "TagKey": name, "TagValue": value }))
+            .collect()
+    }
+
+    pub(crate) fn is_in_custom_store(&self) -> bool {
+        matches!(self.origin.as_str(), "AWS_CLOUDHSM" | "EXTERNAL_KEY_STORE")
+    }
+}
+
+/// Whom a grant is for.
+pub(crate) fn grantee(grant: &Value) -> &str {
+    let service = grant.at("GranteeServicePrincipal").as_str();
+    service.unwrap_or(grant.text("GranteePrincipal"))
+}
+
+/// The parts of `arn:aws:iam::<account>:<kind><path><name>`.
+pub(crate) struct IamName<'a> {
+    pub(crate) account: &'a str,
+    pub(crate) kind: &'a str,
+    pub(crate) path: &'a str,
+    pub(crate) name: &'a str,
+}
+
+impl<'a> IamName<'a> {
+    pub(crate) fn of(arn: &'a str) -> Self {
+        let mut fields = arn.splitn(6, ':').skip(4);
+        let account = fields.next().unwrap_or_default();
+        let resource = fields.next().unwrap_or_default();
+        let (kind, rest) = resource.split_at(resource.find('/').unwrap_or(resource.len()));
+        let (path, name) = rest.split_at(rest.rfind('/').map_or(0, |slash| slash + 1));
+        Self {
+            account,
+            kind,
+            path,
+            name,
+        }
+    }
+
+    /// No policy of an organization limits such a role [IAM:service-linked].
+    pub(crate) fn is_service_linked(&self) -> bool {
+        self.path.starts_with("/aws-service-role/")
+    }
+}

@@ -1,0 +1,133 @@
+//! Records from the event history, which every account has [CT:LookupEvents].
+//!
+//! A quarter of its quota is 25 records a second, fewer than a busy account makes. So the time is cut
+//! into slices, and each gets its share of the pages: a job that runs at night is seen as well.
+
+use kms_types::{Region, Timestamp};
+use meridian_local::system::now;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::{fs, path::Path};
+
+use super::{
+    EVENT_SOURCE,
+    tally::{ContextValues, Tally},
+};
+use crate::{
+    Error,
+    aws::{action::Action, reader::Reader},
+    json::Lenient,
+    traffic::Traffic,
+    twin_file,
+};
+
+const MOST_SLICES: u64 = 24;
+const LEAST_SLICE_S: u64 = 3_600;
+
+/// What is to be looked up.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Lookup {
+    pub(crate) span_s: u64,
+    /// In each Region.
+    pub(crate) most_pages: u64,
+}
+
+/// How far a lookup has come. It has no record as it came, with its encryption context.
+#[derive(Serialize, Deserialize)]
+struct Checkpoint {
+    /// With the time at which the account was read.
+    asked: (Lookup, ContextValues, Timestamp),
+    remaining: Vec<Slice>,
+    traffic: Traffic,
+}
+
+/// Both ends belong to it.
+#[derive(Serialize, Deserialize)]
+struct Slice {
+    region: Region,
+    first_s: u64,
+    last_s: u64,
+    most_pages: u64,
+}
+
+impl Lookup {
+    /// Keeps its checkpoint at `path`.
+    pub(crate) async fn run(
+        self,
+        aws: &Reader,
+        tally: &mut Tally<'_>,
+        path: &Path,
+    ) -> Result<(), Error> {
+        let asked = (self, tally.values, tally.account.read_at);
+        let earlier = twin_file::load::<Checkpoint>(path)
+            .ok()
+            .filter(|earlier| earlier.asked == asked);
+        let regions = tally
+            .account
+            .regions
+            .iter()
+            .filter(|(_, regional)| !regional.is_disabled);
+        let mut checkpoint = earlier.unwrap_or_else(|| Checkpoint {
+            asked,
+            remaining: regions
+                .flat_map(|(region, _)| self.slices(region))
+                .collect(),
+            traffic: Traffic::default(),
+        });
+        tally.resume(checkpoint.traffic.clone())?;
+        while let Some(slice) = checkpoint.remaining.pop() {
+            eprintln!(
+                "{}: looking up; {} more slices of time",
+                slice.region,
+                checkpoint.remaining.len()
+            );
+            slice.read(aws, tally).await?;
+            checkpoint.traffic = tally.traffic.clone();
+            twin_file::save(path, &checkpoint)?;
+        }
+        fs::remove_file(path).map_err(Error::file(path))
+    }
+
+    fn slices(self, region: &Region) -> impl Iterator<Item = Slice> {
+        let count = (self.span_s / LEAST_SLICE_S)
+            .min(self.most_pages)
+            .clamp(1, MOST_SLICES);
+        let start_s = now().as_secs().saturating_sub(self.span_s);
+        (0..count).map(move |index| Slice {
+            region: region.clone(),
+            first_s: start_s + self.span_s * index / count + 1,
+            last_s: start_s + self.span_s * (index + 1) / count,
+            most_pages: self.most_pages / count,
+        })
+    }
+}
+
+impl Slice {
+    async fn read(&self, aws: &Reader, tally: &mut Tally<'_>) -> Result<(), Error> {
+        let mut input = json!({
+            "LookupAttributes": [{ "AttributeKey": "EventSource", "AttributeValue": EVENT_SOURCE }],
+            "StartTime": self.first_s,
+            "EndTime": self.last_s,
+            "MaxResults": 50,
+        });
+        for _ in 0..self.most_pages {
+            let page = aws
+                .ask(Action::LookupEvents, &self.region, input.clone())
+                .await?;
+            for event in page.at("Events").items() {
+                let record = serde_json::from_str(event.text("CloudTrailEvent"));
+                tally.add(
+                    &record.map_err(|error| {
+                        Error::Answer(format!("an event is no record: {error}"))
+                    })?,
+                )?;
+            }
+            match page.optional("NextToken") {
+                Some(token) => input.set("NextToken", token),
+                None => return Ok(()),
+            }
+        }
+        tally.traffic.is_sample = true;
+        Ok(())
+    }
+}

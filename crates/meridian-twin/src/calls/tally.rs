@@ -1,0 +1,221 @@
+//! Counts records: each kind of call once with its number, and the requests of every second.
+
+use kms_types::{Entropy, Region, Timestamp};
+use meridian_local::system::OsEntropy;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::HashMap;
+
+use super::{record::Record, tested::Tested};
+use crate::{
+    Error,
+    account::Account,
+    progress::Progress,
+    traffic::{Call, Pool, Traffic},
+};
+
+/// Of the different calls as JSON: some 200,000, which take five times as much in memory.
+const MOST_CALL_BYTES: usize = 96 << 20;
+/// Of all Regions and pools together, at 14 KB each.
+const MOST_HOURS: usize = 20_000;
+const HOUR_S: u64 = 3_600;
+
+/// What becomes of the values of encryption contexts, which name customers and objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ContextValues {
+    Hashed,
+    Kept,
+}
+
+pub(crate) struct Tally<'a> {
+    pub(super) account: &'a Account,
+    pub(super) values: ContextValues,
+    pub(super) traffic: Traffic,
+    tested: Tested,
+    /// Never written down, so that nobody can try values against their hashes.
+    salt: [u8; 32],
+    /// Where the call of each class is in the traffic, by the digest of the class.
+    positions: HashMap<[u8; 32], usize>,
+    call_bytes: usize,
+    seconds: HashMap<(Region, Pool, u64), Vec<u32>>,
+    records: u64,
+    progress: Progress,
+}
+
+impl<'a> Tally<'a> {
+    pub(crate) fn new(account: &'a Account, values: ContextValues) -> Self {
+        Self {
+            account,
+            values,
+            traffic: Traffic::default(),
+            tested: Tested::by(account),
+            salt: (&mut OsEntropy as &mut dyn Entropy).array(),
+            positions: HashMap::new(),
+            call_bytes: 0,
+            seconds: HashMap::new(),
+            records: 0,
+            progress: Progress::start(),
+        }
+    }
+
+    /// Goes on from what was counted before.
+    pub(super) fn resume(&mut self, mut traffic: Traffic) -> Result<(), Error> {
+        let calls = std::mem::take(&mut traffic.calls);
+        self.traffic = traffic;
+        calls
+            .into_iter()
+            .try_for_each(|(call, count)| self.count(call, count))
+    }
+
+    pub(super) fn add(&mut self, record: &Record) -> Result<(), Error> {
+        for call in self.calls_of(record, 1) {
+            if let Some(time) = self.include_time(&record.event_time) {
+                self.count_second(&call, time)?;
+            }
+            self.count(call, 1)?;
+        }
+        Ok(())
+    }
+
+    /// A record that stands for `count` of them, until `last_time`.
+    pub(super) fn add_group(
+        &mut self,
+        record: &Record,
+        count: u64,
+        last_time: &str,
+    ) -> Result<(), Error> {
+        for call in self.calls_of(record, count) {
+            self.include_time(&record.event_time);
+            self.include_time(last_time);
+            self.count(call, count)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> Result<Traffic, Error> {
+        if self.traffic.calls.is_empty() {
+            return Err(Error::NothingRecorded {
+                records: self.records,
+                account: self.account.id,
+            });
+        }
+        self.traffic.calls.sort_unstable();
+        Ok(self.traffic)
+    }
+
+    fn calls_of(&mut self, record: &Record, count: u64) -> Vec<Call> {
+        self.records = self.records.saturating_add(count);
+        self.progress.show(format_args!(
+            "{} records, {} different calls",
+            self.records,
+            self.positions.len()
+        ));
+        record
+            .calls()
+            .and_then(|calls| self.check_scope(calls))
+            .unwrap_or_else(|reason| {
+                let sum = self
+                    .traffic
+                    .left_aside
+                    .entry(reason.to_owned())
+                    .or_default();
+                *sum = sum.saturating_add(count);
+                Vec::new()
+            })
+    }
+
+    /// The trail of an organization has all its accounts and Regions.
+    fn check_scope(&self, calls: Vec<Call>) -> Result<Vec<Call>, &'static str> {
+        let Account { id, regions, .. } = self.account;
+        let is_own =
+            |call: &Call| call.key.account == *id || call.principal.contains(&format!(":{id}:"));
+        if !calls.iter().any(is_own) {
+            return Err("records of other accounts");
+        }
+        match calls
+            .iter()
+            .all(|call| regions.contains_key(&call.key.region))
+        {
+            true => Ok(calls),
+            false => Err("records of Regions that were not read"),
+        }
+    }
+
+    fn include_time(&mut self, text: &str) -> Option<Timestamp> {
+        let time = Timestamp::parse_iso(text)?;
+        let (first, last) = self.traffic.period.unwrap_or((time, time));
+        self.traffic.period = Some((first.min(time), last.max(time)));
+        Some(time)
+    }
+
+    fn count(&mut self, mut call: Call, count: u64) -> Result<(), Error> {
+        call.session.take_if(|name| !self.tested.has_session(name));
+        call.conditions.retain(|key, _| self.tested.has_key(key));
+        let next = self.traffic.calls.len();
+        let position = *self.positions.entry(self.class(&call)).or_insert(next);
+        if let Some((_, sum)) = self.traffic.calls.get_mut(position) {
+            *sum = sum.saturating_add(count);
+            return Ok(());
+        }
+        if self.values == ContextValues::Hashed {
+            for (name, value) in &mut call.context {
+                *value = self
+                    .tested
+                    .hashed(name, value, &call.key.region, &self.salt);
+            }
+        }
+        self.call_bytes += serde_json::to_vec(&call).map_or(0, |bytes| bytes.len());
+        self.traffic.calls.push((call, count));
+        check_limit(self.call_bytes, MOST_CALL_BYTES, "bytes of different calls")
+    }
+
+    /// Equal for calls that no policy or grant of the account tells apart.
+    fn class(&self, call: &Call) -> [u8; 32] {
+        let mut class = call.clone();
+        let networks = class
+            .source_ip
+            .take()
+            .map(|address| self.tested.class_of_address(address));
+        if self.values == ContextValues::Hashed {
+            for (name, value) in &mut class.context {
+                *value = self.tested.class_of_value(name, value, &call.key.region);
+            }
+        }
+        Sha256::digest(serde_json::to_vec(&(class, networks)).unwrap_or_default()).into()
+    }
+
+    fn count_second(&mut self, call: &Call, time: Timestamp) -> Result<(), Error> {
+        let region = &call.key.region;
+        let key = self
+            .account
+            .regions
+            .get(region)
+            .and_then(|regional| regional.keys.get(&call.key.key));
+        let Some(pool) = key.and_then(|key| Pool::of(call.operation, &key.spec)) else {
+            return Ok(());
+        };
+        // Files come in any order, so that no second is ever known to be complete.
+        let hour = self
+            .seconds
+            .entry((region.clone(), pool, time.as_secs() / HOUR_S));
+        let hour = hour.or_insert_with(|| vec![0; HOUR_S as usize]);
+        if let Some(requests) = hour.get_mut((time.as_secs() % HOUR_S) as usize) {
+            *requests = requests.saturating_add(1);
+            let peaks = self.traffic.peaks.entry(region.clone()).or_default();
+            let peak = peaks.entry(pool).or_default();
+            *peak = (*peak).max(*requests);
+        }
+        check_limit(
+            self.seconds.len(),
+            MOST_HOURS,
+            "hours, in all Regions together",
+        )
+    }
+}
+
+fn check_limit(count: usize, most: usize, what: &'static str) -> Result<(), Error> {
+    match count <= most {
+        true => Ok(()),
+        false => Err(Error::TooMany { most, what }),
+    }
+}

@@ -1,0 +1,238 @@
+//! What the policies and grants of an account can tell apart. Calls that differ in nothing else are
+//! one call to a twin, and what nothing tests need not be kept in the clear.
+
+use kms_types::{Network, Region};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    net::IpAddr,
+};
+use wildmatch::WildMatch;
+
+use crate::{
+    account::{Account, grantee},
+    document::{self, Condition},
+    json::Lenient,
+};
+
+const CONTEXT_PREFIX: &str = "kms:encryptioncontext:";
+
+#[derive(Default)]
+pub(super) struct Tested {
+    regions: Vec<Region>,
+    /// Condition keys, in lower case.
+    keys: HashSet<String>,
+    /// By the name in an encryption context, in lower case.
+    contexts: HashMap<String, Patterns>,
+    /// For `aws:SourceArn`, which is taken from the encryption context.
+    source_arns: Patterns,
+    sessions: Patterns,
+    networks: BTreeMap<String, Network>,
+}
+
+#[derive(Default)]
+struct Patterns {
+    /// In lower case: some operators ignore it.
+    literals: HashSet<String>,
+    /// Each with the text before its first wildcard, which rules most values out at once.
+    wildcards: BTreeMap<String, (String, WildMatch)>,
+}
+
+impl Tested {
+    pub(super) fn by(account: &Account) -> Self {
+        let mut tested = Self {
+            regions: account.regions.keys().cloned().collect(),
+            ..Self::default()
+        };
+        let variables = variable_values(account);
+        let statements = account.documents().flat_map(document::statements);
+        for statement in statements.filter_map(|statement| document::narrowed(statement, &["kms"]))
+        {
+            document::principals(&statement, "AWS").for_each(|arn| tested.add_principal(arn));
+            document::conditions(&statement)
+                .for_each(|condition| tested.add_condition(condition, &variables));
+        }
+        account
+            .keys()
+            .flat_map(|key| &key.grants)
+            .for_each(|grant| tested.add_grant(grant));
+        tested
+    }
+
+    fn add_principal(&mut self, arn: &str) {
+        if let Some((_, session)) = arn
+            .rsplit_once('/')
+            .filter(|_| arn.contains(":assumed-role/"))
+        {
+            self.sessions.add(session);
+        }
+    }
+
+    fn add_condition(&mut self, condition: Condition<'_>, variables: &Variables) {
+        for value in condition.values.texts() {
+            match (
+                condition.key.strip_prefix(CONTEXT_PREFIX),
+                condition.key.as_str(),
+            ) {
+                (Some(name), _) => {
+                    let patterns = self.contexts.entry(name.to_owned()).or_default();
+                    expanded(value, variables)
+                        .iter()
+                        .for_each(|value| patterns.add(value));
+                }
+                (_, "aws:sourcearn") => self.source_arns.add(value),
+                (_, "aws:userid") => value
+                    .split(':')
+                    .skip(1)
+                    .filter(|name| *name != "*")
+                    .for_each(|name| self.sessions.add(name)),
+                _ => self.networks.extend(
+                    value
+                        .parse()
+                        .ok()
+                        .map(|network| (value.to_owned(), network)),
+                ),
+            }
+        }
+        self.keys.insert(condition.key);
+    }
+
+    fn add_grant(&mut self, grant: &Value) {
+        self.add_principal(grantee(grant));
+        let constraints = grant.at("Constraints");
+        constraints
+            .at("SourceArn")
+            .texts()
+            .for_each(|arn| self.source_arns.add(arn));
+        for (name, value) in constraints.members().flat_map(|(_, pairs)| pairs.pairs()) {
+            let patterns = self.contexts.entry(name.to_lowercase()).or_default();
+            patterns.literals.insert(value.to_lowercase());
+        }
+    }
+
+    pub(super) fn has_key(&self, key: &str) -> bool {
+        self.keys.contains(key)
+    }
+
+    pub(super) fn has_session(&self, name: &str) -> bool {
+        self.sessions.matching(name).next().is_some()
+    }
+
+    /// Equal for addresses in the same networks.
+    pub(super) fn class_of_address(&self, address: IpAddr) -> Vec<bool> {
+        self.networks
+            .values()
+            .map(|network| network.contains(address))
+            .collect()
+    }
+
+    /// Equal for values of an encryption context that match the same, in `region` and in any other that
+    /// a service may name in its place. Empty if they match nothing.
+    pub(super) fn class_of_value(&self, name: &str, value: &str, region: &Region) -> String {
+        let source_arns = value.starts_with("arn:").then_some(&self.source_arns);
+        let mut class = String::new();
+        for patterns in self
+            .contexts
+            .get(&name.to_lowercase())
+            .into_iter()
+            .chain(source_arns)
+        {
+            for other in &self.regions {
+                let moved = value.replace(region.as_str(), other.as_str());
+                for pattern in patterns.matching(&moved) {
+                    class.extend([other.as_str(), "\0", pattern, "\0"]);
+                }
+            }
+        }
+        class
+    }
+
+    /// A value of the same class, with digits of a hash for all characters that the class does not need.
+    pub(super) fn hashed(&self, name: &str, value: &str, region: &Region, salt: &[u8]) -> String {
+        let digest = Sha256::new()
+            .chain_update(salt)
+            .chain_update(value)
+            .finalize();
+        let digits = hex::encode(digest);
+        let class = self.class_of_value(name, value, region);
+        let is_alike = |other: &str| self.class_of_value(name, other, region) == class;
+        let whole = format!("#{digits:.12}");
+        if is_alike(&whole) {
+            return whole;
+        }
+        // From the end, where what is particular to a value mostly stands.
+        let mut hashed = value.to_owned();
+        for ((at, character), digit) in value.char_indices().rev().zip(digits.chars().cycle()) {
+            let mut tried = hashed.clone();
+            tried.replace_range(at..at + character.len_utf8(), &digit.to_string());
+            if is_alike(&tried) {
+                hashed = tried;
+            }
+        }
+        hashed
+    }
+}
+
+impl Patterns {
+    fn add(&mut self, pattern: &str) {
+        match pattern.split_once(['*', '?']) {
+            None => drop(self.literals.insert(pattern.to_lowercase())),
+            Some((start, _)) => drop(self.wildcards.insert(
+                pattern.to_owned(),
+                (start.to_owned(), WildMatch::new(pattern)),
+            )),
+        }
+    }
+
+    fn matching<'a>(&'a self, value: &'a str) -> impl Iterator<Item = &'a str> {
+        let literal = self
+            .literals
+            .contains(&value.to_lowercase())
+            .then_some(value);
+        let wildcards = self
+            .wildcards
+            .iter()
+            .filter(|(_, (start, pattern))| value.starts_with(start) && pattern.matches(value));
+        wildcards.map(|(text, _)| text.as_str()).chain(literal)
+    }
+}
+
+/// For each identity what policy variables stand for, by their names in lower case.
+type Variables = Vec<BTreeMap<String, String>>;
+
+fn variable_values(account: &Account) -> Variables {
+    let mut variables = Variables::new();
+    for (arn, identity) in &account.identities {
+        let tags = identity.tags.iter().map(|(name, value)| {
+            (
+                format!("aws:principaltag/{}", name.to_lowercase()),
+                value.clone(),
+            )
+        });
+        let mut values: BTreeMap<_, _> = tags.collect();
+        values.insert(
+            "aws:username".into(),
+            crate::account::IamName::of(arn).name.into(),
+        );
+        values.insert("aws:principalarn".into(), arn.clone());
+        values.insert("aws:principalaccount".into(), account.id.to_string());
+        variables.push(values);
+    }
+    variables
+}
+
+/// What a pattern with `${...}` may come to. A value that matches by another variable is hashed, so
+/// that its call is not reproduced and not judged.
+fn expanded(pattern: &str, variables: &Variables) -> BTreeSet<String> {
+    let Some((start, rest)) = pattern.split_once("${") else {
+        return BTreeSet::from([pattern.to_owned()]);
+    };
+    let expand = |values: &BTreeMap<String, String>| {
+        rest.split("${").try_fold(start.to_owned(), |text, part| {
+            let (name, after) = part.split_once('}')?;
+            Some(text + values.get(&name.to_lowercase())?.as_str() + after)
+        })
+    };
+    variables.iter().filter_map(expand).collect()
+}

@@ -1,0 +1,61 @@
+//! `meridian twin`: its subcommands, each in a file with its flags, its examples and what it prints.
+
+mod calls;
+mod lose;
+mod policy;
+mod read;
+mod up;
+
+use clap::Subcommand;
+use futures::future::LocalBoxFuture;
+use kms_client::AwsEnvironment;
+
+use crate::Error;
+
+/// The whole way, for `meridian twin --help`.
+pub const EXAMPLES: &str = "Examples:
+  meridian twin read --profile prod --regions us-east-1,eu-west-1 -o prod.twin
+  meridian twin calls prod.twin --profile prod --lookup 24h
+  meridian twin lose us-east-1 prod.twin --report report/
+  meridian twin up prod.twin
+
+Nothing is changed or decrypted at AWS.";
+
+/// Commands of `meridian twin`.
+#[derive(Debug, Subcommand)]
+pub enum TwinCommand {
+    /// Print the smallest IAM policy with which an account can be read.
+    #[command(after_help = policy::EXAMPLES)]
+    Policy(policy::PolicyArgs),
+    /// Read the keys and permissions of an account into a file, without any material.
+    #[command(after_help = read::EXAMPLES)]
+    Read(read::ReadArgs),
+    /// Put the calls that CloudTrail has recorded into that file, in the place of earlier ones.
+    #[command(after_help = calls::EXAMPLES)]
+    Calls(calls::CallsArgs),
+    /// Replay the calls without a Region: who stops, why, and what mends it.
+    #[command(after_help = lose::EXAMPLES)]
+    Lose(lose::LoseArgs),
+    /// Start the account as a local cluster, with its own ids and ARNs.
+    #[command(after_help = up::EXAMPLES)]
+    Up(up::UpArgs),
+}
+
+/// Runs a command. Boxed, so that the program does not compile it once more.
+pub fn run(
+    command: TwinCommand,
+    environment: AwsEnvironment,
+) -> LocalBoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        match &command {
+            TwinCommand::Policy(args) => {
+                policy::run(args);
+                Ok(())
+            }
+            TwinCommand::Read(args) => read::run(args, &environment).await,
+            TwinCommand::Calls(args) => calls::run(args, &environment).await,
+            TwinCommand::Lose(args) => lose::run(args),
+            TwinCommand::Up(args) => up::run(args).await,
+        }
+    })
+}

@@ -1,0 +1,125 @@
+//! `meridian twin calls`.
+
+use clap::Args;
+use kms_client::AwsEnvironment;
+use meridian_local::{say, span::Span};
+use serde_json::json;
+use std::path::PathBuf;
+
+use crate::{
+    Error,
+    aws::reader::Reader,
+    calls::{
+        files,
+        lookup::Lookup,
+        tally::{ContextValues, Tally},
+    },
+    report::words::counted,
+    traffic::Traffic,
+    twin_file::{self, Twin},
+};
+
+pub(super) const EXAMPLES: &str = "Examples:
+  meridian twin calls prod.twin trail/            files that `aws s3 sync` has fetched
+  meridian twin calls prod.twin result.csv        of the query of `twin policy --athena`
+  meridian twin calls prod.twin --lookup 24h      from the event history, 25 records a second";
+
+/// As far back as the event history goes.
+const MOST_LOOKUP_S: u64 = 90 * 86_400;
+
+/// Flags of `twin calls`.
+#[derive(Debug, Args)]
+pub struct CallsArgs {
+    /// The file that `twin read` has written.
+    twin: PathBuf,
+    /// Files of one trail or results of the query, packed or not, and folders of them.
+    #[arg(required_unless_present = "lookup", conflicts_with_all = ["lookup", "pages", "profile"])]
+    records: Vec<PathBuf>,
+    /// Ask CloudTrail for the records of this long until now: 90m, 24h, 7d.
+    #[arg(long, value_name = "SPAN", value_parser = lookup_seconds)]
+    lookup: Option<u64>,
+    /// Look up at most so many pages of 50 records in each Region, spread over the time. Each takes
+    /// two seconds.
+    #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..))]
+    pages: u64,
+    /// The AWS profile to look up with [default: credentials as the AWS CLI finds them].
+    #[arg(long)]
+    profile: Option<String>,
+    /// Keep the values of encryption contexts. Otherwise all that no policy or grant spells out is
+    /// hashed.
+    #[arg(long)]
+    keep_context: bool,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+fn lookup_seconds(text: &str) -> Result<u64, String> {
+    match text.parse::<Span>()?.as_ms() / 1_000 {
+        seconds @ 1..=MOST_LOOKUP_S => Ok(seconds),
+        _ => Err("the event history goes back from 1s to 90d".into()),
+    }
+}
+
+pub(super) async fn run(args: &CallsArgs, environment: &AwsEnvironment) -> Result<(), Error> {
+    let mut twin: Twin = twin_file::load(&args.twin)?;
+    let values = match args.keep_context {
+        true => ContextValues::Kept,
+        false => ContextValues::Hashed,
+    };
+    let mut tally = Tally::new(&twin.account, values);
+    files::read(&args.records, &mut tally)?;
+    if let Some(span_s) = args.lookup {
+        let (aws, found) = Reader::open(environment, args.profile.as_deref()).await?;
+        if found != twin.account.id {
+            return Err(Error::OtherAccount {
+                found,
+                wanted: twin.account.id,
+            });
+        }
+        let lookup = Lookup {
+            span_s,
+            most_pages: args.pages,
+        };
+        let checkpoint = twin_file::beside(&args.twin, "lookup");
+        let done = lookup.run(&aws, &mut tally, &checkpoint).await;
+        done.map_err(|error| Error::Interrupted(Box::new(error)))?;
+    }
+    twin.traffic = tally.finish()?;
+    twin_file::save(&args.twin, &twin)?;
+    print(args, &twin.traffic);
+    Ok(())
+}
+
+fn print(args: &CallsArgs, traffic: &Traffic) {
+    let calls = traffic
+        .calls
+        .iter()
+        .map(|(_, count)| *count)
+        .fold(0, u64::saturating_add);
+    let different = traffic.calls.len() as u64;
+    let answer = json!({
+        "calls": calls,
+        "different": different,
+        "left_aside": traffic.left_aside,
+        "is_sample": traffic.is_sample,
+    });
+    say::answer(args.json, &answer, || {
+        say!(
+            "{} of {}.",
+            counted(calls, "call"),
+            counted(different, "kind")
+        );
+        traffic
+            .left_aside
+            .iter()
+            .for_each(|(what, count)| say!("Left aside: {what}, {count}."));
+        if traffic.is_sample {
+            say!("This is a sample. More --pages, or the files of a trail, give more.");
+        }
+        say!(
+            "Next: meridian twin lose REGION {} --report report/",
+            args.twin.display()
+        );
+    });
+}

@@ -1,0 +1,144 @@
+//! `meridian twin lose`.
+
+use clap::Args;
+use kms_types::{KeyId, Region};
+use meridian_local::{
+    files::{private_dir, replace_private},
+    say,
+};
+use std::path::{Path, PathBuf};
+use wildmatch::WildMatch;
+
+use crate::{
+    Error,
+    account::Account,
+    judge::loss::Loss,
+    mend,
+    report::{Report, html, junit, text},
+    twin_file::{self, Twin},
+};
+
+pub(super) const EXAMPLES: &str = "Examples:
+  meridian twin lose us-east-1 prod.twin
+  meridian twin lose us-east-1 --to eu-west-1 prod.twin --report report/
+  meridian twin lose us-east-1 prod.twin --region-aware 'checkout-*'
+
+Calls nobody. Ends with 1 if a call would fail, or if none could be judged.";
+
+/// Flags of `twin lose`.
+#[derive(Debug, Args)]
+pub struct LoseArgs {
+    /// The Region that is lost.
+    region: Region,
+    /// The file that `twin read` and `twin calls` have written.
+    twin: PathBuf,
+    /// The Region that takes over [default: the other one, if two were read].
+    #[arg(long, value_name = "REGION")]
+    to: Option<Region>,
+    /// Write report.html, report.json, junit.xml, mends.tf and mends.sh into this folder.
+    #[arg(long, value_name = "DIR")]
+    report: Option<PathBuf>,
+    /// A role or user that takes the ARN of whichever Region it runs in, by name or ARN; `*` stands
+    /// for anything. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    region_aware: Vec<String>,
+    /// Services copy what they keep under the first key to the second [default: to its replica, or the
+    /// key with the same alias]. May be repeated.
+    #[arg(long, value_name = "KEY_ID=KEY_ID", value_parser = key_pair)]
+    copy: Vec<(KeyId, KeyId)>,
+    /// Print the report as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+fn key_pair(text: &str) -> Result<(KeyId, KeyId), String> {
+    let (original, copy) = text.split_once('=').ok_or("write KEY_ID=KEY_ID")?;
+    let id = |text: &str| text.parse::<KeyId>().map_err(|error| error.to_string());
+    Ok((id(original)?, id(copy)?))
+}
+
+pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
+    let twin: Twin = twin_file::load(&args.twin)?;
+    let loss = args.loss(&twin.account)?;
+    let report = Report::of(&twin, &loss)?;
+    if let Some(dir) = &args.report {
+        write(dir, &report)?;
+    }
+    say::answer(args.json, &report, || {
+        say!("{}", text::render(&report));
+        match &args.report {
+            Some(dir) => say!(
+                "All of it, with the mends: {}",
+                dir.join("report.html").display()
+            ),
+            None => say!("--report DIR writes all of it, with the mends."),
+        }
+    });
+    match (report.totals.stop, report.totals.survive) {
+        // A job that checks must not pass on silence.
+        (0, 0) => Err(Error::NothingJudged),
+        (0, _) => Ok(()),
+        _ => Err(Error::Findings(args.region.clone())),
+    }
+}
+
+impl LoseArgs {
+    fn loss(&self, account: &Account) -> Result<Loss, Error> {
+        let to = self.successor(account)?;
+        for (region, key) in self
+            .copy
+            .iter()
+            .flat_map(|(original, copy)| [(&self.region, *original), (&to, *copy)])
+        {
+            if !account
+                .regions
+                .get(region)
+                .is_some_and(|regional| regional.keys.contains_key(&key))
+            {
+                return Err(Error::NoCopyKey {
+                    key,
+                    region: region.clone(),
+                });
+            }
+        }
+        Ok(Loss {
+            region: self.region.clone(),
+            to,
+            copies: self.copy.iter().copied().collect(),
+            region_aware: self
+                .region_aware
+                .iter()
+                .map(|name| WildMatch::new(name))
+                .collect(),
+        })
+    }
+
+    fn successor(&self, account: &Account) -> Result<Region, Error> {
+        if !account.regions.contains_key(&self.region) {
+            return Err(Error::NotRead(self.region.clone()));
+        }
+        let others: Vec<&Region> = account
+            .regions
+            .keys()
+            .filter(|region| **region != self.region)
+            .collect();
+        match (self.to.as_ref(), others.as_slice()) {
+            (Some(to), _) | (None, &[to]) if *to != self.region => Ok(to.clone()),
+            _ => Err(Error::NoSuccessor(self.region.clone())),
+        }
+    }
+}
+
+fn write(dir: &Path, report: &Report<'_>) -> Result<(), Error> {
+    private_dir(dir)?;
+    twin_file::save(&dir.join("report.json"), report)?;
+    for (name, text) in [
+        ("report.html", html::render(report)),
+        ("junit.xml", junit::render(report)),
+        ("mends.tf", mend::terraform(&report.mends)),
+        ("mends.sh", mend::script(&report.mends)),
+    ] {
+        replace_private(&dir.join(name), text.as_bytes())?;
+    }
+    Ok(())
+}

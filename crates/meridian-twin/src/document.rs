@@ -1,0 +1,114 @@
+//! Policies in AWS's JSON: their statements and conditions, and what of them concerns a service.
+
+use serde_json::{Value, json};
+use wildmatch::WildMatch;
+
+use crate::json::Lenient;
+
+pub(crate) fn statements(document: &Value) -> &[Value] {
+    document.at("Statement").items()
+}
+
+/// The document with these statements in the place of its own.
+pub(crate) fn with_statements(document: &Value, statements: Vec<Value>) -> Value {
+    let mut changed = match document.is_object() {
+        true => document.clone(),
+        false => json!({ "Version": "2012-10-17" }),
+    };
+    changed.set("Statement", statements);
+    changed
+}
+
+/// One line of a Condition block.
+pub(crate) struct Condition<'a> {
+    pub(crate) operator: &'a str,
+    /// As it is written.
+    pub(crate) name: &'a str,
+    /// In lower case.
+    pub(crate) key: String,
+    pub(crate) values: &'a Value,
+}
+
+pub(crate) fn conditions(statement: &Value) -> impl Iterator<Item = Condition<'_>> {
+    statement
+        .at("Condition")
+        .members()
+        .flat_map(|(operator, lines)| {
+            lines.members().map(move |(name, values)| Condition {
+                operator,
+                name,
+                key: name.to_lowercase(),
+                values,
+            })
+        })
+}
+
+/// The principals of one type, such as `AWS`, that a statement names.
+pub(crate) fn principals<'a>(statement: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a str> {
+    ["Principal", "NotPrincipal"]
+        .into_iter()
+        .flat_map(move |element| statement.at(element).at(kind).texts())
+}
+
+/// The statement without the actions of other services; none if no action is left. Policies of AWS
+/// list thousands, and are longer than any that an account may write.
+pub(crate) fn narrowed(statement: &Value, services: &[&str]) -> Option<Value> {
+    let mut narrowed = statement.clone();
+    // Policies of organizations have Sids that IAM would refuse.
+    narrowed.unset("Sid");
+    let Some(actions) = statement.get("Action") else {
+        return Some(narrowed);
+    };
+    let concerns = |action: &&str| {
+        let prefix = WildMatch::new_case_insensitive(action.split(':').next().unwrap_or_default());
+        services.iter().any(|service| prefix.matches(service))
+    };
+    let kept: Vec<&str> = actions.texts().filter(concerns).collect();
+    narrowed.set("Action", kept.as_slice());
+    (!kept.is_empty()).then_some(narrowed)
+}
+
+/// AWS shows a role or user that was deleted by its unique id (section 9.4).
+pub(crate) fn is_unique_id(principal: &str) -> bool {
+    let is_plain = principal.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    is_plain && (principal.starts_with("AROA") || principal.starts_with("AIDA"))
+}
+
+/// The statement with each `AWS` principal changed or left out; none if it then names nobody.
+pub(crate) fn map_principals(
+    statement: &Value,
+    change: impl Fn(&str) -> Option<String>,
+) -> Option<Value> {
+    let mut changed = statement.clone();
+    for element in ["Principal", "NotPrincipal"] {
+        let Some(named) = changed
+            .get_mut(element)
+            .filter(|named| named.get("AWS").is_some())
+        else {
+            continue;
+        };
+        let kept: Vec<String> = named.at("AWS").texts().filter_map(&change).collect();
+        match kept.as_slice() {
+            [] => named.unset("AWS"),
+            [one] => named.set("AWS", one.as_str()),
+            several => named.set("AWS", several),
+        }
+        match (named.members().count(), element) {
+            (0, "Principal") => return None,
+            // Everybody but nobody.
+            (0, _) => {
+                changed.unset(element);
+                changed.set("Principal", "*");
+            }
+            _ => {}
+        }
+    }
+    Some(changed)
+}
+
+/// Means the same, and can be put: AWS refuses a policy that names who was deleted.
+pub(crate) fn without_deleted(statement: &Value) -> Option<Value> {
+    map_principals(statement, |name| {
+        (!is_unique_id(name)).then(|| name.to_owned())
+    })
+}

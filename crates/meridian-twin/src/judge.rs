@@ -1,0 +1,159 @@
+//! `meridian twin lose`: each recorded call of one Region, first as it was and then in the Region that
+//! takes over. Pure: a twin in, verdicts out.
+
+pub(crate) mod cause;
+mod conditions;
+mod diagnosis;
+mod failover;
+pub(crate) mod loss;
+pub(crate) mod policies;
+mod replay;
+#[cfg(test)]
+pub(crate) mod tests;
+pub(crate) mod verdict;
+
+use kms_types::{GrantOperation, KeyId, Region};
+use std::collections::{HashMap, HashSet};
+
+use crate::{
+    Error,
+    account::{Account, Regional},
+    traffic::{Call, Traffic},
+    twin_file::Twin,
+};
+use failover::Failover;
+use loss::Loss;
+use policies::Policies;
+use replay::Replay;
+use verdict::{Doubt, Outcome, Verdict};
+
+pub(crate) struct Judge<'a> {
+    account: &'a Account,
+    traffic: &'a Traffic,
+    loss: &'a Loss,
+    lost: &'a Regional,
+    successor: &'a Regional,
+    policies: Policies<'a>,
+    aliases: HashMap<(&'a Region, KeyId), Vec<String>>,
+    /// Who does more with a key than to describe it.
+    users: HashSet<(&'a str, KeyId)>,
+    /// Who was seen to name a key by its ARN in the Region that takes over.
+    region_aware: HashSet<(&'a str, KeyId)>,
+}
+
+impl<'a> Judge<'a> {
+    pub(crate) fn new(twin: &'a Twin, loss: &'a Loss) -> Result<Self, Error> {
+        let Twin {
+            account, traffic, ..
+        } = twin;
+        let regional = |region: &Region| {
+            account
+                .regions
+                .get(region)
+                .ok_or_else(|| Error::NotRead(region.clone()))
+        };
+        let uses = traffic
+            .calls
+            .iter()
+            .map(|(call, _)| call)
+            .filter(|call| call.operation != GrantOperation::DescribeKey);
+        let pair = |call: &'a Call| (call.principal.as_str(), call.key.key);
+        let is_aware = |call: &&Call| {
+            call.key.region == loss.to && call.names_an_arn() && !call.is_by_service()
+        };
+        Ok(Self {
+            account,
+            traffic,
+            loss,
+            lost: regional(&loss.region)?,
+            successor: regional(&loss.to)?,
+            policies: Policies::of(account),
+            aliases: aliases_by_key(account),
+            users: uses.clone().map(pair).collect(),
+            region_aware: uses.filter(is_aware).map(pair).collect(),
+        })
+    }
+
+    /// One for each call in the lost Region.
+    pub(crate) fn verdicts(&self) -> impl Iterator<Item = Verdict<'a>> {
+        let calls = self
+            .traffic
+            .calls
+            .iter()
+            .filter(|(call, _)| call.key.region == self.loss.region);
+        calls.map(|(call, count)| {
+            let (is_reproduced, outcome) = match self.reproduce(call) {
+                Ok(before) => (
+                    true,
+                    self.after_loss(&before).unwrap_or_else(Outcome::NotJudged),
+                ),
+                Err(doubt) => (false, Outcome::NotJudged(doubt)),
+            };
+            Verdict {
+                call,
+                count: *count,
+                is_reproduced,
+                outcome,
+            }
+        })
+    }
+
+    /// A twin that is wrong about a call with its Region alive has nothing to say about its loss.
+    fn reproduce(&self, call: &Call) -> Result<Replay<'a>, Doubt> {
+        if call.key.account != self.account.id {
+            return Err(Doubt::ForeignKey);
+        }
+        let key = self.lost.keys.get(&call.key.key).ok_or(Doubt::UnreadKey)?;
+        if call
+            .alias()
+            .is_some_and(|alias| self.lost.aliases.get(alias) != Some(&call.key.key))
+        {
+            return Err(Doubt::AliasMoved);
+        }
+        let replay = Replay::new(self, call.clone(), std::borrow::Cow::Borrowed(key))?;
+        let replayed = replay.error();
+        match replayed == call.recorded_error.as_deref() {
+            true => Ok(replay),
+            false => Err(Doubt::Disagrees {
+                recorded: call
+                    .recorded_error
+                    .as_deref()
+                    .unwrap_or("success")
+                    .to_owned(),
+                replayed: replayed.unwrap_or("success"),
+            }),
+        }
+    }
+
+    fn after_loss(&self, before: &Replay<'a>) -> Result<Outcome, Doubt> {
+        let call = &before.call;
+        if call.recorded_error.is_some() {
+            return Ok(Outcome::FailedAlready);
+        }
+        // Scanners, and `twin read` itself, describe every key that they find, and need none.
+        if !self
+            .users
+            .contains(&(call.principal.as_str(), call.key.key))
+        {
+            return Err(Doubt::OnlyDescribes);
+        }
+        Failover {
+            judge: self,
+            before,
+        }
+        .outcome()
+    }
+}
+
+fn aliases_by_key(account: &Account) -> HashMap<(&Region, KeyId), Vec<String>> {
+    let mut aliases: HashMap<_, Vec<String>> = HashMap::new();
+    for (region, regional) in &account.regions {
+        for (alias, key) in &regional.aliases {
+            aliases
+                .entry((region, *key))
+                .or_default()
+                .push(alias.clone());
+        }
+    }
+    aliases
+}

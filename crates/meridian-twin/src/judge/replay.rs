@@ -1,0 +1,415 @@
+//! One call before everything that has a say in it. The policy engine and the terms of grants are those
+//! that a node decides with.
+
+use kms_policy::{
+    Caller, Consent, Context, Effect, Guarded, Miss, NoGrants, Permissions, Request, StatementRef,
+    StatementTrace, Target,
+};
+use kms_state::{ComparedContext, ContextConstraint, GrantConstraints, GrantTerms, GrantUse};
+use kms_types::{
+    AccountId, EncryptionContext, GrantOperation, IdentityArn, Principal, RoleSession,
+    ServicePrincipal, UserPrincipal,
+};
+use serde_json::Value;
+use std::{borrow::Cow, collections::BTreeSet, rc::Rc};
+
+use super::{
+    Judge,
+    policies::{Cited, Compiled, Place, Policies},
+    verdict::{ACCESS_DENIED, Doubt},
+};
+use crate::{
+    account::{Account, IamName, Key, RESOURCE_CONTROL, SERVICE_CONTROL, grantee},
+    document,
+    json::Lenient,
+    traffic::Call,
+};
+
+/// A mend is tried out by changing it.
+pub(super) struct Replay<'a> {
+    pub(super) account: &'a Account,
+    pub(super) call: Call,
+    pub(super) key: Cow<'a, Key>,
+    pub(super) aliases: Vec<String>,
+    /// Of the call's endpoint, if that was read.
+    pub(super) vpc: Option<&'a str>,
+    /// Without its policies.
+    pub(super) caller: Caller,
+    pub(super) key_policy: Rc<Compiled>,
+    pub(super) identity_policies: Vec<Rc<Compiled>>,
+    pub(super) boundary: Option<Rc<Compiled>>,
+    /// The levels of the organization, then the endpoint. They give nothing, and each has to allow.
+    pub(super) guardrails: Vec<Vec<Rc<Compiled>>>,
+}
+
+/// The statements that deny or allow a call.
+pub(super) struct Authorization {
+    pub(super) deny: Option<Cited>,
+    /// Key policy, identity policies and boundary together allow it.
+    pub(super) is_given: bool,
+    /// Of the key policy, for the caller or its role.
+    pub(super) direct: Option<Cited>,
+    /// Of the key policy, for the caller's account.
+    pub(super) delegated: Option<Cited>,
+    pub(super) identity: Option<Cited>,
+    pub(super) boundary: Option<Cited>,
+    pub(super) guardrails: Vec<Option<Cited>>,
+    /// Looked for only if policies do not allow.
+    pub(super) grant: Option<Value>,
+}
+
+impl Authorization {
+    pub(super) fn is_allowed(&self) -> bool {
+        // A grant stands in for an Allow, and counts against no Deny and no guardrail (section 9.2).
+        self.deny.is_none()
+            && self.guardrails.iter().all(Option::is_some)
+            && (self.is_given || self.grant.is_some())
+    }
+}
+
+impl<'a> Replay<'a> {
+    pub(super) fn new(judge: &Judge<'a>, call: Call, key: Cow<'a, Key>) -> Result<Self, Doubt> {
+        let Judge {
+            account,
+            policies,
+            aliases,
+            ..
+        } = judge;
+        let mut replay = Self {
+            account,
+            aliases: aliases
+                .get(&(&call.key.region, call.key.key))
+                .cloned()
+                .unwrap_or_default(),
+            vpc: None,
+            caller: Caller::bare(principal(account, &call).ok_or(Doubt::UnknownCaller)?),
+            key_policy: policies.at(Place::Key(call.key.clone()), &key.policy)?,
+            identity_policies: Vec::new(),
+            boundary: None,
+            guardrails: Vec::new(),
+            call,
+            key,
+        };
+        replay.add_identity(policies)?;
+        replay.add_organization(policies)?;
+        replay.add_endpoint(policies)?;
+        Ok(replay)
+    }
+
+    fn add_identity(&mut self, policies: &Policies<'_>) -> Result<(), Doubt> {
+        if let Some(identity) = self.account.identities.get(&self.call.principal) {
+            self.identity_policies = policies.of_identity(&self.call.principal, identity)?;
+            self.boundary = identity
+                .boundary
+                .as_ref()
+                .map(|arn| policies.managed(arn))
+                .transpose()?;
+            self.caller.tags = identity.tags.clone();
+        } else if self.is_foreign() {
+            // Its account is taken to allow: that finds what stops it here, and proves nothing else.
+            self.caller.permissions = Permissions::Root;
+        }
+        Ok(())
+    }
+
+    fn add_organization(&mut self, policies: &Policies<'_>) -> Result<(), Doubt> {
+        if IamName::of(&self.call.principal).is_service_linked() {
+            return Ok(());
+        }
+        if self.caller.principal.service().is_none() && !self.is_foreign() {
+            self.guardrails.extend(policies.levels(SERVICE_CONTROL)?);
+        }
+        if !self.key.is_aws_managed {
+            self.guardrails.extend(policies.levels(RESOURCE_CONTROL)?);
+        }
+        Ok(())
+    }
+
+    fn add_endpoint(&mut self, policies: &Policies<'_>) -> Result<(), Doubt> {
+        let region = &self.call.key.region;
+        let endpoints = self
+            .account
+            .regions
+            .get(region)
+            .and_then(|regional| regional.endpoints.as_ref());
+        let id = self
+            .call
+            .vpc_endpoint
+            .as_ref()
+            .filter(|_| !self.call.is_by_service());
+        let Some((id, endpoint)) = id.and_then(|id| endpoints?.get_key_value(id)) else {
+            return Ok(());
+        };
+        self.vpc = Some(&endpoint.vpc);
+        if let Some(policy) = &endpoint.policy {
+            let place = Place::Endpoint {
+                region: region.clone(),
+                id: id.clone(),
+            };
+            self.guardrails.push(vec![policies.at(place, policy)?]);
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_foreign(&self) -> bool {
+        self.caller.principal.account() != self.account.id
+    }
+
+    pub(super) fn action(&self) -> String {
+        format!("kms:{}", self.call.operation)
+    }
+
+    /// What KMS answers: permission comes before the state of the key (section 1.8).
+    pub(super) fn error(&self) -> Option<&'static str> {
+        match self.authorize().is_allowed() {
+            true => self.state_error(),
+            false => Some(ACCESS_DENIED),
+        }
+    }
+
+    /// The rows of section 3 for the operations that use a key.
+    pub(super) fn state_error(&self) -> Option<&'static str> {
+        match (self.call.operation, self.key.state.as_str()) {
+            (_, "Enabled" | "Updating") | (GrantOperation::DescribeKey, _) => None,
+            (GrantOperation::GetPublicKey, "Disabled")
+            | (GrantOperation::CreateGrant, "Unavailable") => None,
+            (_, "Disabled") => Some("DisabledException"),
+            _ => Some("KMSInvalidStateException"),
+        }
+    }
+
+    pub(super) fn authorize(&self) -> Authorization {
+        let context = self.conditions();
+        let mut found = self.ask(
+            &self.with_policies(),
+            &self.key_policy,
+            &context,
+            |request| self.evaluate(request),
+        );
+        for level in &self.guardrails {
+            let traces = level.iter().flat_map(|policy| self.trace(policy, &context));
+            let (allows, denies): (Vec<_>, Vec<_>) = traces
+                .filter(|(_, trace)| trace.miss.is_none())
+                .partition(|(_, trace)| trace.effect == Effect::Allow);
+            let first =
+                |statements: Vec<(Cited, _)>| statements.into_iter().next().map(|(cited, _)| cited);
+            found.deny = first(denies).or(found.deny);
+            found.guardrails.push(first(allows));
+        }
+        found
+    }
+
+    fn with_policies(&self) -> Caller {
+        let mut caller = self.caller.clone();
+        if let Permissions::Policies(policies) = &mut caller.permissions {
+            policies.extend(
+                self.identity_policies
+                    .iter()
+                    .map(|policy| policy.named.clone()),
+            );
+        }
+        caller.boundary = self.boundary.as_ref().map(|policy| policy.named.clone());
+        caller
+    }
+
+    fn evaluate(&self, request: &Request<'_>) -> Authorization {
+        let decision = kms_policy::evaluate(request);
+        let cite = |statement: StatementRef<'_>| {
+            self.policies()
+                .find(|policy| policy.named.name == statement.policy)?
+                .cite(statement.index)
+        };
+        let consent = |consent| match consent {
+            Consent::By(statement) => cite(statement),
+            Consent::Unlimited | Consent::Missing => None,
+        };
+        let found = &decision.findings;
+        Authorization {
+            deny: found.deny.and_then(cite),
+            is_given: decision.is_allowed(),
+            direct: found.direct.or(found.role).and_then(cite),
+            delegated: found.delegated.and_then(cite),
+            identity: consent(found.identity),
+            boundary: consent(found.boundary),
+            guardrails: Vec::new(),
+            grant: (!decision.is_allowed()).then(|| self.grant()).flatten(),
+        }
+    }
+
+    /// Why each statement of a policy does or does not apply to the call.
+    pub(super) fn trace(
+        &self,
+        policy: &Rc<Compiled>,
+        context: &Context,
+    ) -> Vec<(Cited, StatementTrace)> {
+        let traces = self.ask(&self.caller, policy, context, kms_policy::trace);
+        let statements = traces
+            .into_iter()
+            .flat_map(|trace| trace.statements)
+            .enumerate();
+        statements
+            .filter_map(|(index, trace)| Some((policy.cite(index)?, trace)))
+            .collect()
+    }
+
+    fn ask<T>(
+        &self,
+        caller: &Caller,
+        policy: &Compiled,
+        context: &Context,
+        engine: impl FnOnce(&Request<'_>) -> T,
+    ) -> T {
+        let arn = self.call.key.to_string();
+        let target = Target::Guarded(Guarded {
+            arn: &arn,
+            owner: self.account.id,
+            policy_name: &policy.named.name,
+            policy: Some(&policy.named.policy),
+            grants: &NoGrants,
+        });
+        engine(&Request {
+            caller,
+            action: &self.action(),
+            target,
+            context,
+        })
+    }
+
+    fn policies(&self) -> impl Iterator<Item = &Rc<Compiled>> {
+        std::iter::once(&self.key_policy)
+            .chain(&self.identity_policies)
+            .chain(&self.boundary)
+            .chain(self.guardrails.iter().flatten())
+    }
+
+    /// The conditions on the wanted keys, in statements about this caller, action and key: the name of
+    /// each with its values.
+    pub(super) fn tested(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<(String, String)> {
+        let policies = self
+            .policies()
+            .filter(|policy| policy.condition_keys.iter().any(|key| is_wanted(key)));
+        let mut tested = BTreeSet::new();
+        for (cited, trace) in policies.flat_map(|policy| self.trace(policy, &self.conditions())) {
+            if matches!(trace.miss, None | Some(Miss::Condition { .. })) {
+                let lines = document::conditions(cited.json()).filter(|line| is_wanted(&line.key));
+                tested.extend(lines.map(|line| {
+                    (
+                        line.name.to_owned(),
+                        format!("{} {}", line.operator, line.values),
+                    )
+                }));
+            }
+        }
+        tested
+    }
+
+    fn grant(&self) -> Option<Value> {
+        let pairs = self
+            .call
+            .context
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        let asked = GrantUse {
+            operation: self.call.operation,
+            context: &ComparedContext::new(pairs),
+            source_arn: self.source_arn(),
+        };
+        let names = [self.call.principal.clone(), self.caller.principal.arn()];
+        let mut own = self
+            .key
+            .grants
+            .iter()
+            .filter(|grant| names.iter().any(|name| name == grantee(grant)));
+        own.find(|grant| terms(self.account.id, grant).allow(&asked))
+            .cloned()
+    }
+}
+
+fn principal(own: &Account, call: &Call) -> Option<Principal> {
+    if !call.principal.starts_with("arn:") {
+        return Some(service(own, call));
+    }
+    let IamName {
+        account,
+        kind,
+        path,
+        name,
+    } = IamName::of(&call.principal);
+    let account = account.parse().ok()?;
+    let id = match own.identities.get(&call.principal) {
+        Some(identity) => identity.unique_id.clone(),
+        None if account != own.id || kind == "root" => String::new(),
+        None => return None,
+    };
+    let session = call.session.as_deref().unwrap_or("session").to_owned();
+    match kind {
+        "root" => Some(Principal::Root { account }),
+        "user" => Some(Principal::User(UserPrincipal {
+            account,
+            path: path.into(),
+            name: name.into(),
+            id,
+        })),
+        "role" => Some(Principal::AssumedRole(RoleSession {
+            account,
+            path: path.into(),
+            role: name.into(),
+            role_id: id,
+            session,
+        })),
+        _ => None,
+    }
+}
+
+/// Some services have their Region in their name in policies and grants, and not always in records.
+fn service(account: &Account, call: &Call) -> Principal {
+    let regional = call.principal.replace(
+        ".amazonaws.com",
+        &format!(".{}.amazonaws.com", call.key.region),
+    );
+    let names_it = |key: &Key| {
+        let statements = document::statements(&key.policy).iter();
+        let services = statements.flat_map(|statement| document::principals(statement, "Service"));
+        services
+            .chain(key.grants.iter().map(grantee))
+            .any(|name| name == regional)
+    };
+    let key = account
+        .regions
+        .get(&call.key.region)
+        .and_then(|region| region.keys.get(&call.key.key));
+    let name = match key.is_some_and(names_it) {
+        true => regional,
+        false => call.principal.clone(),
+    };
+    Principal::Service(ServicePrincipal {
+        name,
+        account: account.id,
+        on_behalf_of: None,
+    })
+}
+
+/// Operations and constraints of a grant. Its grantee is compared as text: AWS has forms of its own.
+fn terms(account: AccountId, grant: &Value) -> GrantTerms {
+    let constraints = grant.at("Constraints");
+    let pairs = |name| {
+        Some(EncryptionContext::new(constraints.at(name).pairs())).filter(|pairs| !pairs.is_empty())
+    };
+    let equals = pairs("EncryptionContextEquals").map(ContextConstraint::Equals);
+    let subset = pairs("EncryptionContextSubset").map(ContextConstraint::Subset);
+    GrantTerms {
+        name: None,
+        issuing_account: account,
+        grantee: IdentityArn::root(account).into(),
+        retiring: None,
+        operations: grant
+            .at("Operations")
+            .texts()
+            .filter_map(|name| name.parse().ok())
+            .collect(),
+        constraints: GrantConstraints {
+            encryption_context: equals.or(subset),
+            source_arn: constraints.optional("SourceArn"),
+        },
+    }
+}

@@ -1,0 +1,75 @@
+//! What is found out about one call.
+
+use super::{cause::Cause, policies::Cited};
+use crate::{mend::Mend, traffic::Call};
+
+pub(super) const ACCESS_DENIED: &str = "AccessDeniedException";
+pub(super) const NOT_FOUND: &str = "NotFoundException";
+
+pub(crate) struct Verdict<'a> {
+    pub(crate) call: &'a Call,
+    pub(crate) count: u64,
+    /// With its Region alive the twin answers as AWS did.
+    pub(crate) is_reproduced: bool,
+    pub(crate) outcome: Outcome,
+}
+
+pub(crate) enum Outcome {
+    Survives,
+    FailedAlready,
+    NotJudged(Doubt),
+    Stops {
+        /// What the caller would see.
+        error: &'static str,
+        /// All of them, so that mending one does not merely uncover the next.
+        obstacles: Vec<Obstacle>,
+    },
+}
+
+pub(crate) struct Obstacle {
+    pub(crate) cause: Cause,
+    pub(crate) fact: String,
+    pub(crate) statement: Option<Cited>,
+    pub(crate) mend: Mend,
+}
+
+impl Obstacle {
+    pub(super) fn new(cause: Cause, fact: String, mend: Mend) -> Self {
+        Self {
+            cause,
+            fact,
+            statement: None,
+            mend,
+        }
+    }
+}
+
+/// Why a call is not judged. It is then neither a finding nor fine.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Doubt {
+    #[error("the key belongs to another account")]
+    ForeignKey,
+    #[error("the key may not be read, or was deleted since")]
+    UnreadKey,
+    #[error("the alias has been moved or deleted since")]
+    AliasMoved,
+    #[error("the caller is no role or user that the account has now")]
+    UnknownCaller,
+    #[error("nothing here stops it, but the caller's own policies are in another account")]
+    ForeignCaller,
+    #[error("{place} cannot be evaluated: {why}")]
+    Policy { place: String, why: String },
+    #[error("AWS recorded {recorded}, and the twin answers {replayed} with the Region alive")]
+    Disagrees {
+        recorded: String,
+        replayed: &'static str,
+    },
+    #[error("the caller only describes the key, as inventories do")]
+    OnlyDescribes,
+    #[error("AWS has not made the service's key there yet, so no copy is under it")]
+    NoManagedKey,
+    #[error("it rests on a service's grant, which is made when the resource is restored")]
+    ServiceGrant,
+    #[error("a policy tests `{0}`, whose value there no record tells")]
+    Condition(String),
+}

@@ -1,0 +1,29 @@
+//! The twin of an account at AWS: would its calls of KMS survive the loss of a Region?
+//!
+//! ```text
+//!   AWS ── read ──────────► account ─┐              ┌─ judge ─► mend ─► report
+//!                                    ├─ one file ───┤
+//!   CloudTrail ── calls ──► traffic ─┘              └─ up ─► a local cluster
+//! ```
+//!
+//! Deliberately absent: any call that changes or decrypts something at AWS (`aws/action.rs` has all
+//! that are made), and any knowledge of where data lies. docs/adr/0053 has the reasons.
+
+mod account;
+mod aws;
+mod calls;
+mod commands;
+mod document;
+mod error;
+mod json;
+mod judge;
+mod mend;
+mod progress;
+mod read;
+mod report;
+mod traffic;
+mod twin_file;
+mod up;
+
+pub use commands::{EXAMPLES, TwinCommand, run};
+pub use error::Error;

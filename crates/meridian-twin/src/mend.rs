@@ -1,0 +1,195 @@
+//! What would let the calls go on, as commands and as Terraform. No mend deletes or replaces anything,
+//! and none is ever applied by this program.
+
+mod changes;
+mod keys;
+mod policies;
+mod syntax;
+
+use kms_types::KeyId;
+use serde::Serialize;
+use serde_json::Value;
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    rc::Rc,
+};
+
+use crate::{
+    account::Account,
+    document,
+    json::{Lenient, union},
+    judge::{
+        cause::Cause,
+        loss::Loss,
+        policies::{Compiled, Place},
+    },
+    traffic::Pool,
+};
+pub(crate) use syntax::{script, terraform};
+
+pub(crate) enum Mend {
+    Edit(Edit),
+    Change(Change),
+}
+
+/// A statement for a policy.
+pub(crate) struct Edit {
+    pub(crate) policy: Rc<Compiled>,
+    /// Of the statement that it widens; none for a new one.
+    pub(crate) position: Option<usize>,
+    pub(crate) statement: Value,
+}
+
+/// Any other mend, in the Region that takes over.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Change {
+    EnableRegion,
+    /// A multi-Region key in the place of this one.
+    NewKey {
+        key: KeyId,
+    },
+    KeyForCopies {
+        key: KeyId,
+    },
+    Replica {
+        key: KeyId,
+    },
+    Enable {
+        key: KeyId,
+        state: String,
+    },
+    Alias {
+        name: String,
+        key: KeyId,
+    },
+    Tag {
+        key: KeyId,
+        name: String,
+        value: String,
+    },
+    Grant {
+        key: KeyId,
+        terms: Value,
+    },
+    Quota {
+        pool: Pool,
+        needed: u32,
+    },
+    Unpin {
+        principal: String,
+    },
+    ByHand {
+        fact: String,
+    },
+}
+
+impl From<Change> for Mend {
+    fn from(change: Change) -> Self {
+        Self::Change(change)
+    }
+}
+
+impl Edit {
+    /// Only ever adds, so that the edits of many calls can be applied one after the other.
+    pub(crate) fn applied_to(&self, document: &Value) -> Value {
+        let mut statements = document::statements(document).to_vec();
+        let position = self.position.or_else(|| {
+            statements
+                .iter()
+                .position(|known| self.differs_in_actions_only(known))
+        });
+        match position.and_then(|position| statements.get_mut(position)) {
+            Some(known) => *known = union(known, &self.statement),
+            None => statements.push(self.statement.clone()),
+        }
+        document::with_statements(document, statements)
+    }
+
+    fn differs_in_actions_only(&self, other: &Value) -> bool {
+        let is_no_action = |(name, _): &(&String, &Value)| *name != "Action";
+        self.statement
+            .members()
+            .filter(is_no_action)
+            .eq(other.members().filter(is_no_action))
+    }
+}
+
+/// A mend as the report has it.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Step {
+    pub(crate) summary: String,
+    pub(crate) causes: BTreeSet<Cause>,
+    pub(crate) commands: Vec<String>,
+    pub(crate) terraform: String,
+    /// What no command does.
+    pub(crate) by_hand: Option<String>,
+    /// Why it cannot wait until the Region is lost; none if it can.
+    pub(crate) only_before: Option<&'static str>,
+}
+
+/// The mends of all calls, each once, and each policy with all its edits.
+pub(crate) struct Plan<'a> {
+    account: &'a Account,
+    loss: &'a Loss,
+    changes: HashMap<Change, BTreeSet<Cause>>,
+    policies: BTreeMap<Place, (Value, BTreeSet<Cause>)>,
+}
+
+impl<'a> Plan<'a> {
+    pub(crate) fn new(account: &'a Account, loss: &'a Loss) -> Self {
+        Self {
+            account,
+            loss,
+            changes: HashMap::new(),
+            policies: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, cause: Cause, mend: Mend) {
+        let causes = match mend {
+            Mend::Change(change) => self.changes.entry(change).or_default(),
+            Mend::Edit(edit) => {
+                let entry = self.policies.entry(edit.policy.place.clone());
+                let (document, causes) =
+                    entry.or_insert_with(|| (edit.policy.document.clone(), BTreeSet::new()));
+                *document = edit.applied_to(document);
+                causes
+            }
+        };
+        causes.insert(cause);
+    }
+
+    /// In an order in which they can be taken.
+    pub(crate) fn steps(&self) -> Vec<Step> {
+        let changes = self.changes.iter().filter_map(|(change, causes)| {
+            let rank = match change {
+                Change::EnableRegion => 0,
+                Change::NewKey { .. } | Change::KeyForCopies { .. } | Change::Replica { .. } => 2,
+                Change::Enable { .. } => 3,
+                _ => 4,
+            };
+            Some((rank, self.change(change)?, causes))
+        });
+        let policies = self.policies.iter().map(|(place, (document, causes))| {
+            // What shuts the Region out would stop the other mends as well.
+            let rank = if matches!(place, Place::Key(_)) { 4 } else { 1 };
+            (rank, self.policy(place, document), causes)
+        });
+        let mut steps: Vec<_> = changes.chain(policies).collect();
+        steps.sort_by_cached_key(|(rank, step, _)| {
+            (*rank, step.summary.clone(), step.commands.clone())
+        });
+        steps
+            .into_iter()
+            .map(|(_, step, causes)| Step {
+                causes: causes.clone(),
+                ..step
+            })
+            .collect()
+    }
+
+    /// IAM, Organizations and the settings of an account are changed in us-east-1 alone.
+    fn needs_global_control_plane(&self) -> Option<&'static str> {
+        (self.loss.region.as_str() == "us-east-1").then_some("AWS makes such changes in us-east-1")
+    }
+}

@@ -1,0 +1,214 @@
+//! Mends around a key: its state, aliases, tags and grants, and the Region's own settings.
+
+use kms_types::KeyId;
+use serde_json::{Value, json};
+
+use super::{
+    Change, Plan, Step,
+    keys::alias_resource,
+    syntax::{Cli, Resource, comment, literal},
+};
+use crate::{
+    account::{IamName, grantee},
+    json::Lenient,
+    traffic::Pool,
+};
+
+impl Plan<'_> {
+    pub(super) fn change(&self, change: &Change) -> Option<Step> {
+        Some(match change {
+            Change::EnableRegion => self.enable_region(),
+            Change::NewKey { key } => self.new_key(*key)?,
+            Change::KeyForCopies { key } => self.key_for_copies(*key)?,
+            Change::Replica { key } => self.replica(*key)?,
+            Change::Enable { key, state } => self.enable(*key, state),
+            Change::Alias { name, key } => self.alias(name, *key),
+            Change::Tag { key, name, value } => self.tag(*key, name, value),
+            Change::Grant { key, terms } => self.grant(*key, terms),
+            Change::Quota { pool, needed } => self.quota(*pool, *needed),
+            Change::Unpin { principal } => by_hand(
+                format!("Let {principal} name its keys by id or alias."),
+                format!(
+                    "Change its configuration, or give it a keyring that knows multi-Region keys. If it takes the ARN of whichever Region it runs in, say so by --region-aware {}.",
+                    IamName::of(principal).name
+                ),
+            ),
+            Change::ByHand { fact } => Step {
+                only_before: Some("it is not known what it takes"),
+                ..by_hand(
+                    format!("Decide whether this is meant: {fact}."),
+                    format!(
+                        "Naming {} beside {} does not help. The policy may shut it out on purpose, or ask for a VPC endpoint that is not there.",
+                        self.loss.to, self.loss.region
+                    ),
+                )
+            },
+        })
+    }
+
+    pub(super) fn on_key(&self, command: &str, key: KeyId) -> Cli {
+        Cli::new(command)
+            .flag("region", &self.loss.to)
+            .flag("key-id", key)
+    }
+
+    fn enable_region(&self) -> Step {
+        let to = &self.loss.to;
+        Step {
+            summary: format!("Enable {to} and read the account again, or choose another Region."),
+            commands: vec![
+                Cli::new("account enable-region")
+                    .flag("region-name", to)
+                    .to_string(),
+            ],
+            terraform: Resource::new("aws_account_region", to)
+                .text("region_name", to)
+                .line("enabled = true")
+                .to_string(),
+            only_before: Some("keys and data have to get there first"),
+            ..Step::default()
+        }
+    }
+
+    fn enable(&self, key: KeyId, state: &str) -> Step {
+        let summary = format!("Make {key} usable in {}.", self.loss.to);
+        let commands = match state {
+            "Disabled" => &["kms enable-key"][..],
+            // A key whose deletion is cancelled is disabled [KMS:CancelKeyDeletion].
+            "PendingDeletion" | "PendingReplicaDeletion" => &["kms cancel-key-deletion", "kms enable-key"],
+            "PendingImport" => return by_hand(summary, "Import the same material there, from a copy outside the lost Region: `aws kms get-parameters-for-import`, then `import-key-material`.".into()),
+            other => return by_hand(summary, format!("Find out why it is {other}.")),
+        };
+        Step {
+            summary,
+            commands: commands
+                .iter()
+                .map(|command| self.on_key(command, key).to_string())
+                .collect(),
+            terraform: comment(
+                "No resource of its own: run the command, and enable the key where your code declares it.",
+            ),
+            ..Step::default()
+        }
+    }
+
+    fn alias(&self, name: &str, key: KeyId) -> Step {
+        let to = &self.loss.to;
+        let mut step = Step {
+            summary: format!("Point {name} at {key} in {to}."),
+            ..Step::default()
+        };
+        let Some(other) = self
+            .account
+            .regions
+            .get(to)
+            .and_then(|regional| regional.aliases.get(name))
+        else {
+            step.add_alias(to, name, &key.to_string(), &self.reference(key));
+            return step;
+        };
+        let command = Cli::new("kms update-alias")
+            .flag("region", to)
+            .flag("alias-name", name)
+            .flag("target-key-id", key);
+        Step {
+            commands: vec![command.to_string()],
+            terraform: alias_resource(to, name, &self.reference(key))
+                .imported(format!("{name}@{to}"))
+                .to_string(),
+            by_hand: Some(format!(
+                "First make sure that nothing in {to} needs this alias to open what {other} has sealed."
+            )),
+            ..step
+        }
+    }
+
+    fn tag(&self, key: KeyId, name: &str, value: &str) -> Step {
+        let tags = json!([{ "TagKey": name, "TagValue": value }]);
+        Step {
+            summary: format!("Tag {key} with {name}={value} in {}.", self.loss.to),
+            commands: vec![
+                self.on_key("kms tag-resource", key)
+                    .flag("tags", tags)
+                    .to_string(),
+            ],
+            terraform: comment(
+                "No resource of its own: add it to `tags` where your code declares the key.",
+            ),
+            ..Step::default()
+        }
+    }
+
+    fn grant(&self, key: KeyId, terms: &Value) -> Step {
+        let mut resource = Resource::new("aws_kms_grant", format!("{key} {terms}"))
+            .text("region", &self.loss.to)
+            .line(format!("key_id = {}", self.reference(key)));
+        for (member, argument) in [
+            ("Name", "name"),
+            ("GranteePrincipal", "grantee_principal"),
+            ("RetiringPrincipal", "retiring_principal"),
+            ("Operations", "operations"),
+        ] {
+            if let Some(value) = terms.get(member) {
+                resource = resource.value(argument, value);
+            }
+        }
+        for kind in ["Equals", "Subset"] {
+            let pairs = terms
+                .at("Constraints")
+                .at(&format!("EncryptionContext{kind}"));
+            if pairs.members().next().is_some() {
+                let pairs = literal(pairs).replace('\n', "\n  ");
+                resource = resource.line(format!(
+                    "constraints {{\n  encryption_context_{} = {pairs}\n}}",
+                    kind.to_lowercase()
+                ));
+            }
+        }
+        Step {
+            summary: format!(
+                "Give {} its grant on {key} in {} too.",
+                grantee(terms),
+                self.loss.to
+            ),
+            commands: vec![
+                self.on_key("kms create-grant", key)
+                    .flag("cli-input-json", terms)
+                    .to_string(),
+            ],
+            terraform: resource.to_string(),
+            ..Step::default()
+        }
+    }
+
+    fn quota(&self, pool: Pool, needed: u32) -> Step {
+        let to = &self.loss.to;
+        let code = pool.quota_code();
+        // Programs that start anew have empty caches.
+        let wanted = needed.saturating_mul(2);
+        let command = Cli::new("service-quotas request-service-quota-increase --service-code kms")
+            .flag("region", to)
+            .flag("quota-code", code)
+            .flag("desired-value", wanted);
+        let resource = Resource::new("aws_servicequotas_service_quota", code)
+            .text("region", to)
+            .text("service_code", "kms")
+            .text("quota_code", code)
+            .value("value", &wanted.into());
+        Step {
+            summary: format!("Ask for {wanted} requests a second in {to}, twice what was seen."),
+            commands: vec![command.to_string()],
+            terraform: resource.to_string(),
+            only_before: Some("AWS may take days to agree"),
+            ..Step::default()
+        }
+    }
+}
+
+fn by_hand(summary: String, how: String) -> Step {
+    Step {
+        summary,
+        by_hand: Some(how),
+        ..Step::default()
+    }
+}

@@ -1,0 +1,176 @@
+//! Mends that make a key.
+
+use kms_types::{KeyId, Region};
+use serde_json::{Value, json};
+
+use super::{
+    Change, Plan, Step,
+    syntax::{Cli, Resource, literal},
+};
+use crate::{account::Key, judge::policies::Place};
+
+const REPLICA: &str = "aws_kms_replica_key";
+const EXTERNAL_REPLICA: &str = "aws_kms_replica_external_key";
+const KEEP: &str = "lifecycle { prevent_destroy = true }";
+
+impl Plan<'_> {
+    /// Never `multi_region` on the old key: tools would replace it, and schedule its deletion.
+    pub(super) fn new_key(&self, id: KeyId) -> Option<Step> {
+        let old = self.lost_key(id)?;
+        let [lost, to] = [&self.loss.region, &self.loss.to];
+        let policy = self.loss.widened_policy(&old.policy);
+        let alias = format!("alias/multi-region/{id}");
+        let (create, primary) = creation(id, old, lost, &policy);
+        let primary = primary.line("multi_region = true");
+        let (replicate, replica) = self.replication(Resource::new(REPLICA, id), old, lost, &policy);
+        let replica = replica.line(format!("primary_key_arn = {}", primary.arn()));
+        let mut step = Step {
+            summary: format!("Make a multi-Region key, {alias}, to take the place of {id}."),
+            commands: vec![format!("key=$({create} --multi-region)"), format!("{replicate} --key-id \"$key\""), wait_for(to, "\"$key\"")],
+            terraform: format!("{primary}{replica}"),
+            by_hand: Some("Let its callers use the new key, re-encrypt their data or hand out the new public key, and keep the old key until nothing needs it. The new material is made and kept by KMS.".into()),
+            only_before: Some("only the lost Region opens what the old key has sealed"),
+            ..Step::default()
+        };
+        step.add_alias(lost, &alias, "\"$key\"", &primary.arn());
+        step.add_alias(to, &alias, "\"$key\"", &replica.arn());
+        Some(step)
+    }
+
+    /// The same alias on both keys is how a later reading knows that they belong together.
+    pub(super) fn key_for_copies(&self, id: KeyId) -> Option<Step> {
+        let old = self.lost_key(id)?;
+        let to = &self.loss.to;
+        let alias = format!("alias/copies/{id}");
+        let (create, key) = creation(id, old, to, &self.loss.widened_policy(&old.policy));
+        let mut step = Step {
+            summary: format!("Make a key in {to}, {alias}, for copies of what services keep under {id}."),
+            commands: vec![format!("key=$({create})")],
+            terraform: key.to_string(),
+            by_hand: Some("Have the services copy their data there under the new key: replication of buckets and secrets, copies of snapshots.".into()),
+            only_before: Some("nothing can be copied out of the lost Region"),
+            ..Step::default()
+        };
+        step.add_alias(to, &alias, "\"$key\"", &key.arn());
+        step.add_alias(
+            &self.loss.region,
+            &alias,
+            &id.to_string(),
+            &literal(&json!(id)),
+        );
+        Some(step)
+    }
+
+    pub(super) fn replica(&self, id: KeyId) -> Option<Step> {
+        let key = self.lost_key(id)?;
+        let primary = key.primary.as_ref().unwrap_or(&self.loss.region);
+        let to = &self.loss.to;
+        let policy = match self.policies.get(&Place::Key(self.account.key_arn(to, id))) {
+            Some((edited, _)) => edited.clone(),
+            None => self.loss.widened_policy(&key.policy),
+        };
+        let (command, replica) = self.replication(self.new_replica(id)?, key, primary, &policy);
+        Some(Step {
+            summary: format!("Replicate {id} to {to}."),
+            commands: vec![
+                command.flag("key-id", id).to_string(),
+                wait_for(to, &id.to_string()),
+            ],
+            terraform: replica
+                .text("primary_key_arn", self.account.key_arn(primary, id))
+                .to_string(),
+            only_before: (*primary == self.loss.region)
+                .then_some("only the primary replicates, and it is in the lost Region"),
+            ..Step::default()
+        })
+    }
+
+    /// The resource of a replica that this plan makes.
+    pub(super) fn new_replica(&self, key: KeyId) -> Option<Resource> {
+        self.changes.get(&Change::Replica { key })?;
+        match self.lost_key(key)?.origin.as_str() {
+            "EXTERNAL" => Some(Resource::new(EXTERNAL_REPLICA, key)),
+            _ => Some(Resource::new(REPLICA, key)),
+        }
+    }
+
+    /// A key in Terraform: by its resource if it is new, so that it is made first.
+    pub(super) fn reference(&self, key: KeyId) -> String {
+        self.new_replica(key)
+            .map_or_else(|| literal(&json!(key)), |replica| replica.arn())
+    }
+
+    fn lost_key(&self, id: KeyId) -> Option<&Key> {
+        self.account.regions.get(&self.loss.region)?.keys.get(&id)
+    }
+
+    fn replication(
+        &self,
+        resource: Resource,
+        like: &Key,
+        primary: &Region,
+        policy: &Value,
+    ) -> (Cli, Resource) {
+        let to = &self.loss.to;
+        let command = Cli::new("kms replicate-key")
+            .flag("region", primary)
+            .flag("replica-region", to);
+        with_properties(command, resource.text("region", to), like, policy)
+    }
+}
+
+fn creation(id: KeyId, like: &Key, region: &Region, policy: &Value) -> (Cli, Resource) {
+    let command = Cli::new("kms create-key --query KeyMetadata.KeyId --output text")
+        .flag("region", region)
+        .flag("key-spec", &like.spec)
+        .flag("key-usage", &like.usage);
+    let resource = Resource::new("aws_kms_key", format!("{id} {region}"))
+        .text("region", region)
+        .text("customer_master_key_spec", &like.spec)
+        .text("key_usage", &like.usage);
+    with_properties(command, resource, like, policy)
+}
+
+fn with_properties(
+    mut command: Cli,
+    mut resource: Resource,
+    like: &Key,
+    policy: &Value,
+) -> (Cli, Resource) {
+    if like.own_tags().next().is_some() {
+        command = command.flag("tags", like.tag_list());
+        resource = resource.value("tags", &like.own_tags().collect());
+    }
+    (
+        command.flag("policy", policy),
+        resource.document("policy", policy).line(KEEP),
+    )
+}
+
+/// A replica takes no grant while it is being created, and the CLI has no waiter for it.
+fn wait_for(region: &Region, key: &str) -> String {
+    let state = Cli::new("kms describe-key --query KeyMetadata.KeyState --output text")
+        .flag("region", region);
+    format!(
+        "for _ in $(seq 30); do {state} --key-id {key} | grep -qv Creating && break; sleep 2; done"
+    )
+}
+
+impl Step {
+    /// The key is given as a word of the shell and as an expression of Terraform.
+    pub(super) fn add_alias(&mut self, region: &Region, name: &str, word: &str, expression: &str) {
+        let command = Cli::new("kms create-alias")
+            .flag("region", region)
+            .flag("alias-name", name);
+        self.commands
+            .push(format!("{command} --target-key-id {word}"));
+        self.terraform += &alias_resource(region, name, expression).to_string();
+    }
+}
+
+pub(super) fn alias_resource(region: &Region, name: &str, key: &str) -> Resource {
+    Resource::new("aws_kms_alias", format!("{name} {region}"))
+        .text("region", region)
+        .text("name", name)
+        .line(format!("target_key_id = {key}"))
+}

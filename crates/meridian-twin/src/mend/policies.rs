@@ -1,0 +1,125 @@
+//! Mends that put a policy: the document as it was read, with all its edits.
+
+use serde_json::Value;
+
+use super::{
+    Plan, Step,
+    syntax::{Cli, Resource},
+};
+use crate::{account::IamName, document, judge::policies::Place};
+
+/// These were not read, and another description would have Terraform replace a policy of IAM.
+const LEAVE_THE_REST: &str =
+    "lifecycle {\n  ignore_changes = [description, tags]\n  prevent_destroy = true\n}";
+
+impl Plan<'_> {
+    pub(super) fn policy(&self, place: &Place, edited: &Value) -> Step {
+        let summary = format!("Let {place} allow these calls.");
+        if let Place::Key(arn) = place
+            && self.new_replica(arn.key).is_some()
+        {
+            return Step {
+                summary: format!("{summary} The replica is made with such a policy."),
+                ..Step::default()
+            };
+        }
+        let statements = document::statements(edited)
+            .iter()
+            .filter_map(document::without_deleted);
+        let policy = &document::with_statements(edited, statements.collect());
+        let (command, resource) = match place {
+            Place::Key(arn) => (
+                self.on_key("kms put-key-policy --policy-name default", arn.key)
+                    .flag("policy", policy),
+                Resource::new("aws_kms_key_policy", arn.key)
+                    .text("region", &arn.region)
+                    .text("key_id", arn.key)
+                    .document("policy", policy),
+            ),
+            Place::Endpoint { region, id } => (
+                Cli::new("ec2 modify-vpc-endpoint")
+                    .flag("region", region)
+                    .flag("vpc-endpoint-id", id)
+                    .flag("policy-document", policy),
+                Resource::new("aws_vpc_endpoint_policy", id)
+                    .text("region", region)
+                    .text("vpc_endpoint_id", id)
+                    .document("policy", policy),
+            ),
+            Place::Inline { owner, name } => inline(&IamName::of(owner), name, policy),
+            Place::Managed { arn } => managed(arn, policy),
+            Place::Control { id, name, kind } => control(id, name, kind, policy),
+        };
+        let is_regional = matches!(place, Place::Key(_) | Place::Endpoint { .. });
+        Step {
+            summary,
+            commands: vec![command.to_string()],
+            terraform: resource.to_string(),
+            by_hand: caution(place).map(str::to_owned),
+            only_before: self.needs_global_control_plane().filter(|_| !is_regional),
+            ..Step::default()
+        }
+    }
+}
+
+fn caution(place: &Place) -> Option<&'static str> {
+    match place {
+        Place::Control { .. } => Some(
+            "Do this in the management account. It holds for every account and service that the statement covers.",
+        ),
+        Place::Managed { .. } => {
+            Some("See who else has this policy. If it has five versions, delete an old one first.")
+        }
+        Place::Key(_) | Place::Inline { .. } | Place::Endpoint { .. } => None,
+    }
+}
+
+fn inline(owner: &IamName<'_>, name: &str, policy: &Value) -> (Cli, Resource) {
+    // It becomes a part of the command, and so is not taken from the file as it is.
+    let kind = ["user", "group"]
+        .into_iter()
+        .find(|kind| *kind == owner.kind)
+        .unwrap_or("role");
+    (
+        Cli::new(&format!("iam put-{kind}-policy"))
+            .flag(&format!("{kind}-name"), owner.name)
+            .flag("policy-name", name)
+            .flag("policy-document", policy),
+        Resource::new(
+            &format!("aws_iam_{kind}_policy"),
+            format!("{} {name}", owner.name),
+        )
+        .text(kind, owner.name)
+        .text("name", name)
+        .document("policy", policy),
+    )
+}
+
+fn managed(arn: &str, policy: &Value) -> (Cli, Resource) {
+    let IamName { path, name, .. } = IamName::of(arn);
+    (
+        Cli::new("iam create-policy-version --set-as-default")
+            .flag("policy-arn", arn)
+            .flag("policy-document", policy),
+        Resource::new("aws_iam_policy", name)
+            .imported(arn)
+            .text("name", name)
+            .text("path", path)
+            .document("policy", policy)
+            .line(LEAVE_THE_REST),
+    )
+}
+
+fn control(id: &str, name: &str, kind: &str, policy: &Value) -> (Cli, Resource) {
+    (
+        Cli::new("organizations update-policy")
+            .flag("policy-id", id)
+            .flag("content", policy),
+        Resource::new("aws_organizations_policy", id)
+            .imported(id)
+            .text("name", name)
+            .text("type", kind)
+            .document("content", policy)
+            .line(LEAVE_THE_REST),
+    )
+}

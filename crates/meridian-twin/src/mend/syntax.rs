@@ -1,0 +1,171 @@
+//! Shell and Terraform as text. Names and policies come from an account and its records, where others
+//! may have written them: nothing gets in unquoted.
+
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use std::fmt::{self, Display};
+
+use super::Step;
+
+const SCRIPT_HEAD: &str = "#!/bin/sh
+# Read before you run it. Policies are put whole, as they were read and with what they lack.
+set -eu
+";
+const TERRAFORM_HEAD: &str = r#"# Read before you apply it. What your own code manages already is better changed there.
+terraform {
+  required_providers {
+    aws = { source = "hashicorp/aws", version = ">= 6.0" }
+  }
+}
+"#;
+
+pub(crate) fn script(steps: &[Step]) -> String {
+    let parts = steps
+        .iter()
+        .map(|step| format!("\n{}{}\n", heading(step), step.commands.join("\n")));
+    SCRIPT_HEAD.to_owned() + &parts.collect::<String>()
+}
+
+pub(crate) fn terraform(steps: &[Step]) -> String {
+    let parts = steps
+        .iter()
+        .map(|step| format!("\n{}{}", heading(step), step.terraform));
+    TERRAFORM_HEAD.to_owned() + &parts.collect::<String>()
+}
+
+fn heading(step: &Step) -> String {
+    let by_hand = step
+        .by_hand
+        .as_ref()
+        .map(|text| comment(&format!("By hand: {text}")));
+    comment(&step.summary) + &by_hand.unwrap_or_default()
+}
+
+pub(super) fn comment(text: &str) -> String {
+    format!("# {}\n", text.replace(char::is_control, " "))
+}
+
+/// A command of the AWS CLI.
+pub(super) struct Cli(String);
+
+impl Cli {
+    pub(super) fn new(command: &str) -> Self {
+        Self(format!("aws {command}"))
+    }
+
+    pub(super) fn flag(self, name: &str, value: impl Display) -> Self {
+        Self(format!(
+            "{self} --{name} {}",
+            shell_words::quote(&value.to_string())
+        ))
+    }
+}
+
+impl Display for Cli {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A resource of Terraform.
+pub(super) struct Resource {
+    kind: String,
+    name: String,
+    lines: Vec<String>,
+    import: Option<String>,
+}
+
+impl Resource {
+    /// Named after its subject, with a hash for what a name cannot hold.
+    pub(super) fn new(kind: &str, subject: impl Display) -> Self {
+        let subject = subject.to_string();
+        let readable = subject.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let name = format!(
+            "mend_{readable:.24}_{:.8}",
+            hex::encode(Sha256::digest(&subject))
+        );
+        Self {
+            kind: kind.to_owned(),
+            name,
+            lines: Vec::new(),
+            import: None,
+        }
+    }
+
+    pub(super) fn arn(&self) -> String {
+        format!("{}.{}.arn", self.kind, self.name)
+    }
+
+    pub(super) fn line(mut self, line: impl Into<String>) -> Self {
+        self.lines.push(line.into());
+        self
+    }
+
+    pub(super) fn text(self, name: &str, value: impl Display) -> Self {
+        self.value(name, &value.to_string().into())
+    }
+
+    pub(super) fn value(self, name: &str, value: &Value) -> Self {
+        self.line(format!("{name} = {}", literal(value)))
+    }
+
+    pub(super) fn document(self, name: &str, document: &Value) -> Self {
+        self.line(format!("{name} = jsonencode({})", literal(document)))
+    }
+
+    /// It exists, and is changed in place.
+    pub(super) fn imported(self, id: impl Display) -> Self {
+        Self {
+            import: Some(id.to_string()),
+            ..self
+        }
+    }
+}
+
+impl Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            kind,
+            name,
+            lines,
+            import,
+        } = self;
+        if let Some(id) = import {
+            writeln!(
+                f,
+                "import {{\n  to = {kind}.{name}\n  id = {}\n}}",
+                literal(&id.as_str().into())
+            )?;
+        }
+        writeln!(f, "resource \"{kind}\" \"{name}\" {{")?;
+        lines
+            .iter()
+            .flat_map(|text| text.lines())
+            .try_for_each(|line| writeln!(f, "  {line}"))?;
+        writeln!(f, "}}")
+    }
+}
+
+/// JSON is an expression of Terraform, once a policy variable is not taken for one of its own.
+pub(super) fn literal(value: &Value) -> String {
+    format!("{value:#}")
+        .replace("${", "$${")
+        .replace("%{", "%%{")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hostile_name_stays_a_name() {
+        let name = "a'; $(reboot)\n${file(\"x\")}";
+        let command = Cli::new("kms").flag("name", name).to_string();
+        assert_eq!(
+            shell_words::split(&command).unwrap(),
+            ["aws", "kms", "--name", name]
+        );
+        assert_eq!(literal(&name.into()), r#""a'; $(reboot)\n$${file(\"x\")}""#);
+        assert_eq!(comment(name).lines().count(), 1);
+    }
+}

@@ -1,0 +1,110 @@
+//! `meridian twin read`: an account into its twin. What may not be read becomes a gap that the report
+//! names; only the lists of keys, aliases and identities are indispensable.
+
+mod identities;
+mod keys;
+mod organization;
+mod surroundings;
+
+use futures::future::try_join_all;
+use kms_types::{AccountId, Region};
+use meridian_local::system::now;
+use serde_json::Value;
+use std::{cell::RefCell, collections::BTreeSet};
+
+use crate::{
+    Error,
+    account::{Account, Regional},
+    aws::{or_refusal, reader::Reader},
+    json::Lenient,
+};
+
+/// One reading of one account.
+struct Reading<'a> {
+    aws: &'a Reader,
+    account: AccountId,
+    gaps: RefCell<BTreeSet<String>>,
+}
+
+pub(crate) async fn account(
+    aws: &Reader,
+    id: AccountId,
+    regions: &[Region],
+) -> Result<Account, Error> {
+    let reading = Reading {
+        aws,
+        account: id,
+        gaps: RefCell::default(),
+    };
+    let (regionals, (identities, managed_policies), organization) = futures::try_join!(
+        try_join_all(regions.iter().map(|region| reading.region(region))),
+        reading.identities(),
+        reading.organization(),
+    )?;
+    Ok(Account {
+        id,
+        read_at: now(),
+        regions: regions.iter().cloned().zip(regionals).collect(),
+        identities,
+        managed_policies,
+        organization,
+        gaps: reading.gaps.take().into_iter().collect(),
+    })
+}
+
+impl Reading<'_> {
+    async fn region(&self, region: &Region) -> Result<Regional, Error> {
+        let ids = match self.key_ids(region).await {
+            // Credentials that work elsewhere are unknown in a Region that was not opted in to.
+            Err(error) if error.code() == "UnrecognizedClientException" => {
+                self.gap(format!(
+                    "{region} does not know the credentials, and is taken to be not enabled."
+                ));
+                return Ok(Regional {
+                    is_disabled: true,
+                    ..Regional::default()
+                });
+            }
+            other => other?,
+        };
+        let mut regional = self.keys(region, &ids).await?;
+        regional.endpoints = self.optional(
+            &format!("VPC endpoints in {region}"),
+            self.endpoints(region).await,
+        )?;
+        let quotas = self.optional(
+            &format!("Raised quotas in {region}"),
+            self.quotas(region).await,
+        )?;
+        regional.quotas = quotas.unwrap_or_default();
+        self.optional(
+            &format!("Trails in {region}"),
+            self.check_trails(region).await,
+        )?;
+        Ok(regional)
+    }
+
+    /// What a twin can do without.
+    fn optional<T>(&self, what: &str, answer: Result<T, Error>) -> Result<Option<T>, Error> {
+        let note =
+            |refusal: Error| self.gap(format!("{what} could not be read ({}).", refusal.code()));
+        Ok(or_refusal(answer)?.map_err(note).ok())
+    }
+
+    fn gap(&self, sentence: String) {
+        self.gaps.borrow_mut().insert(sentence);
+    }
+}
+
+fn document(text: &str) -> Result<Value, Error> {
+    serde_json::from_str(text)
+        .map_err(|error| Error::Answer(format!("a policy is no JSON: {error}")))
+}
+
+/// A list of tags as a map; services differ in what they call its two members.
+fn tags<T: FromIterator<(String, String)>>(list: &Value, key: &str, value: &str) -> T {
+    list.items()
+        .iter()
+        .map(|tag| (tag.text(key).to_owned(), tag.text(value).to_owned()))
+        .collect()
+}

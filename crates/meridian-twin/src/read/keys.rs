@@ -1,0 +1,125 @@
+//! The keys of a Region with their policies, grants, tags and aliases.
+
+use futures::{StreamExt, stream};
+use kms_types::{KeyId, Region};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+use super::{Reading, document, tags};
+use crate::{
+    Error,
+    account::{Key, Regional},
+    aws::{action::Action, or_refusal},
+    json::Lenient,
+    progress::Progress,
+};
+
+/// Enough to reach the pace of ListGrants from another continent.
+const KEYS_AT_ONCE: usize = 16;
+/// What CreateGrant takes of that which ListGrants gives.
+const GRANT_TERMS: [&str; 7] = [
+    "Name",
+    "GranteePrincipal",
+    "GranteeServicePrincipal",
+    "RetiringPrincipal",
+    "RetiringServicePrincipal",
+    "Operations",
+    "Constraints",
+];
+
+impl Reading<'_> {
+    pub(super) async fn key_ids(&self, region: &Region) -> Result<Vec<KeyId>, Error> {
+        let listed = self
+            .aws
+            .list(Action::ListKeys, region, json!({ "Limit": 1000 }))
+            .await?;
+        listed
+            .at("Keys")
+            .items()
+            .iter()
+            .map(|key| Ok(key.text("KeyId").parse()?))
+            .collect()
+    }
+
+    pub(super) async fn keys(&self, region: &Region, ids: &[KeyId]) -> Result<Regional, Error> {
+        let mut regional = Regional {
+            aliases: self.aliases(region).await?,
+            ..Regional::default()
+        };
+        let progress = Progress::start();
+        let reads = stream::iter(ids).map(async |id| (*id, self.key(region, *id).await));
+        let mut reads = reads.buffered(KEYS_AT_ONCE);
+        while let Some((id, key)) = reads.next().await {
+            match or_refusal(key)? {
+                Ok(key) => drop(regional.keys.insert(id, key)),
+                Err(_) => regional.unreadable_keys.push(id),
+            }
+            progress.show(format_args!(
+                "{region}: {} of {} keys",
+                regional.keys.len(),
+                ids.len()
+            ));
+        }
+        if let Some(first) = regional.unreadable_keys.first() {
+            let count = regional.unreadable_keys.len();
+            self.gap(format!(
+                "{count} of the keys in {region} may not be read, such as {first}."
+            ));
+        }
+        Ok(regional)
+    }
+
+    async fn aliases(&self, region: &Region) -> Result<BTreeMap<String, KeyId>, Error> {
+        let listed = self
+            .aws
+            .list(Action::ListAliases, region, json!({ "Limit": 100 }))
+            .await?;
+        // An alias of AWS has no key until its service first needs one.
+        let target = |alias: &Value| {
+            Some((
+                alias.optional("AliasName")?,
+                alias.text("TargetKeyId").parse().ok()?,
+            ))
+        };
+        Ok(listed
+            .at("Aliases")
+            .items()
+            .iter()
+            .filter_map(target)
+            .collect())
+    }
+
+    async fn key(&self, region: &Region, id: KeyId) -> Result<Key, Error> {
+        let aws = self.aws;
+        let key = json!({ "KeyId": id });
+        let described = aws.ask(Action::DescribeKey, region, key.clone()).await?;
+        let tagged = aws.list(Action::ListResourceTags, region, key).await?;
+        let default = json!({ "KeyId": id, "PolicyName": "default" });
+        let policy = aws.ask(Action::GetKeyPolicy, region, default).await?;
+        let pages = json!({ "KeyId": id, "Limit": 100 });
+        let grants = aws.list(Action::ListGrants, region, pages).await?;
+        let metadata = described.at("KeyMetadata");
+        let primary = metadata.at("MultiRegionConfiguration").at("PrimaryKey");
+        Ok(Key {
+            description: metadata.text("Description").to_owned(),
+            spec: metadata.text("KeySpec").to_owned(),
+            usage: metadata.text("KeyUsage").to_owned(),
+            origin: metadata.text("Origin").to_owned(),
+            state: metadata.text("KeyState").to_owned(),
+            is_aws_managed: metadata.text("KeyManager") == "AWS",
+            primary: primary.text("Region").parse().ok(),
+            policy: document(policy.text("Policy"))?,
+            tags: tags(tagged.at("Tags"), "TagKey", "TagValue"),
+            grants: grants.at("Grants").items().iter().map(terms).collect(),
+        })
+    }
+}
+
+fn terms(grant: &Value) -> Value {
+    let members = GRANT_TERMS
+        .into_iter()
+        .map(|name| (name, grant.at(name).clone()));
+    members
+        .filter(|(_, value)| !value.is_null() && value != "")
+        .collect()
+}

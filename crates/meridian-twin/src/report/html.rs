@@ -1,0 +1,156 @@
+//! A report as one page that needs no other file and runs no script.
+
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+
+use super::{
+    Fact, Finding, Report,
+    words::{self, counted, number},
+};
+use crate::{json::Lenient, mend::Step};
+
+/// Items of a list that show without a click.
+const OPEN_ITEMS: usize = 5;
+/// The JSON has all.
+const MOST_ITEMS: usize = 500;
+
+pub(crate) fn render(report: &Report<'_>) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { "Account " (report.account) " without " (report.lost) }
+                style { (PreEscaped(include_str!("style.css"))) }
+            }
+            body { main {
+                (head(report))
+                @if !report.causes.is_empty() { (overview(report)) }
+                @for finding in &report.causes { (cause(report, finding)) }
+                (not_judged(report))
+                (fidelity(report))
+            } }
+        }
+    };
+    page.into_string()
+}
+
+fn head(report: &Report<'_>) -> Markup {
+    let totals = &report.totals;
+    html! {
+        h1 { (report.sentence) }
+        p.dim {
+            (report.to) " takes over. Account " (report.account) " as read at " (report.read_at)
+            ", with records of " (format!("{:.1}", report.days)) " days."
+        }
+        div.cards {
+            div { b.bad[totals.stop > 0] { (number(totals.stop)) } "calls would fail" }
+            div { b.ok { (number(totals.survive)) } "would go on" }
+            div { b.open[totals.not_judged > 0] { (number(totals.not_judged)) } "not judged" }
+            div { b { (number(totals.failed_already)) } "fail already" }
+        }
+    }
+}
+
+fn overview(report: &Report<'_>) -> Markup {
+    html! {
+        table {
+            tr { th { "Cause" } th.number { "Callers" } th.number { "Calls a day" } th { "Mend" } }
+            @for finding in &report.causes {
+                tr {
+                    td { a href={ "#cause-" (finding.cause as u8) } { (finding.title) } }
+                    td.number { (finding.callers.principals.len()) }
+                    td.number { (number(finding.calls_a_day)) }
+                    td.bad[!finding.can_be_mended_after_loss] { (finding.when()) }
+                }
+            }
+        }
+    }
+}
+
+fn cause(report: &Report<'_>, finding: &Finding<'_>) -> Markup {
+    let caller = |(principal, calls): &(&str, u64)| {
+        html! {
+            code { (report.short(principal)) }
+            span.dim { " " (counted(report.a_day(*calls), "call")) " a day" }
+        }
+    };
+    let steps: Vec<&Step> = report.mends_of(finding.cause).collect();
+    html! {
+        h2 id={ "cause-" (finding.cause as u8) } { (finding.title) }
+        dl {
+            dt { "Who" } dd { (list(&finding.callers.heaviest(), caller)) }
+            dt { "Sees" } dd { code { (finding.seen()) } }
+            dt { "Why" } dd { (list(&finding.heaviest_facts(), |(text, found)| fact(text, found))) }
+            dt { "Mend" } dd { (list(&steps, |step| mend(step))) }
+        }
+    }
+}
+
+fn fact(text: &str, fact: &Fact) -> Markup {
+    html! {
+        (text)
+        @if let (Some(policy), Some(statement)) = (&fact.policy, &fact.statement) {
+            @let summary = match statement.text("Effect") {
+                "Deny" => "The statement that denies".to_owned(),
+                _ => format!("What allowed it before, in {policy}"),
+            };
+            (folded(&summary, &format!("{statement:#}")))
+        }
+    }
+}
+
+fn mend(step: &Step) -> Markup {
+    html! {
+        (step.summary) " "
+        @match step.only_before {
+            Some(why) => span.bad { "Only before the loss: " (why) "." },
+            None => span.ok { "Works after the loss too." },
+        }
+        @if let Some(how) = &step.by_hand { div { b { "By hand: " } (how) } }
+        (folded("Terraform", &step.terraform))
+        (folded("Commands", &step.commands.join("\n")))
+    }
+}
+
+fn not_judged(report: &Report<'_>) -> Markup {
+    html! {
+        h2 { "What was not judged" }
+        ul {
+            @for (reason, callers) in report.not_judged.iter().take(MOST_ITEMS) {
+                li {
+                    b { (counted(callers.calls, "call")) } ": " (reason) ". "
+                    span.dim { (report.some_of(callers)) }
+                }
+            }
+            @for gap in &report.gaps { li { (gap) } }
+            @for (what, count) in report.left_aside { li { "Left aside: " (what) ", " (number(*count)) "." } }
+            li { "Whether data and programs get to " (report.to) ", and calls that no record has." }
+        }
+    }
+}
+
+fn fidelity(report: &Report<'_>) -> Markup {
+    html! {
+        h2 { "How faithful the replay was" }
+        p { (words::fidelity(report)) " Only a call that it answers as AWS did can be a finding." }
+    }
+}
+
+fn folded(summary: &str, text: &str) -> Markup {
+    html! { @if !text.is_empty() { details { summary { (summary) } pre { (text) } } } }
+}
+
+fn list<T>(items: &[T], show: impl Fn(&T) -> Markup) -> Markup {
+    let (open, rest) = items.split_at(items.len().min(OPEN_ITEMS));
+    html! {
+        ul { @for item in open { li { (show(item)) } } }
+        @if !rest.is_empty() {
+            details {
+                summary { (rest.len()) " more" }
+                ul { @for item in rest.iter().take(MOST_ITEMS) { li { (show(item)) } } }
+                @if rest.len() > MOST_ITEMS { p.dim { "The others are in report.json." } }
+            }
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! A report for the terminal: a few lines for each cause.
+
+use super::{
+    Report,
+    words::{self, counted},
+};
+
+pub(crate) fn render(report: &Report<'_>) -> String {
+    let mut lines = vec![report.sentence.clone(), String::new()];
+    for finding in &report.causes {
+        lines.push(format!(
+            "{}: {} a day",
+            finding.title,
+            counted(finding.calls_a_day, "call")
+        ));
+        lines.push(format!("  who      {}", report.some_of(&finding.callers)));
+        lines.push(format!("  sees     {}", finding.seen()));
+        lines.extend(
+            finding
+                .heaviest_facts()
+                .first()
+                .map(|(fact, _)| format!("  such as  {fact}")),
+        );
+        let steps = report.mends_of(finding.cause).count() as u64;
+        lines.push(format!(
+            "  mend     {}, {}",
+            counted(steps, "step"),
+            finding.when()
+        ));
+        lines.push(String::new());
+    }
+    for (reason, callers) in &report.not_judged {
+        lines.push(format!(
+            "Not judged, {}: {reason}.",
+            counted(callers.calls, "call")
+        ));
+    }
+    lines.extend(report.gaps.iter().cloned());
+    lines.push(words::fidelity(report));
+    // What a record says must not steer the terminal.
+    let lines: Vec<String> = lines
+        .iter()
+        .map(|line| line.replace(char::is_control, " "))
+        .collect();
+    lines.join("\n")
+}

@@ -1,0 +1,189 @@
+//! The sentences and numbers that every form of a report shares.
+
+use std::collections::BTreeSet;
+
+use super::{Callers, Finding, Report, Totals};
+use crate::{
+    account::{Account, IamName},
+    twin_file::Twin,
+};
+
+/// The first sentence counts the causes that it takes to explain this share of the calls.
+const MOST_OF: f64 = 0.95;
+const NAMED_CALLERS: usize = 3;
+
+pub(super) fn sentence(report: &Report<'_>, account: &Account) -> String {
+    let Report {
+        lost, to, totals, ..
+    } = report;
+    let found = match (totals.stop, totals.survive) {
+        (0, 0) => "nothing can be said".to_owned(),
+        (0, survive) => format!(
+            "nothing is found to stop; {} would go on in {to}",
+            counted(survive, "call")
+        ),
+        _ => format!("{}; {}", who_stops(report, account), main_causes(report)),
+    };
+    match totals.not_judged {
+        0 => format!("Lose {lost}: {found}."),
+        calls => format!(
+            "Lose {lost}: {found}. {} could not be judged.",
+            counted(calls, "call")
+        ),
+    }
+}
+
+fn who_stops(report: &Report<'_>, account: &Account) -> String {
+    let principals = report
+        .causes
+        .iter()
+        .flat_map(|finding| finding.callers.principals.keys().copied());
+    let is_own_role =
+        |arn: &&str| IamName::of(arn).kind == "role" && account.identities.contains_key(*arn);
+    let (roles, others): (BTreeSet<&str>, BTreeSet<&str>) = principals.partition(is_own_role);
+    let all = counted(account.role_count() as u64, "role");
+    match (roles.len(), others.len() as u64) {
+        (1, 0) => format!("1 of {all} stops"),
+        (roles, 0) => format!("{roles} of {all} stop"),
+        (roles, others) => format!(
+            "{roles} of {all} and {} stop",
+            counted(others, "other caller")
+        ),
+    }
+}
+
+fn main_causes(report: &Report<'_>) -> String {
+    let stop = report.totals.stop;
+    let mut causes = BTreeSet::new();
+    let mut explained = 0;
+    for finding in &report.causes {
+        causes.insert(finding.cause);
+        // A call is explained once all its causes are.
+        let calls = report
+            .calls
+            .iter()
+            .filter(|call| call.error.is_some() && call.causes.is_subset(&causes));
+        explained = calls.map(|call| call.count).fold(0, u64::saturating_add);
+        if explained as f64 >= stop as f64 * MOST_OF {
+            break;
+        }
+    }
+    let verb = if causes.len() == 1 {
+        "explains"
+    } else {
+        "explain"
+    };
+    format!(
+        "{} {verb} {} of the {} that would fail",
+        counted(causes.len() as u64, "cause"),
+        percent(explained, stop),
+        counted(stop, "call")
+    )
+}
+
+pub(super) fn fidelity(report: &Report<'_>) -> String {
+    let Totals {
+        recorded,
+        reproduced,
+        contradicted,
+        ..
+    } = report.totals;
+    format!(
+        "With {} alive the twin answers {} of {} as AWS did ({}); {} otherwise, and {} could not be replayed.",
+        report.lost,
+        number(reproduced),
+        counted(recorded, "call"),
+        percent(reproduced, recorded),
+        number(contradicted),
+        number(
+            recorded
+                .saturating_sub(reproduced)
+                .saturating_sub(contradicted)
+        ),
+    )
+}
+
+pub(super) fn gaps(twin: &Twin, days: f64) -> Vec<String> {
+    let of_records = [
+        (
+            twin.traffic.is_sample,
+            "The records are a sample: counts and peaks are too low, and rare calls are missing.",
+        ),
+        (
+            twin.traffic.peaks.is_empty(),
+            "The records tell no requests a second, so quotas were not judged.",
+        ),
+        (
+            days < 0.9,
+            "The records cover less than a day; calls a day are those that were seen.",
+        ),
+    ];
+    let of_records = of_records
+        .into_iter()
+        .filter(|(holds, _)| *holds)
+        .map(|(_, gap)| gap.to_owned());
+    twin.account
+        .gaps
+        .iter()
+        .cloned()
+        .chain(of_records)
+        .collect()
+}
+
+impl Report<'_> {
+    /// Without what all of the account's own have in common.
+    pub(super) fn short<'p>(&self, principal: &'p str) -> &'p str {
+        principal
+            .strip_prefix(&format!("arn:aws:iam::{}:", self.account))
+            .unwrap_or(principal)
+    }
+
+    pub(super) fn some_of(&self, callers: &Callers<'_>) -> String {
+        let all = callers.heaviest();
+        let named: Vec<&str> = all
+            .iter()
+            .take(NAMED_CALLERS)
+            .map(|(principal, _)| self.short(principal))
+            .collect();
+        match all.len() - named.len() {
+            0 => named.join(", "),
+            more => format!("{} and {more} more", named.join(", ")),
+        }
+    }
+}
+
+impl Finding<'_> {
+    pub(super) fn when(&self) -> &'static str {
+        match self.can_be_mended_after_loss {
+            true => "also after the loss",
+            false => "only before the loss",
+        }
+    }
+
+    pub(super) fn seen(&self) -> String {
+        Vec::from_iter(self.errors.iter().copied()).join(", ")
+    }
+}
+
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!(
+        "{} {noun}{}",
+        number(count),
+        if count == 1 { "" } else { "s" }
+    )
+}
+
+pub(super) fn number(count: u64) -> String {
+    match count {
+        0..1_000 => count.to_string(),
+        _ => format!("{},{:03}", number(count / 1_000), count % 1_000),
+    }
+}
+
+/// Rounded down: 100 % means all.
+fn percent(part: u64, whole: u64) -> String {
+    format!(
+        "{} %",
+        (part as f64 * 1_000.0 / whole.max(1) as f64).floor() / 10.0
+    )
+}
