@@ -47,7 +47,9 @@ class Twin:
         return meridian("twin", *words, env=self.env, timeout_s=900, **options)
 
     def read(self, *more_regions, **options):
-        return self.run("read", "--regions", ",".join([*self.account.regions, *more_regions]), "-o", self.file, **options)
+        return self.run(
+            "read", "--regions", ",".join([*self.account.regions, *more_regions]), "-o", self.file, **options
+        )
 
     def lose(self, *flags) -> dict:
         ended = self.run("lose", self.account.lost, self.file, "--json", *flags, check=False)
@@ -82,7 +84,9 @@ def twin(aws, tmp_path_factory) -> Twin:
     """Every form of every cause, read once. `seen` is what the account has heard of it."""
     made = with_faults(aws, tmp_path_factory.mktemp("twin"), settings.SEED)
     role = made.account.role()
-    made.account.iam.attach_role_policy(RoleName=role.split("/")[-1], PolicyArn="arn:aws:iam::aws:policy/PowerUserAccess")
+    made.account.iam.attach_role_policy(
+        RoleName=role.split("/")[-1], PolicyArn="arn:aws:iam::aws:policy/PowerUserAccess"
+    )
     made.account.use(role, made.account.key())
     made.judge()
     made.seen = [call for call in aws.seen if call.account == made.account.id]
@@ -134,7 +138,9 @@ def test_contexts_are_hashed_unless_asked_for(twin, tmp_path):
 def test_the_report_in_its_forms(twin):
     stopped = {principal for principal, *_ in twin.account.planted()}
     roles = [sum(":role/" in arn for arn in arns) for arns in (stopped, twin.account.unique_ids)]
-    assert twin.report["sentence"].startswith("Lose us-east-1: {} of {} roles and 2 other callers stop; ".format(*roles))
+    assert twin.report["sentence"].startswith(
+        "Lose us-east-1: {} of {} roles and 2 other callers stop; ".format(*roles)
+    )
     assert twin.run("lose", "us-east-1", twin.file, check=False).stdout.startswith(twin.report["sentence"])
     assert f"<h1>{twin.report['sentence']}</h1>" in (twin.folder / "report" / "report.html").read_text()
     cases = xml.etree.ElementTree.parse(twin.folder / "report" / "junit.xml").iter("testcase")
@@ -159,7 +165,9 @@ class Program:
         self.account, self.use, self.endpoint = account, use, endpoint
         if use.operation == "Decrypt":
             root = client(endpoint, account.lost, account.id)
-            self.sealed = root.encrypt(KeyId=use.key, Plaintext=b"data", EncryptionContext=use.context)["CiphertextBlob"]
+            self.sealed = root.encrypt(KeyId=use.key, Plaintext=b"data", EncryptionContext=use.context)[
+                "CiphertextBlob"
+            ]
 
     def kms(self, region: str):
         a, use = self.account, self.use
@@ -181,7 +189,10 @@ class Program:
         try:
             match use.operation:
                 case "Decrypt":
-                    assert kms.decrypt(CiphertextBlob=self.sealed, EncryptionContext=context, **named)["Plaintext"] == b"data"
+                    assert (
+                        kms.decrypt(CiphertextBlob=self.sealed, EncryptionContext=context, **named)["Plaintext"]
+                        == b"data"
+                    )
                 case "Encrypt":
                     kms.encrypt(Plaintext=b"data", EncryptionContext=context, **named)
                 case "GenerateDataKey":
@@ -235,21 +246,29 @@ def test_the_cluster_has_the_ids_of_the_account(twin, up):
     for region, read in account["regions"].items():
         kms = client(cluster.gateway(), region, a.id)
         keys = [kms.describe_key(KeyId=key["KeyId"])["KeyMetadata"] for key in kms.list_keys()["Keys"]]
-        assert {k["Arn"]: k["KeyState"] for k in keys} == {a.arn(i, region): k["state"] for i, k in read["keys"].items()}
+        assert {k["Arn"]: k["KeyState"] for k in keys} == {
+            a.arn(i, region): k["state"] for i, k in read["keys"].items()
+        }
         assert {alias["AliasName"]: alias["TargetKeyId"] for alias in kms.list_aliases()["Aliases"]} == read["aliases"]
         for key, was in read["keys"].items():
             assert json.loads(kms.get_key_policy(KeyId=key)["Policy"]) == was["policy"]
     request = {"KeyId": a.arn("alias/aws/rds"), "Plaintext": b"data"}
     for caller in ("AROALINKED:any-session", built["access_key_ids"][PARTNER]):
         client(cluster.gateway(), a.lost, caller).encrypt(**request)
-    clients.refused(lambda: client(cluster.gateway(), a.lost, "AROABOUNDED").encrypt(**request), "AccessDeniedException")
+    clients.refused(
+        lambda: client(cluster.gateway(), a.lost, "AROABOUNDED").encrypt(**request), "AccessDeniedException"
+    )
 
 
 def test_real_clients_on_a_killed_region_agree_with_every_verdict(twin, up):
     cluster, a = up[0], twin.account
-    programs = {(u.principal, u.operation, u.key): Program(a, u, cluster.gateway()) for u in a.uses if u.region == a.lost}
+    programs = {
+        (u.principal, u.operation, u.key): Program(a, u, cluster.gateway()) for u in a.uses if u.region == a.lost
+    }
     judged = {subject(call): call for call in twin.report["calls"]}
-    assert {s: program.error(a.lost) for s, program in programs.items()} == {s: c["recorded_error"] for s, c in judged.items()}
+    assert {s: program.error(a.lost) for s, program in programs.items()} == {
+        s: c["recorded_error"] for s, c in judged.items()
+    }
     cluster.kill(a.lost)
     # One call alone is not throttled.
     told = {s: None if c["causes"] == ["quota"] else c["error"] for s, c in judged.items() if not c["recorded_error"]}
@@ -280,7 +299,9 @@ def test_reading_and_looking_up_go_on_where_they_were_interrupted(aws, tmp_path)
     aws.history[a.id] = list(a.records(span_s=600))
     cloudtrail = aws.client(a.id, "cloudtrail", a.lost)
     cloudtrail.create_trail(Name="thrifty", S3BucketName="trail")
-    cloudtrail.put_event_selectors(TrailName="thrifty", EventSelectors=[{"ExcludeManagementEventSources": ["kms.amazonaws.com"]}])
+    cloudtrail.put_event_selectors(
+        TrailName="thrifty", EventSelectors=[{"ExcludeManagementEventSources": ["kms.amazonaws.com"]}]
+    )
 
     def interrupted(command, action: str, answered: int) -> list[tuple]:
         """What the second run asks."""
@@ -308,10 +329,22 @@ def test_mistakes_are_told_what_to_do(twin):
         (["lose", "us-east-1", "--to", "us-east-1", twin.file], "--to REGION"),
         (["lose", "us-east-1", report / "report.json"], "is not a file that `meridian twin read`"),
         (["calls", twin.file, report / "report.html"], "neither a file of CloudTrail nor"),
-        (["read", "--regions", "us-east-1", "-o", report / "x", "--profile", "nobody"], "aws sso login"),
+        (["read", "--regions", "cn-north-1", "-o", report / "x"], "not of the partition"),
     ]:
         ended = twin.run(*words, check=False)
         assert ended.returncode == 1 and advice in ended.stderr, ended.stderr
+
+
+def test_a_profile_wins_over_the_environment(twin, tmp_path):
+    """Each is of another account than the file, which the refusal names. A script plays the AWS CLI, version 2."""
+    (tmp_path / "credentials").write_text("[plain]\naws_access_key_id = 222222222222\naws_secret_access_key = test\n")
+    exported = json.dumps({"AccessKeyId": "333333333333", "SecretAccessKey": "test"})
+    (tmp_path / "aws").write_text(f"#!/bin/sh\n[ $3 = --profile=sso ] && echo '{exported}'")
+    (tmp_path / "aws").chmod(0o700)
+    env = twin.env | {"PATH": str(tmp_path), "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "credentials")}
+    for profile, said in [("plain", "of account 2222"), ("sso", "of account 3333"), ("nobody", "aws sso login")]:
+        ended = meridian("twin", "calls", twin.file, "--lookup", "1h", "--profile", profile, env=env, check=False)
+        assert ended.returncode == 1 and said in ended.stderr, ended.stderr
 
 
 def nothing_is_found_again(mended: Twin, folder: pathlib.Path):
@@ -321,7 +354,9 @@ def nothing_is_found_again(mended: Twin, folder: pathlib.Path):
     def changed(use: Use) -> Use:
         if {"single-region-key", "unavailable"} & set(use.causes):
             alias = f"alias/multi-region/{use.key}"
-            return dataclasses.replace(use, key_id=alias, key=a.kms[a.lost].describe_key(KeyId=alias)["KeyMetadata"]["KeyId"])
+            return dataclasses.replace(
+                use, key_id=alias, key=a.kms[a.lost].describe_key(KeyId=alias)["KeyMetadata"]["KeyId"]
+            )
         return dataclasses.replace(use, key_id=use.key) if "pinned-arn" in use.causes else use
 
     a.uses = [changed(use) for use in a.uses]
@@ -333,7 +368,9 @@ def nothing_is_found_again(mended: Twin, folder: pathlib.Path):
 @pytest.mark.full
 def test_the_commands_mend_everything(aws, tmp_path):
     mended = with_faults(aws, tmp_path, settings.SEED + 2).judge()
-    subprocess.run(["sh", tmp_path / "report" / "mends.sh"], env=mended.env, check=True, timeout=600, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        ["sh", tmp_path / "report" / "mends.sh"], env=mended.env, check=True, timeout=600, stdout=subprocess.DEVNULL
+    )
     nothing_is_found_again(mended, tmp_path / "again")
 
 
@@ -341,16 +378,22 @@ def test_the_commands_mend_everything(aws, tmp_path):
 def test_terraform_mends_everything_and_destroys_nothing(aws, tmp_path):
     home = settings.ROOT / "target" / "terraform"
     if not (home / "plugins").exists():
-        micromamba = shutil.which("micromamba") or pytest.skip("no micromamba, which installs OpenTofu and its provider")
+        micromamba = shutil.which("micromamba") or pytest.skip(
+            "no micromamba, which installs OpenTofu and its provider"
+        )
         subprocess.run([micromamba, "create", "-y", "-q", "-p", home, "-c", "conda-forge", *TERRAFORM], check=True)
     mended = with_faults(aws, tmp_path, settings.SEED + 3).judge()
     # OpenTofu looks for the provider under the name of its own registry.
     (tmp_path / "plugins").mkdir()
-    shutil.copytree(next((home / "plugins").iterdir()), tmp_path / "plugins" / "registry.opentofu.org", copy_function=os.symlink)
+    shutil.copytree(
+        next((home / "plugins").iterdir()), tmp_path / "plugins" / "registry.opentofu.org", copy_function=os.symlink
+    )
 
     def tofu(*words) -> str:
         command = [home / "bin" / "tofu", *words]
-        ended = subprocess.run(command, cwd=tmp_path / "report", env=mended.env, capture_output=True, text=True, timeout=600)
+        ended = subprocess.run(
+            command, cwd=tmp_path / "report", env=mended.env, capture_output=True, text=True, timeout=600
+        )
         assert ended.returncode == 0, ended.stderr
         return ended.stdout
 

@@ -116,7 +116,9 @@ class Emulator:
 
     def events(self, call: Seen, asked: dict) -> dict:
         first, last = iso(asked["StartTime"]), iso(asked["EndTime"])
-        found = [r for r in self.history[call.account] if r["awsRegion"] == call.region and first <= r["eventTime"] <= last]
+        found = [
+            r for r in self.history[call.account] if r["awsRegion"] == call.region and first <= r["eventTime"] <= last
+        ]
         start = int(asked.get("NextToken", 0))
         end = start + asked["MaxResults"]
         events = [{"CloudTrailEvent": json.dumps(record)} for record in found[start:end]]
@@ -155,10 +157,14 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         emulator = self.server.emulator
         body = self.rfile.read(int(self.headers["content-length"]))
-        account, region, service = re.search(r"Credential=(\w+)/\d+/([^/]+)/([^/]+)", self.headers["authorization"]).groups()
+        account, region, service = re.search(
+            r"Credential=(\w+)/\d+/([^/]+)/([^/]+)", self.headers["authorization"]
+        ).groups()
         target = self.headers["x-amz-target"]
         asked = json.loads(body) if target else dict(urllib.parse.parse_qsl(body.decode()))
-        call = Seen(account, region, f"{service}:{target.split('.')[-1] if target else asked['Action']}", time.monotonic())
+        call = Seen(
+            account, region, f"{service}:{target.split('.')[-1] if target else asked['Action']}", time.monotonic()
+        )
         emulator.seen.append(call)
         answer = emulator.own_answer(call, asked)
         if answer is None:

@@ -124,7 +124,9 @@ class SeededAccount:
         if region not in self.endpoints:
             ec2 = self.aws.client(self.id, "ec2", region)
             vpc = ec2.create_vpc(CidrBlock="10.0.0.0/16")["Vpc"]["VpcId"]
-            made = ec2.create_vpc_endpoint(VpcId=vpc, ServiceName=f"com.amazonaws.{region}.kms", VpcEndpointType="Interface")
+            made = ec2.create_vpc_endpoint(
+                VpcId=vpc, ServiceName=f"com.amazonaws.{region}.kms", VpcEndpointType="Interface"
+            )
             self.endpoints[region] = {"aws:SourceVpce": made["VpcEndpoint"]["VpcEndpointId"], "aws:SourceVpc": vpc}
         return self.endpoints[region]
 

@@ -80,8 +80,8 @@ pub(crate) struct Identity {
 pub(crate) struct Organization {
     /// `aws:PrincipalOrgID` and its like.
     pub(crate) conditions: BTreeMap<String, String>,
-    /// The policies of one type on the account, on a unit above it or on the root. Each level has to
-    /// allow a call.
+    /// The policies of one type on the account, on a unit above it or on the root. Each level has
+    /// to allow a call.
     pub(crate) levels: Vec<Vec<ControlPolicy>>,
 }
 

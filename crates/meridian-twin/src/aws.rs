@@ -1,4 +1,5 @@
-//! Signed calls of AWS's services, or of a local cluster, with JSON in and out whatever the protocol.
+//! Signed calls of AWS's services, or of a local cluster, with JSON in and out whatever the
+//! protocol.
 
 pub(crate) mod action;
 pub(crate) mod credentials;

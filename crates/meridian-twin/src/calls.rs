@@ -1,5 +1,6 @@
-//! `meridian twin calls`: records of CloudTrail into the traffic of a twin, from trail files, from the
-//! result of a query, or from LookupEvents. Memory grows with the kinds of calls, not with their number.
+//! `meridian twin calls`: records of CloudTrail into the traffic of a twin, from trail files, from
+//! the result of a query, or from LookupEvents. Memory grows with the kinds of calls, not with
+//! their number.
 
 pub(crate) mod athena;
 pub(crate) mod files;

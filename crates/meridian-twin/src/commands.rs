@@ -1,4 +1,5 @@
-//! `meridian twin`: its subcommands, each in a file with its flags, its examples and what it prints.
+//! `meridian twin`: its subcommands, each in a file with its flags, its examples and what it
+//! prints.
 
 mod calls;
 mod lose;

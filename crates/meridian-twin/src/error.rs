@@ -12,19 +12,25 @@ use std::{
 pub enum Error {
     #[error("cannot use `{}`", path.display())]
     File { path: PathBuf, source: io::Error },
-    #[error("`{}` is not a file that `meridian twin read` of this release has written", path.display())]
+    #[error(
+        "`{}` is not a file that `meridian twin read` of this release has written",
+        path.display()
+    )]
     NoTwin {
         path: PathBuf,
         source: serde_json::Error,
     },
-    #[error("`{}` is neither a file of CloudTrail nor the result of the query that `meridian twin policy --athena TABLE` prints", path.display())]
+    #[error("`{}` is neither a file of CloudTrail nor the result of the query that `meridian \
+         twin policy --athena TABLE` prints", path.display())]
     NoRecords { path: PathBuf, source: io::Error },
     #[error(
-        "none of {records} records is a use of a key of account {account} in a Region that was read; if the trail leaves KMS out, try --lookup 24h"
+        "none of {records} records is a use of a key of account {account} in a Region that \
+         was read; if the trail leaves KMS out, try --lookup 24h"
     )]
     NothingRecorded { records: u64, account: AccountId },
     #[error(
-        "the records have more than {most} {what}; take those of a shorter time, and leave out --keep-context"
+        "the records have more than {most} {what}; take those of a shorter time, and leave \
+         out --keep-context"
     )]
     TooMany { most: usize, what: &'static str },
     #[error("the file has no calls in {0}; `meridian twin calls` adds them")]
@@ -43,7 +49,8 @@ pub enum Error {
     #[error("`{0}` is not of the partition `aws`, the only one that a twin knows")]
     OtherPartition(String),
     #[error(
-        "no credentials; name a --profile, log in with `aws sso login`, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+        "no credentials; name a --profile, log in with `aws sso login`, or set \
+         AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
     )]
     NoCredentials(#[source] kms_client::ClientError),
     #[error("{action} in {region} has no answer from `{endpoint}`")]
@@ -61,17 +68,20 @@ pub enum Error {
         message: String,
     },
     #[error(
-        "reading has stopped, and the same command goes on from here; `meridian twin policy` prints what it must be allowed"
+        "reading has stopped, and the same command goes on from here; `meridian twin policy` \
+         prints what it must be allowed"
     )]
     Interrupted(#[source] Box<Error>),
     #[error("an answer cannot be understood: {0}")]
     Answer(String),
-    #[error("`{}` has a cluster already; name another --data-dir, or delete it by `meridian local down --wipe`", .0.display())]
+    #[error("`{}` has a cluster already; name another --data-dir, or delete it by `meridian \
+         local down --wipe`", .0.display())]
     ClusterExists(PathBuf),
     #[error("the cluster does not start: {0}")]
     NotStarted(String),
     #[error(
-        "the cluster runs, with only a part of the account; delete it by `meridian local down --wipe`"
+        "the cluster runs, with only a part of the account; delete it by `meridian local \
+         down --wipe`"
     )]
     NotBuilt(#[source] Box<Error>),
     #[error("waited a minute in vain for {0}; `meridian local logs` may say why")]

@@ -1,12 +1,14 @@
-//! `meridian twin lose`: each recorded call of one Region, first as it was and then in the Region that
-//! takes over. Pure: a twin in, verdicts out.
+//! `meridian twin lose`: each recorded call of one Region, first as it was and then in the Region
+//! that takes over. Pure: a twin in, verdicts out.
 
 pub(crate) mod cause;
 mod conditions;
 mod diagnosis;
 mod failover;
+mod grants;
 pub(crate) mod loss;
 pub(crate) mod policies;
+mod principal;
 mod replay;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,5 +1,5 @@
-//! What would let the calls go on, as commands and as Terraform. No mend deletes or replaces anything,
-//! and none is ever applied by this program.
+//! What would let the calls go on, as commands and as Terraform. No mend deletes or replaces
+//! anything, and none is ever applied by this program.
 
 mod changes;
 mod keys;

@@ -1,5 +1,5 @@
-//! `meridian twin read`: an account into its twin. What may not be read becomes a gap that the report
-//! names; only the lists of keys, aliases and identities are indispensable.
+//! `meridian twin read`: an account into its twin. What may not be read becomes a gap that the
+//! report names; only the lists of keys, aliases and identities are indispensable.
 
 mod identities;
 mod keys;

@@ -1,4 +1,5 @@
-//! What the verdicts add up to. The JSON of a report is this structure; page, text and JUnit show it.
+//! What the verdicts add up to. The JSON of a report is this structure; page, text and JUnit show
+//! it.
 
 pub(crate) mod html;
 pub(crate) mod junit;

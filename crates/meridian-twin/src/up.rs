@@ -1,5 +1,5 @@
-//! `meridian twin up`: the account as a local cluster, built by the calls that would build it at AWS.
-//! What the cluster refuses is left out and said: one odd policy must not cost the whole twin.
+//! `meridian twin up`: the account as a local cluster, built by the calls that would build it at
+//! AWS. What the cluster refuses is left out and said: one odd policy must not cost the whole twin.
 
 mod cluster;
 mod identities;
@@ -108,8 +108,8 @@ impl Builder<'_> {
         self.call(account, (&IAM, &self.home), action, input).await
     }
 
-    /// As the root of `account`. Nothing of the user's environment gets in: these calls write, and must
-    /// never reach AWS.
+    /// As the root of `account`. Nothing of the user's environment gets in: these calls write, and
+    /// must never reach AWS.
     async fn call(
         &self,
         account: &str,

@@ -112,8 +112,8 @@ macro_rules! actions {
     };
 }
 
-// The last column is AWS's quota [KMS:requests-per-second] [CT:LookupEvents]. For the other services
-// it is a low estimate.
+// The last column is AWS's quota [KMS:requests-per-second] [CT:LookupEvents]. For the other
+// services it is a low estimate.
 actions! {
     STS           GetCallerIdentity              600.0;
     KMS           ListKeys                       500.0;

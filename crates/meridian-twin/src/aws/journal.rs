@@ -1,5 +1,5 @@
-//! The answers of a reading so far, a line each, so that one which was interrupted asks only for the
-//! rest.
+//! The answers of a reading so far, a line each, so that one which was interrupted asks only for
+//! the rest.
 
 use kms_types::{AccountId, Timestamp};
 use meridian_local::system::now;

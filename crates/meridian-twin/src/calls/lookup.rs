@@ -1,7 +1,7 @@
 //! Records from the event history, which every account has [CT:LookupEvents].
 //!
-//! A quarter of its quota is 25 records a second, fewer than a busy account makes. So the time is cut
-//! into slices, and each gets its share of the pages: a job that runs at night is seen as well.
+//! A quarter of its quota is 25 records a second, fewer than a busy account makes. So the time is
+//! cut into slices, and each gets its share of the pages: a job that runs at night is seen as well.
 
 use kms_types::{Region, Timestamp};
 use meridian_local::system::now;

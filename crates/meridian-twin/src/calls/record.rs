@@ -76,6 +76,7 @@ impl Record {
         let identity = &self.user_identity;
         let principal = self.principal()?;
         let constraint = self.constraint().map(|(_, pairs)| pairs);
+        let context = constraint.unwrap_or(parameters.at(context)).pairs();
         let session = identity
             .text("arn")
             .rsplit('/')
@@ -86,11 +87,11 @@ impl Record {
             key: self.key(operation)?,
             key_id: parameters.optional(key_id),
             session: session.map(str::to_owned),
-            via: identity
-                .optional("invokedBy")
-                .filter(|service| *service != principal),
+            via: self
+                .service(&context)
+                .filter(|_| principal.starts_with("arn:")),
             principal,
-            context: constraint.unwrap_or(parameters.at(context)).pairs(),
+            context,
             conditions: self.conditions(algorithm),
             source_ip: self.source_ip.as_ref().and_then(|text| text.parse().ok()),
             vpc_endpoint: self.vpc_endpoint_id.clone(),
@@ -108,6 +109,18 @@ impl Record {
             // The owner of a key learns no more of a caller from another account.
             "AWSAccount" => Some(format!("arn:aws:iam::{}:root", identity.text("accountId"))),
             _ => identity.optional("arn").or(identity.optional("invokedBy")),
+        }
+    }
+
+    /// Where a record says only `AWS Internal`, a name in the context such as `aws:s3:arn` tells
+    /// it.
+    fn service(&self, context: &BTreeMap<String, String>) -> Option<String> {
+        let said = self.user_identity.optional("invokedBy")?;
+        let mut names = context.keys().filter(|_| said == "AWS Internal");
+        match names.find_map(|name| name.strip_prefix("aws:")?.split_once(':')) {
+            Some(("ebs", _)) => Some("ec2.amazonaws.com".to_owned()),
+            Some((service, _)) => Some(format!("{service}.amazonaws.com")),
+            None => Some(said),
         }
     }
 

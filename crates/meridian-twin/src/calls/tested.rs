@@ -11,12 +11,14 @@ use std::{
 use wildmatch::WildMatch;
 
 use crate::{
-    account::{Account, grantee},
+    account::{Account, IamName, grantee},
     document::{self, Condition},
     json::Lenient,
 };
 
 const CONTEXT_PREFIX: &str = "kms:encryptioncontext:";
+/// Hashing a part of a value takes time by the square of its length. No ARN is longer.
+const MOST_VALUE_BYTES: usize = 2_048;
 
 #[derive(Default)]
 pub(super) struct Tested {
@@ -127,8 +129,8 @@ impl Tested {
             .collect()
     }
 
-    /// Equal for values of an encryption context that match the same, in `region` and in any other that
-    /// a service may name in its place. Empty if they match nothing.
+    /// Equal for values of an encryption context that match the same, in `region` and in any other
+    /// that a service may name in its place. Empty if they match nothing.
     pub(super) fn class_of_value(&self, name: &str, value: &str, region: &Region) -> String {
         let source_arns = value.starts_with("arn:").then_some(&self.source_arns);
         let mut class = String::new();
@@ -148,7 +150,8 @@ impl Tested {
         class
     }
 
-    /// A value of the same class, with digits of a hash for all characters that the class does not need.
+    /// A value of the same class, with digits of a hash for all characters that the class does not
+    /// need.
     pub(super) fn hashed(&self, name: &str, value: &str, region: &Region, salt: &[u8]) -> String {
         let digest = Sha256::new()
             .chain_update(salt)
@@ -158,7 +161,7 @@ impl Tested {
         let class = self.class_of_value(name, value, region);
         let is_alike = |other: &str| self.class_of_value(name, other, region) == class;
         let whole = format!("#{digits:.12}");
-        if is_alike(&whole) {
+        if is_alike(&whole) || value.len() > MOST_VALUE_BYTES {
             return whole;
         }
         // From the end, where what is particular to a value mostly stands.
@@ -211,10 +214,7 @@ fn variable_values(account: &Account) -> Variables {
             )
         });
         let mut values: BTreeMap<_, _> = tags.collect();
-        values.insert(
-            "aws:username".into(),
-            crate::account::IamName::of(arn).name.into(),
-        );
+        values.insert("aws:username".into(), IamName::of(arn).name.into());
         values.insert("aws:principalarn".into(), arn.clone());
         values.insert("aws:principalaccount".into(), account.id.to_string());
         variables.push(values);

@@ -143,3 +143,12 @@ fn a_record_without_end_is_not_read_to_it() {
         assert!(error.to_string().contains("longer than"), "{error}");
     }
 }
+
+#[test]
+fn a_service_without_a_name_is_known_by_its_context() {
+    let context = json!({ "aws:s3:arn": "arn:aws:s3:::bucket" });
+    let mut record = record("Decrypt", json!({ "encryptionContext": context }));
+    record["userIdentity"]["invokedBy"] = json!("AWS Internal");
+    let calls = trail(&Fixture::new(), &[record]).calls;
+    assert_eq!(calls[0].0.via.as_deref(), Some("s3.amazonaws.com"));
+}

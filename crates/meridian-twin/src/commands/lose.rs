@@ -42,8 +42,8 @@ pub struct LoseArgs {
     /// for anything. May be repeated.
     #[arg(long, value_name = "NAME")]
     region_aware: Vec<String>,
-    /// Services copy what they keep under the first key to the second [default: to its replica, or the
-    /// key with the same alias]. May be repeated.
+    /// Services copy what they keep under the first key to the second [default: to its replica, or
+    /// the key with the same alias]. May be repeated.
     #[arg(long, value_name = "KEY_ID=KEY_ID", value_parser = key_pair)]
     copy: Vec<(KeyId, KeyId)>,
     /// Print the report as JSON.

@@ -53,8 +53,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Records leave `aws:SourceArn` out, but services name their resource in the encryption context.
-    /// Where that is another, the call is not reproduced.
+    /// Records leave `aws:SourceArn` out, but services name their resource in the encryption
+    /// context. Where that is another, the call is not reproduced.
     pub(super) fn source_arn(&self) -> Option<&str> {
         let mut values = self.call.context.values().map(String::as_str);
         values.find(|value| value.starts_with("arn:") && self.caller.principal.service().is_some())

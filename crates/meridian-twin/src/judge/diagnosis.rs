@@ -1,6 +1,6 @@
-//! Why a call that was allowed is denied after the loss. Compares the statements that decide on both
-//! sides, mends the first difference and asks again: so every change of a policy that is proposed has
-//! been tried, and what it would uncover is found with it.
+//! Why a call that was allowed is denied after the loss. Compares the statements that decide on
+//! both sides, mends the first difference and asks again: so every change of a policy that is
+//! proposed has been tried, and what it would uncover is found with it.
 
 use kms_policy::Miss;
 use serde_json::{Value, json};
@@ -204,7 +204,8 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         Some(Obstacle::new(Cause::KeyPolicy, fact, tag.into()))
     }
 
-    /// Just this action on this key, in a policy of its own: that of `model` may be shared with others.
+    /// Just this action on this key, in a policy of its own: that of `model` may be shared with
+    /// others.
     fn permission(&self, model: &Cited) -> Result<Edit, Doubt> {
         let call = &self.after.call;
         let place = Place::Inline {

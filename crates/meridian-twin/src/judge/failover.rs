@@ -1,5 +1,5 @@
-//! A call that went well, made again in the Region that takes over: which key it reaches there, and what
-//! stands in its way.
+//! A call that went well, made again in the Region that takes over: which key it reaches there, and
+//! what stands in its way.
 
 use kms_types::{GrantOperation, KeyId};
 use std::borrow::Cow;
@@ -179,7 +179,8 @@ impl<'a> Failover<'_, 'a> {
         let to = &self.judge.loss.to;
         if self.before.call.is_by_service() {
             let fact = format!(
-                "no key in {to} has an alias of {key}; if copies are under another, say so by --copy"
+                "no key in {to} has an alias of {key}; if copies are under another, say so \
+                 by --copy"
             );
             return Obstacle::new(
                 Cause::ServiceCopy,
@@ -278,7 +279,8 @@ impl<'a> Failover<'_, 'a> {
         )
     }
 
-    /// Who came through a VPC endpoint takes the best one there, or the public one if there is none.
+    /// Who came through a VPC endpoint takes the best one there, or the public one if there is
+    /// none.
     fn best_way(&self, id: KeyId, key: Cow<'a, Key>) -> Way {
         let through = |endpoint: Option<&String>| {
             let after = Replay::new(self.judge, self.moved_call(id, endpoint), key.clone());
@@ -351,11 +353,17 @@ impl<'a> Failover<'_, 'a> {
         way
     }
 
-    /// A condition that the replay before has met as well is borne out by the record. Others are not.
+    /// A condition that the replay before has met as well is borne out by the record. Others are
+    /// not.
     fn check_conditions(&self, after: &Replay<'_>) -> Result<(), Doubt> {
         let call = &self.before.call;
-        let mut unknown =
-            &after.tested(conditions::is_unknown) - &self.before.tested(conditions::is_unknown);
+        // A replica may well allow other addresses than its primary: those of its own Region.
+        let unknown_to = |side: &Replay<'_>| {
+            side.tested(|key| {
+                conditions::is_unknown(key) || key == side.address_key() && !call.is_by_service()
+            })
+        };
+        let mut unknown = &unknown_to(after) - &unknown_to(self.before);
         let knows_endpoints = self.before.vpc.is_some() && self.judge.successor.endpoints.is_some();
         if call.vpc_endpoint.is_some() && !call.is_by_service() && !knows_endpoints {
             unknown.extend(after.tested(conditions::is_about_vpc));
@@ -388,8 +396,16 @@ impl<'a> Failover<'_, 'a> {
             .copied()
             .unwrap_or(pool.default_quota(&loss.to));
         (needed > quota).then(|| {
-            let fact = format!("the peaks of both Regions add up to {needed} requests a second, and {} allows {quota}", loss.to);
-            Obstacle::new(Cause::Quota, fact, Mend::Change(Change::Quota { pool, needed }))
+            let fact = format!(
+                "the peaks of both Regions add up to {needed} requests a second, and {} \
+                 allows {quota}: any of these calls may be throttled",
+                loss.to
+            );
+            Obstacle::new(
+                Cause::Quota,
+                fact,
+                Mend::Change(Change::Quota { pool, needed }),
+            )
         })
     }
 }

@@ -43,7 +43,8 @@ impl Loss {
 }
 
 /// The statement with each resource, service and condition value joined by what it is moved to.
-/// Nothing is replaced: a ciphertext keeps its encryption context, and a Deny must not lose its hold.
+/// Nothing is replaced: a ciphertext keeps its encryption context, and a Deny must not lose its
+/// hold.
 pub(super) fn widened(statement: &Value, moved: &dyn Fn(&str) -> String) -> Value {
     let mut widened = statement.clone();
     for element in [

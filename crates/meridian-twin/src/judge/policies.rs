@@ -56,7 +56,7 @@ impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Key(arn) => write!(f, "the policy of key {} in {}", arn.key, arn.region),
-            Self::Inline { owner, name } => write!(f, "the policy {name} of {owner}"),
+            Self::Inline { owner, name } => write!(f, "the inline policy `{name}` of {owner}"),
             Self::Managed { arn } => write!(f, "the policy {arn}"),
             Self::Control { id, name, .. } => write!(f, "the organization's policy {name} ({id})"),
             Self::Endpoint { id, .. } => write!(f, "the policy of endpoint {id}"),

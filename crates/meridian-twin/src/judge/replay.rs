@@ -1,27 +1,23 @@
-//! One call before everything that has a say in it. The policy engine and the terms of grants are those
-//! that a node decides with.
+//! One call before everything that has a say in it. The policy engine and the terms of grants are
+//! those that a node decides with.
 
 use kms_policy::{
     Caller, Consent, Context, Effect, Guarded, Miss, NoGrants, Permissions, Request, StatementRef,
     StatementTrace, Target,
 };
-use kms_state::{ComparedContext, ContextConstraint, GrantConstraints, GrantTerms, GrantUse};
-use kms_types::{
-    AccountId, EncryptionContext, GrantOperation, IdentityArn, Principal, RoleSession,
-    ServicePrincipal, UserPrincipal,
-};
+use kms_types::GrantOperation;
 use serde_json::Value;
 use std::{borrow::Cow, collections::BTreeSet, rc::Rc};
 
 use super::{
     Judge,
     policies::{Cited, Compiled, Place, Policies},
+    principal::principal,
     verdict::{ACCESS_DENIED, Doubt},
 };
 use crate::{
-    account::{Account, IamName, Key, RESOURCE_CONTROL, SERVICE_CONTROL, grantee},
+    account::{Account, IamName, Key, RESOURCE_CONTROL, SERVICE_CONTROL},
     document,
-    json::Lenient,
     traffic::Call,
 };
 
@@ -60,7 +56,8 @@ pub(super) struct Authorization {
 
 impl Authorization {
     pub(super) fn is_allowed(&self) -> bool {
-        // A grant stands in for an Allow, and counts against no Deny and no guardrail (section 9.2).
+        // A grant stands in for an Allow, and counts against no Deny and no guardrail (section
+        // 9.2).
         self.deny.is_none()
             && self.guardrails.iter().all(Option::is_some)
             && (self.is_given || self.grant.is_some())
@@ -106,7 +103,8 @@ impl<'a> Replay<'a> {
                 .transpose()?;
             self.caller.tags = identity.tags.clone();
         } else if self.is_foreign() {
-            // Its account is taken to allow: that finds what stops it here, and proves nothing else.
+            // Its account is taken to allow: that finds what stops it here, and proves nothing
+            // else.
             self.caller.permissions = Permissions::Root;
         }
         Ok(())
@@ -282,8 +280,8 @@ impl<'a> Replay<'a> {
             .chain(self.guardrails.iter().flatten())
     }
 
-    /// The conditions on the wanted keys, in statements about this caller, action and key: the name of
-    /// each with its values.
+    /// The conditions on the wanted keys, in statements about this caller, action and key: the name
+    /// of each with its values.
     pub(super) fn tested(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<(String, String)> {
         let policies = self
             .policies()
@@ -301,115 +299,5 @@ impl<'a> Replay<'a> {
             }
         }
         tested
-    }
-
-    fn grant(&self) -> Option<Value> {
-        let pairs = self
-            .call
-            .context
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()));
-        let asked = GrantUse {
-            operation: self.call.operation,
-            context: &ComparedContext::new(pairs),
-            source_arn: self.source_arn(),
-        };
-        let names = [self.call.principal.clone(), self.caller.principal.arn()];
-        let mut own = self
-            .key
-            .grants
-            .iter()
-            .filter(|grant| names.iter().any(|name| name == grantee(grant)));
-        own.find(|grant| terms(self.account.id, grant).allow(&asked))
-            .cloned()
-    }
-}
-
-fn principal(own: &Account, call: &Call) -> Option<Principal> {
-    if !call.principal.starts_with("arn:") {
-        return Some(service(own, call));
-    }
-    let IamName {
-        account,
-        kind,
-        path,
-        name,
-    } = IamName::of(&call.principal);
-    let account = account.parse().ok()?;
-    let id = match own.identities.get(&call.principal) {
-        Some(identity) => identity.unique_id.clone(),
-        None if account != own.id || kind == "root" => String::new(),
-        None => return None,
-    };
-    let session = call.session.as_deref().unwrap_or("session").to_owned();
-    match kind {
-        "root" => Some(Principal::Root { account }),
-        "user" => Some(Principal::User(UserPrincipal {
-            account,
-            path: path.into(),
-            name: name.into(),
-            id,
-        })),
-        "role" => Some(Principal::AssumedRole(RoleSession {
-            account,
-            path: path.into(),
-            role: name.into(),
-            role_id: id,
-            session,
-        })),
-        _ => None,
-    }
-}
-
-/// Some services have their Region in their name in policies and grants, and not always in records.
-fn service(account: &Account, call: &Call) -> Principal {
-    let regional = call.principal.replace(
-        ".amazonaws.com",
-        &format!(".{}.amazonaws.com", call.key.region),
-    );
-    let names_it = |key: &Key| {
-        let statements = document::statements(&key.policy).iter();
-        let services = statements.flat_map(|statement| document::principals(statement, "Service"));
-        services
-            .chain(key.grants.iter().map(grantee))
-            .any(|name| name == regional)
-    };
-    let key = account
-        .regions
-        .get(&call.key.region)
-        .and_then(|region| region.keys.get(&call.key.key));
-    let name = match key.is_some_and(names_it) {
-        true => regional,
-        false => call.principal.clone(),
-    };
-    Principal::Service(ServicePrincipal {
-        name,
-        account: account.id,
-        on_behalf_of: None,
-    })
-}
-
-/// Operations and constraints of a grant. Its grantee is compared as text: AWS has forms of its own.
-fn terms(account: AccountId, grant: &Value) -> GrantTerms {
-    let constraints = grant.at("Constraints");
-    let pairs = |name| {
-        Some(EncryptionContext::new(constraints.at(name).pairs())).filter(|pairs| !pairs.is_empty())
-    };
-    let equals = pairs("EncryptionContextEquals").map(ContextConstraint::Equals);
-    let subset = pairs("EncryptionContextSubset").map(ContextConstraint::Subset);
-    GrantTerms {
-        name: None,
-        issuing_account: account,
-        grantee: IdentityArn::root(account).into(),
-        retiring: None,
-        operations: grant
-            .at("Operations")
-            .texts()
-            .filter_map(|name| name.parse().ok())
-            .collect(),
-        constraints: GrantConstraints {
-            encryption_context: equals.or(subset),
-            source_arn: constraints.optional("SourceArn"),
-        },
     }
 }

@@ -155,6 +155,9 @@ fn a_condition_whose_value_there_is_unknown_decides_nothing() {
     let mut f = Fixture::allowing_if(json!({ "IpAddress": { "aws:SourceIp": "192.0.2.0/24" } }));
     f.call["source_ip"] = json!("192.0.2.7");
     f.is_not_judged("aws:SourceIp");
+    let own = json!({ "IpAddress": { "aws:SourceIp": "198.51.100.0/24" } });
+    f.key(TO)["policy"] = policy(json!({ "Principal": "*", "Condition": own }));
+    f.is_not_judged("aws:SourceIp");
     let mut f = Fixture::new();
     let agent = json!({ "StringLike": { "aws:UserAgent": "ours*" } });
     f.key(TO)["policy"] = policy(json!({ "Principal": "*", "Condition": agent }));

@@ -29,7 +29,9 @@ impl Plan<'_> {
             Change::Unpin { principal } => by_hand(
                 format!("Let {principal} name its keys by id or alias."),
                 format!(
-                    "Change its configuration, or give it a keyring that knows multi-Region keys. If it takes the ARN of whichever Region it runs in, say so by --region-aware {}.",
+                    "Change its configuration, or give it a keyring that knows multi-Region \
+                     keys. If it takes the ARN of whichever Region it runs in, say so by \
+                     --region-aware {}.",
                     IamName::of(principal).name
                 ),
             ),
@@ -38,7 +40,8 @@ impl Plan<'_> {
                 ..by_hand(
                     format!("Decide whether this is meant: {fact}."),
                     format!(
-                        "Naming {} beside {} does not help. The policy may shut it out on purpose, or ask for a VPC endpoint that is not there.",
+                        "Naming {} beside {} does not help. The policy may shut it out on \
+                         purpose, or ask for a VPC endpoint that is not there.",
                         self.loss.to, self.loss.region
                     ),
                 )
@@ -75,8 +78,15 @@ impl Plan<'_> {
         let commands = match state {
             "Disabled" => &["kms enable-key"][..],
             // A key whose deletion is cancelled is disabled [KMS:CancelKeyDeletion].
-            "PendingDeletion" | "PendingReplicaDeletion" => &["kms cancel-key-deletion", "kms enable-key"],
-            "PendingImport" => return by_hand(summary, "Import the same material there, from a copy outside the lost Region: `aws kms get-parameters-for-import`, then `import-key-material`.".into()),
+            "PendingDeletion" | "PendingReplicaDeletion" => {
+                &["kms cancel-key-deletion", "kms enable-key"]
+            }
+            "PendingImport" => return by_hand(
+                summary,
+                "Import the same material there, from a copy outside the lost Region: `aws kms \
+             get-parameters-for-import`, then `import-key-material`."
+                    .into(),
+            ),
             other => return by_hand(summary, format!("Find out why it is {other}.")),
         };
         Step {
@@ -86,7 +96,8 @@ impl Plan<'_> {
                 .map(|command| self.on_key(command, key).to_string())
                 .collect(),
             terraform: comment(
-                "No resource of its own: run the command, and enable the key where your code declares it.",
+                "No resource of its own: run the command, and enable the key where your code \
+                 declares it.",
             ),
             ..Step::default()
         }
@@ -117,7 +128,8 @@ impl Plan<'_> {
                 .imported(format!("{name}@{to}"))
                 .to_string(),
             by_hand: Some(format!(
-                "First make sure that nothing in {to} needs this alias to open what {other} has sealed."
+                "First make sure that nothing in {to} needs this alias to open what {other} \
+                 has sealed."
             )),
             ..step
         }

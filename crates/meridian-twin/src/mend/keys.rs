@@ -26,9 +26,18 @@ impl Plan<'_> {
         let replica = replica.line(format!("primary_key_arn = {}", primary.arn()));
         let mut step = Step {
             summary: format!("Make a multi-Region key, {alias}, to take the place of {id}."),
-            commands: vec![format!("key=$({create} --multi-region)"), format!("{replicate} --key-id \"$key\""), wait_for(to, "\"$key\"")],
+            commands: vec![
+                format!("key=$({create} --multi-region)"),
+                format!("{replicate} --key-id \"$key\""),
+                wait_for(to, "\"$key\""),
+            ],
             terraform: format!("{primary}{replica}"),
-            by_hand: Some("Let its callers use the new key, re-encrypt their data or hand out the new public key, and keep the old key until nothing needs it. The new material is made and kept by KMS.".into()),
+            by_hand: Some(
+                "Let its callers use the new key, re-encrypt their data or hand out the new \
+                 public key, and keep the old key until nothing needs it. The new material is \
+                 made and kept by KMS."
+                    .into(),
+            ),
             only_before: Some("only the lost Region opens what the old key has sealed"),
             ..Step::default()
         };
@@ -44,10 +53,16 @@ impl Plan<'_> {
         let alias = format!("alias/copies/{id}");
         let (create, key) = creation(id, old, to, &self.loss.widened_policy(&old.policy));
         let mut step = Step {
-            summary: format!("Make a key in {to}, {alias}, for copies of what services keep under {id}."),
+            summary: format!(
+                "Make a key in {to}, {alias}, for copies of what services keep under {id}."
+            ),
             commands: vec![format!("key=$({create})")],
             terraform: key.to_string(),
-            by_hand: Some("Have the services copy their data there under the new key: replication of buckets and secrets, copies of snapshots.".into()),
+            by_hand: Some(
+                "Have the services copy their data there under the new key: replication of \
+                 buckets and secrets, copies of snapshots."
+                    .into(),
+            ),
             only_before: Some("nothing can be copied out of the lost Region"),
             ..Step::default()
         };

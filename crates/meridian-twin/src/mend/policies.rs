@@ -65,7 +65,8 @@ impl Plan<'_> {
 fn caution(place: &Place) -> Option<&'static str> {
     match place {
         Place::Control { .. } => Some(
-            "Do this in the management account. It holds for every account and service that the statement covers.",
+            "Do this in the management account. It holds for every account and service that \
+             the statement covers.",
         ),
         Place::Managed { .. } => {
             Some("See who else has this policy. If it has five versions, delete an old one first.")
@@ -84,7 +85,7 @@ fn inline(owner: &IamName<'_>, name: &str, policy: &Value) -> (Cli, Resource) {
         Cli::new(&format!("iam put-{kind}-policy"))
             .flag(&format!("{kind}-name"), owner.name)
             .flag("policy-name", name)
-            .flag("policy-document", policy),
+            .flag("policy-document", version_first(policy)),
         Resource::new(
             &format!("aws_iam_{kind}_policy"),
             format!("{} {name}", owner.name),
@@ -100,7 +101,7 @@ fn managed(arn: &str, policy: &Value) -> (Cli, Resource) {
     (
         Cli::new("iam create-policy-version --set-as-default")
             .flag("policy-arn", arn)
-            .flag("policy-document", policy),
+            .flag("policy-document", version_first(policy)),
         Resource::new("aws_iam_policy", name)
             .imported(arn)
             .text("name", name)
@@ -122,4 +123,14 @@ fn control(id: &str, name: &str, kind: &str, policy: &Value) -> (Cli, Resource) 
             .document("content", policy)
             .line(LEAVE_THE_REST),
     )
+}
+
+/// IAM refuses some documents whose `Version` comes after their statements.
+fn version_first(policy: &Value) -> String {
+    let member = |name| Some(format!("\"{name}\":{}", policy.get(name)?));
+    let members: Vec<String> = ["Version", "Id", "Statement"]
+        .into_iter()
+        .filter_map(member)
+        .collect();
+    format!("{{{}}}", members.join(","))
 }

@@ -1,5 +1,5 @@
-//! Shell and Terraform as text. Names and policies come from an account and its records, where others
-//! may have written them: nothing gets in unquoted.
+//! Shell and Terraform as text. Names and policies come from an account and its records, where
+//! others may have written them: nothing gets in unquoted.
 
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -11,7 +11,8 @@ const SCRIPT_HEAD: &str = "#!/bin/sh
 # Read before you run it. Policies are put whole, as they were read and with what they lack.
 set -eu
 ";
-const TERRAFORM_HEAD: &str = r#"# Read before you apply it. What your own code manages already is better changed there.
+const TERRAFORM_HEAD: &str = r#"# Read before you apply it.
+# What your own code manages already is better changed there.
 terraform {
   required_providers {
     aws = { source = "hashicorp/aws", version = ">= 6.0" }

@@ -20,7 +20,7 @@ impl Reading<'_> {
         match self.fill(&mut organization).await {
             Err(error) if error.code() == "AWSOrganizationsNotInUseException" => {}
             read => {
-                drop(self.optional("Service control policies, which may deny a Region,", read)?)
+                self.optional("Service control policies, which may deny a Region,", read)?;
             }
         }
         Ok(organization)

@@ -1,4 +1,5 @@
-//! What other services of a Region know about its KMS: endpoints, quotas, and whether it is recorded.
+//! What other services of a Region know about its KMS: endpoints, quotas, and whether it is
+//! recorded.
 
 use kms_types::Region;
 use serde_json::{Value, json};

@@ -124,7 +124,9 @@ fn not_judged(report: &Report<'_>) -> Markup {
                 }
             }
             @for gap in &report.gaps { li { (gap) } }
-            @for (what, count) in report.left_aside { li { "Left aside: " (what) ", " (number(*count)) "." } }
+            @for (what, count) in report.left_aside {
+                li { "Left aside: " (what) ", " (number(*count)) "." }
+            }
             li { "Whether data and programs get to " (report.to) ", and calls that no record has." }
         }
     }

@@ -89,7 +89,8 @@ pub(super) fn fidelity(report: &Report<'_>) -> String {
         ..
     } = report.totals;
     format!(
-        "With {} alive the twin answers {} of {} as AWS did ({}); {} otherwise, and {} could not be replayed.",
+        "With {} alive the twin answers {} of {} as AWS did ({}); {} otherwise, and {} could \
+         not be replayed.",
         report.lost,
         number(reproduced),
         counted(recorded, "call"),

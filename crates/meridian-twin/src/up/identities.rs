@@ -171,7 +171,8 @@ impl Builder<'_> {
         .await
     }
 
-    /// Regions take changes in their order: one that knows a user who was made last knows all before.
+    /// Regions take changes in their order: one that knows a user who was made last knows all
+    /// before.
     pub(super) async fn identities_everywhere(&self, marker: &str) -> Result<(), Error> {
         let account = meridian_local::credentials::SECOND_ACCOUNT;
         let input = json!({ "UserName": marker });

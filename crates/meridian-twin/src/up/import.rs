@@ -1,5 +1,5 @@
-//! Random bytes in the place of imported material, so that such a key has its origin, and can lack its
-//! material in one Region [KMS:ImportKeyMaterial].
+//! Random bytes in the place of imported material, so that such a key has its origin, and can lack
+//! its material in one Region [KMS:ImportKeyMaterial].
 
 use aws_lc_rs::rsa::{OAEP_SHA256_MGF1SHA256, OaepPublicEncryptingKey, PublicEncryptingKey};
 use base64::{Engine, engine::general_purpose::STANDARD};

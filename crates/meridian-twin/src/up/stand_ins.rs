@@ -1,6 +1,6 @@
-//! Principals that policies and grants name and the account does not have. A node refuses such names as
-//! AWS does, so they are made: a role of another account there, a provider here, and who was deleted is
-//! made under the old id and deleted again.
+//! Principals that policies and grants name and the account does not have. A node refuses such
+//! names as AWS does, so they are made: a role of another account there, a provider here, and who
+//! was deleted is made under the old id and deleted again.
 
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
