@@ -383,11 +383,11 @@ def test_terraform_mends_everything_and_destroys_nothing(aws, tmp_path):
         )
         subprocess.run([micromamba, "create", "-y", "-q", "-p", home, "-c", "conda-forge", *TERRAFORM], check=True)
     mended = with_faults(aws, tmp_path, settings.SEED + 3).judge()
-    # OpenTofu looks for the provider under the name of its own registry.
-    (tmp_path / "plugins").mkdir()
-    shutil.copytree(
-        next((home / "plugins").iterdir()), tmp_path / "plugins" / "registry.opentofu.org", copy_function=os.symlink
-    )
+    # The provider as it was installed: nothing is fetched, and no `init` is needed.
+    provider = next((home / "plugins").rglob("terraform-provider-aws*")).parent
+    installation = f'provider_installation {{ dev_overrides {{ "hashicorp/aws" = "{provider}" }} }}'
+    (tmp_path / "tofu.rc").write_text(installation)
+    mended.env["TF_CLI_CONFIG_FILE"] = str(tmp_path / "tofu.rc")
 
     def tofu(*words) -> str:
         command = [home / "bin" / "tofu", *words]
@@ -397,7 +397,6 @@ def test_terraform_mends_everything_and_destroys_nothing(aws, tmp_path):
         assert ended.returncode == 0, ended.stderr
         return ended.stdout
 
-    tofu("init", f"-plugin-dir={tmp_path / 'plugins'}")
     tofu("plan", "-out=plan")
     changes = json.loads(tofu("show", "-json", "plan"))["resource_changes"]
     actions = collections.Counter(action for change in changes for action in change["change"]["actions"])
