@@ -3,7 +3,6 @@
 
 use hpke::{Deserializable, Serializable, kem::XWing};
 use kms_types::Entropy;
-use sha2::{Digest, Sha256};
 use std::fmt;
 use zeroize::Zeroizing;
 
@@ -11,7 +10,7 @@ use crate::{
     CryptoError, DomainKey, Envelope, ReceiverPublic, RecipientId, WrappedMaterial,
     aead::{self, NONCE_BYTES},
     envelope::Private,
-    hpke_text,
+    hpke_text, sha256,
     transcript::Transcript,
 };
 
@@ -111,7 +110,7 @@ impl RecoveryPublic {
     /// A short name of the key: the first 16 bytes of a hash of it.
     pub fn id(&self) -> RecipientId {
         let mut id = [0; 16];
-        let hash = Sha256::digest(self.bytes());
+        let hash = sha256(&[self.bytes()]);
         id.iter_mut().zip(hash).for_each(|(to, from)| *to = from);
         RecipientId(id)
     }

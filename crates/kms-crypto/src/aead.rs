@@ -1,10 +1,8 @@
-//! AES-256-GCM over buffers in place; the only file that names the AEAD crate. Chooses no keys and
-//! no nonces.
+//! AES-256-GCM over buffers in place. Chooses no keys and no nonces.
 
-use aes_gcm::{Aes256Gcm, Key, KeyInit, Nonce, aead::AeadInOut};
 use zeroize::{Zeroize, Zeroizing};
 
-use crate::CryptoError;
+use crate::{CryptoError, primitives};
 
 pub(crate) const TAG_BYTES: usize = 16;
 pub(crate) const NONCE_BYTES: usize = 12;
@@ -16,12 +14,9 @@ pub(crate) fn seal_in_place(
     aad: &[u8],
     buffer: &mut [u8],
 ) -> Result<[u8; TAG_BYTES], CryptoError> {
-    let tag = cipher(key)
-        .encrypt_inout_detached(&Nonce::from(*nonce), aad, buffer.into())
-        .map_err(|_| CryptoError::Primitive {
-            primitive: "AES-256-GCM seal",
-        })?;
-    Ok(tag.into())
+    primitives::gcm_seal(key, nonce, aad, buffer).ok_or(CryptoError::Primitive {
+        primitive: "AES-256-GCM seal",
+    })
 }
 
 /// A tag that does not match; callers map it to their own one error.
@@ -36,13 +31,7 @@ pub(crate) fn open_in_place(
     buffer: &mut [u8],
     tag: &[u8; TAG_BYTES],
 ) -> Result<(), TagMismatch> {
-    let opened = cipher(key).decrypt_inout_detached(
-        &Nonce::from(*nonce),
-        aad,
-        (&mut *buffer).into(),
-        &(*tag).into(),
-    );
-    opened.map_err(|_| {
+    primitives::gcm_open(key, nonce, aad, buffer, tag).ok_or_else(|| {
         buffer.zeroize();
         TagMismatch
     })
@@ -86,8 +75,4 @@ pub(crate) fn open_key(
     let mut key = Box::new(Zeroizing::new(*body));
     open_in_place(under, nonce, aad, key.as_mut_slice(), tag)?;
     Ok(key)
-}
-
-fn cipher(key: &[u8; 32]) -> Aes256Gcm {
-    Aes256Gcm::new(<&Key<Aes256Gcm>>::from(key))
 }

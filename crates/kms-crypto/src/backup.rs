@@ -11,13 +11,13 @@
 //! What a backup says of itself goes into the derivation of its content key.
 
 use kms_types::Entropy;
-use sha2::{Digest, Sha256};
 use std::fmt;
 use zeroize::Zeroizing;
 
 use crate::{
     CryptoError, DomainKey, Envelope, RecoveryKey, RecoveryPublic, RootKey, WrappedDomainKey,
     aead::{self, NONCE_BYTES, TAG_BYTES},
+    sha256,
     transcript::Transcript,
 };
 
@@ -78,7 +78,7 @@ impl BackupKey {
     /// key, so that nothing opens behind a header that was changed.
     pub fn content_key(&self, header: &[u8]) -> ContentKey {
         let label = Transcript::new(CONTENT_LABEL)
-            .field(&Sha256::digest(header))
+            .field(&sha256(&[header]))
             .into_bytes();
         ContentKey(Box::new(self.0.derive(&label)))
     }

@@ -13,6 +13,7 @@
 //! Each blob has its own key and nonce, so no nonce repeats and no count of messages per material
 //! is needed (E1).
 
+pub mod custom_key_store;
 mod header;
 mod message_keys;
 #[cfg(test)]
@@ -43,6 +44,12 @@ pub struct SealRequest<'a> {
     pub binding: &'a str,
     /// The caller's encryption context.
     pub context: &'a EncryptionContext,
+}
+
+/// The key that a blob of any suite names. Reading it authenticates nothing.
+pub fn key_id(blob: &[u8]) -> Option<KeyId> {
+    let own = Header::parse(blob).ok().map(|header| header.key_id);
+    own.or_else(|| custom_key_store::key_id(blob))
 }
 
 /// Seals `plaintext`, at most [`limits::MAX_PLAINTEXT_BYTES`], into a fresh blob.
@@ -118,7 +125,7 @@ pub fn open(
 }
 
 /// Only SYMMETRIC_DEFAULT has blobs of this format.
-fn check_spec(material: &KeyMaterial) -> Result<(), CryptoError> {
+pub(crate) fn check_spec(material: &KeyMaterial) -> Result<(), CryptoError> {
     let spec = material.spec();
     let algorithm = EncryptionAlgorithm::SymmetricDefault.as_str();
     if spec == KeySpec::SymmetricDefault {

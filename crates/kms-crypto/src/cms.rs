@@ -9,12 +9,12 @@
 use aws_lc_rs::cipher::{AES_256, EncryptionContext, PaddedBlockEncryptingKey, UnboundCipherKey};
 use kms_types::Entropy;
 use pkcs8::spki::SubjectPublicKeyInfoRef;
-use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use crate::{
     CryptoError,
     asymmetric::rsa::{OaepHash, oaep_encrypt},
+    sha256,
 };
 
 const SEQUENCE: u8 = 0x30;
@@ -66,7 +66,7 @@ pub fn envelop(
 /// 160 bits of the hash of the public key [RFC7093 §2].
 fn key_identifier(public_key: &[u8]) -> Option<[u8; 20]> {
     let info = SubjectPublicKeyInfoRef::try_from(public_key).ok()?;
-    Sha256::digest(info.subject_public_key.as_bytes()?)
+    sha256(&[info.subject_public_key.as_bytes()?])
         .first_chunk()
         .copied()
 }

@@ -1,7 +1,6 @@
 //! The Region's domain key, under which every key material rests. Knows neither where it is kept
 //! nor when it rotates.
 
-use hmac::Mac;
 use kms_types::{Entropy, KeyId, KeySpec, MaterialId};
 use std::fmt;
 use zeroize::Zeroizing;
@@ -9,7 +8,7 @@ use zeroize::Zeroizing;
 use crate::{
     CryptoError, KeyMaterial, WrappedMaterial,
     aead::{self, NONCE_BYTES},
-    material::hmac_sha256,
+    primitives::hmac_sha256,
     transcript::Transcript,
 };
 
@@ -102,9 +101,7 @@ impl DomainKey {
 
     /// A key for another use than wrapping materials; one label, one use.
     pub(crate) fn derive(&self, label: &[u8]) -> Zeroizing<[u8; 32]> {
-        let mut mac = hmac_sha256(&self.bytes);
-        mac.update(label);
-        Zeroizing::new(mac.finalize().into_bytes().into())
+        hmac_sha256(self.bytes.as_slice(), &[label])
     }
 
     fn aad(&self, key: &KeyId, spec: KeySpec, material_id: &MaterialId) -> Vec<u8> {

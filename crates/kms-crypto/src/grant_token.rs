@@ -13,15 +13,13 @@
 //! limit on how many tokens one key makes. The nonce makes every token of a grant another one
 //! [KMS:CreateGrant].
 
-use hkdf::Hkdf;
-use hmac::{Hmac, KeyInit, Mac};
 use kms_types::{Entropy, GrantId, KeyId};
-use sha2::Sha256;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use crate::{
     CryptoError, DomainKey,
+    primitives::{hkdf_sha256, hmac_sha256},
     transcript::{key_id_bytes, parse_key_id},
 };
 
@@ -101,19 +99,12 @@ impl GrantToken {
         .concat()
     }
 
-    #[expect(
-        clippy::expect_used,
-        reason = "HMAC takes keys of every length, HKDF-SHA-256 expands to 32 bytes"
-    )]
+    #[expect(clippy::expect_used, reason = "HKDF-SHA-256 expands to 32 bytes")]
     fn expected_tag(&self, domain: &DomainKey) -> [u8; 32] {
         let mut key = Zeroizing::new([0; 32]);
-        Hkdf::<Sha256>::new(None, domain.expose())
-            .expand(LABEL, key.as_mut_slice())
+        hkdf_sha256(&[0; 32], domain.expose(), &[LABEL], key.as_mut_slice())
             .expect("HKDF-SHA-256 expands to 32 bytes");
-        let mut mac = Hmac::<Sha256>::new_from_slice(key.as_slice())
-            .expect("HMAC takes keys of every length");
-        mac.update(&self.body());
-        mac.finalize().into_bytes().into()
+        *hmac_sha256(key.as_slice(), &[&self.body()])
     }
 }
 

@@ -30,6 +30,9 @@ pub mod key_pair;
 pub mod mac;
 mod marker;
 mod material;
+pub mod modules;
+#[cfg_attr(feature = "fips", path = "primitives_fips.rs")]
+mod primitives;
 mod region_text;
 mod root_key;
 pub mod rsa_oaep;
@@ -44,6 +47,7 @@ mod transcript;
 mod wrapped;
 #[cfg(test)]
 mod wycheproof_tests;
+pub mod xks;
 
 pub use access_secret::{RecoveryKey, RecoveryPublic};
 pub use ciphertext::{Header, SealRequest};
@@ -53,6 +57,7 @@ pub use error::CryptoError;
 pub use grant_token::GrantToken;
 pub use marker::Marker;
 pub use material::{KeyMaterial, commitment, material_id};
+pub use primitives::sha256;
 pub use region_text::RegionReceiver;
 pub use root_key::RootKey;
 pub use sealing_key::{PassphraseCost, SealingKey, Share, ShareCount};

@@ -12,10 +12,9 @@
 //! of: an item that nobody was given, or one of another list, account or Region, is refused before
 //! anything is looked up by it.
 
-use hmac::Mac;
 use subtle::ConstantTimeEq;
 
-use crate::{DomainKey, material::hmac_sha256, transcript::Transcript};
+use crate::{DomainKey, primitives::hmac_sha256, transcript::Transcript};
 
 const LABEL: &str = "meridian/v1/list-marker";
 const TAG_BYTES: usize = 16;
@@ -72,9 +71,7 @@ fn tag(domain: &DomainKey, list: &str, last: &str) -> [u8; TAG_BYTES] {
         .field(list.as_bytes())
         .field(last.as_bytes())
         .into_bytes();
-    let mut mac = hmac_sha256(&domain.derive(LABEL.as_bytes()));
-    mac.update(&covered);
-    let whole: [u8; 32] = mac.finalize().into_bytes().into();
+    let whole = hmac_sha256(domain.derive(LABEL.as_bytes()).as_slice(), &[&covered]);
     std::array::from_fn(|n| whole.get(n).copied().unwrap_or_default())
 }
 

@@ -1,15 +1,14 @@
 //! Key material of every spec and the two public values derived from it. Never prints, copies or
 //! serializes the bytes.
 
-use hmac::{Hmac, KeyInit, Mac};
 use kms_types::{Entropy, KeyId, KeySpec, MaterialId};
-use sha2::{Digest, Sha256};
 use std::fmt;
 use zeroize::Zeroizing;
 
 use crate::{
     Commitment, CryptoError,
     asymmetric::{self, Family},
+    primitives::{hmac_sha256, sha256},
     transcript::{Transcript, key_id_bytes},
 };
 
@@ -171,10 +170,7 @@ pub fn commitment(key: &KeyId, material: &KeyMaterial) -> Commitment {
 /// binding; at least 224 unknown bits make it hiding. The labels end differently and the key id has
 /// a fixed length, so inputs never coincide.
 fn keyed_digest(label: &[u8], key: &KeyId, material: &KeyMaterial) -> [u8; 32] {
-    let mut mac = hmac_sha256(&hmac_key(material));
-    mac.update(label);
-    mac.update(&key_id_bytes(key));
-    mac.finalize().into_bytes().into()
+    *hmac_sha256(hmac_key(material).as_slice(), &[label, &key_id_bytes(key)])
 }
 
 /// Always 32 bytes: HMAC pads short keys with zeros and hashes long ones, so that raw keys of
@@ -188,24 +184,9 @@ fn hmac_key(material: &KeyMaterial) -> Zeroizing<[u8; 32]> {
             let frame = Transcript::new(FRAME_LABEL)
                 .field(spec.as_str().as_bytes())
                 .number(bytes.len() as u64);
-            Zeroizing::new(
-                Sha256::new()
-                    .chain_update(frame.into_bytes())
-                    .chain_update(bytes)
-                    .finalize()
-                    .into(),
-            )
+            Zeroizing::new(sha256(&[&frame.into_bytes(), bytes]))
         }
     }
-}
-
-/// HMAC-SHA-256 under a 32-byte key.
-#[expect(
-    clippy::expect_used,
-    reason = "HMAC takes keys of every length [RFC2104]"
-)]
-pub(crate) fn hmac_sha256(key: &[u8; 32]) -> Hmac<Sha256> {
-    Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of every length")
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The Region's root key, under which domain keys rest. Where it is kept is `kms-rootkey`'s matter.
 
-use hmac::Mac;
 use kms_types::Entropy;
 use std::fmt;
 use zeroize::Zeroizing;
@@ -8,7 +7,7 @@ use zeroize::Zeroizing;
 use crate::{
     CryptoError, DomainKey, RecipientId, WrappedDomainKey,
     aead::{self, NONCE_BYTES},
-    material::hmac_sha256,
+    primitives::hmac_sha256,
     transcript::Transcript,
 };
 
@@ -104,9 +103,7 @@ impl RootKey {
 
     /// One use, one key: the root key itself only ever keys HMAC.
     pub(crate) fn derive(&self, label: &[u8]) -> Zeroizing<[u8; 32]> {
-        let mut mac = hmac_sha256(&self.0);
-        mac.update(label);
-        Zeroizing::new(mac.finalize().into_bytes().into())
+        hmac_sha256(self.0.as_slice(), &[label])
     }
 }
 

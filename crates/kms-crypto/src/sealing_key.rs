@@ -17,6 +17,7 @@ use crate::{
     CryptoError,
     aead::{self, NONCE_BYTES},
     entropy_rng::EntropyRng,
+    primitives::hmac_sha256,
     transcript::Transcript,
 };
 
@@ -76,6 +77,18 @@ impl SealingKey {
         let mut bytes = Box::new(Zeroizing::new([0; 32]));
         entropy.fill(bytes.as_mut_slice());
         Self(bytes)
+    }
+
+    /// The key with these 32 random bytes, which a PKCS#11 token keeps sealed.
+    pub fn from_secret(secret: &[u8]) -> Option<Self> {
+        let bytes: &[u8; 32] = secret.try_into().ok()?;
+        Some(Self(Box::new(Zeroizing::new(*bytes))))
+    }
+
+    /// A short name of this key, by which a passphrase is known again at the cost of a guess.
+    pub fn fingerprint(&self) -> [u8; 8] {
+        let whole = hmac_sha256(self.0.as_slice(), &[b"meridian/v1/fingerprint"]);
+        whole.first_chunk().copied().unwrap_or_default()
     }
 
     /// The key that a passphrase stands for.
@@ -168,9 +181,7 @@ impl SealingKey {
 
     /// Opens what [`Self::seal_for`] made.
     pub fn opened_by(other: &Self, about: &str, sealed: &[u8]) -> Option<Self> {
-        let opened = other.open(about, sealed)?;
-        let bytes: &[u8; 32] = opened.as_slice().try_into().ok()?;
-        Some(Self(Box::new(Zeroizing::new(*bytes))))
+        Self::from_secret(&other.open(about, sealed)?)
     }
 }
 

@@ -11,14 +11,13 @@
 //! to itself, for a number of days, and nothing above it in the chain: what its disks give away
 //! signs nothing for another Region.
 
-use hmac::{Hmac, KeyInit, Mac};
 use kms_types::{Entropy, Region, Timestamp};
-use sha2::Sha256;
 use std::{fmt, ops::RangeInclusive, sync::Arc};
 use zeroize::Zeroizing;
 
 use crate::{
     CryptoError, Envelope, SigningKey,
+    primitives::hmac_sha256,
     region_text::RegionReceiver,
     transcript::{self, Transcript},
 };
@@ -81,13 +80,7 @@ fn service_key(region: &Link, service: &str) -> Link {
 }
 
 fn link(key: &[u8], message: &str) -> Link {
-    #[expect(
-        clippy::expect_used,
-        reason = "HMAC is defined for keys of every length [RFC2104]"
-    )]
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("any key length");
-    mac.update(message.as_bytes());
-    Zeroizing::new(mac.finalize().into_bytes().into())
+    hmac_sha256(key, &[message.as_bytes()])
 }
 
 /// What a key of the chain checks.

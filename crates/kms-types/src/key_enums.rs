@@ -70,6 +70,49 @@ api_enum! {
     CustomKeyStoreType { AwsCloudHsm = "AWS_CLOUDHSM", ExternalKeyStore = "EXTERNAL_KEY_STORE" }
 }
 api_enum! {
+    /// `ConnectionStateType` of a custom key store.
+    #[allow(missing_docs, reason = "each variant is AWS's own name")]
+    ConnectionState {
+        Connected = "CONNECTED", Connecting = "CONNECTING", Failed = "FAILED",
+        Disconnected = "DISCONNECTED", Disconnecting = "DISCONNECTING",
+    }
+}
+api_enum! {
+    /// `ConnectionErrorCodeType`, without the two that are about subnets of AWS.
+    #[allow(missing_docs, reason = "each variant is AWS's own name")]
+    ConnectionErrorCode {
+        InvalidCredentials = "INVALID_CREDENTIALS",
+        ClusterNotFound = "CLUSTER_NOT_FOUND",
+        NetworkErrors = "NETWORK_ERRORS",
+        InternalError = "INTERNAL_ERROR",
+        InsufficientCloudHsmHsms = "INSUFFICIENT_CLOUDHSM_HSMS",
+        UserLockedOut = "USER_LOCKED_OUT",
+        UserNotFound = "USER_NOT_FOUND",
+        UserLoggedIn = "USER_LOGGED_IN",
+        XksProxyAccessDenied = "XKS_PROXY_ACCESS_DENIED",
+        XksProxyNotReachable = "XKS_PROXY_NOT_REACHABLE",
+        XksVpcEndpointServiceNotFound = "XKS_VPC_ENDPOINT_SERVICE_NOT_FOUND",
+        XksProxyInvalidResponse = "XKS_PROXY_INVALID_RESPONSE",
+        XksProxyInvalidConfiguration = "XKS_PROXY_INVALID_CONFIGURATION",
+        XksVpcEndpointServiceInvalidConfiguration = "XKS_VPC_ENDPOINT_SERVICE_INVALID_CONFIGURATION",
+        XksProxyTimedOut = "XKS_PROXY_TIMED_OUT",
+        XksProxyInvalidTlsConfiguration = "XKS_PROXY_INVALID_TLS_CONFIGURATION",
+    }
+}
+api_enum! {
+    /// `XksProxyConnectivityType`.
+    #[allow(missing_docs, reason = "each variant is AWS's own name")]
+    XksProxyConnectivity { PublicEndpoint = "PUBLIC_ENDPOINT", VpcEndpointService = "VPC_ENDPOINT_SERVICE" }
+}
+
+impl KeyOrigin {
+    /// True for keys that lie in a custom key store.
+    pub const fn is_custom_key_store(self) -> bool {
+        matches!(self, Self::AwsCloudHsm | Self::ExternalKeyStore)
+    }
+}
+
+api_enum! {
     /// `KeyLastUsageTrackingOperation`: the operations that count as use of a key
     /// [KMS:GetKeyLastUsage].
     #[allow(missing_docs, reason = "each variant is AWS's own name")]

@@ -36,12 +36,12 @@ pub use grant_id::GrantId;
 pub use grant_principal::{GrantPrincipal, IdentityArn, IdentityForm, ServiceName};
 pub use ids::{DeploymentId, Incarnation, NodeId, ProposalId, RequestId};
 pub use key_enums::{
-    CustomKeyStoreType, CustomerKeyManager, DataKeyPairSpec, DataKeySpec, DryRunModifier,
-    EncapsulationAlgorithm, EncryptionAlgorithm, ExpirationModel, GrantOperation, ImportState,
-    ImportType, IncludeKeyMaterial, KeyAgreementAlgorithm, KeyEncryptionMechanism,
-    KeyMaterialState, KeyOrigin, KeySpec, KeyState, KeyUsage, MacAlgorithm, MessageType,
-    MultiRegionKeyType, ResourceOwner, RotationType, SigningAlgorithm, UsageOperation,
-    WrappingAlgorithm, WrappingKeySpec,
+    ConnectionErrorCode, ConnectionState, CustomKeyStoreType, CustomerKeyManager, DataKeyPairSpec,
+    DataKeySpec, DryRunModifier, EncapsulationAlgorithm, EncryptionAlgorithm, ExpirationModel,
+    GrantOperation, ImportState, ImportType, IncludeKeyMaterial, KeyAgreementAlgorithm,
+    KeyEncryptionMechanism, KeyMaterialState, KeyOrigin, KeySpec, KeyState, KeyUsage, MacAlgorithm,
+    MessageType, MultiRegionKeyType, ResourceOwner, RotationType, SigningAlgorithm, UsageOperation,
+    WrappingAlgorithm, WrappingKeySpec, XksProxyConnectivity,
 };
 pub use key_id::{KeyId, KeyIdKind};
 pub use key_ref::{KeyRef, KeyRefError};

@@ -31,6 +31,8 @@ pub const MAX_GRANT_CONSTRAINT_PAIRS: usize = 8;
 pub const MAX_GRANT_CONSTRAINT_CHARS: usize = 384;
 /// Most customer managed keys of one account in one Region.
 pub const MAX_KEYS_PER_ACCOUNT: usize = 100_000;
+/// Most custom key stores of one account in one Region, both types together.
+pub const MAX_CUSTOM_KEY_STORES: usize = 10;
 /// Most on-demand rotations in a key's life.
 pub const MAX_ON_DEMAND_ROTATIONS: u32 = 25;
 /// Waiting period of ScheduleKeyDeletion, in days: least, most, default.

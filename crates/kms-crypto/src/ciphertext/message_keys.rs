@@ -1,13 +1,11 @@
 //! What one message is sealed with: key, nonce and commitment from the material and a fresh salt
 //! (E1, E2).
 
-use hkdf::Hkdf;
-use sha2::Sha512;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::header::{Header, SUITE};
-use crate::{KeyMaterial, aead::NONCE_BYTES, transcript::key_id_bytes};
+use crate::{KeyMaterial, aead::NONCE_BYTES, primitives::hkdf_sha512, transcript::key_id_bytes};
 
 const LABEL: &[u8] = b"meridian/v1/message";
 const OKM_BYTES: usize = 32 + NONCE_BYTES + 32;
@@ -53,8 +51,7 @@ impl MessageKeys {
 )]
 fn expand(salt: &[u8; 32], material: &KeyMaterial, info: &[&[u8]]) -> Zeroizing<[u8; OKM_BYTES]> {
     let mut okm = Zeroizing::new([0; OKM_BYTES]);
-    Hkdf::<Sha512>::new(Some(salt), material.expose())
-        .expand_multi_info(info, okm.as_mut_slice())
+    hkdf_sha512(salt, material.expose(), info, okm.as_mut_slice())
         .expect("HKDF-SHA-512 expands to 76 bytes");
     okm
 }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::entropy_rng::test_entropy::Seeded;
 use kms_types::KeyIdKind;
+use sha2::{Digest, Sha256};
 
 fn material(spec: KeySpec, seed: u64) -> KeyMaterial {
     KeyMaterial::generate(spec, &mut Seeded::new(seed)).unwrap()

@@ -4,11 +4,12 @@ use aws_lc_rs::{
     hmac::{HMAC_SHA224, HMAC_SHA384, HMAC_SHA512},
     signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey},
 };
-use hkdf::Hkdf;
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::{Digest, Sha256, Sha512};
 
-use crate::{aead, cms, import::key_unwrap};
+use crate::{
+    aead, cms,
+    import::key_unwrap,
+    primitives::{hkdf_sha512, hmac_sha256, sha256},
+};
 
 /// The GCM specification's test case 16 [GCM §B], also in NIST's validation set.
 pub(super) fn aes_256_gcm() -> Option<()> {
@@ -39,15 +40,14 @@ pub(super) fn aes_256_gcm() -> Option<()> {
 /// [FIPS180-4 §6.2], the message `abc`.
 pub(super) fn sha_256() -> Option<()> {
     let answer = bytes("ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad")?;
-    same(&Sha256::digest(b"abc"), &answer)
+    same(&sha256(&[b"abc"]), &answer)
 }
 
 /// [RFC4231 §4.2], test case 1.
 pub(super) fn hmac_sha_256() -> Option<()> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(&[0x0b; 20]).ok()?;
-    mac.update(b"Hi There");
+    let mac = hmac_sha256(&[0x0b; 20], &[b"Hi There"]);
     let answer = bytes("b0344c61d8db38535ca8afceaf0bf12b881dc200c9833da726e9376c2e32cff7")?;
-    same(&mac.finalize().into_bytes(), &answer)
+    same(mac.as_slice(), &answer)
 }
 
 /// [RFC4231 §4.2], test case 1, with the other hashes of GenerateMac.
@@ -114,9 +114,7 @@ pub(super) fn hkdf_sha_512() -> Option<()> {
     let salt = bytes("000102030405060708090a0b0c")?;
     let info = bytes("f0f1f2f3f4f5f6f7f8f9")?;
     let mut okm = [0; 42];
-    Hkdf::<Sha512>::new(Some(&salt), &[0x0b; 22])
-        .expand(&info, &mut okm)
-        .ok()?;
+    hkdf_sha512(&salt, &[0x0b; 22], &[&info], &mut okm)?;
     let answer =
         "832390086cda71fb47625bb5ceb168e4c8e26a1a16ed34d9fc7fe92c1481579338da362cb8d9f925d7cb";
     same(&okm, &bytes(answer)?)
