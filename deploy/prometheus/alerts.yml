@@ -45,6 +45,11 @@ groups:
         expr: meridian_certificate_end_seconds - time() < 60 * 86400
         labels: {severity: ticket}
         annotations: {summary: A certificate of a node ends within 60 days.}
+      - alert: MeridianTokenFails
+        expr: meridian_root_key_tokens_failing > 0
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: A token does not open the root key. With the last one the Region would not start again.}
       - alert: MeridianAuditNotRemembered
         expr: meridian_audit_lag_seconds > 3600
         for: 5m

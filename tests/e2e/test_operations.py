@@ -449,7 +449,7 @@ def test_custom_key_stores_are_absent(kms):
     refused(lambda: kms.create_custom_key_store(**made), "CloudHsmClusterNotFoundException")
 
 
-# There is no custom key store and none can be made: these operations only have refusals, of the model's own codes.
+# This cluster has neither token nor proxy, so that these only have refusals here; they succeed in test_key_stores.py.
 WITHOUT_RESULT = {
     "ConnectCustomKeyStore",
     "CreateCustomKeyStore",

@@ -219,7 +219,7 @@ def test_last_usage_and_the_clock_survive_a_restart(small):
     assert usage["Operation"] == "GenerateDataKey", "noted uses are written before a node stops"
 
 
-def test_custom_key_stores_do_not_exist(moving):
+def test_custom_key_stores_do_not_exist_unless_they_are_configured(moving):
     home = kms(moving)
     assert home.describe_custom_key_stores()["CustomKeyStores"] == []
     store = "cks-1234567890abcdef0"
@@ -245,7 +245,7 @@ def test_custom_key_stores_do_not_exist(moving):
     refused(lambda: home.create_custom_key_store(**cluster), "CloudHsmClusterNotFoundException")
     refused(
         lambda: home.create_custom_key_store(CustomKeyStoreName="n", CustomKeyStoreType="EXTERNAL_KEY_STORE"),
-        "LimitExceededException",
+        "ValidationException",
     )
     short = refused(lambda: home.connect_custom_key_store(CustomKeyStoreId=""), "ValidationException")
     assert "customKeyStoreId" in str(short)

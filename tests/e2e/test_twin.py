@@ -18,11 +18,10 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from harness import clients, emulator, planted, settings
+from harness import clients, emulator, planted, settings, terraform
 from harness.cluster import Cluster, meridian
 from harness.seeded_account import DELETED, PARTNER, SeededAccount, Use, allow, policy
 
-TERRAFORM = ["opentofu=1.11.5", "terraform-provider-aws=6.46.0"]
 
 
 @pytest.fixture(scope="module")
@@ -376,27 +375,8 @@ def test_the_commands_mend_everything(aws, tmp_path):
 
 @pytest.mark.full
 def test_terraform_mends_everything_and_destroys_nothing(aws, tmp_path):
-    home = settings.ROOT / "target" / "terraform"
-    if not (home / "plugins").exists():
-        micromamba = shutil.which("micromamba") or pytest.skip(
-            "no micromamba, which installs OpenTofu and its provider"
-        )
-        subprocess.run([micromamba, "create", "-y", "-q", "-p", home, "-c", "conda-forge", *TERRAFORM], check=True)
     mended = with_faults(aws, tmp_path, settings.SEED + 3).judge()
-    # The provider as it was installed: nothing is fetched, and no `init` is needed.
-    provider = next((home / "plugins").rglob("terraform-provider-aws*")).parent
-    installation = f'provider_installation {{ dev_overrides {{ "hashicorp/aws" = "{provider}" }} }}'
-    (tmp_path / "tofu.rc").write_text(installation)
-    mended.env["TF_CLI_CONFIG_FILE"] = str(tmp_path / "tofu.rc")
-
-    def tofu(*words) -> str:
-        command = [home / "bin" / "tofu", *words]
-        ended = subprocess.run(
-            command, cwd=tmp_path / "report", env=mended.env, capture_output=True, text=True, timeout=600
-        )
-        assert ended.returncode == 0, ended.stderr
-        return ended.stdout
-
+    tofu = terraform.in_folder(tmp_path / "report", mended.env)
     tofu("plan", "-out=plan")
     changes = json.loads(tofu("show", "-json", "plan"))["resource_changes"]
     actions = collections.Counter(action for change in changes for action in change["change"]["actions"])

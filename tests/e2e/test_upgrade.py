@@ -1,7 +1,7 @@
 """A new release comes in node by node, under load, and goes again, until the feature level is raised.
 
-"Previous" is the binary that MERIDIAN_PREVIOUS names, as CI builds it from the last tag; without one, this build. "Next" is
-this build, and says that it knows one level more than the previous one (`[local] knows_level`)."""
+"Previous" is the binary that MERIDIAN_PREVIOUS names, as CI builds it from the last tag; without one, this build, which
+then says that it knows level 1 alone (`[local] knows_level`). "Next" is this build."""
 
 import json
 import os
@@ -10,7 +10,9 @@ import re
 
 import pytest
 from harness import settings
+from harness.clients import refused
 from harness.cluster import wait_until
+from harness.key_stores import external
 from harness.load import Load
 from harness.machines import Machines
 
@@ -24,8 +26,7 @@ def machines(binary, tmp_path):
     """A Region of three nodes of the previous release."""
     machines = Machines(tmp_path / "deployment", "--region", f"{REGION}=127.0.79.1,127.0.79.2,127.0.79.3")
     for node in NODES:
-        path = machines.configuration(node)
-        path.write_text(f"{path.read_text()}\n[local]\n")
+        machines.configure(node, "[local]\nknows_level = 1")
         machines.start(node, PREVIOUS)
     try:
         machines.wait_ready()
@@ -41,9 +42,12 @@ def levels(machines, *arguments, **options) -> dict:
 def change(machines, node: str, to: str):
     """Stops the node, and starts the other release on its disk."""
     assert machines.stop(node) == 0
+    start(machines, node, to)
+
+
+def start(machines, node: str, to: str):
     path = machines.configuration(node)
-    text = re.sub(r"\nknows_level = .*", "", path.read_text())
-    path.write_text(text + ("knows_level = 2\n" if to == "next" else ""))
+    path.write_text(re.sub(r"(?<=knows_level = ).*", "2" if to == "next" else "1", path.read_text()))
     machines.start(node, settings.BINARY if to == "next" else PREVIOUS)
 
 
@@ -81,18 +85,16 @@ def test_a_release_comes_in_node_by_node_and_goes_until_its_level_is_raised(mach
     assert (ready["level"], ready["next_level"]) == (1, 2)
     wrong = machines.operator("region", "upgrade", "--confirm", "eu-west-1", check=False)
     assert wrong.returncode == 1 and "typing the name" in wrong.stderr
+    # Nothing is written that the previous release could not read.
+    create_store = lambda: machines.kms(NODES[0]).create_custom_key_store(**external("new"))  # noqa: E731
+    assert "region upgrade" in str(refused(create_store, "LimitExceededException"))
     assert levels(machines, "--confirm", REGION)["level"] == 2
+    refused(create_store, "XksProxyUriUnreachableException")
     # There is no way back from here: the previous release says why it does not start, and touches nothing.
     change(machines, NODES[0], "previous")
     said = "the Region is at feature level 2, and this release knows levels up to 1"
     wait_until(lambda: said in machines.log(NODES[0]), "it says why")
     assert machines.running.pop(NODES[0]).wait(timeout=30) != 0
-    change_back(machines, NODES[0])
+    start(machines, NODES[0], "next")
     machines.wait_ready()
     assert json.loads(machines.operator("node", "compare", "--json").stdout)["same"]
-
-
-def change_back(machines, node: str):
-    path = machines.configuration(node)
-    path.write_text(path.read_text() + "knows_level = 2\n")
-    machines.start(node)

@@ -5,14 +5,12 @@ import base64
 import json
 import os
 import pathlib
-import shutil
 import subprocess
 import urllib.request
 
-import pytest
 import websocket
 
-from harness import settings
+from harness import debian, settings
 from harness.cluster import wait_until
 
 SHOTS = settings.ROOT / "target" / "test-logs" / "pictures"
@@ -29,20 +27,12 @@ FLAGS = [
 ]
 
 
-def chromium() -> str:
-    """The program; skips where it cannot be had."""
-    install = ["apt-get", "install", "-y", "-q", "chromium"]
-    if not shutil.which("chromium") and os.geteuid() == 0 and shutil.which("apt-get"):
-        subprocess.run(install, capture_output=True, timeout=300, check=False)
-    return shutil.which("chromium") or pytest.skip(f"no chromium, and `{' '.join(install)}` gives none")
-
-
 class Browser:
     """One window with one page."""
 
     def __init__(self, profile: pathlib.Path):
         sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []
-        command = [chromium(), *FLAGS, *sandbox, f"--user-data-dir={profile}", "about:blank"]
+        command = [debian.program("chromium", "chromium"), *FLAGS, *sandbox, f"--user-data-dir={profile}", "about:blank"]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         port_file = profile / "DevToolsActivePort"
         try:

@@ -5,6 +5,7 @@ import json
 import pathlib
 import signal
 import subprocess
+import tomllib
 import urllib.error
 import urllib.request
 
@@ -27,6 +28,14 @@ class Machines:
     def configuration(self, node: str) -> pathlib.Path:
         return self.output / node / "meridian.toml"
 
+    def configure(self, node: str, text: str):
+        """Adds tables to its configuration."""
+        path = self.configuration(node)
+        path.write_text(f"{path.read_text()}\n{text}\n")
+
+    def account(self) -> str:
+        return tomllib.loads(self.configuration(next(iter(self.hosts))).read_text())["credential"][0]["account"]
+
     def log(self, node: str) -> str:
         return (self.output / f"{node}.log").read_text()
 
@@ -39,6 +48,12 @@ class Machines:
         process = self.running.pop(node)
         process.send_signal(signal.SIGTERM)
         return process.wait(timeout=30)
+
+    def kill(self, *nodes: str):
+        for node in nodes:
+            self.running[node].kill()
+        for node in nodes:
+            self.running.pop(node).wait(timeout=30)
 
     def is_ready(self, node: str) -> bool:
         try:

@@ -207,6 +207,14 @@ impl UserIdentity {
         }
     }
 
+    /// Adds the principal of another KMS that a verified service calls for, by that service's word.
+    pub fn on_behalf_of(self, arn: Option<&str>) -> Self {
+        Self {
+            arn: arn.map(clip),
+            ..self
+        }
+    }
+
     /// A caller whose identity was not established; what it claimed as access key id is recorded,
     /// and proves nothing.
     pub fn unknown(claimed_access_key_id: Option<&str>) -> Self {

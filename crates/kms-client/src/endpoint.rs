@@ -38,7 +38,8 @@ const AUTHORITIES: [&str; 4] = [
 /// Where requests go to.
 pub struct Endpoint {
     uri: Uri,
-    port: u16,
+    /// Host and port that are connected to.
+    address: String,
     /// Absent for plain HTTP.
     tls: Option<Arc<ClientConfig>>,
 }
@@ -55,8 +56,22 @@ impl Endpoint {
             _ => return Err(none()),
         };
         let port = uri.port_u16().unwrap_or(port);
-        uri.host().ok_or_else(none)?;
-        Ok(Self { uri, port, tls })
+        let address = format!("{}:{port}", uri.host().ok_or_else(none)?);
+        Ok(Self { uri, address, tls })
+    }
+
+    /// The server with the name in `uri`, found at `address`, `HOST:PORT`.
+    pub fn at(uri: Uri, address: String, tls: Arc<ClientConfig>) -> Self {
+        Self {
+            uri,
+            address,
+            tls: Some(tls),
+        }
+    }
+
+    /// Host and port that are connected to.
+    pub fn address(&self) -> &str {
+        &self.address
     }
 
     /// Host and port as a request names them.
@@ -86,7 +101,7 @@ impl Endpoint {
         let host = self.uri.host().unwrap_or_default();
         // An IPv6 address is in brackets.
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let stream = TcpStream::connect((host, self.port)).await?;
+        let stream = TcpStream::connect(&self.address).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = &self.tls else {
             return speak(stream).await;

@@ -3,6 +3,7 @@
 
 mod iam;
 mod input;
+mod key_store;
 mod message;
 mod operation;
 mod signature;

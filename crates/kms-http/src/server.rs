@@ -7,6 +7,7 @@ mod body;
 mod budget;
 mod handler;
 mod idle_io;
+mod protocol;
 mod proxies;
 mod slots;
 
@@ -27,12 +28,15 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-pub use self::proxies::TrustedProxies;
 use self::{
     budget::Budget,
     handler::{Calls, Client, Context},
     idle_io::IdleIo,
     slots::{Slot, Slots},
+};
+pub use self::{
+    protocol::{Answered, Protocol, Received},
+    proxies::TrustedProxies,
 };
 use crate::{
     Authenticator,
@@ -120,7 +124,7 @@ pub async fn serve(
         calls: Some(calls),
     };
     run(
-        Server::new(context, port.tls, options),
+        Server::new(Speaks::Api(context), port.tls, options),
         port.listener,
         shutdown,
     )
@@ -141,7 +145,29 @@ pub async fn serve_health(
         service,
         calls: None,
     };
-    run(Server::new(context, None, options), listener, shutdown).await;
+    run(
+        Server::new(Speaks::Api(context), None, options),
+        listener,
+        shutdown,
+    )
+    .await;
+}
+
+/// Serves another protocol on `port` until `shutdown` ends, then lets requests under way finish.
+pub async fn serve_protocol(
+    port: ApiPort,
+    protocol: Arc<dyn Protocol>,
+    shutdown: impl Future<Output = ()>,
+) {
+    let options = port.options;
+    let context = protocol::Context {
+        protocol,
+        bodies: Budget::new(options.body_budget),
+        body_timeout: options.body_timeout,
+        proxies: port.proxies,
+    };
+    let server = Server::new(Speaks::Other(context), port.tls, options);
+    run(server, port.listener, shutdown).await;
 }
 
 async fn run(server: Server, listener: TcpListener, shutdown: impl Future<Output = ()>) {
@@ -205,11 +231,16 @@ impl Connections {
 
 /// What every connection of a port is served with.
 struct Server {
-    context: Arc<Context>,
+    context: Arc<Speaks>,
     tls: Option<Arc<ApiTls>>,
     options: ServerOptions,
     slots: Slots,
     http: Builder<TokioExecutor>,
+}
+
+enum Speaks {
+    Api(Context),
+    Other(protocol::Context),
 }
 
 /// A connection's bytes, in the clear.
@@ -219,7 +250,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 impl Server {
-    fn new(context: Context, tls: Option<Arc<ApiTls>>, options: ServerOptions) -> Self {
+    fn new(context: Speaks, tls: Option<Arc<ApiTls>>, options: ServerOptions) -> Self {
         Self {
             context: Arc::new(context),
             tls,
@@ -271,7 +302,12 @@ impl Server {
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             let context = context.clone();
             let client = client.clone();
-            async move { handler::handle(&context, &client, request).await }
+            async move {
+                match &*context {
+                    Speaks::Api(api) => handler::handle(api, &client, request).await,
+                    Speaks::Other(other) => protocol::handle(other, &client, request).await,
+                }
+            }
         });
         let connection = self.http.serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);

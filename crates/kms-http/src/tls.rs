@@ -6,11 +6,12 @@
 //! SigV4 alone says whose request it is.
 
 use rustls::{
-    CipherSuite, ClientConfig, NamedGroup, ProtocolVersion, RootCertStore, ServerConfig,
-    ServerConnection,
+    CipherSuite, ClientConfig, ConfigBuilder, NamedGroup, ProtocolVersion, RootCertStore,
+    ServerConfig, ServerConnection,
+    client::{WantsClientCert, verify_server_name},
     crypto::{CryptoProvider, aws_lc_rs},
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-    server::{VerifierBuilderError, WebPkiClientVerifier},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier},
 };
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -41,6 +42,10 @@ pub struct TlsFiles {
     /// PEM file with authorities: only clients with a certificate of one of them can connect.
     #[serde(default)]
     pub client_ca: Option<PathBuf>,
+    /// Host names of which a client's certificate must have one: a public authority certifies
+    /// everybody. Any without them.
+    #[serde(default)]
+    pub client_names: Vec<String>,
     /// Serve HTTP without TLS as well, on the same port.
     #[serde(default)]
     pub plain_http: bool,
@@ -149,8 +154,25 @@ impl ApiTls {
         stream: S,
     ) -> io::Result<(TlsStream<S>, TlsSession)> {
         let stream = TlsAcceptor::from(self.served()).accept(stream).await?;
-        let session = TlsSession::of(stream.get_ref().1);
+        let connection = stream.get_ref().1;
+        if !self.files.client_names.is_empty() && !self.is_named_client(connection) {
+            return Err(io::Error::other(
+                "the client's certificate has none of `client_names`",
+            ));
+        }
+        let session = TlsSession::of(connection);
         Ok((stream, session))
+    }
+
+    fn is_named_client(&self, connection: &ServerConnection) -> bool {
+        let shown = connection.peer_certificates().and_then(<[_]>::first);
+        let Some(Ok(certificate)) = shown.map(ParsedCertificate::try_from) else {
+            return false;
+        };
+        let names = self.files.client_names.iter();
+        names
+            .filter_map(|name| ServerName::try_from(name.as_str()).ok())
+            .any(|name| verify_server_name(&certificate, &name).is_ok())
     }
 }
 
@@ -219,6 +241,28 @@ fn group_name(group: NamedGroup) -> &'static str {
 
 /// A client's side that trusts the authorities in `authorities_pem` alone. Speaks HTTP/1.1.
 pub fn client_config(authorities_pem: &[u8]) -> Result<Arc<ClientConfig>, rustls::Error> {
+    Ok(Arc::new(trusting(authorities_pem)?.with_no_client_auth()))
+}
+
+/// The same for a client that shows a certificate.
+pub fn mutual_client_config(
+    authorities_pem: &[u8],
+    chain_pem: &[u8],
+    key_pem: &[u8],
+) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let chain = CertificateDer::pem_slice_iter(chain_pem)
+        .flatten()
+        .collect();
+    let none = |_| rustls::Error::General("there is no private key".to_owned());
+    let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(none)?;
+    trusting(authorities_pem)?
+        .with_client_auth_cert(chain, key)
+        .map(Arc::new)
+}
+
+fn trusting(
+    authorities_pem: &[u8],
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     let mut roots = RootCertStore::empty();
     // Among those of a system are some that nobody can use any more.
     let found = CertificateDer::pem_slice_iter(authorities_pem).flatten();
@@ -228,11 +272,9 @@ pub fn client_config(authorities_pem: &[u8]) -> Result<Arc<ClientConfig>, rustls
             "there is no certificate of an authority".to_owned(),
         ));
     }
-    let config = ClientConfig::builder_with_provider(provider())
+    Ok(ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Ok(Arc::new(config))
+        .with_root_certificates(roots))
 }
 
 /// AWS-LC's algorithms, with the hybrid key exchange before the others.

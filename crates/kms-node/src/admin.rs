@@ -33,6 +33,7 @@ use crate::{
     group::{ChangeError, Group},
     region_driver::{DriverError, RegionHandle},
     root_keys::KeyFiles,
+    root_tokens::RootTokens,
     signing_keys,
     space::Space,
 };
@@ -50,6 +51,7 @@ pub(crate) struct Admin {
     pub(crate) backups: Option<Arc<BackupPlan>>,
     pub(crate) access_keys: Arc<AccessKeys>,
     pub(crate) key_files: Arc<KeyFiles>,
+    pub(crate) root_tokens: Arc<RootTokens>,
     pub(crate) started: Instant,
 }
 
@@ -281,6 +283,7 @@ impl AdminHandler for Admin {
                 .alarms()
                 .into_iter()
                 .chain(access_keys::alarm(&state))
+                .chain(self.root_tokens.alarms())
                 .chain(self.key_files.alarm(&state, &self.config))
                 .chain(signing_keys::alarm(
                     &state,
@@ -303,6 +306,7 @@ impl AdminHandler for Admin {
                 .iter()
                 .map(RecipientId::to_string)
                 .collect(),
+            root_key_tokens: self.root_tokens.holding(),
             own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),
             signing_keys: domain_keys::signing_keys(&self.access_keys.keyring),
             known_signing_key: domain_keys::known_signing_key(&state),

@@ -5,12 +5,16 @@
 mod archive;
 mod backup;
 mod check;
+mod key_stores;
 mod oidc;
 mod traces;
 
 pub use archive::ArchiveConfig;
 pub use backup::BackupConfig;
 pub use check::ConfigError;
+pub use key_stores::{
+    HsmClusterConfig, RootTokenConfig, XksEndpointConfig, XksProxyConfig, XksTenantConfig,
+};
 pub use oidc::OidcIssuerEntry;
 pub use traces::TracesConfig;
 
@@ -82,6 +86,14 @@ pub struct NodeConfig {
     /// The OpenID Connect providers whose tokens this node can check.
     #[serde(default, rename = "oidc_issuer")]
     pub oidc_issuers: Vec<OidcIssuerEntry>,
+    /// The tokens that custom key stores may lie in.
+    #[serde(default, rename = "hsm_cluster")]
+    pub hsm_clusters: Vec<HsmClusterConfig>,
+    /// The proxies that external key stores may lie behind.
+    #[serde(default, rename = "xks_endpoint")]
+    pub xks_endpoints: Vec<XksEndpointConfig>,
+    /// This node as the external key store of another KMS.
+    pub xks_proxy: Option<XksProxyConfig>,
     /// Proxies in front of the API that are believed when they say who their client is, as addresses
     /// or networks.
     #[serde(default)]
@@ -232,6 +244,9 @@ pub struct RootKeyConfig {
     pub file: PathBuf,
     /// A file with the passphrase that the other one is sealed for, on one line.
     pub passphrase_file: Option<PathBuf>,
+    /// The tokens that open it.
+    #[serde(default, rename = "token")]
+    pub tokens: Vec<RootTokenConfig>,
     /// The passphrase itself, as somebody has typed it.
     #[serde(skip)]
     pub passphrase: Option<Passphrase>,

@@ -3,9 +3,10 @@
 //! Deliberately absent: HTTP, signatures and the audit record; `service.rs` puts those around this.
 
 use kms_ops::{
-    AuditFacts, Call, Decision, Elsewhere, Env, Error, Pending, RespondError, Response, Settings,
-    Weight,
+    AuditFacts, Call, Decision, Elsewhere, Env, Error, KeyRing, Pending, RespondError, Response,
+    Settings, Weight,
     iam::{self, IamCall, IamDecision, IamError},
+    key_stores::KeyStoreError,
 };
 use kms_state::{Outcome, State};
 use std::{sync::Arc, time::Duration};
@@ -15,6 +16,7 @@ use crate::{
     entropy::OsEntropy,
     group::Group,
     heavy::{GivenUp, HeavyPool},
+    key_stores::{CustomKeyStores, ForCall},
     keyring::RegionKeyRing,
     traces::Course,
 };
@@ -32,6 +34,8 @@ pub(crate) struct Decider {
     pub(crate) keyring: Arc<RegionKeyRing>,
     pub(crate) settings: Arc<Settings>,
     heavy: HeavyPool,
+    /// None in a simulation.
+    key_stores: Option<Arc<CustomKeyStores>>,
 }
 
 impl Decider {
@@ -41,6 +45,15 @@ impl Decider {
             keyring,
             settings,
             heavy: HeavyPool::new(),
+            key_stores: None,
+        }
+    }
+
+    /// The same with a way to custom key stores.
+    pub(crate) fn with_key_stores(self, stores: Arc<CustomKeyStores>) -> Self {
+        Self {
+            key_stores: Some(stores),
+            ..self
         }
     }
 
@@ -59,7 +72,13 @@ impl Decider {
             *facts = AuditFacts::default();
             // The view of the signature serves the first attempt only: a refusal says that it is
             // outdated.
-            match self.prepare(call, admitted.take(), facts).await? {
+            let decision = match self.prepare(call, admitted.take(), facts).await {
+                Err(Error::KeyStore(KeyStoreError::WouldBlock { store, backend })) => {
+                    Box::pin(self.prepare_waiting(call, (&store, &backend), facts)).await
+                }
+                decision => decision,
+            };
+            match decision? {
                 Decision::Answer(response) => return Ok(response),
                 Decision::Propose(pending) => {
                     self.ask_elsewhere(pending.elsewhere.as_ref()).await?;
@@ -154,7 +173,7 @@ impl Decider {
                 Some(view) => view,
                 None => self.view().await?,
             };
-            return prepare(call, &view, &self.keyring, &self.settings, facts);
+            return prepare(call, &view, &*self.keyring, &self.settings, facts);
         }
         let given_up = |GivenUp| Error::Internal("the computation was given up; retry");
         let place = self.heavy.place().await.map_err(given_up)?;
@@ -164,10 +183,44 @@ impl Decider {
         let settings = self.settings.clone();
         let work = move || {
             let mut facts = AuditFacts::default();
-            let decision = prepare(&call, &view, &keyring, &settings, &mut facts);
+            let decision = prepare(&call, &view, &*keyring, &settings, &mut facts);
             (decision, facts)
         };
         let (decision, seen) = place.run(work).await.map_err(given_up)?;
+        *facts = seen;
+        decision
+    }
+
+    /// Decides again, on a thread that may wait for a custom key store.
+    async fn prepare_waiting(
+        &self,
+        call: &Call,
+        (store, backend): (&str, &str),
+        facts: &mut AuditFacts,
+    ) -> Result<Decision, Error> {
+        let given_up = Error::Internal("this node reaches no custom key store");
+        let stores = self.key_stores.clone().ok_or(given_up.clone())?;
+        let permit = stores.admit(store, backend).await?;
+        // No older than the view that a majority has just confirmed for this call (B1).
+        let view = self.group.applied().state.clone();
+        self.keyring.follow(&view);
+        let call = call.clone();
+        let settings = self.settings.clone();
+        let work = move || {
+            let _permit = permit;
+            let keyring = ForCall {
+                stores: &stores,
+                call: &call,
+            };
+            let mut facts = AuditFacts::default();
+            (
+                prepare(&call, &view, &keyring, &settings, &mut facts),
+                facts,
+            )
+        };
+        let (decision, seen) = tokio::task::spawn_blocking(work)
+            .await
+            .map_err(|_| given_up)?;
         *facts = seen;
         decision
     }
@@ -220,7 +273,7 @@ impl Decider {
 fn prepare(
     call: &Call,
     view: &State,
-    keyring: &RegionKeyRing,
+    keyring: &dyn KeyRing,
     settings: &Settings,
     facts: &mut AuditFacts,
 ) -> Result<Decision, Error> {

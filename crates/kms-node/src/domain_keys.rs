@@ -2,8 +2,7 @@
 //! needs any more (docs/adr/0038-the-root-of-trust.md). Which materials: `kms-ops/src/rewrap.rs`.
 
 use kms_ops::{Env, Settings, rewrap_batch};
-use kms_state::{Command, Origin, Outcome, Proposal, State};
-use kms_types::{Entropy, ProposalId};
+use kms_state::{Command, Outcome, State};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -83,15 +82,9 @@ impl Rewrapping {
     }
 
     async fn retire(&self, version: u32) {
-        let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let proposal = Proposal {
-            id: ProposalId::from_random(entropy.array()),
-            origin: Origin::Service {
-                node: self.group.node(),
-            },
-            expect: None,
-            command: Command::RetireDomainKey { version },
-        };
+        let proposal = self
+            .group
+            .own_proposal(Command::RetireDomainKey { version });
         match self.group.propose(proposal).await {
             Ok(Outcome::Applied) => tracing::info!(version, "a domain key is retired"),
             Ok(outcome) => tracing::debug!(?outcome, "a domain key is not retired"),

@@ -25,6 +25,7 @@ pub mod group;
 mod heavy;
 mod iam_audit;
 mod invitation;
+mod key_stores;
 mod keyring;
 mod metrics;
 mod node;
@@ -35,6 +36,7 @@ pub mod region_driver;
 mod regions;
 pub mod restore;
 mod root_keys;
+pub mod root_tokens;
 #[cfg(feature = "seeded-bugs")]
 pub mod seeded;
 mod service;
@@ -46,10 +48,12 @@ mod space;
 #[cfg(feature = "simulation")]
 pub mod thief;
 mod timers;
+mod tokens;
 mod traces;
 mod unidentified;
 mod usage;
 mod web_identity;
+mod xks_proxy;
 
 // The bugs that kms-model and kms-sim look for must not be in what serves: features of a workspace
 // add up in one build.

@@ -15,6 +15,7 @@ use crate::{
     group::Group,
     readiness::Readiness,
     region_driver::{LinkStatus, PeerStatus, RegionHandle},
+    root_tokens::RootTokens,
     space::Space,
     unidentified::{Tally, UnidentifiedRefusals},
 };
@@ -28,6 +29,7 @@ pub(crate) struct Metrics {
     pub(crate) calls: Arc<Calls>,
     pub(crate) space: Arc<Space>,
     pub(crate) covered: Arc<Covered>,
+    pub(crate) root_tokens: Arc<RootTokens>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) backups: Option<Arc<BackupPlan>>,
 }
@@ -96,6 +98,11 @@ impl Metrics {
             "meridian_disk_reserve_bytes",
             "Free space below which calls are refused, because it is the log's.",
             whole(self.space.reserve_bytes()),
+        );
+        page.gauge(
+            "meridian_root_key_tokens_failing",
+            "PKCS#11 tokens of the configuration that do not open the root key.",
+            whole(self.root_tokens.alarms().len() as u64),
         );
         if let Some(lag) = self.covered.lag() {
             page.gauge(

@@ -11,7 +11,10 @@ use futures::future::BoxFuture;
 use kms_archive::Archive;
 use kms_audit::{AuditError, AuditLog};
 use kms_crypto::{RecoveryKey, SelfTestError, self_test};
-use kms_http::tls::{ApiTls, ApiTlsError};
+use kms_http::{
+    ApiPort,
+    tls::{ApiTls, ApiTlsError},
+};
 use kms_ops::Settings;
 use kms_raft::{SnapshotInbox, StorageError};
 use kms_rootkey::RootKeyError;
@@ -32,13 +35,16 @@ use crate::{
     disturbance::{Disturbance, Disturbances},
     group::{Group, RegionInput},
     invitation::{Invitation, InvitationError},
+    key_stores::CustomKeyStores,
     keyring::RegionKeyRing,
     readiness::Readiness,
     root_keys::KeyFiles,
+    root_tokens::RootTokens,
     signing_keys::SigningKeys,
     space::{self, Space},
     traces::{Exporter, Traces},
     usage::{self, UsageLog},
+    xks_proxy::Tenant,
 };
 
 /// Longest wait for another node to take over the lead before this one stops.
@@ -90,6 +96,9 @@ pub enum NodeError {
     /// The API port cannot speak TLS.
     #[error("api_tls")]
     ApiTls(#[from] ApiTlsError),
+    /// A file of a cluster or a proxy cannot be used.
+    #[error("{0}")]
+    KeyStores(String),
     /// The storage cannot be opened.
     #[error("storage")]
     Storage(#[from] StorageError),
@@ -187,6 +196,8 @@ struct Node {
     group: Group,
     keyring: Arc<RegionKeyRing>,
     key_files: Arc<KeyFiles>,
+    root_tokens: Arc<RootTokens>,
+    key_stores: Arc<CustomKeyStores>,
     invitation: Option<Invitation>,
     audit: AuditLog,
     audit_archive: Option<Archive>,
@@ -221,6 +232,7 @@ struct Inlets {
     api: TcpListener,
     api_tls: Option<Arc<ApiTls>>,
     health: Option<TcpListener>,
+    xks_proxy: Option<(ApiPort, Vec<Tenant>)>,
     cluster: TcpListener,
     tls: CurrentTls,
     snapshots: SnapshotInbox,

@@ -17,14 +17,21 @@ use std::{
 };
 use tokio::time::Instant;
 
-use bucket::Bucket;
+pub(crate) use bucket::Bucket;
 pub(crate) use class::Class;
 
 /// The rates of one node.
 pub(crate) struct Rates {
     /// Calls per second by class; `None` lets everything through.
     limits: Option<BTreeMap<String, f64>>,
-    buckets: Mutex<HashMap<(AccountId, Class), Bucket>>,
+    buckets: Mutex<HashMap<(Owner, Class), Bucket>>,
+}
+
+/// Whose calls count together.
+#[derive(PartialEq, Eq, Hash)]
+enum Owner {
+    Account(AccountId),
+    KeyStore(String),
 }
 
 /// How rates are limited, from the configuration.
@@ -81,7 +88,7 @@ impl Rates {
         let Some(limits) = &self.limits else {
             return true;
         };
-        self.take(limits, account, Class::of_query(action))
+        self.take(limits, Owner::Account(account), Class::of_query(action))
     }
 
     /// Takes one call's share; false when the account has used up its class.
@@ -100,12 +107,18 @@ impl Rates {
         };
         self.take(
             limits,
-            account,
+            Owner::Account(account),
             Class::of(state, account, operation, object),
         )
     }
 
-    fn take(&self, limits: &BTreeMap<String, f64>, account: AccountId, class: Class) -> bool {
+    /// Takes the share of one call that reaches a custom key store, whoever makes it.
+    pub(crate) fn admit_key_store(&self, id: &str) -> bool {
+        let limits = self.limits.as_ref();
+        limits.is_none_or(|limits| self.take(limits, Owner::KeyStore(id.into()), Class::KeyStore))
+    }
+
+    fn take(&self, limits: &BTreeMap<String, f64>, owner: Owner, class: Class) -> bool {
         let rate = limits
             .get(class.name())
             .copied()
@@ -114,7 +127,7 @@ impl Rates {
         // Only verified callers get here (section 1.8), so that strangers cannot fill the map (H1).
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         buckets
-            .entry((account, class))
+            .entry((owner, class))
             .or_insert_with(|| Bucket::full(rate, now))
             .take(rate, now)
     }

@@ -32,7 +32,7 @@ use crate::{
     entropy::OsEntropy,
     invitation::{Invitation, InvitationError},
     node::read_signing_keys,
-    root_keys,
+    root_keys, root_tokens,
 };
 
 /// Why a Region cannot be begun anew.
@@ -329,8 +329,14 @@ fn root_key(
         FileProvider::create(&file.file, entropy)?;
         made.push(file.file.clone());
     }
-    let file = root_keys::open_file(config)?.ok_or(RestoreError::Witness)?;
-    Ok(file.root_keys()?.newest().clone())
+    let opened = root_keys::open_file(config)?.ok_or(RestoreError::Witness)?;
+    let keys = match opened.root_keys() {
+        Err(RootKeyError::Sealed { .. }) if !file.tokens.is_empty() => {
+            root_tokens::open(&opened, &file.tokens)?.root_keys()
+        }
+        keys => keys,
+    };
+    Ok(keys?.newest().clone())
 }
 
 /// The same for the key that the Region signs with. Others who have invited it know that already.

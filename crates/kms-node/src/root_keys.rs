@@ -5,9 +5,9 @@
 use kms_crypto::RootKey;
 use kms_ops::KeyRing;
 use kms_rootkey::{FileProvider, Opener, RootKeyError, RootKeyProvider, RootKeys};
-use kms_state::{Command, Origin, Outcome, Proposal, State};
+use kms_state::{Command, Outcome, State};
 use kms_transport::read_secret;
-use kms_types::{Entropy, NodeId, ProposalId};
+use kms_types::NodeId;
 use std::{
     path::PathBuf,
     sync::{Arc, PoisonError, RwLock},
@@ -55,6 +55,7 @@ pub(crate) fn open_file(config: &NodeConfig) -> Result<Option<FileProvider>, Roo
                 return Ok(Some(file));
             }
         },
+        (None, None) if !root_key.tokens.is_empty() => return Ok(Some(file)),
         (None, None) => {
             tracing::warn!("the root key is sealed: `meridian root-key unlock` opens it");
             return Ok(Some(file));
@@ -72,7 +73,7 @@ pub(crate) fn keys_of(file: Option<&FileProvider>) -> Result<Option<RootKeys>, R
 }
 
 impl KeyFiles {
-    fn file(&self) -> Option<FileProvider> {
+    pub(crate) fn file(&self) -> Option<FileProvider> {
         let file = self.root_key.as_ref()?.read();
         Some(file.unwrap_or_else(PoisonError::into_inner).clone())
     }
@@ -91,9 +92,11 @@ impl KeyFiles {
         if let Some(file) = &self.root_key {
             *file.write().unwrap_or_else(PoisonError::into_inner) = opened;
         }
+        if self.keyring.root_keys().is_none() {
+            tracing::info!("the root key is open");
+        }
         self.keyring.set_root_keys(keys);
         self.keyring.follow(&self.group.applied().state);
-        tracing::info!("the root key is open");
         Ok(())
     }
 
@@ -181,15 +184,7 @@ impl KeyFiles {
         let Some(command) = enrollment(&state, &self.keyring, self.group.node(), newest) else {
             return Err(closed_alarm(&state, &self.keyring).unwrap_or_default());
         };
-        let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let proposal = Proposal {
-            id: ProposalId::from_random(entropy.array()),
-            origin: Origin::Service {
-                node: self.group.node(),
-            },
-            expect: None,
-            command,
-        };
+        let proposal = self.group.own_proposal(command);
         match self.group.propose(proposal).await {
             Ok(Outcome::Refused(refusal)) => Err(format!(
                 "root key {} of this node is not taken up: {refusal}",
@@ -271,6 +266,8 @@ mod tests {
     use crate::SigningKeys;
     use kms_crypto::{DomainKey, SigningKey};
     use kms_state::{Directory, RegionClock};
+    use kms_state::{Origin, Proposal};
+    use kms_types::ProposalId;
     use kms_types::{DeploymentId, Incarnation};
 
     struct Log {

@@ -102,6 +102,31 @@ struct Admitted {
 }
 
 impl Service {
+    /// The view that a call is verified and decided in, if this node serves.
+    pub(crate) async fn serving_view(&self) -> Result<State, Error> {
+        // Every call writes, if only its audit record.
+        if self.readiness.lacks_room() {
+            return Err(Error::Unavailable(NO_ROOM));
+        }
+        // Asked first: without being admitted there is no leader to confirm a view with.
+        if !self.decider.group.takes_part().await {
+            return Err(Error::Unavailable(NOT_ADMITTED));
+        }
+        // Credentials are looked up in this view as well: one that was taken away before the call
+        // began is refused (B1).
+        let view = self.decider.view().await?;
+        if view.is_excluded() {
+            return Err(Error::Unavailable(EXCLUDED));
+        }
+        // A Region that has just started, or was off, would take every signature for one of another
+        // time.
+        if !self.readiness.has_moved(&view) {
+            self.readiness.until_moved().await;
+            return self.decider.view().await;
+        }
+        Ok(view)
+    }
+
     async fn carry_out(
         &self,
         view: State,
@@ -304,7 +329,7 @@ impl Service {
     }
 
     /// A node whose audit log fails takes no more calls (failure case 28).
-    async fn append(&self, record: Record) -> Result<(), AuditFailure> {
+    pub(crate) async fn append(&self, record: Record) -> Result<(), AuditFailure> {
         self.audit.append(record).await.map_err(|error| {
             tracing::error!(%error, "audit record not written; the call fails");
             // A full disk has room again some time; any other failure is for good.
@@ -316,7 +341,7 @@ impl Service {
     }
 
     /// Successful cryptography counts as use of every key it took; a dry run never succeeds.
-    fn note_use(
+    pub(crate) fn note_use(
         &self,
         operation: Operation,
         facts: &AuditFacts,
@@ -419,7 +444,7 @@ impl Service {
         }
     }
 
-    fn begin(
+    pub(crate) fn begin(
         &self,
         event: Event,
         identity: UserIdentity,
@@ -475,7 +500,7 @@ fn tls_details(origin: &Origin) -> Option<TlsDetails> {
     })
 }
 
-fn circumstances(
+pub(crate) fn circumstances(
     origin: &Origin,
     via: Option<Arc<ServicePrincipal>>,
     settings: &kms_ops::Settings,
@@ -494,12 +519,12 @@ fn circumstances(
     }
 }
 
-fn fresh_bytes() -> [u8; 16] {
+pub(crate) fn fresh_bytes() -> [u8; 16] {
     (&mut OsEntropy as &mut dyn Entropy).array()
 }
 
-/// Adds what came of the call.
-fn concluded(mut record: RecordBuilder, facts: &AuditFacts, answer: &Answer) -> Record {
+/// Adds what the decision has found out.
+pub(crate) fn with_facts(mut record: RecordBuilder, facts: &AuditFacts) -> RecordBuilder {
     for arn in &facts.resources {
         record = record.key(arn);
     }
@@ -519,6 +544,24 @@ fn concluded(mut record: RecordBuilder, facts: &AuditFacts, answer: &Answer) -> 
     if let Some(recipient) = &facts.recipient {
         record = record.attested_recipient(&recipient.module_id, recipient.image_digest.as_deref());
     }
+    if let Some(store) = &facts.key_store {
+        let members = [
+            ("customKeyStoreId", Some(&store.id)),
+            ("customKeyStoreName", Some(&store.name)),
+            ("clusterId", store.cluster_id.as_ref()),
+            ("xksKeyId", store.xks_key_id.as_ref()),
+        ];
+        let known = members
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.into(), value?.as_str().into())));
+        record = record.additional_event_data(known.collect());
+    }
+    record
+}
+
+/// Adds what came of the call.
+fn concluded(record: RecordBuilder, facts: &AuditFacts, answer: &Answer) -> Record {
+    let record = with_facts(record, facts);
     match answer {
         Ok(response) => match facts.response_elements(response) {
             Some(elements) => record.response_elements(elements).build(),
@@ -537,26 +580,7 @@ impl KmsService for Service {
     fn admit(&self) -> Reply<'_, Result<Box<dyn Admission>, Error>> {
         let mut course = Course::begin(self.traces.is_some());
         Box::pin(async move {
-            // Every call writes, if only its audit record.
-            if self.readiness.lacks_room() {
-                return Err(Error::Unavailable(NO_ROOM));
-            }
-            // Asked first: without being admitted there is no leader to confirm a view with.
-            if !self.decider.group.takes_part().await {
-                return Err(Error::Unavailable(NOT_ADMITTED));
-            }
-            // Credentials are looked up in this view as well: one that was taken away before the
-            // call began is refused (B1).
-            let mut view = self.decider.view().await?;
-            if view.is_excluded() {
-                return Err(Error::Unavailable(EXCLUDED));
-            }
-            // A Region that has just started, or was off, would take every signature for one of
-            // another time.
-            if !self.readiness.has_moved(&view) {
-                self.readiness.until_moved().await;
-                view = self.decider.view().await?;
-            }
+            let view = self.serving_view().await?;
             let configured = self.configured.clone();
             let keyring = self.decider.keyring.clone();
             let settings = self.decider.settings.clone();

@@ -8,14 +8,14 @@ pub(crate) mod weight;
 
 pub(crate) use context::DecisionContext;
 
-use kms_state::{CredentialRef, Outcome, Proposal, Refusal, State};
+use kms_state::{CredentialRef, Key, Outcome, Proposal, Refusal, State};
 use kms_types::{
     GrantId, KeyArn, KeyId, KeyState, MaterialId, NodeId, Operation, Principal, RecordVersion,
     RequestId, ServicePrincipal,
 };
 use std::{net::IpAddr, sync::Arc};
 
-use crate::{Error, Request, Response, authorization::key_states};
+use crate::{Error, Request, Response, authorization::key_states, key_stores::KeyStoreFacts};
 
 /// A verified call.
 #[derive(Debug, Clone)]
@@ -185,6 +185,8 @@ pub struct AuditFacts {
     pub grant_id: Option<GrantId>,
     /// The enclave that the answer was made for.
     pub recipient: Option<RecipientFacts>,
+    /// The custom key store concerned.
+    pub key_store: Option<KeyStoreFacts>,
 }
 
 /// What the audit record tells of an attestation document that was verified.
@@ -197,6 +199,13 @@ pub struct RecipientFacts {
 }
 
 impl AuditFacts {
+    pub(crate) fn note_key(&mut self, view: &State, key: &Key, arn: &KeyArn) {
+        self.resources.push(arn.clone());
+        if let Some(at) = view.store_of(key) {
+            self.key_store = Some(KeyStoreFacts::of_key(at));
+        }
+    }
+
     /// `responseElements` of the record of a successful write; none for reads and cryptography
     /// (section 12.1).
     pub fn response_elements(&self, response: &Response) -> Option<serde_json::Value> {

@@ -6,7 +6,7 @@
 use kms_state::{Command, Key, Lifecycle, Origin, Proposal, State};
 use kms_types::{NodeId, ProposalId, Region, RotationType, Timestamp};
 
-use crate::{Env, cryptography::material, keys::shared_properties};
+use crate::{Env, cryptography::material, key_stores, keys::shared_properties};
 
 /// Proposals of one round; the rest waits for the next, so that a backlog costs no unbounded work.
 const MOST: usize = 64;
@@ -19,25 +19,20 @@ pub fn due_proposals(view: &State, env: &mut Env<'_>, node: NodeId) -> Vec<Propo
         return Vec::new();
     };
     let now = view.region_time();
-    let mut proposals = Vec::new();
+    let mut commands = key_stores::due(view, env);
     // A key with two deadlines is listed twice; `apply` refuses the second proposal.
-    for key in view.due(now).filter_map(|id| view.key(&id)) {
-        if proposals.len() == MOST {
-            break;
-        }
-        if let Some(command) = due_command(view, region, key, now, env) {
-            let id = ProposalId::from_random(env.entropy.array());
-            proposals.push(Proposal {
-                id,
-                origin: Origin::Service { node },
-                // Nobody was authorized, so there is nothing to expect: `apply` compares the
-                // deadlines itself.
-                expect: None,
-                command,
-            });
-        }
-    }
-    proposals
+    let keys = view.due(now).filter_map(|id| view.key(&id));
+    let of_keys = keys.filter_map(|key| due_command(view, region, key, now, env));
+    commands.extend(of_keys.take(MOST));
+    let proposal = |command| Proposal {
+        id: ProposalId::from_random(env.entropy.array()),
+        origin: Origin::Service { node },
+        // Nobody was authorized, so there is nothing to expect: `apply` compares the deadlines
+        // itself.
+        expect: None,
+        command,
+    };
+    commands.into_iter().map(proposal).collect()
 }
 
 fn due_command(

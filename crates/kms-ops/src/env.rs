@@ -5,7 +5,7 @@ use kms_crypto::{DomainKey, SigningKey};
 use kms_types::Entropy;
 use std::sync::Arc;
 
-use crate::Settings;
+use crate::{Settings, key_stores::KeyStores};
 
 /// The environment of one decision.
 pub struct Env<'a> {
@@ -31,5 +31,10 @@ pub trait KeyRing {
     /// That key first, and those before it: what was sealed to them is still about.
     fn signing_keys(&self) -> Vec<Arc<SigningKey>> {
         self.signing_key().into_iter().collect()
+    }
+
+    /// The keys in custom key stores; none on a thread that must not wait.
+    fn key_stores(&self) -> Option<&dyn KeyStores> {
+        None
     }
 }

@@ -7,7 +7,7 @@ use kms_types::{
     RecordVersion, Region, Timestamp,
 };
 
-use crate::authorization::key_states::StateName;
+use crate::{authorization::key_states::StateName, key_stores::KeyStoreError};
 
 /// A refused call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -179,6 +179,9 @@ pub enum Error {
         /// The cluster's id.
         cluster: String,
     },
+    /// The other exceptions of custom key stores.
+    #[error(transparent)]
+    KeyStore(#[from] KeyStoreError),
     /// LimitExceededException; [`Quota`] has the texts.
     #[error("{0}")]
     LimitExceeded(Quota),
@@ -427,9 +430,9 @@ pub enum Quota {
         /// The quota.
         most_bytes: usize,
     },
-    /// External key stores: none is allowed, since the service cannot use any.
-    #[error("no external key store is allowed")]
-    ExternalKeyStores,
+    /// Custom key stores: none is allowed while a node could go back to a release without them.
+    #[error("no custom key store is allowed at this feature level")]
+    KeyStoresBeforeUpgrade,
     /// `The on-demand rotations limit has been reached for the given keyId. No more on-demand rotations can be performed for this key: <arn>`.
     #[error("key `{arn}` has used all its on-demand rotations")]
     OnDemandRotations {

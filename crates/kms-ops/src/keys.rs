@@ -1,7 +1,6 @@
 //! What a key is to the operations: how it is shown, and the rules of its parts.
 
 pub(crate) mod aws_managed;
-pub(crate) mod custom_key_store;
 pub(crate) mod fixed;
 pub(crate) mod imported;
 pub(crate) mod metadata;

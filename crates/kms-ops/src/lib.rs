@@ -7,7 +7,9 @@
 //! before a request gets here).
 
 pub mod iam;
+pub mod key_stores;
 pub mod operations;
+pub mod xks_proxy;
 
 mod answers;
 mod authorization;
@@ -45,7 +47,9 @@ pub use due::due_proposals;
 pub use env::{Env, KeyRing};
 pub use error::{AliasRule, Denial, Error, ImportFault, Quota, TagFault};
 pub use kms_policy::{MalformedPolicy, PolicySource};
-pub use kms_state::{CredentialRef, LastUsage, Session};
+pub use kms_state::{
+    Backend, CredentialRef, KeyStore, KeyStoreConflict, LastUsage, Session, XksProxy,
+};
 pub use operations::{create_grant::GrantConstraintMembers, *};
 pub use rewrap::{RewrapBatch, rewrap_batch};
 pub use settings::{Settings, SuppliedConditions};

@@ -65,7 +65,7 @@ pub(crate) fn resolve<'a>(
     // The account is part of the name: an ARN with a wrong one names no key, even if the id exists.
     match context.key(&id).filter(|key| key.account == account) {
         Some(key) => {
-            facts.resources.push(arn.clone());
+            facts.note_key(context.view, key, &arn);
             Ok(Resolved {
                 key,
                 arn,
@@ -87,7 +87,7 @@ pub(crate) fn resolve_id<'a>(
 ) -> Option<Resolved<'a>> {
     let key = context.key(&id)?;
     let arn = context.arn(key.account, id);
-    facts.resources.push(arn.clone());
+    facts.note_key(context.view, key, &arn);
     Some(Resolved {
         key,
         arn,

@@ -44,7 +44,7 @@ pub enum RootKeyError {
         path: PathBuf,
     },
     /// The file is sealed, and nobody has opened it.
-    #[error("root key file `{}` is sealed: a passphrase or shares open it", path.display())]
+    #[error("root key file `{}` is sealed: a passphrase, shares or a token open it", path.display())]
     Sealed {
         /// The file.
         path: PathBuf,
@@ -56,11 +56,17 @@ pub enum RootKeyError {
         path: PathBuf,
     },
     /// For nobody, or for a number of shares that makes no sense.
-    #[error("root key file `{}` cannot be sealed so: name a passphrase, or shares like 3/5", path.display())]
+    #[error("root key file `{}` cannot be sealed so: name a passphrase, shares like 3/5, or up to 16 tokens", path.display())]
     NoRecipient {
         /// The file.
         path: PathBuf,
     },
+    /// Its loss would be that of the Region.
+    #[error("one token is not enough: name a second one, or a passphrase or shares beside it")]
+    OneToken,
+    /// The tokens of the configuration do not do what they are asked.
+    #[error("{0}")]
+    Tokens(String),
     /// The file has as many keys as it may.
     #[error("root key file `{}` has several root keys: retire the earlier ones first", path.display())]
     Full {

@@ -13,7 +13,8 @@ use std::{
 use zeroize::Zeroizing;
 
 use crate::{
-    Opener, Recipients, RootKeyError, RootKeyProvider, RootKeys, WrittenShare, file_format,
+    Opener, Recipients, RootKeyError, RootKeyProvider, RootKeys, TokenSecret, WrittenShare,
+    file_format,
     sealed_format::{self, MOST_BYTES, SealedKeys},
 };
 
@@ -33,6 +34,8 @@ enum Content {
 /// Any permission of group or others.
 const OTHERS: u32 = 0o077;
 const MODE: u32 = 0o600;
+/// So many fit into a file that is read again.
+const MOST_TOKENS: usize = 16;
 
 impl FileProvider {
     /// A provider over an existing file; nothing is read yet.
@@ -51,6 +54,14 @@ impl FileProvider {
     /// True for a file that somebody has to open.
     pub fn is_sealed(&self) -> Result<bool, RootKeyError> {
         Ok(matches!(self.content()?, Content::Sealed(_)))
+    }
+
+    /// The tokens that it is sealed for.
+    pub fn tokens(&self) -> Result<Vec<TokenSecret>, RootKeyError> {
+        Ok(match self.content()? {
+            Content::Clear(_) => Vec::new(),
+            Content::Sealed(sealed) => sealed.tokens(),
+        })
     }
 
     /// The same file, open from now on, also after other keys are put into it. Nothing has to be
@@ -80,8 +91,13 @@ impl FileProvider {
         let none = || RootKeyError::NoRecipient {
             path: self.path.clone(),
         };
-        if recipients.passphrase.is_none() && recipients.shares.is_none() {
-            return Err(none().into());
+        let is_for_people = recipients.passphrase.is_some() || recipients.shares.is_some();
+        match recipients.tokens.len() {
+            0 if !is_for_people => return Err(none().into()),
+            // A key that cannot be copied is lost with its token, and the Region with it.
+            1 if !is_for_people => return Err(RootKeyError::OneToken.into()),
+            count if count > MOST_TOKENS => return Err(none().into()),
+            _ => {}
         }
         let keys = self.root_keys()?;
         let sealed = SealedKeys::seal(&keys, recipients, entropy);
@@ -354,6 +370,7 @@ mod tests {
         let keys = provider.root_keys().unwrap();
         let passphrase = |text: &str| Some(Zeroizing::new(text.to_owned()));
         let recipients = |passphrase| Recipients {
+            tokens: Vec::new(),
             passphrase,
             shares: None,
         };
@@ -391,6 +408,7 @@ mod tests {
         let provider = created(directory.path());
         let before = fs::read(&provider.path).unwrap();
         let recipients = Recipients {
+            tokens: Vec::new(),
             passphrase: None,
             shares: Some(ShareCount { needed: 2, made: 3 }),
         };

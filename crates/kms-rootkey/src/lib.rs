@@ -12,7 +12,7 @@ mod seeded;
 pub use error::RootKeyError;
 pub use file::FileProvider;
 pub use keys::RootKeys;
-pub use sealed_format::{NotAShare, Opener, Recipients, WrittenShare};
+pub use sealed_format::{NotAShare, Opener, Recipients, TokenSecret, WrittenShare};
 
 /// A place that yields the Region's root keys to its nodes.
 pub trait RootKeyProvider: Send + Sync {

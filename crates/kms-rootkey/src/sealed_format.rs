@@ -1,10 +1,12 @@
 //! The text of a sealed root key file. The keys lie under one random key, and that lies under each
-//! recipient's: a passphrase, or the secret of a set of shares. Any recipient opens all of it.
+//! recipient's: a passphrase, the secret of a set of shares, or a secret that a PKCS#11 token has
+//! sealed. Any recipient opens all of it.
 //!
 //! ```text
 //! meridian-sealed-root-key-v1
 //! passphrase MEMORY_KIB PASSES LANES SALT SEALED
 //! shares NEEDED MADE SET SEALED
+//! token LABEL_IN_HEX KEY SECRET SEALED
 //! keys SEALED
 //! ```
 //!
@@ -19,7 +21,7 @@ use crate::RootKeys;
 
 pub(crate) const HEADER: &str = "meridian-sealed-root-key-v1";
 /// No file is longer.
-pub(crate) const MOST_BYTES: u64 = 4_096;
+pub(crate) const MOST_BYTES: u64 = 16_384;
 const SHARE_HEADER: &str = "meridian-share-v1";
 const KEYS: &str = "keys";
 
@@ -42,6 +44,21 @@ enum Recipient {
         set: [u8; 8],
         sealed: Vec<u8>,
     },
+    Token {
+        secret: TokenSecret,
+        sealed: Vec<u8>,
+    },
+}
+
+/// The secret of a recipient, as a PKCS#11 token has sealed it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenSecret {
+    /// The token's label.
+    pub token: String,
+    /// The label of the key in it; one word.
+    pub key: String,
+    /// What that key opens.
+    pub sealed: Vec<u8>,
 }
 
 /// One person's share, as it is written down.
@@ -58,15 +75,19 @@ pub enum Opener {
     Passphrase(Zeroizing<String>),
     /// Enough people have come together.
     Shares(Vec<WrittenShare>),
+    /// A token has opened its [`TokenSecret`].
+    Token(Zeroizing<Vec<u8>>),
 }
 
 /// For whom a file is sealed.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Recipients {
     /// A passphrase.
     pub passphrase: Option<Zeroizing<String>>,
     /// A set of shares.
     pub shares: Option<ShareCount>,
+    /// For each token 32 random bytes, and what it has made of them.
+    pub tokens: Vec<(Zeroizing<Vec<u8>>, TokenSecret)>,
 }
 
 impl SealedKeys {
@@ -105,8 +126,27 @@ impl SealedKeys {
             };
             sealed.add(recipient, &under, &people, entropy)?;
         }
+        for (bytes, secret) in &recipients.tokens {
+            let recipient = Recipient::Token {
+                secret: secret.clone(),
+                sealed: Vec::new(),
+            };
+            sealed.add(recipient, &under, &SealingKey::from_secret(bytes)?, entropy)?;
+        }
         sealed.replace(keys, &under, entropy)?;
         Some((sealed, under, written))
+    }
+
+    /// The tokens among its recipients.
+    pub(crate) fn tokens(self) -> Vec<TokenSecret> {
+        let tokens = self
+            .recipients
+            .into_iter()
+            .filter_map(|recipient| match recipient {
+                Recipient::Token { secret, .. } => Some(secret),
+                _ => None,
+            });
+        tokens.collect()
     }
 
     fn add(
@@ -201,16 +241,24 @@ impl Recipient {
                 let ShareCount { needed, made } = count;
                 format!("shares {needed} {made} {}", hex::encode(set))
             }
+            Self::Token { secret, .. } => {
+                let TokenSecret { token, key, sealed } = secret;
+                format!("token {} {key} {}", hex::encode(token), hex::encode(sealed))
+            }
         }
     }
 
     fn sealed(&self) -> &[u8] {
-        let (Self::Passphrase { sealed, .. } | Self::Shares { sealed, .. }) = self;
+        let (Self::Passphrase { sealed, .. }
+        | Self::Shares { sealed, .. }
+        | Self::Token { sealed, .. }) = self;
         sealed
     }
 
     fn sealed_mut(&mut self) -> &mut Vec<u8> {
-        let (Self::Passphrase { sealed, .. } | Self::Shares { sealed, .. }) = self;
+        let (Self::Passphrase { sealed, .. }
+        | Self::Shares { sealed, .. }
+        | Self::Token { sealed, .. }) = self;
         sealed
     }
 
@@ -224,6 +272,7 @@ impl Recipient {
                 let shares: Vec<Share> = shares.map(|share| share.share.clone()).collect();
                 SealingKey::combine(&shares).ok()
             }
+            (Self::Token { .. }, Opener::Token(secret)) => SealingKey::from_secret(secret),
             _ => None,
         }
     }
@@ -238,6 +287,14 @@ impl Recipient {
                     lanes: lanes.parse().ok()?,
                 },
                 salt: hex::decode(salt).ok()?.try_into().ok()?,
+                sealed: hex::decode(sealed).ok()?,
+            }),
+            ["token", token, key, secret, sealed] => Some(Self::Token {
+                secret: TokenSecret {
+                    token: String::from_utf8(hex::decode(token).ok()?).ok()?,
+                    key: (*key).to_owned(),
+                    sealed: hex::decode(secret).ok()?,
+                },
                 sealed: hex::decode(sealed).ok()?,
             }),
             ["shares", needed, made, set, sealed] => Some(Self::Shares {
@@ -311,6 +368,7 @@ impl std::fmt::Debug for Opener {
         f.write_str(match self {
             Self::Passphrase(_) => "Passphrase(..)",
             Self::Shares(_) => "Shares(..)",
+            Self::Token(_) => "Token(..)",
         })
     }
 }
@@ -332,6 +390,7 @@ mod tests {
         let keys = RootKeys::one(RootKey::generate(entropy));
         let keys = keys.followed_by(RootKey::generate(entropy));
         let recipients = Recipients {
+            tokens: Vec::new(),
             passphrase: Some(Zeroizing::new("correct horse".to_owned())),
             shares: Some(ShareCount { needed: 2, made: 3 }),
         };

@@ -12,9 +12,9 @@ use std::{cell::Cell, collections::BTreeMap};
 
 use crate::{
     Automatic, ControlRecord, Directory, Enablement, GrantTerms, IdentityChange, IdentityCopy,
-    IdentityEntry, IdentityRecord, ImportDetails, KeyPolicy, LeadershipId, Level, MaterialInfo,
-    MaterialStatus, OperatorKey, PeerPositions, Proof, ProposedDirectory, RegionClock,
-    RegionPosition, Register, ServiceEventId, UsedAccessKey, UsedKey,
+    IdentityEntry, IdentityRecord, ImportDetails, KeyPolicy, KeyStoreChange, LeadershipId, Level,
+    MaterialInfo, MaterialStatus, OperatorKey, PeerPositions, Proof, ProposedDirectory,
+    RegionClock, RegionPosition, Register, ServiceEventId, UsedAccessKey, UsedKey,
 };
 
 /// One entry of the Region's log: a complete decision, with no plaintext key in it (invariant F1).
@@ -554,6 +554,8 @@ pub enum Command {
         /// The key.
         key: OperatorKey,
     },
+    /// A change of custom key stores, or a login to a token.
+    KeyStore(Box<KeyStoreChange>),
 }
 
 thread_local! {
@@ -580,6 +582,7 @@ impl Command {
         let version = |material: &NewMaterial| material.wrapped.domain_version;
         match self {
             Self::CreateKey(create) => create.material.as_ref().map(version),
+            Self::KeyStore(change) => change.domain_version(),
             Self::Rotate { material, .. } => Some(version(material)),
             Self::ProposeRecord { material, .. } => material.as_ref().map(version),
             Self::ImportMaterial(import) | Self::ProposeImport { import, .. } => {
@@ -647,6 +650,7 @@ impl Command {
             Self::AcceptDirectory(_) => "AcceptDirectory",
             Self::CommitDirectory(_) => "CommitDirectory",
             Self::ConcludeDirectory(_) => "ConcludeDirectory",
+            Self::KeyStore(change) => change.name(),
             Self::RaiseLevel { .. } => "RaiseLevel",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",

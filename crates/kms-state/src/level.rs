@@ -14,10 +14,12 @@ pub struct Level(u32);
 impl Level {
     /// That of release 0.1.0. Every release knows it.
     pub const FIRST: Self = Self(1);
+    /// Custom key stores, and nodes that take turns to log in to tokens.
+    pub const KEY_STORES: Self = Self(2);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.
-    pub const NEWEST: Self = Self::FIRST;
+    pub const NEWEST: Self = Self::KEY_STORES;
 
     /// Its number, from 1.
     pub const fn number(self) -> u32 {

@@ -17,6 +17,7 @@ pub mod invariants;
 mod key;
 mod key_maker;
 mod key_state;
+mod key_store;
 mod level;
 mod operator_key;
 mod outcome;
@@ -58,6 +59,9 @@ pub use key::{
 };
 pub use key_maker::{is_made_by, multi_region_key_id};
 pub use key_state::{InvalidTransition, LifecycleEvent};
+pub use key_store::{
+    Backend, BackingKey, KeyStore, KeyStoreChange, KeyStoreConflict, PinId, VpcService, XksProxy,
+};
 pub use level::Level;
 pub use operator_key::OperatorKey;
 pub use outcome::{
@@ -70,7 +74,7 @@ pub use region_clock::RegionClock;
 pub use register::Register;
 pub use resource_policy::{KeyPolicy, OnKey, OnRole, PolicyHolder, ResourcePolicy, TrustPolicy};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
-pub use state::{Restoration, RestoredKeys, RestoredPlace, State, named_grant_id};
+pub use state::{InStore, Restoration, RestoredKeys, RestoredPlace, State, named_grant_id};
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};
 
 /// True when known bugs are compiled in for kms-model. Nothing that ships may be built so.

@@ -243,6 +243,9 @@ pub enum Refusal {
     /// Something still needs the domain key.
     #[error("domain key {0} is still needed")]
     DomainKeyNeeded(u32),
+    /// Custom key stores changed since the change was decided, or another node is logging in.
+    #[error("a custom key store changed meanwhile")]
+    KeyStoreMoved,
 }
 
 impl From<RecordError> for Refusal {

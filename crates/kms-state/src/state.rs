@@ -10,6 +10,7 @@ mod domain_keys;
 mod evidence;
 mod grants;
 mod iam;
+mod key_stores;
 mod keys;
 mod meta;
 mod positions;
@@ -21,6 +22,7 @@ mod table;
 mod usage;
 
 pub use grants::named_grant_id;
+pub use key_stores::InStore;
 pub(crate) use meta::{DirectoryRegister, Meta};
 pub(crate) use proposals::Remembered;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};
@@ -37,7 +39,8 @@ use crate::{Change, DecodeError, Identity};
 
 /// Tables that change although nobody asks for anything: the clock and the positions of histories,
 /// what is remembered for a while, and when keys were last used.
-const BOOKKEEPING: [u8; 8] = [
+const BOOKKEEPING: [u8; 9] = [
+    key_stores::TokenLogins::BYTE,
     positions::PositionsOfPeers::BYTE,
     meta::MetaTable::BYTE,
     positions::SignedPositions::BYTE,
@@ -61,6 +64,7 @@ table::tables! {
     /// All that a Region keeps, in the order of the stored form.
     struct Tables {
         aliases: aliases::Aliases,
+        key_stores: key_stores::KeyStores,
         domain_keys: domain_keys::DomainKeys,
         record_evidence: evidence::RecordEvidence,
         grants: grants::Grants,
@@ -72,7 +76,9 @@ table::tables! {
         signed_positions: positions::SignedPositions,
         leaderships: positions::Leaderships,
         proposals: proposals::Proposals,
+        token_logins: key_stores::TokenLogins,
         registers: registers::Registers,
+        backing_keys: key_stores::BackingKeys,
         destroyed_ids: keys::DestroyedIds,
         usage: usage::Usage,
         service_events: service_events::ServiceEvents,

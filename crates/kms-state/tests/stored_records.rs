@@ -10,19 +10,20 @@ use kms_crypto::{
     Commitment, Envelope, RecipientId, VerifyingKey, WrappedDomainKey, WrappedMaterial,
 };
 use kms_state::{
-    AccessKeyUsage, Command, ControlRecord, CreateGrant, CreateKey, Directory, GrantConstraints,
-    GrantTerms, IdentityChange, IdentityCopy, IdentityRecord, LastUsage, LeadershipId, NewMaterial,
-    Origin, Outcome, PeerPosition, Position, Proposal, RegionPosition, RegionRole, ReplicaSeed,
-    Requested, State, UsedAccessKey, UsedKey, UsedService, Voter, decode, encode,
+    AccessKeyUsage, Backend, BackingKey, Command, ControlRecord, CreateGrant, CreateKey, Directory,
+    GrantConstraints, GrantTerms, IdentityChange, IdentityCopy, IdentityRecord, KeyStore,
+    KeyStoreChange, LastUsage, LeadershipId, NewMaterial, Origin, Outcome, PeerPosition, Position,
+    Proposal, RegionPosition, RegionRole, ReplicaSeed, Requested, State, UsedAccessKey, UsedKey,
+    UsedService, Voter, VpcService, XksProxy, decode, encode,
     iam::{
         AccessKey, AccessKeyOwner, AccessKeySecret, AccessKeyStatus, RecoverableSecret, RegionKeys,
         Stored, User, identity_key_id,
     },
 };
 use kms_types::{
-    AccountId, DeploymentId, Epoch, GrantId, GrantOperation, IdentityArn, Incarnation, KeyId,
-    KeyIdKind, MaterialId, Principal, ProposalId, Region, RequestId, RotationType, Timestamp,
-    UsageOperation,
+    AccountId, ConnectionState, DeploymentId, Epoch, GrantId, GrantOperation, IdentityArn,
+    Incarnation, KeyId, KeyIdKind, KeyOrigin, MaterialId, Principal, ProposalId, Region, RequestId,
+    RotationType, Timestamp, UsageOperation,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -94,7 +95,7 @@ fn bootstrap() -> Command {
         incarnation: incarnation(2),
         directory: Directory::first([voter("us-east-1", 2), voter("eu-west-1", 3)].into()),
         domain_keys: vec![domain_key(1, 5), domain_key(1, 4)],
-        level: kms_state::Level::NEWEST,
+        level: kms_state::Level::FIRST,
         clock: kms_state::RegionClock::VIRTUAL,
         identity_key: Some(create(AccountId::SYSTEM, identity_key_id(deployment()), 1)),
     }
@@ -319,6 +320,98 @@ fn the_records_of_every_table_are_golden() {
         writeln!(text, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
     }
     insta::assert_snapshot!(text);
+}
+
+/// What came with level 2: the entries, and then the tables.
+#[test]
+fn custom_key_stores_are_golden() {
+    let mut log = Log {
+        state: every_table(),
+        index: 200,
+    };
+    log.run(Command::RaiseLevel {
+        to: kms_state::Level::KEY_STORES,
+    });
+    let mut text = String::new();
+    for change in key_store_changes() {
+        let command = Command::KeyStore(Box::new(change));
+        writeln!(text, "{}", hex::encode(encode(&command))).unwrap();
+        log.run(command);
+    }
+    for (key, value) in log
+        .state
+        .records()
+        .filter(|(key, _)| b"CQS".contains(&key[0]))
+    {
+        writeln!(text, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
+    }
+    insta::assert_snapshot!(text);
+    assert!(
+        State::restore(log.state.records())
+            .unwrap()
+            .has_keys_in("b")
+    );
+}
+
+fn key_store_changes() -> [KeyStoreChange; 5] {
+    let store = |id: &str, backend| {
+        KeyStoreChange::Put(KeyStore {
+            id: id.into(),
+            account: account(),
+            name: id.into(),
+            created_at: Timestamp::from_millis(1),
+            backend,
+            secret: material(1).wrapped,
+            secret_id: [2; 8],
+            state: ConnectionState::Connected,
+            error: None,
+            connections: 3,
+            revision: 0,
+        })
+    };
+    let proxy = XksProxy {
+        endpoint: "e".into(),
+        path: "p".into(),
+        access_key_id: "i".into(),
+        vpc_service: Some(VpcService {
+            name: "v".into(),
+            owner: account(),
+        }),
+    };
+    [
+        store(
+            "a",
+            Backend::Cluster {
+                id: "c".into(),
+                trust_anchor: "t".into(),
+            },
+        ),
+        store("b", Backend::Proxy(proxy)),
+        KeyStoreChange::CreateKey {
+            create: CreateKey {
+                origin: KeyOrigin::ExternalKeyStore,
+                ..*create(
+                    account(),
+                    KeyId::from_parts(KeyIdKind::SingleRegion, [99; 16]),
+                    99,
+                )
+            },
+            backing: BackingKey {
+                store: "b".into(),
+                name: "k".into(),
+                is_discarded: false,
+            },
+        },
+        KeyStoreChange::EndLogin {
+            token: "t".into(),
+            node: 1,
+            refused: Some([2; 8]),
+        },
+        KeyStoreChange::BeginLogin {
+            token: "t".into(),
+            node: 2,
+        },
+    ]
 }
 
 /// What came with ADR 0033; the access key above is in the form from before, and is read for ever.

@@ -50,7 +50,7 @@ pub use limits::{
 pub use node_client::{NodeCalls, NodeClient};
 pub use node_service::{
     DeliverAnswer, ForwardAnswer, Found, MemberKeys, MembersOpinion, NodeHandler, Opinion,
-    ReadIndexAnswer, Release,
+    ReadIndexAnswer, Release, TokenHandler,
 };
 pub use order::OperatorOrders;
 pub use order_action::OrderedRequest;

@@ -86,6 +86,17 @@ pub trait NodeCalls: Send + Sync + 'static {
         Err(CallError::Refused("there is no audit log".to_owned()))
     }
 
+    /// Has a node ask a PKCS#11 token. In a simulation nodes have none.
+    async fn ask_token(
+        &self,
+        _node: NodeId,
+        _peer: &Peer,
+        _question: Bytes,
+        _timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        Err(CallError::Refused("there is no token".to_owned()))
+    }
+
     /// Tells a node the position of this one as it starts, and asks what that node remembers of it.
     async fn introduce(
         &self,
@@ -279,6 +290,19 @@ impl NodeCalls for NodeClient {
         let call = async |channel| rpc(channel).keep_audit(piece).await;
         let link = self.links.link(node, &peer.cluster, Lane::Snapshot);
         Ok(link.call(timeout, call).await?.kept_bytes)
+    }
+
+    async fn ask_token(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        question: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        let message = pb::AskTokenRequest { question };
+        let call = async |channel| rpc(channel).ask_token(message).await;
+        let link = self.links.link(node, &peer.cluster, Lane::Tokens);
+        Ok(link.call(timeout, call).await?.answer)
     }
 
     async fn introduce(

@@ -152,7 +152,15 @@ pub trait NodeHandler: Send + Sync + 'static {
     fn release(&self) -> Release;
 }
 
+/// The node's tokens, for other nodes that cannot reach theirs.
+#[tonic::async_trait]
+pub trait TokenHandler: Send + Sync + 'static {
+    /// The encoded reply; none for a question that this node does not pass on.
+    async fn ask(&self, question: Bytes) -> Option<Bytes>;
+}
+
 pub(crate) struct NodeService {
+    pub(crate) tokens: Option<Arc<dyn TokenHandler>>,
     pub(crate) handler: Arc<dyn NodeHandler>,
     /// This node's own.
     pub(crate) key: KeyPin,
@@ -246,6 +254,19 @@ impl Node for NodeService {
         let kept = self.handler.keep_audit(from, request.into_inner()).await;
         let kept_bytes = kept.map_err(Status::failed_precondition)?;
         Ok(Response::new(pb::KeepAuditReply { kept_bytes }))
+    }
+
+    async fn ask_token(
+        &self,
+        request: Request<pb::AskTokenRequest>,
+    ) -> Result<Response<pb::AskTokenReply>, Status> {
+        let refused = || Status::failed_precondition("no token is asked this here");
+        let tokens = self.tokens.as_ref().ok_or_else(refused)?;
+        let answer = tokens
+            .ask(request.into_inner().question)
+            .await
+            .ok_or_else(refused)?;
+        Ok(Response::new(pb::AskTokenReply { answer }))
     }
 
     async fn introduce(

@@ -29,6 +29,8 @@ pub(crate) enum Lane {
     Snapshot,
     /// Forwarded writes, read confirmations, clocks, Region messages, announcements.
     Calls,
+    /// Questions to tokens, which may hang.
+    Tokens,
     /// Admission of nodes that start: not held up by what failed while they were away.
     Admission,
 }

@@ -14,7 +14,7 @@ use crate::{
         MAX_ADMIN_MESSAGE_BYTES, MAX_RAFT_MESSAGE_BYTES, MAX_REGION_MESSAGE_BYTES, MOST_HANDSHAKES,
         STREAMS_PER_CONNECTION,
     },
-    node_service::{NodeHandler, NodeService},
+    node_service::{NodeHandler, NodeService, TokenHandler},
     proto::{
         admin::admin_server::AdminServer,
         raft::{node_server::NodeServer, raft_server::RaftServer},
@@ -59,6 +59,8 @@ pub struct Services {
     pub snapshots: SnapshotInbox,
     /// Answers other nodes of the Region.
     pub node: Arc<dyn NodeHandler>,
+    /// Asks tokens for them.
+    pub tokens: Option<Arc<dyn TokenHandler>>,
     /// Takes messages of other Regions.
     pub region: Arc<dyn RegionHandler>,
     /// Answers operators.
@@ -244,10 +246,15 @@ impl Dispatch {
             snapshots,
             node,
             region,
+            tokens,
             admin,
         } = services;
         let raft = RaftServer::new(RaftService::new(raft, positions, snapshots));
-        let node = NodeService { handler: node, key };
+        let node = NodeService {
+            tokens,
+            handler: node,
+            key,
+        };
         Self {
             access_check,
             raft: raft.max_decoding_message_size(MAX_RAFT_MESSAGE_BYTES),

@@ -60,6 +60,8 @@ pub struct NodeView {
     pub root_keys: Vec<String>,
     /// The newest root key in the node's file; empty on a witness.
     pub own_root_key: String,
+    /// The labels of the PKCS#11 tokens that open that file.
+    pub root_key_tokens: Vec<String>,
     /// The public halves of the keys in the node's signing key file.
     pub signing_keys: Vec<String>,
     /// The one by which the other Regions know this one.
@@ -354,6 +356,7 @@ fn view(status: messages::NodeStatus) -> NodeView {
             .collect(),
         root_keys: status.root_keys,
         own_root_key: status.own_root_key,
+        root_key_tokens: status.root_key_tokens,
         signing_keys: status.signing_keys,
         signing_key: status.known_signing_key,
         identity: IdentityView {

@@ -6,8 +6,6 @@ use futures::future::LocalBoxFuture;
 use meridian_agent::commands as agent;
 use meridian_files::commands;
 use meridian_kubernetes::plugin;
-use meridian_local::say;
-use serde_json::json;
 use std::{
     io::{self, IsTerminal},
     process::ExitCode,
@@ -15,6 +13,7 @@ use std::{
 
 use crate::{
     aws, backup, cert, failure::Failure, init, logging::LogLevels, operate, restore, server,
+    version,
 };
 
 /// Meridian: a self-hosted, multi-Region key management service that speaks the AWS KMS API.
@@ -113,12 +112,11 @@ enum Command {
         shell: Shell,
     },
     /// Print the version.
-    #[command(after_help = "Examples:\n  meridian version --json")]
-    Version {
-        /// Print JSON.
-        #[arg(long)]
-        json: bool,
-    },
+    #[command(after_help = "Examples:\n  meridian version --json\n  meridian version --crypto")]
+    Version(version::VersionArgs),
+    /// Hold a PKCS#11 module for the process that has started this one.
+    #[command(name = kms_pkcs11::MODULE_COMMAND, hide = true)]
+    Pkcs11Module,
 }
 
 /// Runs the program; the exit code is 0, 1 for a failure, 2 for a wrong command line.
@@ -144,11 +142,12 @@ fn execute(command: Command) -> Result<(), Failure> {
             clap_complete::generate(shell, &mut Cli::command(), "meridian", &mut io::stdout());
             Ok(())
         }
-        Command::Version { json } => {
-            let version = env!("CARGO_PKG_VERSION");
-            let answer = json!({ "version": version });
-            say::answer(json, &answer, || say!("meridian {version}"));
+        Command::Version(args) => {
+            version::run(&args);
             Ok(())
+        }
+        Command::Pkcs11Module => {
+            kms_pkcs11::serve_module().map_err(|error| Failure::Server(error.into()))
         }
         // From here on standard output is the answer, which may be JSON: warnings go to standard
         // error.
@@ -205,7 +204,8 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         Command::Server(_)
         | Command::Init(_)
         | Command::Completions { .. }
-        | Command::Version { .. } => Box::pin(async { Ok(()) }),
+        | Command::Pkcs11Module
+        | Command::Version(_) => Box::pin(async { Ok(()) }),
     }
 }
 

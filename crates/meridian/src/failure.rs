@@ -32,6 +32,9 @@ pub enum Failure {
     /// The console finds no access key file or no address.
     #[error("the console cannot call KMS: {0}")]
     Console(String),
+    /// `root-key unlock` with tokens.
+    #[error("nodes ask their tokens themselves: put [[root_key.token]] into their configuration")]
+    TokensOfNodes,
     /// The filter of `--log` does not parse.
     #[error("`{filter}` is no log filter: {error}")]
     LogFilter {

@@ -15,3 +15,5 @@ pub mod opener;
 pub mod operate;
 pub mod restore;
 pub mod server;
+mod toml_file;
+mod version;

@@ -1,17 +1,20 @@
-//! What opens a sealed root key file: a passphrase from a file or typed at a terminal, or shares.
+//! What opens a sealed root key file: a passphrase from a file or typed at a terminal, shares, or a
+//! PKCS#11 token.
 
 use clap::Args;
-use kms_rootkey::{FileProvider, Opener, WrittenShare};
+use kms_node::{config::RootTokenConfig, root_tokens};
+use kms_rootkey::{FileProvider, Opener, RootKeyError, WrittenShare};
 use kms_transport::read_secret;
 use meridian_local::error::cannot_create;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use serde::Deserialize;
 use std::{
     io::{self, BufRead, IsTerminal},
     path::PathBuf,
 };
 use zeroize::Zeroizing;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, toml_file};
 
 /// How to open a root key file that is sealed.
 #[derive(Debug, Clone, Default, Args)]
@@ -22,19 +25,26 @@ pub struct OpenerArgs {
     /// A file with a share of the root key; repeat it for as many as are needed.
     #[arg(long = "share", value_name = "FILE")]
     shares: Vec<PathBuf>,
+    /// A node's configuration, or any file with [[root_key.token]] entries, whose tokens open it.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["shares", "passphrase_file"])]
+    tokens: Option<PathBuf>,
 }
 
 impl OpenerArgs {
     /// The file, open if that takes anything.
     pub fn open(&self, file: FileProvider) -> Result<FileProvider, Failure> {
-        match file.is_sealed()? {
-            true => Ok(file.opened_by(&self.opener()?)?),
-            false => Ok(file),
+        match &self.tokens {
+            _ if !file.is_sealed()? => Ok(file),
+            Some(path) => Ok(root_tokens::open(&file, &read_tokens(path)?)?),
+            None => Ok(file.opened_by(&self.opener()?)?),
         }
     }
 
     /// The passphrase or the shares.
     pub fn opener(&self) -> Result<Opener, Failure> {
+        if self.tokens.is_some() {
+            return Err(Failure::TokensOfNodes);
+        }
         if self.shares.is_empty() {
             return Ok(Opener::Passphrase(match &self.passphrase_file {
                 Some(path) => read_passphrase(path)?,
@@ -48,6 +58,25 @@ impl OpenerArgs {
         });
         Ok(Opener::Shares(shares.collect::<Result<_, Failure>>()?))
     }
+}
+
+/// The [[root_key.token]] entries of a file, whatever else it has.
+pub fn read_tokens(path: &std::path::Path) -> Result<Vec<RootTokenConfig>, Failure> {
+    #[derive(Deserialize)]
+    struct File {
+        root_key: RootKey,
+    }
+    #[derive(Deserialize)]
+    struct RootKey {
+        token: Vec<RootTokenConfig>,
+    }
+    let file: File = toml_file::read(path).map_err(RootKeyError::Tokens)?;
+    let mut tokens = file.root_key.token;
+    // The same token twice would pass for two.
+    tokens.sort_by(|a, b| a.label.cmp(&b.label));
+    tokens.dedup_by(|a, b| a.label == b.label);
+    toml_file::resolve(path, tokens.iter_mut().flat_map(RootTokenConfig::paths));
+    Ok(tokens)
 }
 
 /// The one line of a file.

@@ -6,7 +6,10 @@ use futures::future::BoxFuture;
 use kms_node::{
     NodeConfig,
     backup::Location,
-    config::{ArchiveConfig, BackupConfig, Passphrase, TracesConfig},
+    config::{
+        ArchiveConfig, BackupConfig, HsmClusterConfig, Passphrase, RootTokenConfig, TracesConfig,
+        XksEndpointConfig,
+    },
     disturbance::{Disturbance, Disturbances},
     rates::RateMode,
     run_node,
@@ -16,7 +19,6 @@ use meridian_local::stdin::stdin_ended;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use std::{
     error::Error,
-    fs,
     io::{self, IsTerminal},
     net::SocketAddr,
     num::NonZeroU32,
@@ -25,7 +27,7 @@ use std::{
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
-use crate::{aws, disturbances, failure::Failure, logging::LogLevels, opener};
+use crate::{aws, disturbances, failure::Failure, logging::LogLevels, opener, toml_file};
 
 /// Examples of the command.
 pub const EXAMPLES: &str = "Examples:
@@ -83,6 +85,10 @@ pub struct ServerArgs {
     /// file.
     #[arg(long, value_name = "FILE", env = "MERIDIAN_ATTESTATION_ROOT")]
     pub attestation_root: Option<PathBuf>,
+    /// A file with [[hsm_cluster]] and [[xks_endpoint]] entries, for custom key stores; in addition
+    /// to those of the configuration.
+    #[arg(long, value_name = "FILE", env = "MERIDIAN_KEY_STORES")]
+    pub key_stores: Option<PathBuf>,
     /// A file with the passphrase that the root key is sealed for; overrides the file.
     #[arg(long, value_name = "FILE", env = "MERIDIAN_ROOT_KEY_PASSPHRASE_FILE")]
     pub root_key_passphrase_file: Option<PathBuf>,
@@ -173,6 +179,9 @@ pub async fn run(
     // flag leads around a rule such as that of loopback addresses for `[local]`.
     override_settings(&mut config, &args)?;
     override_backup(&mut config, &args)?;
+    if let Some(file) = &args.key_stores {
+        add_key_stores(&mut config, file)?;
+    }
     if let Some(dir) = &args.node_data_dir {
         config.data_dir.clone_from(dir);
     }
@@ -185,6 +194,14 @@ pub async fn run(
     config.listen.health = args.listen_health.or(config.listen.health);
     config.listen.cluster = args.listen_cluster.unwrap_or(config.listen.cluster);
     raise_descriptor_limit();
+    // A core file would have domain keys and PINs in it (F1), under a service manager or not.
+    setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: Some(0),
+            maximum: Some(0),
+        },
+    )?;
     // A file that may not grow is an error of the write, as a full disk is, and not the end of the
     // process by SIGXFSZ.
     let _caught = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()))?;
@@ -210,6 +227,7 @@ fn set_passphrase(
     let given = given.map(Zeroizing::new);
     let is_asked_for = given.is_none()
         && root_key.passphrase_file.is_none()
+        && root_key.tokens.is_empty()
         && io::stdin().is_terminal()
         && FileProvider::new(&root_key.file).is_sealed()?;
     let passphrase = match is_asked_for {
@@ -350,12 +368,8 @@ fn override_backup(
 }
 
 pub(crate) fn read_config(path: &Path) -> Result<NodeConfig, Box<dyn Error + Send + Sync>> {
-    let text =
-        fs::read_to_string(path).map_err(|e| format!("cannot read `{}`: {e}", path.display()))?;
-    let mut config: NodeConfig =
-        // `message` does not quote the line, which may hold the secret of a credential (F1).
-        toml::from_str(&text).map_err(|e| format!("`{}`: {}", path.display(), e.message()))?;
-    resolve(&mut config, path.parent().unwrap_or(Path::new("")));
+    let mut config: NodeConfig = toml_file::read(path)?;
+    toml_file::resolve(path, paths(&mut config));
     config
         .check()
         .map_err(|e| format!("`{}`: {e}", path.display()))?;
@@ -366,8 +380,38 @@ pub(crate) fn read_config(path: &Path) -> Result<NodeConfig, Box<dyn Error + Sen
     Ok(config)
 }
 
-/// Paths are seen from the file that has them, so that a folder with everything in it may lie anywhere.
-fn resolve(config: &mut NodeConfig, home: &Path) {
+fn add_key_stores(config: &mut NodeConfig, path: &Path) -> Result<(), String> {
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct File {
+        hsm_cluster: Vec<HsmClusterConfig>,
+        xks_endpoint: Vec<XksEndpointConfig>,
+    }
+    let mut file: File = toml_file::read(path)?;
+    toml_file::resolve(
+        path,
+        key_store_paths(&mut file.hsm_cluster, &mut file.xks_endpoint),
+    );
+    config.hsm_clusters.extend(file.hsm_cluster);
+    config.xks_endpoints.extend(file.xks_endpoint);
+    Ok(())
+}
+
+fn key_store_paths<'a>(
+    clusters: &'a mut [HsmClusterConfig],
+    endpoints: &'a mut [XksEndpointConfig],
+) -> impl Iterator<Item = &'a mut PathBuf> {
+    let clusters = clusters
+        .iter_mut()
+        .flat_map(|one| [&mut one.module, &mut one.trust_anchor]);
+    let endpoints = endpoints
+        .iter_mut()
+        .flat_map(|one| [Some(&mut one.ca), one.cert.as_mut(), one.key.as_mut()]);
+    clusters.chain(endpoints.flatten())
+}
+
+/// Every file and folder that a configuration names.
+fn paths(config: &mut NodeConfig) -> impl Iterator<Item = &mut PathBuf> {
     let NodeConfig {
         data_dir,
         tls,
@@ -380,9 +424,20 @@ fn resolve(config: &mut NodeConfig, home: &Path) {
         backup,
         audit_archive,
         oidc_issuers,
+        hsm_clusters,
+        xks_endpoints,
+        xks_proxy,
         ..
     } = config;
-    let api = api_tls.iter_mut();
+    let (proxy_tls, tenants) = xks_proxy
+        .as_mut()
+        .map(|proxy| (&mut proxy.tls, &mut proxy.tenants))
+        .unzip();
+    let tenants = tenants
+        .into_iter()
+        .flatten()
+        .map(|tenant| &mut tenant.credentials);
+    let api = api_tls.iter_mut().chain(proxy_tls);
     let api = api.flat_map(|tls| {
         [&mut tls.cert, &mut tls.key]
             .into_iter()
@@ -390,7 +445,9 @@ fn resolve(config: &mut NodeConfig, home: &Path) {
     });
     let root_key = root_key.iter_mut();
     let root_key = root_key.flat_map(|root_key| {
-        std::iter::once(&mut root_key.file).chain(&mut root_key.passphrase_file)
+        std::iter::once(&mut root_key.file)
+            .chain(&mut root_key.passphrase_file)
+            .chain(root_key.tokens.iter_mut().flat_map(RootTokenConfig::paths))
     });
     let recovery_key = local.iter_mut().flat_map(|local| &mut local.recovery_key);
     let oidc = oidc_issuers.iter_mut();
@@ -400,9 +457,9 @@ fn resolve(config: &mut NodeConfig, home: &Path) {
         Location::Bucket { .. } => None,
     };
     let archive = audit_archive.iter_mut();
-    let archive = archive.filter_map(|archive| folder(&mut archive.to));
+    let archive = archive.filter_map(move |archive| folder(&mut archive.to));
     let backup = backup.iter_mut();
-    let backup = backup.flat_map(|backup| {
+    let backup = backup.flat_map(move |backup| {
         let folder = folder(&mut backup.to).into_iter();
         folder.chain(&mut backup.recipients)
     });
@@ -423,8 +480,8 @@ fn resolve(config: &mut NodeConfig, home: &Path) {
     .chain(oidc)
     .chain(backup)
     .chain(archive)
-    // A path that is absolute stays as it is.
-    .for_each(|path| *path = home.join(&*path));
+    .chain(tenants)
+    .chain(key_store_paths(hsm_clusters, xks_endpoints))
 }
 
 /// Takes up what can change while a node runs.

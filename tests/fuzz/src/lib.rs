@@ -20,6 +20,7 @@ mod raft_message;
 mod region_message;
 mod snapshot;
 mod token;
+mod xks_request;
 
 // The Region that decisions are measured with, so that there is one of them to keep up to date.
 #[allow(
@@ -63,6 +64,7 @@ pub const TARGETS: &[Target] = &[
     region_message::TARGET,
     snapshot::TARGET,
     token::TARGET,
+    xks_request::TARGET,
 ];
 
 type Failure = Box<dyn std::error::Error>;

@@ -61,9 +61,22 @@ const LAYERS: &[Layer] = &[
     // AWS takes the signatures that the API checks.
     layer("kms-client", &["kms-types", "kms-http"]),
     layer("kms-archive", &["kms-types", "kms-http", "kms-client"]),
+    layer("kms-pkcs11", &[]),
+    layer(
+        "kms-xks",
+        &[
+            "kms-types",
+            "kms-crypto",
+            "kms-ops",
+            "kms-http",
+            "kms-client",
+        ],
+    ),
     layer(
         "kms-node",
         &[
+            "kms-pkcs11",
+            "kms-xks",
             "kms-types",
             "kms-crypto",
             "kms-policy",
@@ -143,6 +156,7 @@ const LAYERS: &[Layer] = &[
             "kms-tlog",
             "kms-audit",
             "kms-transport",
+            "kms-pkcs11",
             "kms-rootkey",
             "kms-node",
             "meridian-local",
@@ -181,6 +195,7 @@ const LAYERS: &[Layer] = &[
 /// Libraries with a few homes only.
 const HOMES: &[(&str, &[&str])] = &[
     ("sled", &["kms-raft"]),
+    ("cryptoki", &["kms-pkcs11"]),
     (
         "openraft",
         &["kms-raft", "kms-transport", "kms-node", "kms-sim"],

@@ -80,6 +80,7 @@ impl From<&Error> for ApiError {
                 "CloudHsmClusterNotFoundException",
                 format!("The AWS CloudHSM cluster {cluster} does not exist."),
             ),
+            Error::KeyStore(error) => error.into(),
             Error::LimitExceeded(quota) => {
                 Self::client("LimitExceededException", quota_text(quota))
             }
@@ -324,7 +325,9 @@ fn import_text(arn: &KeyArn, fault: &ImportFault) -> String {
 fn quota_text(quota: &Quota) -> String {
     match quota {
         Quota::Keys { used, limit } => {
-            format!("Key quota for this account in this region is {limit} but the current usage is {used}.")
+            format!(
+                "Key quota for this account in this region is {limit} but the current usage is {used}."
+            )
         }
         Quota::Aliases { used, limit } => {
             format!(
@@ -336,16 +339,18 @@ fn quota_text(quota: &Quota) -> String {
                 "Grants per key quota for this account in this region is {limit}, current usage is {used}."
             )
         }
-        Quota::Policy { length_bytes, most_bytes } => {
+        Quota::Policy {
+            length_bytes,
+            most_bytes,
+        } => {
             format!(
                 "The key policy has {length_bytes} bytes, which is more than the limit of {most_bytes} bytes."
             )
         }
         // CreateCustomKeyStore has no error for "not supported". A limit of 0 is as true, and
         // clients know the code.
-        Quota::ExternalKeyStores => {
-            "External key stores quota for this account in this region is 0: external key stores are not supported."
-                .into()
+        Quota::KeyStoresBeforeUpgrade => {
+            "Custom key stores quota in this region is 0 until `meridian region upgrade`.".into()
         }
         Quota::OnDemandRotations { arn } => format!(
             "The on-demand rotations limit has been reached for the given keyId. No more on-demand rotations can be \

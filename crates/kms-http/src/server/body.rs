@@ -70,7 +70,7 @@ impl Buffer {
 
 /// The longest body that the call may have which the head names. Only policies and attestation
 /// documents are long.
-fn most_bytes(head: &Parts, api: Api) -> usize {
+pub(super) fn most_bytes(head: &Parts, api: Api) -> usize {
     let operation = match api {
         Api::Kms => target::operation(&head.headers).ok(),
         Api::Iam => return MAX_REQUEST_BYTES,
@@ -101,11 +101,10 @@ fn most_bytes(head: &Parts, api: Api) -> usize {
 pub(super) async fn read<B: Body<Data = Bytes> + Unpin>(
     budget: &Budget,
     slot: &Slot,
-    (head, api): (&Parts, Api),
+    most: usize,
     body: B,
     limit: Duration,
 ) -> Result<Result<Held, TransportError>, Disconnected> {
-    let most = most_bytes(head, api);
     // HTTP/2 need not state a length. Such a body may become as long as any (H1).
     let stated = body.size_hint().upper();
     let room = stated.map_or(most, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));

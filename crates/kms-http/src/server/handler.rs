@@ -136,7 +136,8 @@ async fn api<B: Body<Data = Bytes> + Unpin>(
     let (head, body) = request.into_parts();
     let api = claimed_api(&head);
     // The whole body comes first: the signature covers its hash.
-    let body = body::read(&calls.bodies, slot, (&head, api), body, calls.body_timeout).await?;
+    let most = body::most_bytes(&head, api);
+    let body = body::read(&calls.bodies, slot, most, body, calls.body_timeout).await?;
     let body = match body {
         Ok(body) => body,
         Err(error) => {
@@ -454,7 +455,7 @@ async fn refuse(
     }
 }
 
-fn origin<B>(
+pub(super) fn origin<B>(
     request: &Request<B>,
     client: &Client,
     proxies: &TrustedProxies,
@@ -566,7 +567,10 @@ fn finish(mut response: Response<Full<Bytes>>, id: RequestId) -> Response<Full<B
 
 /// An answer to a body that was not read ends an HTTP/1.1 connection; in HTTP/2 it ends only its
 /// stream.
-fn closing(mut response: Response<Full<Bytes>>, version: Version) -> Response<Full<Bytes>> {
+pub(super) fn closing(
+    mut response: Response<Full<Bytes>>,
+    version: Version,
+) -> Response<Full<Bytes>> {
     if version < Version::HTTP_2 {
         response
             .headers_mut()

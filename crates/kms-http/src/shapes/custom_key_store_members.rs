@@ -1,40 +1,36 @@
-//! The members that CreateCustomKeyStore and UpdateCustomKeyStore share. Only their form is
-//! checked.
+//! The members that CreateCustomKeyStore and UpdateCustomKeyStore share.
+
+use kms_ops::key_stores::{StoreMembers, XksCredential};
+use kms_types::XksProxyConnectivity;
+use zeroize::Zeroizing;
 
 use crate::validate::{Members, SerializationError, Text};
 
-/// How an external key store would be reached.
-pub(super) struct XksProxy {
-    given: bool,
+pub(super) fn read(members: &mut Members<'_>) -> Result<StoreMembers, SerializationError> {
+    Ok(StoreMembers {
+        cluster_id: members.text("CloudHsmClusterId", &Text::CLOUD_HSM_CLUSTER_ID)?,
+        password: members
+            .text("KeyStorePassword", &Text::KEY_STORE_PASSWORD)?
+            .map(Zeroizing::new),
+        endpoint: members.text("XksProxyUriEndpoint", &Text::XKS_URI_ENDPOINT)?,
+        path: members.text("XksProxyUriPath", &Text::XKS_URI_PATH)?,
+        vpc_service: members.text(
+            "XksProxyVpcEndpointServiceName",
+            &Text::XKS_VPC_SERVICE_NAME,
+        )?,
+        vpc_service_owner: members
+            .text("XksProxyVpcEndpointServiceOwner", &Text::ACCOUNT_ID)?
+            .and_then(|digits| digits.parse().ok()),
+        credential: members.object("XksProxyAuthenticationCredential", credential)?,
+        connectivity: members.choice("XksProxyConnectivity", XksProxyConnectivity::ALL)?,
+    })
 }
 
-impl XksProxy {
-    pub(super) fn read(members: &mut Members<'_>) -> Result<Self, SerializationError> {
-        let texts = [
-            members.text("XksProxyUriEndpoint", &Text::XKS_URI_ENDPOINT)?,
-            members.text("XksProxyUriPath", &Text::XKS_URI_PATH)?,
-            members.text(
-                "XksProxyVpcEndpointServiceName",
-                &Text::XKS_VPC_SERVICE_NAME,
-            )?,
-            members.text("XksProxyVpcEndpointServiceOwner", &Text::ACCOUNT_ID)?,
-        ];
-        let credential = members.object("XksProxyAuthenticationCredential", |inner| {
-            inner.required_text("AccessKeyId", &Text::XKS_ACCESS_KEY_ID)?;
-            inner.required_text("RawSecretAccessKey", &Text::XKS_SECRET_ACCESS_KEY)?;
-            Ok(())
-        })?;
-        let connectivity = members.choice(
-            "XksProxyConnectivity",
-            &["PUBLIC_ENDPOINT", "VPC_ENDPOINT_SERVICE"],
-        )?;
-        let given =
-            texts.iter().any(Option::is_some) || credential.is_some() || connectivity.is_some();
-        Ok(Self { given })
-    }
-
-    /// True when any of the members was given.
-    pub(super) fn is_given(&self) -> bool {
-        self.given
-    }
+fn credential(members: &mut Members<'_>) -> Result<XksCredential, SerializationError> {
+    Ok(XksCredential {
+        access_key_id: members.required_text("AccessKeyId", &Text::XKS_ACCESS_KEY_ID)?,
+        secret: members
+            .required_text("RawSecretAccessKey", &Text::XKS_SECRET_ACCESS_KEY)?
+            .into(),
+    })
 }

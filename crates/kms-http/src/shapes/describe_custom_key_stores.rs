@@ -1,11 +1,14 @@
 //! [KMS:DescribeCustomKeyStores]
 
-use kms_ops::describe_custom_key_stores::{Request, Response};
-use serde_json::{Value, json};
+use kms_ops::{
+    Backend, KeyStore, XksProxy,
+    describe_custom_key_stores::{Request, Response},
+};
+use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, page},
+    entries::{Answer, page, time},
 };
 use crate::validate::{Members, Text};
 
@@ -23,8 +26,51 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
 
 pub(super) fn render(response: &Response) -> Value {
     Answer::default()
-        // There are none, and none can be made.
-        .with("CustomKeyStores", json!([]))
+        .with(
+            "CustomKeyStores",
+            response
+                .custom_key_stores
+                .iter()
+                .map(entry)
+                .collect::<Value>(),
+        )
         .with_page(response.truncated, response.next_marker.as_deref())
+        .done()
+}
+
+fn entry(store: &KeyStore) -> Value {
+    let answer = Answer::default()
+        .with_text("CustomKeyStoreId", &store.id)
+        .with_text("CustomKeyStoreName", &store.name)
+        .with_text("CustomKeyStoreType", &store.backend.kind())
+        .with_text("ConnectionState", &store.state)
+        .with_some("ConnectionErrorCode", store.error.map(|code| code.as_str()))
+        .with("CreationDate", time(store.created_at));
+    match &store.backend {
+        Backend::Cluster { id, trust_anchor } => answer
+            .with_text("CloudHsmClusterId", id)
+            .with_text("TrustAnchorCertificate", trust_anchor)
+            .done(),
+        Backend::Proxy(proxy) => answer
+            .with("XksProxyConfiguration", configuration(proxy))
+            .done(),
+    }
+}
+
+fn configuration(proxy: &XksProxy) -> Value {
+    let service = proxy.vpc_service.as_ref();
+    Answer::default()
+        .with_text("Connectivity", &proxy.connectivity())
+        .with_text("AccessKeyId", &proxy.access_key_id)
+        .with_text("UriEndpoint", &proxy.endpoint)
+        .with_text("UriPath", &proxy.path)
+        .with_some(
+            "VpcEndpointServiceName",
+            service.map(|service| service.name.as_str()),
+        )
+        .with_some(
+            "VpcEndpointServiceOwner",
+            service.map(|service| service.owner.to_string()),
+        )
         .done()
 }

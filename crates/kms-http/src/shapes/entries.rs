@@ -175,6 +175,8 @@ pub(super) fn tag_list(tags: &[Tag]) -> Value {
 
 /// `KeyMetadata`, with the presence rules of its optional members.
 pub(super) fn key_metadata(key: &KeyMetadata) -> Value {
+    let store = key.key_store.as_ref();
+    let external_key = store.and_then(|store| store.xks_key_id.as_ref());
     Answer::default()
         .with_text("AWSAccountId", &key.aws_account_id)
         .with_text("KeyId", &key.key_id)
@@ -186,6 +188,15 @@ pub(super) fn key_metadata(key: &KeyMetadata) -> Value {
         .with_text("KeyState", &key.key_state)
         .with_some("DeletionDate", key.deletion_date.map(time))
         .with_text("Origin", &key.origin)
+        .with_some("CustomKeyStoreId", store.map(|store| store.id.as_str()))
+        .with_some(
+            "CloudHsmClusterId",
+            store.and_then(|store| store.cluster_id.as_deref()),
+        )
+        .with_some(
+            "XksKeyConfiguration",
+            external_key.map(|id| json!({ "Id": id })),
+        )
         .with_text("KeyManager", &key.key_manager)
         // The deprecated name repeats the spec (section 2.5).
         .with_text("CustomerMasterKeySpec", &key.key_spec)

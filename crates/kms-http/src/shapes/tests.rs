@@ -420,6 +420,7 @@ fn metadata(key_state: KeyState) -> KeyMetadata {
         key_state,
         deletion_date: (key_state == KeyState::PendingDeletion)
             .then(|| Timestamp::from_millis(1_609_193_147_831)),
+        key_store: None,
         origin: KeyOrigin::AwsKms,
         key_manager: CustomerKeyManager::Customer,
         key_spec: KeySpec::SymmetricDefault,
@@ -622,7 +623,7 @@ fn responses() -> Vec<(&'static str, Response)> {
             generate_data_key_without_plaintext::Response {
                 ciphertext_blob: vec![0],
                 key_id: arn(),
-                key_material_id: material(),
+                key_material_id: Some(material()),
             }
             .into(),
         ),
@@ -669,6 +670,7 @@ fn responses() -> Vec<(&'static str, Response)> {
         (
             "describe_custom_key_stores",
             describe_custom_key_stores::Response {
+                custom_key_stores: Vec::new(),
                 truncated: false,
                 next_marker: None,
             }

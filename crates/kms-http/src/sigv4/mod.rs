@@ -29,7 +29,7 @@ pub(crate) use claim::is_signed;
 pub use credential::{Credential, Credentials, Validity};
 pub use error::SignatureError;
 pub use sign::{SigningContext, presign_request, sign_request};
-pub use verify::{Authenticator, IamScopes};
+pub use verify::{Authenticator, IamScopes, verify_for_service};
 
 /// The only signature algorithm that is spoken here.
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -82,6 +82,5 @@ impl Api {
 
 /// Lower-case hex of the SHA-256 of `bytes`.
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
-    use sha2::Digest;
-    hex::encode(sha2::Sha256::digest(bytes))
+    hex::encode(kms_crypto::sha256(&[bytes]))
 }

@@ -11,7 +11,7 @@ use super::{
     credential::Validity,
     scope::Scope,
     service_caller, sha256_hex,
-    sign::header_list,
+    sign::{header_list, request_key},
     signing_key::SigningKeyCache,
 };
 
@@ -37,10 +37,10 @@ pub enum IamScopes {
 
 /// A request that is well-formed as far as its signature goes, and not verified yet.
 #[derive(Debug)]
-pub(crate) struct Unverified<'a> {
+pub(crate) struct Unverified<'a, A = Api> {
     head: &'a Parts,
     claim: Claim,
-    api: Api,
+    api: A,
     time: RequestTime,
     token: Option<String>,
     string_to_sign: String,
@@ -94,40 +94,7 @@ impl Authenticator {
         head: &'a Parts,
         body: &[u8],
     ) -> Result<Unverified<'a>, SignatureError> {
-        // Of several errors the client sees the first in this order; docs/compatibility.md lists
-        // it.
-        let claim = Claim::read(head)?;
-        let headers = covered_headers(head)?;
-        check_signed_headers(&claim, &headers)?;
-        let time = request_time(&claim, &headers)?;
-        let api = self.check_scope(&claim.scope, &time.text)?;
-        let payload = payload_sha256(&head.headers, body)?;
-        let token = session_token(&claim, &head.headers)?;
-        let query = match &claim.form {
-            Form::Header => head.uri.query().unwrap_or_default(),
-            Form::Query(presigned) => &presigned.covered_query,
-        };
-        let canonical = Canonical {
-            method: head.method.as_str(),
-            path: head.uri.path(),
-            query,
-            headers,
-            path_form: PathForm::Normalized,
-        };
-        let names: Vec<&str> = claim.signed_headers.iter().map(String::as_str).collect();
-        let string_to_sign = string_to_sign(
-            &time.text,
-            &claim.scope,
-            &canonical.request(&names, &payload),
-        );
-        Ok(Unverified {
-            head,
-            claim,
-            api,
-            time,
-            token,
-            string_to_sign,
-        })
+        Unverified::read(head, body, |scope| self.check_scope(scope))
     }
 
     /// The rest: time, credential, signature, and what a service says about itself.
@@ -153,18 +120,12 @@ impl Authenticator {
         ))
     }
 
-    fn check_scope(&self, scope: &Scope, time: &str) -> Result<Api, SignatureError> {
+    fn check_scope(&self, scope: &Scope) -> Result<Api, SignatureError> {
         let api = Api::named(&scope.service).ok_or(SignatureError::Service)?;
         let own = scope.region == self.region.as_str();
         let usual = scope.region == Api::GLOBAL_REGION || self.iam_scopes == IamScopes::Any;
         if !(own || api == Api::Iam && usual) {
             return Err(SignatureError::Region);
-        }
-        if !time.starts_with(&scope.date) {
-            return Err(SignatureError::ScopeDate {
-                scope: scope.date.clone(),
-                request: time.into(),
-            });
         }
         Ok(api)
     }
@@ -199,7 +160,82 @@ impl Authenticator {
     }
 }
 
-impl Unverified<'_> {
+/// Checks a request of another protocol, with credentials of its own, that is signed in its header
+/// for `service` in any Region; the access key id that has signed it.
+pub fn verify_for_service<'s>(
+    head: &Parts,
+    body: &[u8],
+    service: &str,
+    now: Timestamp,
+    secret_of: impl FnOnce(&str) -> Option<&'s str>,
+) -> Result<String, SignatureError> {
+    let is_for_service = |scope: &Scope| {
+        (scope.service == service)
+            .then_some(())
+            .ok_or(SignatureError::Service)
+    };
+    let request = Unverified::read(head, body, is_for_service)?;
+    let claim = &request.claim;
+    let Form::Header = claim.form else {
+        return Err(SignatureError::CredentialForm);
+    };
+    request.check_window(now)?;
+    let secret = secret_of(&claim.access_key_id).ok_or(SignatureError::UnknownCredential)?;
+    let expected = request_key(secret, &claim.scope).sign(&request.string_to_sign);
+    match bool::from(expected.ct_eq(&claim.signature)) {
+        true => Ok(request.claim.access_key_id),
+        false => Err(SignatureError::Mismatch),
+    }
+}
+
+impl<'a, A> Unverified<'a, A> {
+    fn read(
+        head: &'a Parts,
+        body: &[u8],
+        check_scope: impl FnOnce(&Scope) -> Result<A, SignatureError>,
+    ) -> Result<Self, SignatureError> {
+        // Of several errors the client sees the first in this order; docs/compatibility.md lists
+        // it.
+        let claim = Claim::read(head)?;
+        let headers = covered_headers(head)?;
+        check_signed_headers(&claim, &headers)?;
+        let time = request_time(&claim, &headers)?;
+        let api = check_scope(&claim.scope)?;
+        if !time.text.starts_with(&claim.scope.date) {
+            return Err(SignatureError::ScopeDate {
+                scope: claim.scope.date,
+                request: time.text,
+            });
+        }
+        let payload = payload_sha256(&head.headers, body)?;
+        let token = session_token(&claim, &head.headers)?;
+        let query = match &claim.form {
+            Form::Header => head.uri.query().unwrap_or_default(),
+            Form::Query(presigned) => &presigned.covered_query,
+        };
+        let canonical = Canonical {
+            method: head.method.as_str(),
+            path: head.uri.path(),
+            query,
+            headers,
+            path_form: PathForm::Normalized,
+        };
+        let names: Vec<&str> = claim.signed_headers.iter().map(String::as_str).collect();
+        let string_to_sign = string_to_sign(
+            &time.text,
+            &claim.scope,
+            &canonical.request(&names, &payload),
+        );
+        Ok(Self {
+            head,
+            claim,
+            api,
+            time,
+            token,
+            string_to_sign,
+        })
+    }
+
     /// Five minutes either way; a presigned request ends when it says.
     fn check_window(&self, now: Timestamp) -> Result<(), SignatureError> {
         let request = self.time.stamp;

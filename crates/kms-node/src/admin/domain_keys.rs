@@ -157,7 +157,9 @@ fn advice(key: &Key, since: Timestamp, region: &Region) -> Option<String> {
         (KeySpec::SymmetricDefault, KeyOrigin::AwsKms) => {
             format!("rotate it{elsewhere}: aws kms rotate-key-on-demand")
         }
-        (KeySpec::SymmetricDefault, _) => format!("import new material{elsewhere}, and rotate it"),
+        (KeySpec::SymmetricDefault, KeyOrigin::External) => {
+            format!("import new material{elsewhere}, and rotate it")
+        }
         _ => "put another key in its place: its material cannot be rotated".to_owned(),
     })
 }

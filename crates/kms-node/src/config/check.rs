@@ -3,7 +3,7 @@
 use kms_types::{AccountId, AliasName, NodeId, Region, limits::MAX_POLICY_BYTES};
 use std::{collections::BTreeSet, net::SocketAddr};
 
-use super::{NodeConfig, OidcIssuerEntry, Role, VoterEntry};
+use super::{NodeConfig, OidcIssuerEntry, Role, VoterEntry, key_stores::distinct};
 
 /// A configuration that contradicts itself.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,10 +75,14 @@ pub enum ConfigError {
     #[error("account {0} is the deployment's own: no credential may be of it")]
     ReservedAccount(AccountId),
     /// Clients without a certificate would get in by plain HTTP.
-    #[error(
-        "[api_tls] client_ca asks clients for certificates, and plain_http lets them in without"
-    )]
+    #[error("client_ca asks clients for certificates, and plain_http lets them in without")]
     PlainBesideCertificates,
+    /// Names that nobody is asked for.
+    #[error("client_names needs client_ca, the authority of these clients")]
+    NamesWithoutAuthority,
+    /// A token or a proxy that cannot be as it is described.
+    #[error("{0}")]
+    KeyStores(String),
     /// The identity home is no data Region.
     #[error("identity_home `{0}` is not a [[voter]] of role `data`")]
     IdentityHome(Region),
@@ -93,7 +97,30 @@ impl NodeConfig {
         self.check_credentials()?;
         self.check_identity_home()?;
         self.check_local()?;
+        self.check_key_stores().map_err(ConfigError::KeyStores)?;
+        let of_proxy = self.xks_proxy.iter().map(|proxy| &proxy.tls);
+        of_proxy.chain(&self.api_tls).try_for_each(check_clients)?;
         self.check_settings()
+    }
+
+    fn check_key_stores(&self) -> Result<(), String> {
+        let tokens = self.root_key.iter().flat_map(|root_key| &root_key.tokens);
+        distinct("[[root_key.token]]", tokens.map(|token| &token.label))?;
+        distinct(
+            "[[hsm_cluster]]",
+            self.hsm_clusters.iter().map(|one| &one.id),
+        )?;
+        distinct(
+            "[[xks_endpoint]]",
+            self.xks_endpoints.iter().map(|one| &one.uri),
+        )?;
+        self.hsm_clusters.iter().try_for_each(|one| one.check())?;
+        self.xks_endpoints.iter().try_for_each(|one| one.check())?;
+        match (&self.xks_proxy, self.role) {
+            (Some(_), Role::Witness) => Err("a witness holds no keys: remove [xks_proxy]".into()),
+            (Some(proxy), Role::Data) => proxy.check(),
+            (None, _) => Ok(()),
+        }
     }
 
     fn check_settings(&self) -> Result<(), ConfigError> {
@@ -102,11 +129,6 @@ impl NodeConfig {
         }
         if let Some(name) = self.request_rates.wrong_entry() {
             return Err(ConfigError::RequestRate(name.to_owned()));
-        }
-        let asks_and_lets_in =
-            |tls: &kms_http::tls::TlsFiles| tls.client_ca.is_some() && tls.plain_http;
-        if self.api_tls.as_ref().is_some_and(asks_and_lets_in) {
-            return Err(ConfigError::PlainBesideCertificates);
         }
         let is_name = |name: &&String| {
             !name.contains(['/', '.', ':'])
@@ -153,6 +175,7 @@ impl NodeConfig {
             Some(self.listen.cluster),
             self.listen.health,
             local.exit,
+            self.xks_proxy.as_ref().map(|proxy| proxy.listen),
         ];
         let own: Vec<String> = own
             .into_iter()
@@ -244,6 +267,14 @@ impl NodeConfig {
             (Some(home), false) => Err(ConfigError::IdentityHome(home.clone())),
             _ => Ok(()),
         }
+    }
+}
+
+fn check_clients(tls: &kms_http::tls::TlsFiles) -> Result<(), ConfigError> {
+    match &tls.client_ca {
+        Some(_) if tls.plain_http => Err(ConfigError::PlainBesideCertificates),
+        None if !tls.client_names.is_empty() => Err(ConfigError::NamesWithoutAuthority),
+        _ => Ok(()),
     }
 }
 

@@ -42,6 +42,7 @@ pub use wait::WaitTimedOut;
 
 use crate::clock::Clock;
 use access::HeardLists;
+use bytes::Bytes;
 use kms_audit::{Answer, Question};
 use kms_raft::{Applied, KeyPin, NodePositions, Raft};
 use kms_state::Proposal;
@@ -181,6 +182,21 @@ impl Group {
     /// How far this node has come, and what it remembers of the others.
     pub fn positions(&self) -> &Arc<NodePositions> {
         &self.core.positions
+    }
+
+    /// Has another node ask a PKCS#11 token; none without an answer.
+    pub(crate) async fn ask_token(
+        &self,
+        node: NodeId,
+        question: Bytes,
+        limit: Duration,
+    ) -> Option<Bytes> {
+        let peer = self.core.peer(node)?;
+        self.core
+            .client
+            .ask_token(node, &peer, question, limit)
+            .await
+            .ok()
     }
 
     /// Stops taking part. Open calls fail; nothing acknowledged is lost.

@@ -6,10 +6,12 @@
 use super::{
     Group, GroupParts, LEADER_CALL_TIMEOUT, PROPOSE_DEADLINE, RETRY_PAUSE, leader::Leader, rules,
 };
+use crate::entropy::OsEntropy;
 use kms_raft::{Peer, TypeConfig};
-use kms_state::{Outcome, Proposal};
+use kms_state::{Command, Origin, Outcome, Proposal};
 use kms_transport::{CallError, ForwardAnswer};
 use kms_types::NodeId;
+use kms_types::{Entropy, ProposalId};
 use openraft::error::{ClientWriteError, RaftError};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
@@ -42,6 +44,17 @@ impl Group {
         proposal: impl Into<Arc<Proposal>>,
     ) -> Result<Outcome, ProposeError> {
         self.propose_within(proposal, PROPOSE_DEADLINE).await
+    }
+
+    /// A proposal of the service itself, on this node.
+    pub(crate) fn own_proposal(&self, command: Command) -> Proposal {
+        let entropy: &mut dyn Entropy = &mut OsEntropy;
+        Proposal {
+            id: ProposalId::from_random(entropy.array()),
+            origin: Origin::Service { node: self.node() },
+            expect: None,
+            command,
+        }
     }
 
     /// As [`Group::propose`], with another deadline.

@@ -35,7 +35,7 @@ pub struct Found {
 impl Group {
     /// Asks every node of the Region.
     pub async fn search_audit(&self, question: &Question) -> Found {
-        let members = members(&self.core.raft.server_metrics().borrow_watched());
+        let members = self.member_ids();
         let asked = members.iter().map(|node| self.search_one(*node, question));
         let mut found = Found::default();
         for (node, answer) in members.iter().zip(join_all(asked).await) {
@@ -67,7 +67,7 @@ impl Group {
     /// Has another node keep a copy of a full file of this one: the next by its number that can.
     /// None where there is no other.
     pub async fn copy_audit_file(&self, file: &FullFile) -> io::Result<Option<NodeId>> {
-        let members = members(&self.core.raft.server_metrics().borrow_watched());
+        let members = self.member_ids();
         let own = self.core.node;
         let (before, after): (Vec<NodeId>, Vec<NodeId>) =
             members.into_iter().partition(|node| *node < own);
@@ -80,6 +80,11 @@ impl Group {
             }
         }
         failure.map_or(Ok(None), Err)
+    }
+
+    /// The nodes of this Region, in the order of their numbers.
+    pub fn member_ids(&self) -> Vec<NodeId> {
+        members(&self.core.raft.server_metrics().borrow_watched())
     }
 
     /// True for a node of this Region.

@@ -4,7 +4,7 @@
 use kms_archive::{Archive, ArchiveError};
 use kms_audit::{AuditLog, AuditOptions, Copies, Memory, Retention, Search};
 use kms_crypto::{CryptoError, RecoveryKey, SigningKey};
-use kms_http::tls::ApiTls;
+use kms_http::{ApiPort, ServerOptions, TrustedProxies, tls::ApiTls};
 use kms_ops::Settings;
 use kms_raft::{KeyPin, Storage, StorageOptions, Tuning, raft_config};
 use kms_state::{RegionClock, State};
@@ -35,12 +35,16 @@ use crate::{
     forwarded::ForwardedChanges,
     group::{Group, GroupParts, RegionInput},
     invitation::Invitation,
+    key_stores::CustomKeyStores,
     keyring::RegionKeyRing,
     readiness::Readiness,
     root_keys::{self, KeyFiles},
+    root_tokens::RootTokens,
     signing_keys::SigningKeys,
     space::Space,
+    tokens::Logins,
     traces::{Exporter, Traces},
+    xks_proxy::Tenant,
 };
 
 /// Messages of other Regions that may wait for the leader's machine; more are refused and resent by
@@ -84,6 +88,7 @@ impl Node {
             Some(address) => Some(listen(address, "health").await?),
             None => None,
         };
+        let xks_proxy = open_xks_proxy(&config).await?;
         let cluster = listen(config.listen.cluster, "cluster").await?;
         // What this node has written before, and whether the configuration fits it.
         let space = Space::of(&config.data_dir).map_err(|source| DataDirError::Io {
@@ -120,6 +125,7 @@ impl Node {
             api,
             api_tls,
             health,
+            xks_proxy,
             cluster,
             tls,
             snapshots,
@@ -133,11 +139,19 @@ impl Node {
             root_key: root_key.map(RwLock::new),
             signing_key: config.signing_key.clone(),
         };
+        let key_files = Arc::new(key_files);
+        let logins = Arc::new(Logins {
+            group: group.clone(),
+            refused_here: config.data_dir.join("refused-pins"),
+        });
+        let key_stores = CustomKeyStores::open(&config, keyring.clone(), logins.clone());
         let readiness = Readiness::new(group.clone(), space.clone(), keyring.clone());
         let node = Self {
             settings: Arc::new(settings),
             keyring,
-            key_files: Arc::new(key_files),
+            root_tokens: Arc::new(RootTokens::new(key_files.clone(), logins)),
+            key_files,
+            key_stores: Arc::new(key_stores.map_err(NodeError::KeyStores)?),
             invitation,
             readiness: Arc::new(readiness),
             space,
@@ -377,6 +391,22 @@ fn open_audit(config: &NodeConfig, space: &Space) -> Result<AuditLog, NodeError>
         ..AuditOptions::default()
     };
     Ok(AuditLog::open_with(dir, config.node, options)?)
+}
+
+async fn open_xks_proxy(config: &NodeConfig) -> Result<Option<(ApiPort, Vec<Tenant>)>, NodeError> {
+    let Some(proxy) = &config.xks_proxy else {
+        return Ok(None);
+    };
+    let failed = |why: String| NodeError::KeyStores(format!("[xks_proxy] {why}"));
+    let tenants: Result<_, _> = proxy.tenants.iter().map(Tenant::open).collect();
+    let tls = ApiTls::load(proxy.tls.clone()).await;
+    let port = ApiPort {
+        tls: Some(Arc::new(tls.map_err(|error| failed(error.to_string()))?)),
+        listener: listen(proxy.listen, "xks_proxy").await?,
+        options: ServerOptions::default(),
+        proxies: TrustedProxies::new(config.trusted_proxies.clone()),
+    };
+    Ok(Some((port, tenants.map_err(failed)?)))
 }
 
 async fn listen(address: SocketAddr, what: &'static str) -> Result<TcpListener, NodeError> {

@@ -1,6 +1,9 @@
 //! The tasks of a running node. Each runs until the node ends; one that ends before ends the node.
 
-use kms_http::{ApiPort, Authenticator, IamScopes, ServerOptions, TrustedProxies};
+use futures::future::OptionFuture;
+use kms_http::{
+    ApiPort, Authenticator, IamScopes, ServerOptions, TrustedProxies, server::serve_protocol,
+};
 use kms_transport::{Access, ClusterServer, KnownRegions, Services};
 use kms_types::Region;
 use std::{
@@ -37,6 +40,7 @@ use crate::{
     unidentified::UnidentifiedRefusals,
     usage,
     web_identity::OidcIssuers,
+    xks_proxy::XksProxy,
 };
 
 /// The tasks that run.
@@ -95,6 +99,7 @@ impl Node {
             api,
             api_tls,
             health,
+            xks_proxy,
             cluster,
             tls,
             snapshots,
@@ -146,6 +151,7 @@ impl Node {
             positions: self.group.positions().clone(),
             snapshots,
             node: Arc::new(self.group.clone()),
+            tokens: Some(self.key_stores.clusters.clone()),
             region: Arc::new(self.group.clone()),
             admin: Arc::new(self.admin(region.handle.clone(), configured, access_keys.clone())),
         };
@@ -210,12 +216,22 @@ impl Node {
             options: ServerOptions::default(),
             proxies: TrustedProxies::new(self.config.trusted_proxies.clone()),
         };
+        let xks_proxy = xks_proxy.map(|(port, tenants)| {
+            let service = service.clone();
+            let proxy = Arc::new(XksProxy { service, tenants });
+            tasks.add_endless(proxy.clone().follow());
+            if let Some(tls) = port.tls.clone() {
+                tasks.add_endless(tls.follow());
+            }
+            serve_protocol(port, proxy, ends.calls.clone().cancelled_owned())
+        });
         let end = ends.calls.clone().cancelled_owned();
         let all_end = ending.clone().cancelled_owned();
         // Dropped with the task, however it ends.
         let ended = ends.calls_ended.clone().drop_guard();
         tasks.add(async move {
-            kms_http::serve(port, service, auth, end).await;
+            let api = kms_http::serve(port, service, auth, end);
+            tokio::join!(api, OptionFuture::from(xks_proxy));
             drop(ended);
             // It ends before the others, and is no reason for them to.
             all_end.await;
@@ -238,6 +254,7 @@ impl Node {
         tasks.add_endless(run_group_news(self.group.clone()));
         tasks.add_endless(self.certificates.clone().follow());
         tasks.add_endless(self.key_files.clone().follow());
+        tasks.add_endless(self.root_tokens.clone().watch(self.config.clone()));
         let space = self.space.clone();
         tasks.add_endless(async move { space.run().await });
         let consensus = until_consensus_ends(self.group.clone(), tasks.ending.clone());
@@ -260,6 +277,7 @@ impl Node {
             settings: self.settings.clone(),
         };
         tasks.add_endless(rewrapping.run());
+        tasks.add_endless(self.key_stores.clone().upkeep());
         let audit_writer = AuditWriter {
             group: self.group.clone(),
             audit: self.audit.clone(),
@@ -315,6 +333,7 @@ impl Node {
         Admin {
             access_keys,
             key_files: self.key_files.clone(),
+            root_tokens: self.root_tokens.clone(),
             config: self.config.clone(),
             addresses,
             group: self.group.clone(),
@@ -331,6 +350,7 @@ impl Node {
         let unidentified = Arc::new(UnidentifiedRefusals::default());
         let calls = Arc::new(Calls::default());
         let metrics = Metrics {
+            root_tokens: self.root_tokens.clone(),
             group: self.group.clone(),
             region,
             readiness: self.readiness.clone(),
@@ -344,11 +364,14 @@ impl Node {
         Service {
             node: self.config.node,
             region: self.config.region.clone(),
-            decider: Arc::new(Decider::new(
-                self.group.clone(),
-                self.keyring.clone(),
-                self.settings.clone(),
-            )),
+            decider: Arc::new(
+                Decider::new(
+                    self.group.clone(),
+                    self.keyring.clone(),
+                    self.settings.clone(),
+                )
+                .with_key_stores(self.key_stores.clone()),
+            ),
             configured,
             opened: Arc::default(),
             issuers: Arc::new(OidcIssuers::new(&self.config.oidc_issuers)),

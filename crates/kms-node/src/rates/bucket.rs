@@ -3,13 +3,13 @@
 use tokio::time::Instant;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     tokens: f64,
     filled: Instant,
 }
 
 impl Bucket {
-    pub(super) fn full(rate: f64, now: Instant) -> Self {
+    pub(crate) fn full(rate: f64, now: Instant) -> Self {
         Self {
             tokens: capacity(rate),
             filled: now,
@@ -17,7 +17,7 @@ impl Bucket {
     }
 
     /// Takes a token if there is a whole one.
-    pub(super) fn take(&mut self, rate: f64, now: Instant) -> bool {
+    pub(crate) fn take(&mut self, rate: f64, now: Instant) -> bool {
         let passed = now.saturating_duration_since(self.filled).as_secs_f64();
         self.tokens = (self.tokens + passed * rate).min(capacity(rate));
         self.filled = now;

@@ -21,6 +21,8 @@ pub(crate) enum Class {
     MlKem,
     /// Data key pairs of one spec.
     Pair(Pair),
+    /// Whatever reaches one custom key store.
+    KeyStore,
     /// Reads of IAM.
     IamRead,
     /// Changes of IAM.
@@ -48,7 +50,8 @@ pub(crate) enum Pair {
 }
 
 /// Name, class and AWS's default per second.
-const GROUPS: [(&str, Class, f64); 17] = [
+const GROUPS: [(&str, Class, f64); 18] = [
+    ("custom_key_store", Class::KeyStore, 1_800.0),
     ("symmetric_cryptography", Class::Symmetric, 10_000.0),
     ("rsa_cryptography", Class::Rsa, 1_000.0),
     ("ecc_cryptography", Class::Ecc, 1_000.0),

@@ -87,7 +87,7 @@ fn detailed(
                 Some(key) => record
                     .request_parameters(replica_parameters(key))
                     .response_elements(
-                        json!({ "keyMetadata": kms_ops::key_metadata_elements(key, region) }),
+                        json!({ "keyMetadata": kms_ops::key_metadata_elements(state, key, region) }),
                     ),
                 // The replica is gone already: the record says what the event knows by itself.
                 None => record,

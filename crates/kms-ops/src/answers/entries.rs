@@ -10,7 +10,7 @@ use kms_types::{
 };
 use zeroize::Zeroizing;
 
-use crate::{Algorithms, decision::DecisionContext, grants::principal};
+use crate::{Algorithms, decision::DecisionContext, grants::principal, key_stores::KeyStoreFacts};
 
 /// A tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Secret {
     }
 }
 
-/// `KeyMetadata`, without the members of keys in custom key stores: there are none.
+/// `KeyMetadata`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyMetadata {
     /// The owner.
@@ -72,6 +72,8 @@ pub struct KeyMetadata {
     pub deletion_date: Option<Timestamp>,
     /// Origin.
     pub origin: KeyOrigin,
+    /// Of keys in custom key stores only.
+    pub key_store: Option<KeyStoreFacts>,
     /// Who manages the key.
     pub key_manager: CustomerKeyManager,
     /// Key spec; CustomerMasterKeySpec repeats it.

@@ -1,7 +1,7 @@
 //! What the audit record shows of a write's answer (section 12.1): selected members, never key
 //! material.
 
-use kms_state::Key;
+use kms_state::{Key, State};
 use kms_types::{AuditClass, KeyArn, Region, Timestamp};
 use serde_json::{Value, json};
 
@@ -44,8 +44,8 @@ pub(crate) fn of(response: &Response, key: Option<&KeyArn>) -> Option<Value> {
 }
 
 /// `keyMetadata` of a key as `region` shows it, for records of what the service did by itself.
-pub fn key_metadata_elements(key: &Key, region: &Region) -> Value {
-    metadata(&crate::keys::metadata::of(key, region))
+pub fn key_metadata_elements(view: &State, key: &Key, region: &Region) -> Value {
+    metadata(&crate::keys::metadata::of(view, key, region))
 }
 
 /// `keyMetadata` as CloudTrail spells it, odd first letter included.
@@ -60,6 +60,7 @@ fn metadata(m: &KeyMetadata) -> Value {
         "keyUsage": m.key_usage.as_str(),
         "keyState": m.key_state.as_str(),
         "origin": m.origin.as_str(),
+        "customKeyStoreId": m.key_store.as_ref().map(|store| &store.id),
         "keyManager": m.key_manager.as_str(),
         "keySpec": m.key_spec.as_str(),
         "customerMasterKeySpec": m.key_spec.as_str(),

@@ -3,7 +3,7 @@
 use kms_policy::{
     Context, Grants, Ground, Guarded, NoGrants, PolicySource, Target, Verdict, evaluate,
 };
-use kms_state::{GrantTerms, Key};
+use kms_state::{GrantTerms, Key, State};
 use kms_types::{Accounts, AliasArn, GrantId, KeyArn};
 use std::{marker::PhantomData, sync::Arc};
 
@@ -23,6 +23,7 @@ use crate::{
 /// view. Its state is not checked yet: [`check_state`](Self::check_state) leads on to the key.
 #[must_use]
 pub(crate) struct Authorized<'a, P> {
+    pub(super) view: &'a State,
     key: &'a Arc<Key>,
     arn: KeyArn,
     grant: Option<GrantId>,
@@ -188,6 +189,7 @@ fn authorize_with<'a, P: Permission>(
         .filter(|_| decision.verdict == Verdict::Allow(Ground::Grant))
         .map(|grant| grant.grant_id);
     Ok(Authorized {
+        view: context.view,
         key,
         arn,
         grant,
@@ -253,6 +255,7 @@ pub(crate) fn authorize_retirement<'a>(
     };
     match grants::may_retire(context.caller(), found) || by_account() {
         true => Ok(Authorized {
+            view: context.view,
             key,
             arn,
             grant: Some(grant),

@@ -7,7 +7,7 @@
 //! checks between the two stands between the two calls.
 
 use kms_policy::Context;
-use kms_state::{Expectation, Key, State};
+use kms_state::{Expectation, InStore, Key, State};
 use kms_types::{GrantId, KeyArn};
 use std::marker::PhantomData;
 
@@ -27,6 +27,7 @@ use crate::{
 #[must_use]
 pub(crate) struct Usable<'a, P> {
     key: &'a Key,
+    store: Option<InStore<'a>>,
     arn: KeyArn,
     grant: Option<GrantId>,
     permission: PhantomData<P>,
@@ -47,10 +48,12 @@ pub(crate) fn usable<'a, P: Permission>(
 impl<'a, P: Permission> Authorized<'a, P> {
     /// Section 3: refuses the operation when the key's state does.
     pub(crate) fn check_state(self) -> Result<Usable<'a, P>, Error> {
+        let view = self.view;
         let (key, arn, grant) = self.into_parts();
-        key_states::check(P::OPERATION, key.state(&arn.region), &arn)?;
+        key_states::check(P::OPERATION, view.key_state(key, &arn.region), &arn)?;
         Ok(Usable {
             key,
+            store: view.store_of(key),
             arn,
             grant,
             permission: PhantomData,
@@ -73,6 +76,7 @@ impl<'a> Usable<'a, Identities> {
         };
         Some(Self {
             key,
+            store: None,
             arn,
             grant: None,
             permission: PhantomData,
@@ -83,6 +87,11 @@ impl<'a> Usable<'a, Identities> {
 impl<'a, P> Usable<'a, P> {
     pub(crate) fn key(&self) -> &'a Key {
         self.key
+    }
+
+    /// Where it lies, if in a custom key store.
+    pub(crate) fn store(&self) -> Option<InStore<'a>> {
+        self.store
     }
 
     pub(crate) fn arn(&self) -> &KeyArn {

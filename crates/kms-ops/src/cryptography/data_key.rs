@@ -1,15 +1,19 @@
 //! Data keys: random bytes, given out in the clear, under a KMS key, or both (section 4.7).
 
-use kms_types::{DataKeySpec, EncryptionContext, MaterialId, limits};
+use kms_types::{DataKeySpec, EncryptionAlgorithm, EncryptionContext, MaterialId, limits};
 use zeroize::Zeroizing;
 
-use crate::{Env, Error, authorization::usable::Usable, cryptography::material};
+use crate::{
+    Env, Error,
+    authorization::usable::Usable,
+    cryptography::encryption::{self, Sealed},
+};
 
 /// A data key and its blob, as Encrypt would make it.
 pub(crate) struct DataKey {
     pub(crate) plaintext: Zeroizing<Vec<u8>>,
     pub(crate) blob: Vec<u8>,
-    pub(crate) material: MaterialId,
+    pub(crate) material: Option<MaterialId>,
 }
 
 /// Exactly one of the two members says how long the key is.
@@ -52,7 +56,9 @@ pub(crate) fn make<P>(
     env: &mut Env<'_>,
 ) -> Result<DataKey, Error> {
     let plaintext = random(env, length_bytes);
-    let (material, blob) = material::seal(env, key, encryption_context, &plaintext)?;
+    let algorithm = EncryptionAlgorithm::SymmetricDefault;
+    let Sealed { blob, material } =
+        encryption::seal(env, key, algorithm, encryption_context, &plaintext)?;
     Ok(DataKey {
         plaintext,
         blob,

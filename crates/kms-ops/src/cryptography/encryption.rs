@@ -5,7 +5,7 @@ use kms_crypto::rsa_oaep;
 use kms_types::{EncryptionAlgorithm, EncryptionContext, MaterialId};
 use zeroize::Zeroizing;
 
-use crate::{Env, Error, authorization::usable::Usable, cryptography::material};
+use crate::{Env, Error, authorization::usable::Usable, cryptography::material, key_stores};
 
 /// A ciphertext, and the material that made it where the API tells it: of symmetric keys.
 pub(crate) struct Sealed {
@@ -21,6 +21,13 @@ pub(crate) fn seal<P>(
     encryption_context: &EncryptionContext,
     plaintext: &[u8],
 ) -> Result<Sealed, Error> {
+    if let Some(at) = key.store() {
+        let blob = key_stores::keys::seal(env, key, at, encryption_context, plaintext)?;
+        return Ok(Sealed {
+            blob,
+            material: None,
+        });
+    }
     if algorithm == EncryptionAlgorithm::SymmetricDefault {
         let (material, blob) = material::seal(env, key, encryption_context, plaintext)?;
         return Ok(Sealed {

@@ -35,7 +35,7 @@ pub(crate) fn wrap(
     })
 }
 
-const NO_DOMAIN_KEY: Error = Error::Internal("this node holds no domain key");
+pub(crate) const NO_DOMAIN_KEY: Error = Error::Internal("this node holds no domain key");
 
 /// Seals under the key's current material, never another (invariants C1, C5).
 pub(crate) fn seal<P>(
@@ -66,7 +66,7 @@ pub(crate) fn seal<P>(
 }
 
 /// The material that seals, signs and is published.
-fn current<'k>(key: &'k Key, arn: &KeyArn) -> Result<&'k MaterialInfo, Error> {
+pub(crate) fn current<'k>(key: &'k Key, arn: &KeyArn) -> Result<&'k MaterialInfo, Error> {
     let current = key.current.and_then(|id| key.material(&id));
     current
         // A staged material may still be missing in some member (C1).
@@ -95,6 +95,15 @@ pub(crate) fn unwrap_current<P>(
         true => unwrap_key(env, key, arn, &id),
         false => Err(Error::KeyUnavailable { arn: arn.clone() }),
     }
+}
+
+/// One material of the key, in the clear.
+pub(crate) fn unwrap_one<P>(
+    env: &Env<'_>,
+    usable: &Usable<'_, P>,
+    id: &MaterialId,
+) -> Result<KeyMaterial, Error> {
+    unwrap_key(env, usable.key(), usable.arn(), id)
 }
 
 /// The model's own words, for callers that get here without the shape's check.

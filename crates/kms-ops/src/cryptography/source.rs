@@ -1,7 +1,7 @@
 //! The opening side of Decrypt and ReEncrypt: which key a blob needs, whether the caller may use
 //! it, and the opening.
 
-use kms_crypto::Header;
+use kms_crypto::{Header, ciphertext};
 use kms_policy::Context;
 use kms_types::{EncryptionAlgorithm, EncryptionContext, KeyArn, MaterialId};
 use zeroize::Zeroizing;
@@ -15,6 +15,7 @@ use crate::{
     },
     cryptography::{Blob, encryption, material, usable_with},
     decision::DecisionContext,
+    key_stores,
     resolution::{Forms, Reached, Resolved, not_visible, resolve},
 };
 
@@ -89,9 +90,9 @@ impl<'r> Source<'r> {
         if let (Blob::Given(blob), EncryptionAlgorithm::SymmetricDefault) =
             (&self.blob, self.algorithm)
         {
-            let header = Header::parse(blob).map_err(|_| Error::InvalidCiphertext)?;
-            if header.key_id != key.arn().key {
-                return Err(match context.key(&header.key_id) {
+            let named = ciphertext::key_id(blob).ok_or(Error::InvalidCiphertext)?;
+            if named != key.arn().key {
+                return Err(match context.key(&named) {
                     Some(_) => Error::IncorrectKey,
                     None => not_visible(context),
                 });
@@ -105,7 +106,7 @@ impl<'r> Source<'r> {
         let Blob::Given(blob) = self.blob else {
             return false;
         };
-        Header::parse(blob).is_ok_and(|header| context.key(&header.key_id).is_none())
+        ciphertext::key_id(blob).is_some_and(|named| context.key(&named).is_none())
     }
 
     /// Opens the blob; a blob that a dry run ignores ends the call.
@@ -114,6 +115,14 @@ impl<'r> Source<'r> {
             return Err(Error::DryRun);
         };
         let arn = key.arn().clone();
+        if let Some(at) = key.store() {
+            let plaintext = key_stores::keys::open(env, key, at, self.encryption_context, blob)?;
+            return Ok(Opened {
+                arn,
+                material: None,
+                plaintext,
+            });
+        }
         if self.algorithm != EncryptionAlgorithm::SymmetricDefault {
             let plaintext = encryption::open_asymmetric(env, key, self.algorithm, blob)?;
             return Ok(Opened {
@@ -138,14 +147,12 @@ fn by_header<'a>(
     blob: &[u8],
     facts: &mut AuditFacts,
 ) -> Result<Resolved<'a>, Error> {
-    let header = Header::parse(blob).map_err(|_| Error::InvalidCiphertext)?;
+    let named = ciphertext::key_id(blob).ok_or(Error::InvalidCiphertext)?;
     // `context.key` leaves out the deployment's own key. Session tokens have this format as well,
     // and Decrypt must not open them.
-    let key = context
-        .key(&header.key_id)
-        .ok_or_else(|| not_visible(context))?;
+    let key = context.key(&named).ok_or_else(|| not_visible(context))?;
     let arn = context.arn(key.account, key.id);
-    facts.resources.push(arn.clone());
+    facts.note_key(context.view, key, &arn);
     Ok(Resolved {
         key,
         arn,

@@ -1,8 +1,8 @@
 //! From a decision to a proposal, and from the outcome back to an answer.
 
 use kms_state::{
-    Command, ControlRecord, CreateKey, Expectation, ImportMaterial, Key, NewMaterial, Origin,
-    Outcome, Proposal, Refusal, State,
+    Command, ControlRecord, Expectation, ImportMaterial, Key, NewMaterial, Origin, Outcome,
+    Proposal, Refusal, State,
 };
 use kms_types::{AccountId, KeyArn, KeyId, ProposalId, RecordVersion};
 
@@ -36,15 +36,15 @@ pub(crate) fn propose_and_look<P>(
     once_applied(proposal, |view, outcome| Ok(respond(view, outcome)?))
 }
 
-/// Proposes a new key: the only change that needs no key to begin with.
-pub(crate) fn propose_new_key(
+/// Proposes a change that needs no key to begin with: a new key, or one of a custom key store.
+pub(crate) fn propose_without_key(
     context: &DecisionContext<'_>,
     env: &mut Env<'_>,
-    create: CreateKey,
+    command: Command,
     respond: impl FnOnce(&State) -> Result<Response, RespondError> + Send + 'static,
 ) -> Decision {
-    // There is no key whose revision could be expected: `apply` checks id, alias and quota instead.
-    let proposal = proposal(context, env, None, Command::CreateKey(Box::new(create)));
+    // There is no key whose revision could be expected: `apply` checks ids, names and quotas instead.
+    let proposal = proposal(context, env, None, command);
     once_applied(proposal, |view, _| respond(view))
 }
 
@@ -246,6 +246,7 @@ fn refused(refusal: &Refusal) -> RespondError {
         | Refusal::RotationInProgress(_)
         | Refusal::OnDemandLimit(_)
         | Refusal::DomainKeyRetired(_)
+        | Refusal::KeyStoreMoved
         | Refusal::IdentityMoved => RespondError::Retry(refusal.clone()),
         // Has the numbers of AWS's message already: there is nothing to decide again.
         Refusal::KeyLimit { used, limit } => Error::LimitExceeded(Quota::Keys {

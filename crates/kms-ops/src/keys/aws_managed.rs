@@ -5,7 +5,7 @@
 //! the account look at it and lets the account's principals use it through the service; nothing
 //! lets anybody change it. It rotates yearly.
 
-use kms_state::{CreateKey, Refusal, State};
+use kms_state::{Command, CreateKey, Refusal, State};
 use kms_types::{
     AccountId, AliasName, KeyId, KeyIdKind, KeyOrigin, KeyRef, KeySpec, KeyUsage, Region,
 };
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use crate::{
     Decision, Env, Error, Request, RespondError,
     cryptography::material,
-    decision::{DecisionContext, propose::propose_new_key},
+    decision::{DecisionContext, propose::propose_without_key},
 };
 
 const PREFIX: &str = "alias/aws/";
@@ -62,7 +62,12 @@ pub(crate) fn first_use(
     };
     // The caller did not ask for a key: its own call is decided now that there is one.
     let again = move |_: &State| Err(RespondError::Retry(Refusal::Stale(key)));
-    Ok(Some(propose_new_key(context, env, create, again)))
+    Ok(Some(propose_without_key(
+        context,
+        env,
+        Command::CreateKey(Box::new(create)),
+        again,
+    )))
 }
 
 /// The alias, and the service's name, of an absent key that the call is about.

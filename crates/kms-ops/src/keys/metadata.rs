@@ -1,14 +1,17 @@
 //! `KeyMetadata` from the state (section 2.5).
 
-use kms_state::{Key, Lifecycle, MultiRegion};
+use kms_state::{Key, Lifecycle, MultiRegion, State};
 use kms_types::{AccountId, KeyArn, KeyId, KeySpec, KeyState, MultiRegionKeyType, Region};
 use std::collections::BTreeMap;
 
-use crate::{Algorithms, KeyMetadata, MultiRegionConfiguration, MultiRegionKey, keys::imported};
+use crate::{
+    Algorithms, KeyMetadata, MultiRegionConfiguration, MultiRegionKey, key_stores::KeyStoreFacts,
+    keys::imported,
+};
 
 /// The key as DescribeKey shows it in `region`.
-pub(crate) fn of(key: &Key, region: &Region) -> KeyMetadata {
-    let key_state = key.state(region);
+pub(crate) fn of(view: &State, key: &Key, region: &Region) -> KeyMetadata {
+    let key_state = view.key_state(key, region);
     let (deletion_date, pending_deletion_window_in_days) = match key.lifecycle {
         Lifecycle::PendingDeletion { delete_at, .. } => (Some(delete_at), None),
         Lifecycle::PendingReplicaDeletion { window_days } => (None, Some(window_days)),
@@ -32,6 +35,7 @@ pub(crate) fn of(key: &Key, region: &Region) -> KeyMetadata {
         key_state,
         deletion_date,
         origin: key.origin,
+        key_store: view.store_of(key).map(KeyStoreFacts::of_key),
         key_manager: key.manager,
         key_spec: key.spec,
         algorithms: Algorithms::of(key),
@@ -47,7 +51,8 @@ pub(crate) fn of(key: &Key, region: &Region) -> KeyMetadata {
         // (section 2.5).
         current_key_material_id: key
             .current
-            .filter(|_| key.spec == KeySpec::SymmetricDefault && key_state != KeyState::Creating),
+            .filter(|_| key.spec == KeySpec::SymmetricDefault && key_state != KeyState::Creating)
+            .filter(|_| !key.origin.is_custom_key_store()),
         expiration_model,
         valid_to,
     }

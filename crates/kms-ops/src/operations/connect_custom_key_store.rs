@@ -1,7 +1,10 @@
-//! ConnectCustomKeyStore finds no custom key store, because there are none
-//! [KMS:ConnectCustomKeyStore]; see `keys/custom_key_store.rs`.
+//! ConnectCustomKeyStore makes a store CONNECTING, and answers at once [KMS:ConnectCustomKeyStore].
+//! The Region's leader takes it on to CONNECTED or FAILED: `kms-node/src/key_stores/upkeep.rs`.
 
-use crate::{AuditFacts, Decision, Env, Error, decision::DecisionContext, keys::custom_key_store};
+use kms_state::{KeyStore, KeyStoreChange};
+use kms_types::ConnectionState::{Connected, Connecting, Disconnected};
+
+use crate::{AuditFacts, Decision, Env, Error, decision::DecisionContext, key_stores};
 
 /// The request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,16 +13,26 @@ pub struct Request {
     pub custom_key_store_id: String,
 }
 
-/// The answer, for a store that exists.
+/// The answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response;
 
 pub(crate) fn decide(
     context: &DecisionContext<'_>,
     request: &Request,
-    _: &mut Env<'_>,
-    _: &mut AuditFacts,
+    env: &mut Env<'_>,
+    facts: &mut AuditFacts,
 ) -> Result<Decision, Error> {
-    custom_key_store::authorize(context)?;
-    Err(custom_key_store::not_found(&request.custom_key_store_id))
+    key_stores::authorize(context)?;
+    let store = key_stores::find(context, &request.custom_key_store_id, facts)?;
+    if matches!(store.state, Connecting | Connected) {
+        return Ok(Decision::Answer(Response.into()));
+    }
+    // One that has FAILED is disconnected first.
+    key_stores::check_state(store, &[Disconnected])?;
+    let change = KeyStoreChange::Put(KeyStore {
+        connections: store.connections + 1,
+        ..store.entering(Connecting)
+    });
+    Ok(key_stores::propose(context, env, change, Response))
 }

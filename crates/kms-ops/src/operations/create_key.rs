@@ -2,8 +2,8 @@
 //! [KMS:CreateKey]. The entry is applied by `kms-state/src/apply/keys.rs`, which has the binding
 //! check of the limit of keys. Copies of a multi-Region key are made by ReplicateKey.
 
-use kms_state::{CreateKey, multi_region_key_id};
-use kms_types::{KeyId, KeyIdKind, KeyOrigin, KeySpec, KeyUsage, MultiRegionKeyType};
+use kms_state::{BackingKey, Command, CreateKey, KeyStoreChange, multi_region_key_id};
+use kms_types::{KeyArn, KeyId, KeyIdKind, KeyOrigin, KeySpec, KeyUsage, MultiRegionKeyType};
 
 use crate::{
     AuditFacts, Decision, Env, Error, KeyMetadata, Quota, Tag,
@@ -15,10 +15,11 @@ use crate::{
     cryptography::material,
     decision::{
         DecisionContext,
-        propose::{key_after, propose_new_key},
+        propose::{key_after, propose_without_key},
     },
     error::china_only,
-    keys::{custom_key_store, fixed, metadata, tags},
+    key_stores,
+    keys::{fixed, metadata, tags},
 };
 
 /// The request.
@@ -105,9 +106,10 @@ pub(crate) fn decide(
     )?;
     // Before the material, which for an RSA key may take seconds to draw.
     check_quota(context)?;
+    let backing = back(context, request, &context.arn(account, key), env, facts)?;
     // A key of origin EXTERNAL waits in PendingImport for what its owner brings.
     let material = match (origin, fixed.material) {
-        (KeyOrigin::External, _) => None,
+        (KeyOrigin::External | KeyOrigin::AwsCloudHsm, _) => None,
         (_, Some(given)) => Some(material::wrap(env, &key, &given)?),
         (_, None) => Some(material::draw(env, &key, spec)?),
     };
@@ -128,10 +130,14 @@ pub(crate) fn decide(
         most_keys: context.settings.quotas.keys_per_account,
     };
     let region = context.region.clone();
-    Ok(propose_new_key(context, env, create, move |view| {
+    let command = match backing {
+        Some(backing) => Command::KeyStore(Box::new(KeyStoreChange::CreateKey { create, backing })),
+        None => Command::CreateKey(Box::new(create)),
+    };
+    Ok(propose_without_key(context, env, command, move |view| {
         let key = key_after(view, account, &key)?;
         Ok(Response {
-            key_metadata: metadata::of(&key, &region),
+            key_metadata: metadata::of(view, &key, &region),
         }
         .into())
     }))
@@ -151,8 +157,7 @@ fn check_quota(context: &DecisionContext<'_>) -> Result<(), Error> {
     }
 }
 
-/// Spec, usage and origin, refused where AWS refuses them. The origins of custom key stores are
-/// refused as well, because there are no such stores.
+/// Spec, usage and origin, refused where AWS refuses them.
 fn check_supported(request: &Request) -> Result<(KeySpec, KeyUsage, KeyOrigin), Error> {
     let spec = match (request.key_spec, request.customer_master_key_spec) {
         (Some(_), Some(_)) => {
@@ -163,26 +168,51 @@ fn check_supported(request: &Request) -> Result<(KeySpec, KeyUsage, KeyOrigin), 
     };
     // In AWS's order: a usage that does not fit counts before what is not offered here.
     let usage = check_usage(spec, request.key_usage)?;
-    check_custom_key_store(request)?;
+    check_custom_key_store(request, spec)?;
     if spec.is_china_only() {
         return Err(china_only("KeySpec", spec.as_str()));
     }
     Ok((spec, usage, request.origin.unwrap_or(KeyOrigin::AwsKms)))
 }
 
-/// Keys of custom key stores name their store, and there is none.
-fn check_custom_key_store(request: &Request) -> Result<(), Error> {
-    custom_key_store::refuse(request.custom_key_store_id.as_deref())?;
-    let elsewhere = matches!(
-        request.origin,
-        Some(KeyOrigin::AwsCloudHsm | KeyOrigin::ExternalKeyStore)
-    );
-    match elsewhere || request.xks_key_id.is_some() {
-        true => Err(Error::Validation(
-            "A key outside of KMS requires a CustomKeyStoreId.".into(),
-        )),
-        false => Ok(()),
+/// What no custom key store has, whichever is named (section 5.1).
+fn check_custom_key_store(request: &Request, spec: KeySpec) -> Result<(), Error> {
+    let is_in_store = request.origin.is_some_and(KeyOrigin::is_custom_key_store);
+    let is_external = request.origin == Some(KeyOrigin::ExternalKeyStore);
+    let names_external = request.xks_key_id.is_some();
+    let text = if (is_in_store || names_external) && request.custom_key_store_id.is_none() {
+        "A key outside of KMS requires a CustomKeyStoreId."
+    } else if is_external != names_external {
+        "XksKeyId is required with the Origin EXTERNAL_KEY_STORE, and valid with no other."
+    } else if is_in_store && (request.multi_region || spec != KeySpec::SymmetricDefault) {
+        let text = "Custom key stores support only single-Region symmetric encryption keys.";
+        return Err(Error::Unsupported(text.into()));
+    } else {
+        return Ok(());
+    };
+    Err(Error::Validation(text.into()))
+}
+
+/// The key in a custom key store that the new one stands for. After every other check: what a token
+/// has made for a call that is refused stays there.
+fn back(
+    context: &DecisionContext<'_>,
+    request: &Request,
+    arn: &KeyArn,
+    env: &Env<'_>,
+    facts: &mut AuditFacts,
+) -> Result<Option<BackingKey>, Error> {
+    let Some(id) = &request.custom_key_store_id else {
+        return Ok(None);
+    };
+    let store = key_stores::find(context, id, facts)?;
+    let origin = store.backend.origin();
+    if request.origin != Some(origin) {
+        return Err(Error::Validation(format!(
+            "Keys in this custom key store require the Origin {origin}."
+        )));
     }
+    key_stores::keys::create(context, env, store, arn, request.xks_key_id.as_deref()).map(Some)
 }
 
 /// The matrix of section 4.1.

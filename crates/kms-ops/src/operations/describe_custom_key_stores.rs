@@ -1,13 +1,14 @@
-//! DescribeCustomKeyStores lists the custom key stores, of which there are none
-//! [KMS:DescribeCustomKeyStores]; see `keys/custom_key_store.rs`.
+//! DescribeCustomKeyStores lists the custom key stores of the account, or shows one
+//! [KMS:DescribeCustomKeyStores].
 
+use kms_state::KeyStore;
 use kms_types::Operation;
 
 use crate::{
     AuditFacts, Decision, Env, Error,
     answers::page::{self, List},
     decision::DecisionContext,
-    keys::custom_key_store,
+    key_stores,
 };
 
 /// The request.
@@ -23,9 +24,11 @@ pub struct Request {
     pub marker: Option<String>,
 }
 
-/// The answer: the list of stores, which is empty.
+/// The answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
+    /// The stores, in id order.
+    pub custom_key_stores: Vec<KeyStore>,
     /// True when there is more.
     pub truncated: bool,
     /// Where to go on; present exactly when truncated.
@@ -38,32 +41,43 @@ pub(crate) fn decide(
     env: &mut Env<'_>,
     _: &mut AuditFacts,
 ) -> Result<Decision, Error> {
-    custom_key_store::authorize(context)?;
-    match (&request.custom_key_store_id, &request.custom_key_store_name) {
-        (Some(_), Some(_)) => {
-            let text = "CustomKeyStoreId and CustomKeyStoreName cannot both be specified.";
-            return Err(Error::Validation(text.into()));
-        }
-        (id, name) => custom_key_store::refuse(id.as_deref().or(name.as_deref()))?,
-    }
+    key_stores::authorize(context)?;
+    let stores = chosen(context, request)?;
     let scope = context.account().to_string();
     let list = List {
         operation: Operation::DescribeCustomKeyStores,
         scope: &scope,
         keyring: env.keyring,
     };
-    // Nothing follows any marker, but one of another list is refused here as well (section 2.4).
-    list.after(request.marker.as_deref())?;
-    let page = list.page(
-        std::iter::empty::<()>(),
-        page::limit(request.limit, 100, 1000),
-        |()| String::new(),
-    )?;
+    let after = list.after(request.marker.as_deref())?;
+    let rest = stores
+        .into_iter()
+        .filter(|store| Some(&store.id) > after.as_ref());
+    let page = list.page(rest, page::limit(request.limit, 100, 1000), |store| {
+        store.id.clone()
+    })?;
     Ok(Decision::Answer(
         Response {
             truncated: page.truncated(),
             next_marker: page.next_marker,
+            custom_key_stores: page.items,
         }
         .into(),
     ))
+}
+
+fn chosen(context: &DecisionContext<'_>, request: &Request) -> Result<Vec<KeyStore>, Error> {
+    let stores = context.view.key_stores();
+    let mut own = stores.filter(|store| store.account == context.account());
+    let (found, name) = match (&request.custom_key_store_id, &request.custom_key_store_name) {
+        (None, None) => return Ok(own.cloned().collect()),
+        (Some(id), None) => (own.find(|store| store.id == *id), id),
+        (None, Some(name)) => (own.find(|store| store.name == *name), name),
+        (Some(_), Some(_)) => {
+            let text = "CustomKeyStoreId and CustomKeyStoreName cannot both be specified.";
+            return Err(Error::Validation(text.into()));
+        }
+    };
+    let found = found.ok_or_else(|| Error::CustomKeyStoreNotFound { name: name.clone() })?;
+    Ok(vec![found.clone()])
 }

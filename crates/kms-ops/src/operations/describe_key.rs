@@ -37,7 +37,7 @@ pub(crate) fn decide(
     let key = authorize::<permission::DescribeKey>(context, key, |_| {})?;
     let key = key.check_state()?;
     let response = Response {
-        key_metadata: metadata::of(key.key(), context.region),
+        key_metadata: metadata::of(context.view, key.key(), context.region),
     };
     Ok(Decision::Answer(response.into()))
 }

@@ -1,7 +1,10 @@
-//! DisconnectCustomKeyStore finds no custom key store, because there are none
-//! [KMS:DisconnectCustomKeyStore]; see `keys/custom_key_store.rs`.
+//! DisconnectCustomKeyStore makes the keys of a store Unavailable, on every node before it answers
+//! (B1) [KMS:DisconnectCustomKeyStore]. DISCONNECTING ends within a second: `key_stores.rs`.
 
-use crate::{AuditFacts, Decision, Env, Error, decision::DecisionContext, keys::custom_key_store};
+use kms_state::KeyStoreChange;
+use kms_types::ConnectionState::{Connected, Connecting, Disconnecting, Failed};
+
+use crate::{AuditFacts, Decision, Env, Error, decision::DecisionContext, key_stores};
 
 /// The request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,16 +13,19 @@ pub struct Request {
     pub custom_key_store_id: String,
 }
 
-/// The answer, for a store that exists.
+/// The answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response;
 
 pub(crate) fn decide(
     context: &DecisionContext<'_>,
     request: &Request,
-    _: &mut Env<'_>,
-    _: &mut AuditFacts,
+    env: &mut Env<'_>,
+    facts: &mut AuditFacts,
 ) -> Result<Decision, Error> {
-    custom_key_store::authorize(context)?;
-    Err(custom_key_store::not_found(&request.custom_key_store_id))
+    key_stores::authorize(context)?;
+    let store = key_stores::find(context, &request.custom_key_store_id, facts)?;
+    key_stores::check_state(store, &[Connecting, Connected, Failed])?;
+    let change = KeyStoreChange::Put(store.entering(Disconnecting));
+    Ok(key_stores::propose(context, env, change, Response))
 }

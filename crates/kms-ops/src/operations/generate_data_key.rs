@@ -62,13 +62,13 @@ pub(crate) fn decide(
     check_new_context(&key, &request.encryption_context)?;
     let length_bytes = data_key::length_bytes(request.key_spec, request.number_of_bytes)?;
     let made = data_key::make(&key, &request.encryption_context, length_bytes, env)?;
-    facts.key_material_id = Some(made.material);
+    facts.key_material_id = made.material;
     end_dry_run(request.dry_run)?;
     let response = Response {
         ciphertext_blob: made.blob,
         plaintext: recipient::deliver(made.plaintext, attested.as_ref(), env)?,
         key_id: key.arn().clone(),
-        key_material_id: attested.is_none().then_some(made.material),
+        key_material_id: made.material.filter(|_| attested.is_none()),
     };
     Ok(Decision::Answer(response.into()))
 }

@@ -36,8 +36,8 @@ pub struct Response {
     pub ciphertext_blob: Vec<u8>,
     /// The key.
     pub key_id: KeyArn,
-    /// The material that made the blob.
-    pub key_material_id: MaterialId,
+    /// The material that made the blob; not told of keys in custom key stores.
+    pub key_material_id: Option<MaterialId>,
 }
 
 pub(crate) fn decide(
@@ -55,7 +55,7 @@ pub(crate) fn decide(
     check_new_context(&key, &request.encryption_context)?;
     let length_bytes = data_key::length_bytes(request.key_spec, request.number_of_bytes)?;
     let made = data_key::make(&key, &request.encryption_context, length_bytes, env)?;
-    facts.key_material_id = Some(made.material);
+    facts.key_material_id = made.material;
     end_dry_run(request.dry_run)?;
     let response = Response {
         ciphertext_blob: made.blob,

@@ -1,11 +1,15 @@
 //! GenerateRandom returns random bytes, for which no key is needed [KMS:GenerateRandom].
 
+use kms_state::KeyStore;
+use kms_types::{ConnectionState, CustomKeyStoreType};
+use zeroize::Zeroizing;
+
 use crate::{
     AuditFacts, Decision, Env, Error, Recipient, Secret,
     authorization::{authorize::authorize_plain, conditions},
     cryptography::{data_key, recipient},
     decision::DecisionContext,
-    keys::custom_key_store,
+    key_stores::{self, KeyStoreError},
 };
 
 /// The request.
@@ -39,12 +43,29 @@ pub(crate) fn decide(
     authorize_plain(context, "kms:GenerateRandom", "*", &conditions)?;
     let missing = || Error::Validation("NumberOfBytes is required.".into());
     let length_bytes = data_key::random_length(request.number_of_bytes.ok_or_else(missing)?)?;
-    custom_key_store::refuse(request.custom_key_store_id.as_deref())?;
-    let random = data_key::random(env, length_bytes);
+    let random = match &request.custom_key_store_id {
+        Some(id) => of_token(key_stores::find(context, id, facts)?, length_bytes, env)?,
+        None => data_key::random(env, length_bytes),
+    };
     Ok(Decision::Answer(
         Response {
             plaintext: recipient::deliver(random, attested.as_ref(), env)?,
         }
         .into(),
     ))
+}
+
+fn of_token(
+    store: &KeyStore,
+    length_bytes: usize,
+    env: &Env<'_>,
+) -> Result<Zeroizing<Vec<u8>>, Error> {
+    if store.backend.kind() == CustomKeyStoreType::ExternalKeyStore {
+        return Err(Error::Unsupported(
+            "External key stores generate no random bytes.".into(),
+        ));
+    }
+    key_stores::check_state(store, &[ConnectionState::Connected])?;
+    let random = key_stores::reach(env, store)?.random(store, length_bytes);
+    Ok(random.map_err(KeyStoreError::Creating)?)
 }

@@ -46,6 +46,9 @@ pub(crate) fn decide(
 ) -> Result<Decision, Error> {
     let key = usable::<permission::ListKeyRotations>(context, &request.key_id, facts, |_| {})?;
     rotation_schedule::check_spec(&key)?;
+    if key.store().is_some() {
+        rotation_schedule::check_drawn(&key)?;
+    }
     Ok(Decision::Answer(run(key, request, env.keyring)?.into()))
 }
 

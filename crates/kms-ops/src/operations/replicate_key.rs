@@ -202,6 +202,7 @@ fn replica_metadata(
         key_state: KeyState::Creating,
         deletion_date: None,
         origin: record.origin,
+        key_store: None,
         key_manager: kms_types::CustomerKeyManager::Customer,
         key_spec: record.spec,
         algorithms: Algorithms {

@@ -37,6 +37,10 @@ impl KeyRing for Ring {
     fn signing_key(&self) -> Option<Arc<SigningKey>> {
         Some(self.1.clone())
     }
+
+    fn key_stores(&self) -> Option<&dyn crate::key_stores::KeyStores> {
+        Some(&super::custom_key_stores::Agreeable)
+    }
 }
 
 /// SplitMix64: repeatable, and good enough for tests.

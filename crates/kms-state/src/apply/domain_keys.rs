@@ -123,7 +123,7 @@ fn is_under(state: &State, version: u32, recipient: RecipientId) -> bool {
 
 impl State {
     /// True for the oldest domain key once it has a successor and nothing needs it: no material, no
-    /// secret of an access key, and no import token, which is valid for a day.
+    /// secret of an access key or a key store, and no import token, which is valid for a day.
     pub fn can_retire_domain_key(&self, version: u32) -> bool {
         let Some(replaced_at) = self.domain_key_replaced_at(version) else {
             return false;
@@ -132,6 +132,9 @@ impl State {
             && self.region_time() > replaced_at.plus_millis(IMPORT_PARAMETERS_MS)
             && self.materials_under(version) == 0
             && self.access_secrets_under(version) == 0
+            && self
+                .key_stores()
+                .all(|store| store.secret.domain_version != version)
     }
 
     /// How many secrets of access keys this Region keeps under a domain key.

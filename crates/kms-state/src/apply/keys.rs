@@ -7,7 +7,7 @@ use kms_types::{
 };
 use std::collections::BTreeMap;
 
-use super::{aliases, registers};
+use super::{aliases, key_stores, registers};
 use crate::{
     Automatic, CreateKey, Enablement, Key, KeyPolicy, Lifecycle, LifecycleEvent, MaterialStatus,
     Membership, MultiRegion, Outcome, Phase, Refusal, Rotation, ServiceAct, State, rules,
@@ -33,8 +33,10 @@ pub(super) fn create(
             limit: limit as u64,
         });
     }
-    // A key whose material the service draws has it from the start; an imported one has none.
-    if create.material.is_none() != (create.origin == KeyOrigin::External) {
+    // A key whose material the service draws has it from the start; an imported one has none,
+    // and that of a token stays there.
+    let has_none = matches!(create.origin, KeyOrigin::External | KeyOrigin::AwsCloudHsm);
+    if create.material.is_none() != has_none {
         return Err(Refusal::WrongOrigin(create.key));
     }
     let key = new_key(state, create)?;
@@ -209,6 +211,7 @@ pub(super) fn remove(state: &mut State, key: &Key) {
         state.remove_alias(key.account, &alias);
     }
     state.remove_key(&key.id);
+    key_stores::discard(state, key);
     state.note(key.account, key.id, ServiceAct::Deleted);
 }
 

@@ -9,6 +9,7 @@ mod evidence;
 mod grants;
 mod iam;
 mod import;
+mod key_stores;
 mod keys;
 mod level;
 mod operators;
@@ -132,7 +133,12 @@ impl State {
             Command::Tick { now } => clock::tick(self, *now),
             Command::ShowClocks { now } => clock::show(self, *now),
             Command::AdvanceClock { offset_ms } => clock::advance(self, *offset_ms),
+            // Without its store such a key would seal under its own material alone.
+            Command::CreateKey(create) if create.origin.is_custom_key_store() => {
+                Err(Refusal::WrongOrigin(create.key))
+            }
             Command::CreateKey(create) => keys::create(self, index, create),
+            Command::KeyStore(change) => key_stores::change(self, index, change),
             Command::SetEnablement { key, enablement } => {
                 keys::set_enablement(self, key, *enablement)
             }

@@ -28,6 +28,7 @@ impl GatewayTls {
             cert: dir.api_cert(),
             key: dir.api_key(),
             client_ca: None,
+            client_names: Vec::new(),
             plain_http: true,
         };
         let what = "the TLS of the gateway";

@@ -3,6 +3,7 @@
 
 use clap::{Args, Subcommand};
 use kms_crypto::{RecipientId, ShareCount};
+use kms_node::root_tokens;
 use kms_rootkey::{FileProvider, Opener, Recipients, RootKeyProvider, WrittenShare};
 use kms_transport::{AdminClient, AdminError, admin_messages as messages};
 use kms_types::Region;
@@ -23,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     failure::Failure,
-    opener::{OpenerArgs, ask, read_passphrase},
+    opener::{OpenerArgs, ask, read_passphrase, read_tokens},
     operate::{
         access::{Access, AccessArgs},
         region::print_change,
@@ -47,11 +48,13 @@ pub enum RootKeyCommand {
     #[command(after_help = "Examples:
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Retire(RetireArgs),
-    /// Seal a root key file for a passphrase, for shares, or for both: each opens it alone.
+    /// Seal a root key file for a passphrase, shares, PKCS#11 tokens, or several of these: each
+    /// of them opens it alone.
     #[command(after_help = "Examples:
   meridian root-key seal --file root.key                             asks for the passphrase
   meridian root-key seal --file root.key --new-shares 3/5 --output ./shares
-Put the file on every node then; a node that starts has to be unlocked, or has `passphrase_file` under [root_key].")]
+  meridian root-key seal --file root.key --new-tokens meridian.toml  for its [[root_key.token]] entries
+Put the file on every node then; a node that starts has to be unlocked, or has `passphrase_file` or tokens under [root_key].")]
     Seal(SealArgs),
     /// Open the sealed root key on the nodes of a Region that have started without it.
     #[command(after_help = "Examples:
@@ -89,12 +92,17 @@ pub struct SealArgs {
     /// The root key file; it is replaced.
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
-    /// A file with the passphrase to seal it for [default: asked for, unless there are shares].
+    /// A file with the passphrase to seal it for [default: asked for, unless there are shares
+    /// or tokens].
     #[arg(long, value_name = "FILE")]
     new_passphrase_file: Option<PathBuf>,
     /// How many shares open it, of how many that are made.
     #[arg(long, value_name = "M/N", value_parser = share_count, requires = "output")]
     new_shares: Option<ShareCount>,
+    /// A node's configuration, or any file with [[root_key.token]] entries. Each token gets a new
+    /// key; two are needed, or one beside a passphrase or shares.
+    #[arg(long, value_name = "FILE")]
+    new_tokens: Option<PathBuf>,
     /// Where to write the shares, one file for each person. Must not exist.
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
@@ -163,7 +171,7 @@ pub async fn run(command: &RootKeyCommand) -> Result<(), Failure> {
             }
             None => rotate(args).await,
         },
-        RootKeyCommand::Seal(args) => seal(args),
+        RootKeyCommand::Seal(args) => seal(args).await,
         RootKeyCommand::Unlock(args) => unlock(args).await,
         RootKeyCommand::Retire(args) => retire(args).await,
     }
@@ -257,11 +265,12 @@ async fn retire(args: &RetireArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn seal(args: &SealArgs) -> Result<(), Failure> {
+async fn seal(args: &SealArgs) -> Result<(), Failure> {
     let file = args.opener.open(FileProvider::new(&args.file))?;
     let passphrase = match (&args.new_passphrase_file, args.new_shares) {
         (Some(path), _) => Some(read_passphrase(path)?),
         (None, Some(_)) => None,
+        (None, None) if args.new_tokens.is_some() => None,
         (None, None) => {
             let typed = ask("New passphrase: ")?;
             if ask("Once more: ")? != typed {
@@ -270,10 +279,17 @@ fn seal(args: &SealArgs) -> Result<(), Failure> {
             Some(typed)
         }
     };
-    let recipients = Recipients {
+    let mut recipients = Recipients {
         passphrase,
         shares: args.new_shares,
+        tokens: Vec::new(),
     };
+    let tokens = args.new_tokens.as_deref().map(read_tokens).transpose()?;
+    for token in tokens.iter().flatten() {
+        recipients
+            .tokens
+            .push(root_tokens::new_recipient(token).await?);
+    }
     let mut written = Vec::new();
     file.seal(&recipients, &mut OsEntropy, |shares| {
         if let Some(output) = &args.output {
@@ -287,6 +303,14 @@ fn seal(args: &SealArgs) -> Result<(), Failure> {
             "`{}` is sealed: put it on every node of the Region.",
             args.file.display()
         );
+        for (_, secret) in &recipients.tokens {
+            say!(
+                "Token `{}` opens it with its key `{}`.",
+                secret.token,
+                secret.key
+            );
+        }
+        say!("Copies from before open the Region until `meridian root-key rotate` and `retire`.");
         if let (Some(count), Some(output)) = (args.new_shares, &args.output) {
             say!(
                 "Give each person one of the {} shares in `{}`, and delete them here: any {} open it.",
@@ -319,6 +343,7 @@ async fn unlock(args: &UnlockArgs) -> Result<(), Failure> {
             passphrase: Some(passphrase.as_str().to_owned()),
             shares: Vec::new(),
         },
+        Opener::Token(_) => return Err(Failure::TokensOfNodes),
         Opener::Shares(shares) => messages::UnlockRootKeyRequest {
             passphrase: None,
             shares: shares

@@ -37,6 +37,7 @@ fn files(dir: &Path) -> TlsFiles {
         cert: dir.join("api.pem"),
         key: dir.join("api.key"),
         client_ca: None,
+        client_names: Vec::new(),
         plain_http: false,
     }
 }

@@ -384,6 +384,7 @@ async fn start_node(
         positions,
         snapshots,
         node: handler.clone(),
+        tokens: None,
         region: handler,
         admin,
     };

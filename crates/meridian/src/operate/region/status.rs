@@ -92,6 +92,12 @@ fn print_view(view: &NodeView) {
             view.identity.sequence
         );
     }
+    if !view.root_key_tokens.is_empty() {
+        say!(
+            "  root key  held by tokens {}",
+            view.root_key_tokens.join(", ")
+        );
+    }
     print_own_keys(view);
     view.backup.iter().for_each(print_backup);
     view.directory.iter().for_each(print_directory);

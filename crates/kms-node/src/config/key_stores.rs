@@ -1,0 +1,219 @@
+//! Tokens and proxies. A node loads no library and calls no host that is not named here.
+
+use kms_pkcs11::TokenAddress;
+use kms_transport::read_secret;
+use kms_types::{AccountId, ServiceName};
+use serde::Deserialize;
+use std::{
+    collections::BTreeSet,
+    net::SocketAddr,
+    num::{NonZeroU32, NonZeroU64},
+    path::PathBuf,
+};
+use zeroize::Zeroizing;
+
+/// A PKCS#11 token that opens the root key file.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RootTokenConfig {
+    /// The vendor's library.
+    pub module: PathBuf,
+    /// The token's label.
+    pub label: String,
+    /// Its slot, where several tokens have that label.
+    pub slot: Option<u64>,
+    /// A file with the user's PIN on one line; read again when it changes.
+    pub pin_file: Option<PathBuf>,
+    /// The variable of the environment that has it instead.
+    pub pin_variable: Option<String>,
+    /// Raised to have a PIN sent once more that was refused, after the token was given that PIN.
+    #[serde(default)]
+    pub pin_generation: u32,
+}
+
+impl RootTokenConfig {
+    /// The files that it names.
+    pub fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        self.pin_file.iter_mut().chain([&mut self.module])
+    }
+
+    pub(crate) fn address(&self) -> TokenAddress {
+        TokenAddress {
+            module: self.module.clone(),
+            label: self.label.clone(),
+            slot: self.slot,
+        }
+    }
+
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the configuration names the variable"
+    )]
+    pub(crate) fn pin(&self) -> Result<Zeroizing<String>, String> {
+        let text = Zeroizing::new(match (&self.pin_file, &self.pin_variable) {
+            (Some(path), None) => read_secret(path).map_err(|error| error.to_string())?,
+            (None, Some(name)) => {
+                std::env::var(name).map_err(|_| format!("`{name}` is not set"))?
+            }
+            _ => return Err("it needs either `pin_file` or `pin_variable`".into()),
+        });
+        match text.trim_end_matches(['\r', '\n']) {
+            // A file that is being written must not use up a try.
+            "" => Err("the PIN is empty".into()),
+            pin => Ok(pin.to_owned().into()),
+        }
+    }
+}
+
+/// What a custom key store of type AWS_CLOUDHSM may lie in: a PKCS#11 token.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HsmClusterConfig {
+    /// `CloudHsmClusterId`: `cluster-` and 11 to 16 of `a-z`, `A-Z` and `2-7`.
+    pub id: String,
+    /// Whose it is. Nobody else sees it, and so nobody else can lock its user by wrong PINs.
+    pub account: AccountId,
+    /// The vendor's library.
+    pub module: PathBuf,
+    /// The token's label.
+    pub label: String,
+    /// Its slot, where several tokens have that label.
+    pub slot: Option<u64>,
+    /// PEM file with the certificate that CreateCustomKeyStore has to name.
+    pub trust_anchor: PathBuf,
+}
+
+impl HsmClusterConfig {
+    pub(crate) fn address(&self) -> TokenAddress {
+        TokenAddress {
+            module: self.module.clone(),
+            label: self.label.clone(),
+            slot: self.slot,
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        let name = self.id.strip_prefix("cluster-").unwrap_or_default();
+        let is_allowed = |c: char| c.is_ascii_alphabetic() || ('2'..='7').contains(&c);
+        match (11..=16).contains(&name.len()) && name.chars().all(is_allowed) {
+            true => Ok(()),
+            false => Err(format!(
+                "[[hsm_cluster]] `{}` is not `cluster-` and 11 to 16 of a-z, A-Z, 2-7",
+                self.id
+            )),
+        }
+    }
+}
+
+/// What a custom key store of type EXTERNAL_KEY_STORE may lie behind.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct XksEndpointConfig {
+    /// `XksProxyUriEndpoint`: `https://` and the name in the proxy's certificate.
+    pub uri: String,
+    /// Where it is found, as `host:port`; the next is tried when one fails. Port 443 of that name
+    /// without any.
+    #[serde(default)]
+    pub addresses: Vec<String>,
+    /// PEM file with the authorities of its certificate.
+    pub ca: PathBuf,
+    /// PEM file with the certificate that this node shows, for mutual TLS.
+    pub cert: Option<PathBuf>,
+    /// Its private key.
+    pub key: Option<PathBuf>,
+    /// The name by which stores with the connectivity VPC_ENDPOINT_SERVICE know it.
+    pub vpc_endpoint_service: Option<String>,
+    /// For one request, with its connection; AWS's 250 without it.
+    pub timeout_ms: Option<NonZeroU64>,
+}
+
+impl XksEndpointConfig {
+    pub(crate) fn host(&self) -> &str {
+        self.uri.strip_prefix("https://").unwrap_or_default()
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-".contains(c);
+        let has_port = |address: &String| {
+            address
+                .rsplit_once(':')
+                .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        };
+        let rule = if self.host().is_empty() || !self.host().chars().all(is_allowed) {
+            "is https:// and a host; ports go into `addresses`"
+        } else if !self.addresses.iter().all(has_port) {
+            "needs a port in each of `addresses`"
+        } else if self.cert.is_some() != self.key.is_some() {
+            "needs both `cert` and `key`, or neither"
+        } else {
+            return Ok(());
+        };
+        Err(format!("[[xks_endpoint]] `{}` {rule}", self.uri))
+    }
+}
+
+/// The port on which another KMS uses keys of this one.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct XksProxyConfig {
+    /// Where to listen. AWS calls port 443.
+    pub listen: SocketAddr,
+    /// What it speaks TLS with.
+    pub tls: kms_http::tls::TlsFiles,
+    /// Who may call.
+    #[serde(rename = "tenant")]
+    pub tenants: Vec<XksTenantConfig>,
+}
+
+/// One external key store of another KMS.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct XksTenantConfig {
+    /// What its paths have before `/kms/xks/v1`, for example `/production`.
+    #[serde(default)]
+    pub prefix: String,
+    /// Whose keys it uses.
+    pub account: AccountId,
+    /// The service principal that key policies and grants know it by.
+    pub service: ServiceName,
+    /// A file with an access key id and its secret on each line; read again when it changes.
+    pub credentials: PathBuf,
+    /// On each node; AWS's 1,800 without it.
+    pub requests_per_second: Option<NonZeroU32>,
+}
+
+impl XksProxyConfig {
+    pub(super) fn check(&self) -> Result<(), String> {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "/_-".contains(c);
+        for XksTenantConfig {
+            prefix, account, ..
+        } in &self.tenants
+        {
+            let is_path =
+                prefix.starts_with('/') && !prefix.ends_with('/') && prefix.chars().all(is_allowed);
+            if !(is_path || prefix.is_empty()) {
+                return Err(format!(
+                    "[[xks_proxy.tenant]] prefix `{prefix}` is not like `/name`"
+                ));
+            }
+            if *account == AccountId::SYSTEM {
+                return Err(format!("account {account} is the deployment's own"));
+            }
+        }
+        distinct(
+            "[[xks_proxy.tenant]]",
+            self.tenants.iter().map(|tenant| &tenant.prefix),
+        )
+    }
+}
+
+pub(super) fn distinct<'a>(
+    table: &str,
+    mut names: impl Iterator<Item = &'a String>,
+) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    match names.find(|name| !seen.insert(*name)) {
+        Some(twice) => Err(format!("two {table} entries are for `{twice}`")),
+        None => Ok(()),
+    }
+}

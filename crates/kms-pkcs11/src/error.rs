@@ -1,0 +1,63 @@
+use cryptoki::error::{Error, RvError};
+use serde::{Deserialize, Serialize};
+
+/// Why a token has not done what it was asked. Never holds a PIN.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum TokenError {
+    /// The library does not load, lacks a mechanism, or refuses in a way that trying again does not
+    /// mend.
+    #[error("{0}")]
+    Module(String),
+    /// No slot has a token with the label.
+    #[error("the token is not there")]
+    NoToken,
+    /// Session, device or process are gone; a new [`Token`](crate::Token) may do.
+    #[error("the session is lost: {0}")]
+    Lost(String),
+    /// The library hangs, and its process is ended.
+    #[error("the module does not answer")]
+    TimedOut,
+    /// The token counts these, and locks its user after a few.
+    #[error("the PIN was refused")]
+    WrongPin,
+    /// Or has one try left, which is kept for a person.
+    #[error("the token's user is locked, or has one try left")]
+    UserLocked,
+    /// No PIN was ever set.
+    #[error("the token has no user")]
+    UserNotFound,
+    /// The token lets in one at a time.
+    #[error("another user is logged in")]
+    UserLoggedIn,
+    /// No secret key has the label.
+    #[error("the token does not have the key")]
+    KeyNotFound,
+    /// Whatever is wrong with it (E3).
+    #[error("the ciphertext does not open")]
+    InvalidCiphertext,
+}
+
+impl From<Error> for TokenError {
+    fn from(error: Error) -> Self {
+        use RvError as Rv;
+        let Error::Pkcs11(code, function) = error else {
+            return Self::Module(error.to_string());
+        };
+        let said = format!("C_{function:?} answers {code:?}");
+        match code {
+            Rv::PinIncorrect | Rv::PinInvalid | Rv::PinLenRange | Rv::PinExpired => Self::WrongPin,
+            Rv::PinLocked => Self::UserLocked,
+            Rv::UserPinNotInitialized => Self::UserNotFound,
+            Rv::UserAnotherAlreadyLoggedIn | Rv::UserTooManyTypes => Self::UserLoggedIn,
+            Rv::SessionClosed
+            | Rv::SessionHandleInvalid
+            | Rv::UserNotLoggedIn
+            | Rv::DeviceError
+            | Rv::DeviceRemoved
+            | Rv::TokenNotPresent
+            | Rv::CryptokiNotInitialized
+            | Rv::OperationActive => Self::Lost(said),
+            _ => Self::Module(said),
+        }
+    }
+}

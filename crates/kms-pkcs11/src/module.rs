@@ -1,0 +1,148 @@
+//! The process that has the vendor's library: a few threads with a session each, and one that reads
+//! requests and never enters the library.
+
+mod keys;
+
+use cryptoki::{
+    context::{CInitializeArgs, CInitializeFlags, Pkcs11},
+    session::UserType,
+    slot::Slot,
+    types::AuthPin,
+};
+use rustix::process::{self, DumpableBehavior, Signal};
+use std::{
+    io::{self, Read, Write},
+    os::{fd::AsFd, unix::net::UnixStream},
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
+    thread,
+};
+
+use crate::{
+    Reply, TokenAddress, TokenError,
+    message::{self, Request},
+};
+use keys::Keys;
+
+/// Requests that the token works on at a time.
+const SESSIONS: usize = 8;
+
+/// Serves the [`Token`](crate::Token) that started this process, and ends the process with it.
+/// Returns only if it was started in another way.
+pub fn serve_module() -> io::Result<()> {
+    // A library that crashes would leave PIN and plaintexts in a core file (F1).
+    process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    // Fails for a terminal, a file or a pipe.
+    socket.local_addr()?;
+    let (queue, requests) = mpsc::channel();
+    let module = Module {
+        attached: OnceLock::new(),
+        idle: Mutex::default(),
+    };
+    let requests = Mutex::new(requests);
+    let replies = Mutex::new(&socket);
+    let next = || locked(&requests).recv();
+    let work = || -> io::Result<()> {
+        while let Ok((number, request)) = next() {
+            let frame = message::frame(number, &module.answer(request))?;
+            locked(&replies).write_all(&frame)?;
+        }
+        Ok(())
+    };
+    thread::scope(|scope| {
+        for _ in 0..SESSIONS {
+            scope.spawn(work);
+        }
+        while read(&socket).is_ok_and(|request| queue.send(request).is_ok()) {}
+        // Not `exit`, which runs the library's handlers: they wait for a thread that hangs in it.
+        Ok(process::kill_process(process::getpid(), Signal::KILL)?)
+    })
+}
+
+fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn read(mut socket: &UnixStream) -> io::Result<(u64, Request)> {
+    let mut length = [0; 4];
+    socket.read_exact(&mut length)?;
+    let mut body = message::room(length)?;
+    socket.read_exact(&mut body)?;
+    message::parse(&body)
+}
+
+struct Module {
+    attached: OnceLock<(Pkcs11, Slot)>,
+    /// Never closed: a login is for all sessions of a process, and ends with the last [PKCS11 §5.6].
+    idle: Mutex<Vec<Keys>>,
+}
+
+impl Module {
+    fn answer(&self, request: Request) -> Reply {
+        match request {
+            Request::Attach(address) => {
+                let found = attach(&address)?;
+                self.attached.get_or_init(|| found);
+            }
+            Request::Login(pin) => self.login(&pin)?,
+            Request::Run(operation) => {
+                let mut keys = self.session()?;
+                let reply = keys.run(&operation);
+                locked(&self.idle).push(keys);
+                return reply;
+            }
+        }
+        Ok(Vec::new().into())
+    }
+
+    fn login(&self, pin: &str) -> Result<(), TokenError> {
+        let (library, slot) = self.attached.get().ok_or(TokenError::NoToken)?;
+        let token = library.get_token_info(*slot)?;
+        // The last try is for a person who is sure of the PIN.
+        if token.user_pin_locked() || token.user_pin_final_try() {
+            return Err(TokenError::UserLocked);
+        }
+        let session = library.open_rw_session(*slot)?;
+        session.login(UserType::User, Some(&AuthPin::from(pin)))?;
+        locked(&self.idle).push(Keys::new(session));
+        Ok(())
+    }
+
+    fn session(&self) -> Result<Keys, TokenError> {
+        if let Some(idle) = locked(&self.idle).pop() {
+            return Ok(idle);
+        }
+        let (library, slot) = self.attached.get().ok_or(TokenError::NoToken)?;
+        Ok(Keys::new(library.open_rw_session(*slot)?))
+    }
+}
+
+fn attach(address: &TokenAddress) -> Result<(Pkcs11, Slot), TokenError> {
+    let library = Pkcs11::new(&address.module)?;
+    library.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
+    let mut slots = library.get_slots_with_token()?;
+    // The label counts also where the slot is named: numbers move, and a PIN would go elsewhere.
+    slots.retain(|slot| {
+        address.slot.is_none_or(|named| named == slot.id())
+            && library
+                .get_token_info(*slot)
+                .is_ok_and(|token| token.label() == address.label)
+    });
+    let slot = match slots.as_slice() {
+        [] => return Err(TokenError::NoToken),
+        [slot] => *slot,
+        _ => {
+            return Err(TokenError::Module(
+                "several tokens have the label: name a `slot`".into(),
+            ));
+        }
+    };
+    let offered = library.get_mechanism_list(slot)?;
+    match keys::MECHANISMS
+        .iter()
+        .find(|needed| !offered.contains(needed))
+    {
+        Some(lacking) => Err(TokenError::Module(format!("the token lacks {lacking}"))),
+        None => Ok((library, slot)),
+    }
+}

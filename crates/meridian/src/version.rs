@@ -1,0 +1,59 @@
+//! `meridian version`, and which library computes what.
+
+use clap::Args;
+use kms_crypto::modules::{ALGORITHMS, fips_module};
+use meridian_local::say;
+use serde_json::json;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Flags of `version`.
+#[derive(Debug, Args)]
+pub(crate) struct VersionArgs {
+    /// List each algorithm, its library, and that library's certificate.
+    #[arg(long)]
+    crypto: bool,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) fn run(args: &VersionArgs) {
+    if !args.crypto {
+        return say::answer(args.json, &json!({ "version": VERSION }), || {
+            say!("meridian {VERSION}")
+        });
+    }
+    let answer = json!({
+        "version": VERSION,
+        "fips_module": fips_module(),
+        "certificate": certificate(),
+        "algorithms": ALGORITHMS,
+    });
+    say::answer(args.json, &answer, print_algorithms);
+}
+
+fn certificate() -> String {
+    match fips_module() {
+        // Its makers name none, and a number of another version would be a false claim.
+        Some(version) => format!("AWS-LC FIPS {version} is submitted to NIST; see the CMVP's list"),
+        None => "none; `--features fips` builds with AWS-LC's FIPS module".to_owned(),
+    }
+}
+
+fn print_algorithms() {
+    say!("meridian {VERSION}\ncertificate: {}\n", certificate());
+    say!("{:<21}{:<17}USED BY", "ALGORITHM", "LIBRARY");
+    for algorithm in ALGORITHMS {
+        say!(
+            "{:<21}{:<17}{}",
+            algorithm.name,
+            algorithm.library,
+            algorithm.used_by
+        );
+        if let Some((why, _)) = algorithm.outside.zip(fips_module()) {
+            say!("{:<38}not approved: {why}", "");
+        }
+    }
+    say!("\nKeys in a PKCS#11 token are used by that token, under its own certificate.");
+}
