@@ -7,7 +7,7 @@ use crate::{
     group::{AuditRecords, Group, GroupParts, RegionInput, run_admission, run_pinning, run_pulse},
 };
 use kms_audit::{Answer, Question};
-use kms_raft::{Peer, Storage, Tuning, raft_config};
+use kms_raft::{FatalHook, Peer, Storage, Tuning, exit_process, raft_config};
 use kms_state::{Command, Directory, Origin, Outcome, Proposal};
 use kms_transport::{
     Access, AdminError, AdminHandler, BackupParts, ClusterServer, Dialer, KnownRegions, NodeClient,
@@ -18,7 +18,6 @@ use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, ProposalId, Region, 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -93,7 +92,7 @@ pub(super) struct TestCluster {
     pub(super) region: Region,
     pub(super) authority: Authority,
     pub(super) nodes: BTreeMap<NodeId, TestNode>,
-    dirs: BTreeMap<NodeId, TempDir>,
+    dirs: BTreeMap<NodeId, Arc<TempDir>>,
     /// Each node keeps its key, as its machine does.
     certificates: BTreeMap<NodeId, TlsIdentity>,
     peers: BTreeMap<NodeId, Peer>,
@@ -182,8 +181,8 @@ impl TestCluster {
         let dir = self
             .dirs
             .entry(node)
-            .or_insert_with(|| tempfile::tempdir().unwrap());
-        let storage = open(dir.path(), node).await;
+            .or_insert_with(|| Arc::new(tempfile::tempdir().unwrap()));
+        let storage = open(dir, node).await;
         let tls = self.certificate(node);
         let known = self.peers.clone();
         let running = start_node(
@@ -320,10 +319,10 @@ fn wall_clock() -> Timestamp {
 }
 
 /// A stopped node's tasks let go of its directory a moment after they were told to.
-async fn open(dir: &Path, node: NodeId) -> Storage {
+async fn open(dir: &Arc<TempDir>, node: NodeId) -> Storage {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        match Storage::open(dir, node) {
+        match Storage::open_with(dir.path(), node, fatal_while_kept(dir)) {
             Ok(storage) => return storage,
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
         }
@@ -615,4 +614,15 @@ impl AdminHandler for TestAdmin {
     async fn backup(&self, _: admin::BackupRequest) -> Result<BackupParts, AdminError> {
         Err(no_regions())
     }
+}
+
+/// A test removes its directories while nodes may still write a snapshot there. That failure must
+/// not end the process, which runs the other tests too; any earlier one does.
+fn fatal_while_kept(dir: &Arc<TempDir>) -> FatalHook {
+    let dir = Arc::downgrade(dir);
+    Arc::new(move |error| {
+        if dir.strong_count() > 0 {
+            exit_process()(error);
+        }
+    })
 }
