@@ -49,7 +49,7 @@ def cluster(binary, tokens, proxy, tmp_path_factory):
     way = f'addresses = ["127.0.0.1:{proxy.server_port}"]\nca = "ca.pem"\ntimeout_ms = 2000'
     way += '\ncert = "client.example.pem"\nkey = "client.example.key"'
     entries = [f'[[hsm_cluster]]\nid = "{name}"\nlabel = "{name}"\n{token}' for name in (CLUSTER, SPARE)]
-    entries += [f'[[xks_endpoint]]\nuri = "https://localhost"\n{way}']
+    entries += [f'[[xks_endpoint]]\nuri = "https://localhost"\naccounts = ["{settings.ACCOUNT}"]\n{way}']
     entries += [f'[[xks_endpoint]]\nuri = "https://private.example"\n{way}\nvpc_endpoint_service = "{SERVICE}"']
     (tokens.home / "stores.toml").write_text("\n".join(entries))
     with pytest.MonkeyPatch.context() as patch:
@@ -161,6 +161,7 @@ def test_stores_that_cannot_be_made(cluster, kms, tokens, hsm, xks):
         refused(lambda: kms.create_custom_key_store(**good), "CloudHsmClusterNotActiveException")
     stranger = client("kms", cluster.gateway(), REGION, {**CREDENTIALS, "aws_access_key_id": "222222222222"}, Config())
     refused(lambda: stranger.create_custom_key_store(**good), "CloudHsmClusterNotFoundException")
+    refused(lambda: stranger.create_custom_key_store(**external("n")), "XksProxyUriUnreachableException")
     refused(lambda: stranger.disconnect_custom_key_store(CustomKeyStoreId=hsm), "CustomKeyStoreNotFoundException")
     pages = kms.get_paginator("describe_custom_key_stores").paginate(PaginationConfig={"PageSize": 1})
     assert [page["CustomKeyStores"][0]["CustomKeyStoreId"] for page in pages] == sorted([hsm, xks])

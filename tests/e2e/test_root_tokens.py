@@ -38,7 +38,8 @@ def machines(binary, tokens, tmp_path_factory):
         machines.configure(node, entry(tokens, "first") + entry(tokens, "second"))
         module = tokens.module if node == NODES[2] else "missing.so"
         cluster = f'id = "{CLUSTER}"\naccount = "{machines.account()}"\nlabel = "keys"\ntrust_anchor = "ca.pem"'
-        machines.configure(node, f'[[hsm_cluster]]\n{cluster}\nmodule = "{module}"')
+        if node != NODES[1]:  # Which has not been told of the cluster yet.
+            machines.configure(node, f'[[hsm_cluster]]\n{cluster}\nmodule = "{module}"')
     shutil.copy(machines.output / NODES[0] / "root.key", machines.output)
     root_key(machines, "seal", "--new-tokens", machines.configuration(NODES[0]))
     try:
@@ -90,6 +91,12 @@ def test_one_token_alone_is_refused(machines, tokens, tmp_path):
     (tmp_path / "one.toml").write_text(entry(tokens, "first") * 2)
     with pytest.raises(AssertionError, match="one token is not enough"):
         root_key(machines, "seal", "--new-tokens", tmp_path / "one.toml")
+
+
+def test_no_tenant_gets_a_token_of_the_root_key(machines):
+    path = machines.configuration(NODES[2])
+    shared = write_secret(path.with_name("shared.toml"), path.read_text().replace('label = "keys"', 'label = "first"'))
+    assert "token `first` is named twice" in meridian("server", "--config", shared, check=False).stderr
 
 
 def test_it_is_rotated_and_outlives_one_of_its_tokens(machines, tokens, serves):

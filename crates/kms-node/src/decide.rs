@@ -200,15 +200,15 @@ impl Decider {
     ) -> Result<Decision, Error> {
         let given_up = Error::Internal("this node reaches no custom key store");
         let stores = self.key_stores.clone().ok_or(given_up.clone())?;
-        let permit = stores.admit(store, backend).await?;
+        let admitted = (backend.to_owned(), stores.admit(store, backend).await?);
         // No older than the view that a majority has just confirmed for this call (B1).
         let view = self.group.applied().state.clone();
         self.keyring.follow(&view);
         let call = call.clone();
         let settings = self.settings.clone();
         let work = move || {
-            let _permit = permit;
             let keyring = ForCall {
+                admitted: admitted.into(),
                 stores: &stores,
                 call: &call,
             };

@@ -39,6 +39,8 @@ pub(crate) struct CustomKeyStores {
     rates: Rates,
     /// By cluster id or endpoint, in lower case.
     threads: BTreeMap<String, Arc<Semaphore>>,
+    /// For what this node's configuration does not name, and another's may.
+    other_threads: Arc<Semaphore>,
     /// Threads give up when the node ends.
     ended: CancellationToken,
 }
@@ -54,7 +56,7 @@ impl CustomKeyStores {
         let names: Vec<_> = clusters
             .chain(config.xks_endpoints.iter().map(|proxy| &proxy.uri))
             .collect();
-        let share = (THREADS / names.len().max(1)).clamp(1, THREADS_EACH);
+        let share = (THREADS / (names.len() + 1)).clamp(1, THREADS_EACH);
         let threads = names
             .iter()
             .map(|name| (name.to_ascii_lowercase(), Arc::new(Semaphore::new(share))));
@@ -70,27 +72,28 @@ impl CustomKeyStores {
             keyring,
             rates: Rates::new(&config.request_rates),
             threads: threads.collect(),
+            other_threads: Arc::new(Semaphore::new(share)),
             ended: CancellationToken::new(),
         })
     }
 
-    /// The right to wait for a store. What the configuration does not name needs none: it is refused
-    /// at once.
+    /// The right to wait for a store.
     pub(crate) async fn admit(
         &self,
         store: &str,
         backend: &str,
-    ) -> Result<Option<OwnedSemaphorePermit>, Error> {
+    ) -> Result<OwnedSemaphorePermit, Error> {
         // One that is being created has no rate yet, and gets no bucket (H1).
         let exists = self.group.applied().state.key_store(store).is_some();
         if exists && !self.rates.admit_key_store(store) {
             return Err(KeyStoreError::Throttled.into());
         }
-        let Some(threads) = self.threads.get(&backend.to_ascii_lowercase()) else {
-            return Ok(None);
-        };
+        let threads = self
+            .threads
+            .get(&backend.to_ascii_lowercase())
+            .unwrap_or(&self.other_threads);
         match timeout(THREAD_DEADLINE, threads.clone().acquire_owned()).await {
-            Ok(Ok(permit)) => Ok(Some(permit)),
+            Ok(Ok(permit)) => Ok(permit),
             _ => Err(Error::Internal(
                 "too many calls wait for the custom key store",
             )),

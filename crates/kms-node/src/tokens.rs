@@ -94,9 +94,7 @@ impl Session {
 
     async fn open(&self) -> Result<Token, TokenError> {
         let token = Token::attach(&self.address).await?;
-        self.logins
-            .login(&token, &self.address.label, &self.pin)
-            .await?;
+        self.logins.login(&token, &self.pin).await?;
         Ok(token)
     }
 

@@ -82,17 +82,17 @@ impl Module {
         match request {
             Request::Attach(address) => {
                 let found = attach(&address)?;
-                self.attached.get_or_init(|| found);
+                let (library, slot) = self.attached.get_or_init(|| found);
+                Ok(Vec::from(library.get_token_info(*slot)?.serial_number()).into())
             }
-            Request::Login(pin) => self.login(&pin)?,
+            Request::Login(pin) => self.login(&pin).map(|()| Vec::new().into()),
             Request::Run(operation) => {
                 let mut keys = self.session()?;
                 let reply = keys.run(&operation);
                 locked(&self.idle).push(keys);
-                return reply;
+                reply
             }
         }
-        Ok(Vec::new().into())
     }
 
     fn login(&self, pin: &str) -> Result<(), TokenError> {

@@ -36,6 +36,7 @@ type Asked = (Request, oneshot::Sender<Reply>);
 /// One token in one process, which ends with this value.
 #[derive(Debug)]
 pub struct Token {
+    name: String,
     requests: mpsc::Sender<Asked>,
     conversation: AbortHandle,
 }
@@ -47,14 +48,21 @@ impl Token {
             .map_err(|error| TokenError::Module(format!("cannot start a process: {error}")))?;
         let (requests, asked) = mpsc::channel(64);
         let conversation = tokio::spawn(converse(child, socket, asked)).abort_handle();
-        let token = Self {
+        let mut token = Self {
+            name: String::new(),
             requests,
             conversation,
         };
-        token
+        let serial = token
             .ask(Request::Attach(address.clone()), SETUP_TIMEOUT)
             .await?;
+        token.name = format!("{} {}", address.label, String::from_utf8_lossy(&serial));
         Ok(token)
+    }
+
+    /// Its label and serial number: the same on every machine, in whichever slot.
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// Sends the user's PIN, once.

@@ -83,6 +83,9 @@ pub struct BackingKey {
     pub name: String,
     /// The KMS key is deleted, and the token still has this one.
     pub is_discarded: bool,
+    /// It came with a backup. The Region of that backup may still use it, so that this one never
+    /// destroys it.
+    pub is_restored: bool,
 }
 
 /// The name of a PIN as it is configured.
@@ -118,14 +121,14 @@ pub enum KeyStoreChange {
     ForgetKey(KeyId),
     /// A node is about to send a PIN. Refused while another one is.
     BeginLogin {
-        /// The token's label.
+        /// The token's label and serial number.
         token: String,
         /// The node.
         node: NodeId,
     },
     /// It has its answer.
     EndLogin {
-        /// The token's label.
+        /// The token's label and serial number.
         token: String,
         /// The node.
         node: NodeId,

@@ -400,6 +400,7 @@ fn key_store_changes() -> [KeyStoreChange; 5] {
                 store: "b".into(),
                 name: "k".into(),
                 is_discarded: false,
+                is_restored: false,
             },
         },
         KeyStoreChange::EndLogin {

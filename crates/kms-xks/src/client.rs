@@ -35,7 +35,7 @@ use server::Server;
 /// The servers behind one endpoint.
 pub struct XksClient {
     servers: Vec<Server>,
-    /// The one that answered last.
+    /// The one that is asked first.
     preferred: AtomicUsize,
 }
 
@@ -152,8 +152,10 @@ impl XksClient {
         body: &impl Serialize,
         judge: impl Fn(A) -> Result<T, StoreFault>,
     ) -> Result<T, StoreFault> {
-        use StoreFault::{InvalidResponse, ProxyFailed, ProxyUnreachable, TimedOut, Tls};
-        let request = caller.signed(path, body).ok_or(StoreFault::InvalidPath)?;
+        use StoreFault::{
+            InvalidPath, InvalidResponse, ProxyFailed, ProxyUnreachable, TimedOut, Tls,
+        };
+        let request = caller.signed(path, body).ok_or(InvalidPath)?;
         let count = self.servers.len();
         let in_turn = self.servers.iter().enumerate().cycle();
         let mut outcome = Err(ProxyUnreachable);
@@ -169,9 +171,15 @@ impl XksClient {
             });
             match outcome {
                 Err(TimedOut) => {}
-                Err(ProxyUnreachable | ProxyFailed | Tls) if count > 1 => {}
-                _ => {
+                Err(ProxyUnreachable | ProxyFailed | Tls | InvalidResponse | InvalidPath)
+                    if count > 1 => {}
+                Ok(_) | Err(StoreFault::InvalidCiphertext) => {
                     self.preferred.store(number, Relaxed);
+                    break;
+                }
+                // One that stands in may lack a key or a credential that the first has.
+                Err(_) => {
+                    self.preferred.store(0, Relaxed);
                     break;
                 }
             }

@@ -72,6 +72,7 @@ fn configuring(fault: StoreFault) -> &'static str {
         | F::Tls
         | F::TimedOut
         | F::ProxyThrottled
+        | F::Busy
         | F::Sealed => "XksProxyUriUnreachableException",
         F::InvalidPath | F::AccessDenied => "XksProxyInvalidConfigurationException",
         F::Unauthenticated => "XksProxyIncorrectAuthenticationCredentialException",

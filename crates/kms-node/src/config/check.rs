@@ -3,7 +3,10 @@
 use kms_types::{AccountId, AliasName, NodeId, Region, limits::MAX_POLICY_BYTES};
 use std::{collections::BTreeSet, net::SocketAddr};
 
-use super::{NodeConfig, OidcIssuerEntry, Role, VoterEntry, key_stores::distinct};
+use super::{
+    NodeConfig, OidcIssuerEntry, Role, VoterEntry,
+    key_stores::{distinct, unshared},
+};
 
 /// A configuration that contradicts itself.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -105,7 +108,12 @@ impl NodeConfig {
 
     fn check_key_stores(&self) -> Result<(), String> {
         let tokens = self.root_key.iter().flat_map(|root_key| &root_key.tokens);
-        distinct("[[root_key.token]]", tokens.map(|token| &token.label))?;
+        distinct(
+            "[[root_key.token]]",
+            tokens.clone().map(|token| &token.label),
+        )?;
+        let clusters = self.hsm_clusters.iter().map(|one| one.address());
+        unshared(tokens.map(|one| one.address()).chain(clusters).collect())?;
         distinct(
             "[[hsm_cluster]]",
             self.hsm_clusters.iter().map(|one| &one.id),

@@ -111,6 +111,9 @@ impl HsmClusterConfig {
 pub struct XksEndpointConfig {
     /// `XksProxyUriEndpoint`: `https://` and the name in the proxy's certificate.
     pub uri: String,
+    /// Who may have stores behind it; every account without any.
+    #[serde(default)]
+    pub accounts: Vec<AccountId>,
     /// Where it is found, as `host:port`; the next is tried when one fails. Port 443 of that name
     /// without any.
     #[serde(default)]
@@ -205,6 +208,23 @@ impl XksProxyConfig {
             self.tenants.iter().map(|tenant| &tenant.prefix),
         )
     }
+}
+
+/// Whoever may connect a store can lock its token by wrong PINs, and with it all that it has.
+pub(super) fn unshared(mut tokens: Vec<TokenAddress>) -> Result<(), String> {
+    while let Some(one) = tokens.pop() {
+        let is_same = |other: &TokenAddress| {
+            (&one.module, &one.label) == (&other.module, &other.label)
+                && one.slot.zip(other.slot).is_none_or(|(a, b)| a == b)
+        };
+        if tokens.iter().any(is_same) {
+            return Err(format!(
+                "token `{}` is named twice: each [[hsm_cluster]] needs its own",
+                one.label
+            ));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn distinct<'a>(

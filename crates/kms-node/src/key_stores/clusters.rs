@@ -77,7 +77,7 @@ impl Clusters {
         {
             return Err(StoreFault::WrongTrustAnchor);
         }
-        self.anywhere(cluster, store, None).await.map(drop)
+        self.anywhere(Some(cluster), store, None).await.map(drop)
     }
 
     /// Has the store's token do something, through whichever node can.
@@ -86,7 +86,9 @@ impl Clusters {
         store: &KeyStore,
         operation: Operation,
     ) -> Result<Zeroizing<Vec<u8>>, StoreFault> {
-        self.anywhere(self.of(store)?, store, Some(operation)).await
+        // Also without an entry of its own: configurations change node by node.
+        self.anywhere(self.of(store).ok(), store, Some(operation))
+            .await
     }
 
     /// Logs out of the tokens of stores that were disconnected.
@@ -107,27 +109,30 @@ impl Clusters {
 
     async fn anywhere(
         &self,
-        cluster: &Cluster,
+        cluster: Option<&Cluster>,
         store: &KeyStore,
         operation: Option<Operation>,
     ) -> Result<Zeroizing<Vec<u8>>, StoreFault> {
         let own = self.group.node();
-        let first = cluster.helper().unwrap_or(own);
+        let first = cluster.and_then(Cluster::helper).unwrap_or(own);
         let mut nodes = self.group.member_ids();
         nodes.sort_by_key(|node| (*node != first, *node != own));
         let mut errors = Vec::new();
         for node in nodes {
-            let reply = match &operation {
+            let reply = match (cluster, &operation) {
                 _ if node != own => {
-                    self.there(node, (cluster.config.id.clone(), operation.clone()))
+                    self.there(node, (store.backend.name().into(), operation.clone()))
                         .await
                 }
-                Some(operation) => Some(self.here(cluster, store, operation).await),
-                None => Some(cluster.probe().await),
+                (Some(cluster), Some(operation)) => {
+                    Some(self.here(cluster, store, operation).await)
+                }
+                (Some(cluster), None) => Some(cluster.probe().await),
+                (None, _) => None,
             };
             match reply {
                 Some(Ok(bytes)) => {
-                    if node != first || node == own {
+                    if let Some(cluster) = cluster.filter(|_| node != first || node == own) {
                         cluster.in_use().detour = (node != own).then(|| (node, Instant::now()));
                     }
                     return Ok(bytes);
@@ -143,7 +148,7 @@ impl Clusters {
         let faults = errors.iter().map(fault);
         Err(faults
             .max_by_key(|fault| nearness(*fault))
-            .unwrap_or(StoreFault::ClusterUnreachable))
+            .unwrap_or(StoreFault::ClusterNotFound))
     }
 
     async fn here(&self, cluster: &Cluster, store: &KeyStore, operation: &Operation) -> Reply {
@@ -195,7 +200,7 @@ impl TokenHandler for Clusters {
     }
 }
 
-/// The token may have other keys, the root key's among them. Another node reaches those of the store,
+/// The token may have keys of other programs. Another node reaches those of the store,
 /// and destroys none that is in use.
 fn is_about(state: &State, store: &KeyStore, operation: &Operation) -> bool {
     match operation {

@@ -1,5 +1,6 @@
 //! Custom key stores as one decision has them: it asks, and its thread waits.
 
+use futures::FutureExt;
 use kms_crypto::{DomainKey, SigningKey};
 use kms_ops::{
     Call, KeyRing,
@@ -10,10 +11,11 @@ use kms_state::{Backend, InStore, KeyStore};
 use kms_types::KeyArn;
 use kms_xks::RequestMetadata;
 use std::{
+    cell::RefCell,
     pin::{Pin, pin},
     sync::Arc,
 };
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::OwnedSemaphorePermit};
 use zeroize::Zeroizing;
 
 use super::CustomKeyStores;
@@ -22,6 +24,8 @@ use super::CustomKeyStores;
 pub(crate) struct ForCall<'a> {
     pub(crate) stores: &'a CustomKeyStores,
     pub(crate) call: &'a Call,
+    /// The cluster or proxy whose thread this is.
+    pub(crate) admitted: RefCell<(String, OwnedSemaphorePermit)>,
 }
 
 impl ForCall<'_> {
@@ -31,6 +35,17 @@ impl ForCall<'_> {
     ) -> Result<T, StoreFault> {
         let outcome = Handle::current().block_on(self.stores.ended.run_until_cancelled(work));
         outcome.unwrap_or(Err(StoreFault::Sealed))
+    }
+
+    /// ReEncrypt goes on to a second store. If that hangs, it must not keep the threads of the first.
+    fn go_over_to(&self, store: &KeyStore) -> Result<(), StoreFault> {
+        let backend = store.backend.name();
+        if self.admitted.borrow().0 != backend {
+            let permit = self.stores.admit(&store.id, backend).now_or_never();
+            let permit = permit.and_then(Result::ok).ok_or(StoreFault::Busy)?;
+            *self.admitted.borrow_mut() = (backend.to_owned(), permit);
+        }
+        Ok(())
     }
 
     fn in_token(
@@ -87,6 +102,7 @@ impl KeyStores for ForCall<'_> {
         aad: &[u8],
         plaintext: &[u8],
     ) -> Result<Vec<u8>, StoreFault> {
+        self.go_over_to(key.store)?;
         if let Backend::Cluster { .. } = key.store.backend {
             let seal = Operation::Seal {
                 key: key.name.into(),

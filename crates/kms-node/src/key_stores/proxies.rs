@@ -5,7 +5,7 @@ use kms_http::tls::{client_config, mutual_client_config};
 use kms_ops::key_stores::{StoreFault, open_secret};
 use kms_state::{Backend, KeyStore, XksProxy};
 use kms_transport::read_secret;
-use kms_types::Region;
+use kms_types::{AccountId, Region};
 use kms_xks::{Caller, RequestMetadata, XksClient};
 use std::{fs, path::Path, sync::Arc, time::Duration};
 use zeroize::Zeroizing;
@@ -65,12 +65,15 @@ impl Proxies {
             now: self.group.applied().state.outside_time(),
             metadata,
         };
-        Ok((self.find(proxy)?, caller))
+        Ok((self.find(proxy, store.account)?, caller))
     }
 
-    fn find(&self, proxy: &XksProxy) -> Result<&XksClient, StoreFault> {
+    fn find(&self, proxy: &XksProxy, account: AccountId) -> Result<&XksClient, StoreFault> {
         let is_named = |entry: &XksEndpointConfig| entry.uri.eq_ignore_ascii_case(&proxy.endpoint);
-        let mut endpoints = self.endpoints.iter();
+        let mut endpoints = self
+            .endpoints
+            .iter()
+            .filter(|(entry, _)| entry.accounts.is_empty() || entry.accounts.contains(&account));
         let Some(service) = &proxy.vpc_service else {
             let found = endpoints.find(|(entry, _)| is_named(entry));
             return found

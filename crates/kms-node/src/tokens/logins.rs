@@ -14,6 +14,9 @@ use crate::{data_dir, group::Group};
 const TURN_DEADLINE: Duration = Duration::from_secs(5);
 const TURN_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a node that has lost its leader goes on trying to tell of a login.
+const REPORT_DEADLINE: Duration = Duration::from_secs(600);
+
 /// A PIN, as it is configured.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Pin {
@@ -57,37 +60,38 @@ pub(crate) struct Logins {
 
 impl Logins {
     /// Sends the PIN, unless it is known to be wrong.
-    pub(super) async fn login(
-        &self,
-        token: &Token,
-        label: &str,
-        pin: &Pin,
-    ) -> Result<(), TokenError> {
+    pub(super) async fn login(&self, token: &Token, pin: &Pin) -> Result<(), TokenError> {
         if self.group.applied().state.level() < Level::KEY_STORES {
             return self.send(token, pin, &[]).await;
         }
-        let refused = self.begin(label).await?;
+        let refused = self.begin(token.name()).await?;
         let outcome = self.send(token, pin, &refused).await;
         let end = KeyStoreChange::EndLogin {
-            token: label.to_owned(),
+            token: token.name().to_owned(),
             node: self.group.node(),
             refused: match outcome {
                 Err(TokenError::WrongPin) => pin.id().await.ok(),
                 _ => None,
             },
         };
-        if let Err(error) = self.group.propose(self.proposal(end)).await {
-            tracing::warn!(token = label, %error, "other nodes are not told how a login has ended");
+        let proposal = self.proposal(end);
+        if self.group.propose(proposal.clone()).await.is_err() {
+            tracing::warn!(
+                token = token.name(),
+                "other nodes do not know yet how a login has ended"
+            );
+            let group = self.group.clone();
+            tokio::spawn(async move { group.propose_within(proposal, REPORT_DEADLINE).await });
         }
         outcome
     }
 
     /// Waits for this node's turn; what the token has refused until then.
-    async fn begin(&self, label: &str) -> Result<Vec<PinId>, TokenError> {
+    async fn begin(&self, token: &str) -> Result<Vec<PinId>, TokenError> {
         let deadline = Instant::now() + TURN_DEADLINE;
         while Instant::now() < deadline {
             let begin = KeyStoreChange::BeginLogin {
-                token: label.to_owned(),
+                token: token.to_owned(),
                 node: self.group.node(),
             };
             let committed = self
@@ -97,7 +101,7 @@ impl Logins {
                 .map_err(lost)?;
             if committed.outcome == Outcome::Applied {
                 let view = self.group.view_from(committed.index).await.map_err(lost)?;
-                return Ok(view.state.refused_pins(label));
+                return Ok(view.state.refused_pins(token));
             }
             sleep(TURN_PAUSE).await;
         }
@@ -107,28 +111,29 @@ impl Logins {
     async fn send(&self, token: &Token, pin: &Pin, refused: &[PinId]) -> Result<(), TokenError> {
         if !refused.is_empty() || self.refused_here.exists() {
             let id = pin.id().await?;
-            if refused.contains(&id) || self.file(id).exists() {
+            if refused.contains(&id) || self.file(token, id).exists() {
                 return Err(TokenError::WrongPin);
             }
         }
         let outcome = token.login(pin.text()).await;
         if outcome == Err(TokenError::WrongPin)
             && let Ok(id) = pin.id().await
-            && let Err(error) = self.remember(id)
+            && let Err(error) = self.remember(token, id)
         {
             tracing::warn!(%error, "this node's disk does not say that a PIN was refused");
         }
         outcome
     }
 
-    fn remember(&self, id: PinId) -> io::Result<()> {
+    fn remember(&self, token: &Token, id: PinId) -> io::Result<()> {
         data_dir::private_dir(&self.refused_here).map_err(io::Error::other)?;
-        File::create(self.file(id))?;
+        File::create(self.file(token, id))?;
         File::open(&self.refused_here)?.sync_all()
     }
 
-    fn file(&self, id: PinId) -> PathBuf {
-        self.refused_here.join(hex::encode(id))
+    fn file(&self, token: &Token, id: PinId) -> PathBuf {
+        self.refused_here
+            .join(hex::encode(sha256(&[&id, token.name().as_bytes()])))
     }
 
     fn proposal(&self, change: KeyStoreChange) -> Proposal {

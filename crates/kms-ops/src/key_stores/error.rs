@@ -72,7 +72,7 @@ pub enum StoreFault {
     UserLoggedIn,
     #[error("the cluster's PKCS#11 module cannot be used; the log of the nodes says why")]
     Module,
-    #[error("the configuration of the nodes has no such [[xks_endpoint]]")]
+    #[error("the configuration of the nodes has no such [[xks_endpoint]] for this account")]
     UnknownEndpoint,
     #[error("no [[xks_endpoint]] of the nodes has this VPC endpoint service")]
     VpcServiceNotFound,
@@ -106,6 +106,8 @@ pub enum StoreFault {
     InvalidCiphertext,
     #[error("this node cannot open the secret of the custom key store")]
     Sealed,
+    #[error("too many calls wait for the custom key store")]
+    Busy,
 }
 
 impl StoreFault {
@@ -120,7 +122,7 @@ impl StoreFault {
             Self::UserLocked => Code::UserLockedOut,
             Self::UserNotFound => Code::UserNotFound,
             Self::UserLoggedIn => Code::UserLoggedIn,
-            Self::Module | Self::Sealed => Code::InternalError,
+            Self::Module | Self::Busy | Self::Sealed => Code::InternalError,
             Self::VpcServiceNotFound => Code::XksVpcEndpointServiceNotFound,
             Self::VpcServiceInvalid => Code::XksVpcEndpointServiceInvalidConfiguration,
             Self::UnknownEndpoint | Self::ProxyUnreachable | Self::ProxyThrottled => {

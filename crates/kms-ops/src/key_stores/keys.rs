@@ -33,6 +33,7 @@ pub(crate) fn create(
         store: store.id.clone(),
         name,
         is_discarded: false,
+        is_restored: false,
     })
 }
 
@@ -104,7 +105,7 @@ fn failed<P>(key: &Usable<'_, P>, at: InStore<'_>, fault: StoreFault) -> Error {
     let arn = key.arn().clone();
     match (fault, &at.store.backend) {
         (StoreFault::InvalidCiphertext, Backend::Cluster { .. }) => Error::InvalidCiphertext,
-        (StoreFault::Sealed, _) => Error::KeyUnavailable { arn },
+        (StoreFault::Sealed | StoreFault::Busy, _) => Error::KeyUnavailable { arn },
         _ => KeyStoreError::Using { arn, fault }.into(),
     }
 }

@@ -1,10 +1,15 @@
-use kms_state::{Command, InStore, KeyStore, KeyStoreChange, KeyStoreConflict, Outcome, Refusal};
-use kms_types::{ConnectionState, CustomKeyStoreType, KeyArn, KeyOrigin, XksProxyConnectivity};
+use kms_state::{
+    Command, InStore, KeyStore, KeyStoreChange, KeyStoreConflict, Outcome, Refusal, Restoration,
+    RestoredKeys, RestoredPlace,
+};
+use kms_types::{
+    ConnectionState, CustomKeyStoreType, Incarnation, KeyArn, KeyOrigin, XksProxyConnectivity,
+};
 use zeroize::Zeroizing;
 
 use super::{
     fixture::{Fixture, OWN},
-    requests::{create_key, decrypt, encrypt},
+    requests::{create_key, decrypt, encrypt, schedule},
 };
 use crate::{
     Decision, Error, Request, Response, connect_custom_key_store, create_custom_key_store,
@@ -301,4 +306,41 @@ fn nodes_log_in_one_at_a_time_and_a_dead_one_loses_its_turn() {
     assert_eq!(f.run(begin(2)), Outcome::Refused(Refusal::KeyStoreMoved));
     f.pass_days(1);
     assert_eq!(f.run(begin(2)), Outcome::Applied);
+}
+
+#[test]
+fn a_restored_region_destroys_no_key_that_the_first_may_still_use() {
+    let mut first = Fixture::new();
+    first.call(in_cluster("a")).unwrap();
+    let store = first
+        .state
+        .key_stores()
+        .next()
+        .unwrap()
+        .entering(ConnectionState::Connected);
+    put(&mut first, store.clone());
+    let request = create_key::Request {
+        origin: Some(KeyOrigin::AwsCloudHsm),
+        xks_key_id: None,
+        ..external_key(&store)
+    };
+    let key = first.create(request).key_id;
+    first.call(schedule(&key, Some(7))).unwrap();
+    let mut voter = first.state.directory().unwrap().voters[first.state.region().unwrap()].clone();
+    voter.incarnation = Incarnation::from_random([77; 16]);
+    let with = Restoration {
+        voter,
+        place: RestoredPlace::Alone,
+        domain_keys: first.state.domain_keys().cloned().collect(),
+        clocks: first.state.region_time(),
+        keys: RestoredKeys::AsTheyWere,
+    };
+    let mut restored = first.copy();
+    restored.state = first.state.restored(&with).unwrap().unwrap();
+    assert!(!restored.state.key_store(&store.id).unwrap().is_connected());
+    for (mut f, to_destroy) in [(first, 1), (restored, 0)] {
+        f.pass_days(8);
+        assert_eq!(f.run(Command::DestroyKey { key }), Outcome::Applied);
+        assert_eq!(f.state.discarded_keys(&store.id).count(), to_destroy);
+    }
 }

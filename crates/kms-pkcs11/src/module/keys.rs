@@ -12,6 +12,8 @@
 //! to its key, as GCM alone does not [ALBERTINI2022].
 
 use cryptoki::{
+    context::Function,
+    error::{Error, RvError},
     mechanism::{Mechanism, MechanismType, aead::GcmParams, ekdf::AesCbcDeriveParams},
     object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHandle},
     session::{Session, SessionState},
@@ -121,13 +123,7 @@ impl Keys {
         let (salt, mut iv, body) = split(sealed).ok_or(TokenError::InvalidCiphertext)?;
         let padded = self.with_message_key(key, salt, |key| {
             let opened = self.session.decrypt(&gcm(&mut iv, aad)?, key, body);
-            opened
-                .map(Zeroizing::new)
-                .map_err(|error| match error.into() {
-                    // Each vendor has another code for a wrong tag.
-                    TokenError::Module(_) => TokenError::InvalidCiphertext,
-                    other => other,
-                })
+            opened.map(Zeroizing::new).map_err(of_decryption)
         })?;
         let plaintext = padded.strip_prefix(&COMMITMENT);
         Ok(plaintext
@@ -181,6 +177,20 @@ impl Keys {
             Attribute::Label(label.into()),
         ];
         Ok(self.session.find_objects(&template)?)
+    }
+}
+
+/// Each vendor has another code for a wrong tag. So it is the ciphertext's fault, unless the code is
+/// known to be the token's own.
+fn of_decryption(error: Error) -> TokenError {
+    let is_own = matches!(
+        error,
+        Error::Pkcs11(_, Function::DecryptInit)
+            | Error::Pkcs11(RvError::DeviceMemory | RvError::HostMemory, _)
+    );
+    match error.into() {
+        TokenError::Module(_) if !is_own => TokenError::InvalidCiphertext,
+        other => other,
     }
 }
 

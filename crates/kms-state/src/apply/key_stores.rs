@@ -82,6 +82,7 @@ fn create_key(
 pub(super) fn discard(state: &mut State, key: &Key) {
     if let Some(backing) = state.remove_backing_key(&key.id)
         && key.origin == KeyOrigin::AwsCloudHsm
+        && !backing.is_restored
     {
         state.put_backing_key(
             key.id,

@@ -1,7 +1,7 @@
 //! DescribeCustomKeyStores: the stores, which key lies in which, and logins to tokens.
 
 use imbl::OrdMap;
-use kms_types::{KeyId, KeyState, Region, limits::MAX_CUSTOM_KEY_STORES};
+use kms_types::{ConnectionState, KeyId, KeyState, Region, limits::MAX_CUSTOM_KEY_STORES};
 
 use super::{
     State,
@@ -14,7 +14,7 @@ use crate::{
 /// By id.
 pub(super) type KeyStores = Table<b'C', String, KeyStore>;
 
-/// By the token's label.
+/// By the token's label and serial number.
 pub(super) type TokenLogins = Table<b'Q', String, Logins>;
 
 #[derive(Debug, Clone, Default)]
@@ -128,6 +128,25 @@ impl State {
     /// The PINs that a token has refused, which no node sends again.
     pub fn refused_pins(&self, token: &str) -> Vec<PinId> {
         self.logins(token).refused
+    }
+
+    /// In a Region that is restored. The PIN may be an old one by now, and this may be a rehearsal
+    /// beside the Region that still uses the store: nothing reaches it before its owner connects it
+    /// again, and no key that was in use is destroyed from here.
+    pub(super) fn restore_key_stores(&mut self) {
+        let before = self.clone();
+        for store in before.key_stores() {
+            self.put_key_store(store.entering(ConnectionState::Disconnected));
+        }
+        for (key, backing) in before.tables.backing_keys.rows.iter() {
+            self.put_backing_key(
+                *key,
+                BackingKey {
+                    is_restored: true,
+                    ..backing.clone()
+                },
+            );
+        }
     }
 
     pub(crate) fn logins(&self, token: &str) -> Logins {

@@ -5,7 +5,7 @@
 //! state nobody here remembers, so nothing is destroyed on the word of that state alone.
 
 use kms_crypto::WrappedDomainKey;
-use kms_types::{AccountId, ConnectionState, CustomerKeyManager, Region, Timestamp};
+use kms_types::{AccountId, CustomerKeyManager, Region, Timestamp};
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{DirectoryRegister, Meta, State};
@@ -74,7 +74,7 @@ impl State {
             state.forget_history();
             state.replace_domain_keys(&with.domain_keys);
             state.go_on_with_keys(with);
-            state.disconnect_key_stores();
+            state.restore_key_stores();
             match is_alone {
                 true => state.forget_keys_of_others(),
                 false => state.leave_agreements(),
@@ -162,18 +162,6 @@ impl State {
         }
         if succession != before {
             self.put_succession(succession);
-        }
-    }
-
-    /// The PIN may be an old one by now, and this may be a rehearsal beside the Region that still uses
-    /// the store: nothing reaches it before its owner connects it again.
-    fn disconnect_key_stores(&mut self) {
-        let stores: Vec<_> = self
-            .key_stores()
-            .map(|store| store.entering(ConnectionState::Disconnected))
-            .collect();
-        for store in stores {
-            self.put_key_store(store);
         }
     }
 
