@@ -1,6 +1,7 @@
 """A client that knows nothing of a drill and runs beside it. What it saw is compared with the report."""
 
 import itertools
+import math
 import threading
 import time
 
@@ -13,6 +14,9 @@ ANSWER_S = 3
 """Whoever takes longer is not waited for."""
 AT_ONCE = 4
 """Calls of a kind: a slow answer is not taken for a standstill."""
+AVOID_S = 1
+"""So long a Region that has failed an Encrypt comes last (docs/operations/drills.md). A client that never went home
+again would feel nothing of a return."""
 
 
 class Outsider:
@@ -34,7 +38,8 @@ class Outsider:
         def change(kms):
             kms.enable_key_rotation(KeyId=self.key, RotationPeriodInDays=next(periods))
 
-        work = [(encrypt, self.calls), (change, self.changes)]
+        # Changes stay with who takes them: there is one primary.
+        work = [(encrypt, self.calls, {}, AVOID_S), (change, self.changes, {}, math.inf)]
         self.threads = [threading.Thread(target=self._repeat, args=one, daemon=True) for one in work * AT_ONCE]
 
     def _key(self, endpoint: str) -> str:
@@ -50,16 +55,20 @@ class Outsider:
         wait_until(usable, "the key of the client outside is Enabled everywhere")
         return key
 
-    def _repeat(self, call, served: list[float]):
-        regions = list(self.regions)
+    def _repeat(self, call, served: list[float], failed_at: dict[str, float], avoid_s: float):
+        def last_failure(region: str) -> float:
+            at = failed_at.get(region, 0)
+            return at if time.time() - at < avoid_s else 0
+
         while not self.ended.is_set():
-            for region in regions:
+            for region in sorted(self.regions, key=last_failure):
                 try:
                     call(self.clients[region])
                 except (BotoCoreError, ClientError):
+                    failed_at[region] = time.time()
                     continue
                 served.append(time.time())
-                regions.sort(key=lambda other: other != region)  # whoever served comes first next time
+                failed_at.pop(region, None)
                 break
             time.sleep(PAUSE_S)
 
