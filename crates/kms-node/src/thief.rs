@@ -5,7 +5,7 @@
 
 use kms_crypto::ReceiverKey;
 use kms_ops::{Env, Session, iam};
-use kms_raft::{Applied, Storage};
+use kms_raft::{Applied, read_stopped};
 use kms_region::{Message, Offer, Want};
 use kms_state::{Command, ControlRecord, Origin, Proposal, State};
 use kms_transport::{
@@ -52,8 +52,7 @@ pub struct Credentials {
 impl Stolen {
     /// Reads everything that the configuration names.
     pub fn open(config: NodeConfig) -> Result<Self, NodeError> {
-        let storage = Storage::open(&config.data_dir, config.node)?;
-        let applied = storage.applied.borrow().clone();
+        let applied = Arc::new(read_stopped(&config.data_dir, config.node)?);
         let signing = Arc::new(read_signing_keys(&config.signing_key)?);
         let roots = root_keys::keys_of(root_keys::open_file(&config)?.as_ref())?;
         let keyring = RegionKeyRing::new(roots, signing.clone());

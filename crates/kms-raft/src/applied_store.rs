@@ -1,22 +1,27 @@
-//! The applied state as stored: one batch per group of entries, holding the changes and the mark.
+//! The applied state as stored: batches that hold the changes of many entries, and the mark.
 //!
 //! Holds nothing that cannot be rebuilt from snapshot and log, so a store that does not open, has
 //! lost a record, or says what the log does not, is set aside and never repaired.
 
 use crate::applied::{Applied, AppliedMark};
+use crate::decoder::decode_while;
 use crate::disk::is_full;
 use crate::rules;
-use crate::state_engine::{StateBatch, StateEngine, StateTree};
-use kms_state::{Change, DecodeError, State};
+use crate::state_engine::{StateBatch, StateEngine, StateRecord, StateTree};
+use kms_state::{Change, DecodeError};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{io, mem};
 
 const MARK_KEY: &[u8] = b"m";
+/// Stands in the place of the mark while the store has parts of two states.
+const REPLACING: &[u8] = b"";
 const RECORD_PREFIX: u8 = b'r';
+/// A whole state is written in batches of so many records, so that it is not in memory twice.
+const BATCH_RECORDS: usize = 4096;
 
 /// Why a stored state is not used.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +44,60 @@ pub(crate) enum AppliedStoreError {
 #[derive(Clone)]
 pub(crate) struct AppliedStore {
     tree: Arc<dyn StateTree>,
-    sum: Arc<Mutex<RecordSum>>,
+    /// Held by whoever writes, so that batches keep their order. None after a failure: a later
+    /// batch would put a right sum on a state that lacks the earlier one (A3).
+    sum: Arc<Mutex<Option<RecordSum>>>,
+    waiting: Arc<Mutex<Waiting>>,
+}
+
+/// What is applied and not written yet.
+#[derive(Default)]
+struct Waiting {
+    /// Takes the place of all that is stored, before the changes.
+    replacement: Option<Applied>,
+    changes: Vec<Change>,
+    changes_bytes: usize,
+    /// How far the changes go.
+    mark: Option<AppliedMark>,
+}
+
+/// What reading a store has found beside the records of the state.
+#[derive(Default)]
+struct Found {
+    sum: RecordSum,
+    mark: Option<Vec<u8>>,
+    has_unknown_key: bool,
+}
+
+impl Found {
+    /// Gives back what is a record of the state.
+    fn note(&mut self, (mut key, value): StateRecord) -> Option<StateRecord> {
+        if key.first() == Some(&RECORD_PREFIX) {
+            self.sum.add(&key, &value);
+            key.remove(0);
+            return Some((key, value));
+        }
+        match key == MARK_KEY {
+            true => self.mark = Some(value),
+            false => self.has_unknown_key = true,
+        }
+        None
+    }
+
+    /// How far the records go, if they are all there and as they were written.
+    fn mark(&self) -> Result<AppliedMark, AppliedStoreError> {
+        if self.has_unknown_key {
+            return Err(AppliedStoreError::UnknownKey);
+        }
+        let stored = self.mark.as_deref().map(kms_state::decode::<StoredMark>);
+        match stored.transpose()? {
+            None if self.sum == RecordSum::default() => Ok(AppliedMark::default()),
+            // Every batch writes the mark too, so something was lost.
+            None => Err(AppliedStoreError::Unmarked),
+            Some(stored) if rules::is_intact(stored.sum, self.sum) => Ok(stored.mark),
+            Some(_) => Err(AppliedStoreError::SumMismatch),
+        }
+    }
 }
 
 /// A hash of the set of records that follows each change: the wrapping sum of the records' hashes.
@@ -103,44 +161,71 @@ impl AppliedStore {
         engine: &dyn StateEngine,
         dir: &Path,
     ) -> Result<(Self, Applied), AppliedStoreError> {
+        let mut found = Found::default();
+        let (tree, state) = decode_while(|decode| {
+            engine.open(dir, &mut |record| {
+                found.note(record).map_or((), &mut *decode)
+            })
+        });
         let store = Self {
-            tree: engine.open(dir)?.into(),
-            sum: Arc::default(),
+            tree: tree?.into(),
+            sum: Arc::new(Mutex::new(Some(found.sum))),
+            waiting: Arc::default(),
         };
-        let applied = store.load()?;
-        Ok((store, applied))
+        // No damage, and nothing for an operator to look at: the snapshot is written over it again.
+        if found.mark.as_deref() == Some(REPLACING) {
+            store.replace(Applied::default());
+            return Ok((store, Applied::default()));
+        }
+        Ok((store, Applied::new(found.mark()?, state?)))
     }
 
-    fn load(&self) -> Result<Applied, AppliedStoreError> {
-        let mut records = Vec::new();
-        let mut stored = None;
-        let mut sum = RecordSum::default();
-        for (key, value) in self.tree.scan()? {
-            match key.split_first() {
-                Some((&RECORD_PREFIX, record)) => {
-                    sum.add(&key, &value);
-                    records.push((record.to_vec(), value));
-                }
-                _ if key == MARK_KEY => stored = Some(kms_state::decode::<StoredMark>(&value)?),
-                _ => return Err(AppliedStoreError::UnknownKey),
-            }
-        }
-        *self.sum() = sum;
-        match stored {
-            None if records.is_empty() => Ok(Applied::default()),
-            // Every batch writes the mark too, so something was lost.
-            None => Err(AppliedStoreError::Unmarked),
-            Some(stored) if !rules::is_intact(stored.sum, sum) => {
-                Err(AppliedStoreError::SumMismatch)
-            }
-            Some(stored) => Ok(Applied::new(stored.mark, State::restore(records)?)),
-        }
+    /// Takes the changes of a group of entries, for the next [`Self::flush`].
+    pub(crate) fn push(&self, changes: Vec<Change>, mark: AppliedMark) {
+        let mut waiting = lock(&self.waiting);
+        let bytes = |change: &Change| change.key.len() + change.value.as_ref().map_or(0, Vec::len);
+        waiting.changes_bytes += changes.iter().map(bytes).sum::<usize>();
+        waiting.changes.extend(changes);
+        waiting.mark = Some(mark);
     }
 
-    /// Writes one group of entries: all of it or, after a crash, none.
-    pub(crate) fn write(&self, changes: Vec<Change>, mark: &AppliedMark) -> io::Result<()> {
+    /// Takes a state that a durable snapshot has in the place of all before, for the next
+    /// [`Self::flush`].
+    pub(crate) fn replace(&self, applied: Applied) {
+        *lock(&self.waiting) = Waiting {
+            replacement: Some(applied),
+            ..Waiting::default()
+        };
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        lock(&self.waiting).changes_bytes
+    }
+
+    /// Writes what waits.
+    pub(crate) fn flush(&self) -> io::Result<()> {
+        let mut kept = lock(&self.sum);
+        let failed = || io::Error::other("an earlier write of the stored state has failed");
+        let mut sum = kept.take().ok_or_else(failed)?;
+        let waiting = mem::take(&mut *lock(&self.waiting));
+        if let Some(applied) = waiting.replacement {
+            sum = self.write_all(&applied)?;
+        }
+        if let Some(mark) = waiting.mark {
+            self.write(waiting.changes, mark, &mut sum)?;
+        }
+        *kept = Some(sum);
+        Ok(())
+    }
+
+    /// Writes changes: all of them or, after a crash, none.
+    fn write(
+        &self,
+        changes: Vec<Change>,
+        mark: AppliedMark,
+        sum: &mut RecordSum,
+    ) -> io::Result<()> {
         let mut batch = StateBatch::new();
-        let mut sum = self.sum();
         for (key, value) in last_of_each(changes) {
             // A change does not say what it replaces, and the sum has to forget that.
             if let Some(old) = self.tree.get(&key)? {
@@ -151,47 +236,55 @@ impl AppliedStore {
             }
             batch.insert(key, value);
         }
-        let mark = StoredMark {
-            mark: mark.clone(),
-            sum: *sum,
-        };
+        self.finish(batch, StoredMark { mark, sum: *sum })
+    }
+
+    /// Writes where a state differs from the stored one. The mark goes with the first batch and
+    /// comes with the last: a store that holds parts of both is never used (A6).
+    fn write_all(&self, applied: &Applied) -> io::Result<RecordSum> {
+        let mut sum = RecordSum::default();
+        let mut batch = StateBatch::new();
+        let mut stored = self.tree.scan();
+        let mut next = stored.next().transpose()?;
+        for (key, value) in applied.state.records() {
+            let key = record_key(&key);
+            sum.add(&key, &value);
+            let mut is_stored = false;
+            while let Some((old_key, old_value)) = next.take_if(|(old_key, _)| *old_key <= key) {
+                is_stored = old_key == key && old_value == value;
+                batch.extend((!is_stored).then_some((old_key, None)));
+                next = stored.next().transpose()?;
+            }
+            batch.extend((!is_stored).then_some((key, Some(value))));
+            if batch.len() >= BATCH_RECORDS {
+                batch.insert(MARK_KEY.to_vec(), Some(REPLACING.to_vec()));
+                self.tree.apply(mem::take(&mut batch))?;
+            }
+        }
+        while let Some((old_key, _)) = next {
+            batch.insert(old_key, None);
+            next = stored.next().transpose()?;
+        }
+        let mark = applied.mark();
+        self.finish(batch, StoredMark { mark, sum })?;
+        self.tree.sync()?;
+        Ok(sum)
+    }
+
+    fn finish(&self, mut batch: StateBatch, mark: StoredMark) -> io::Result<()> {
         batch.insert(MARK_KEY.to_vec(), Some(kms_state::encode(&mark)));
         self.tree.apply(batch)
     }
 
-    /// Replaces everything in one batch (A6).
-    pub(crate) fn replace(&self, applied: &Applied) -> io::Result<()> {
-        let mut sum = RecordSum::default();
-        // Records that the new state does not have are removed in the same batch.
-        let mut batch: StateBatch = self
-            .tree
-            .scan()?
-            .into_iter()
-            .map(|(key, _)| (key, None))
-            .collect();
-        for (key, value) in applied.state.records() {
-            let key = record_key(&key);
-            sum.add(&key, &value);
-            batch.insert(key, Some(value));
-        }
-        let mark = StoredMark {
-            mark: applied.mark(),
-            sum,
-        };
-        batch.insert(MARK_KEY.to_vec(), Some(kms_state::encode(&mark)));
-        *self.sum() = sum;
-        self.tree.apply(batch)?;
-        self.sync()
-    }
-
-    fn sum(&self) -> MutexGuard<'_, RecordSum> {
-        self.sum.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns once every batch so far would survive a power cut.
+    /// Returns once all that was taken so far would survive a power cut.
     pub(crate) fn sync(&self) -> io::Result<()> {
+        self.flush()?;
         self.tree.sync()
     }
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// One change per record, the last: a batch keeps no order.
@@ -229,39 +322,133 @@ mod tests {
             .unwrap();
     }
 
-    /// Sums are checked before records are decoded, so any bytes will do.
+    fn check(store: &AppliedStore) -> Result<AppliedMark, AppliedStoreError> {
+        let mut found = Found::default();
+        for record in store.tree.scan() {
+            found.note(record?);
+        }
+        found.mark()
+    }
+
+    /// A state that has destroyed the keys with these numbers.
+    fn having(numbers: impl Iterator<Item = u128>) -> Applied {
+        let key = |number: u128| [&b"T\0"[..], &number.to_be_bytes()].concat();
+        let records = numbers.map(|number| (key(number), kms_state::encode(&())));
+        Applied::new(
+            AppliedMark::default(),
+            kms_state::State::restore(records).unwrap(),
+        )
+    }
+
+    /// A tree that fails one batch, by its number from zero, and is what every start finds.
+    #[derive(Clone)]
+    struct Failing(Arc<dyn StateTree>, Arc<Mutex<i32>>);
+
+    impl Failing {
+        fn at(batch: i32, dir: &TempDir) -> Self {
+            let tree = Sled.open(&dir.path().join("state"), &mut drop).unwrap();
+            Self(tree.into(), Arc::new(Mutex::new(batch)))
+        }
+
+        fn start(&self) -> (AppliedStore, Applied) {
+            AppliedStore::open(self, Path::new(""), |_| Ok(())).unwrap()
+        }
+    }
+
+    impl StateEngine for Failing {
+        fn open(
+            &self,
+            _: &Path,
+            found: &mut dyn FnMut(StateRecord),
+        ) -> io::Result<Box<dyn StateTree>> {
+            self.scan().map(Result::unwrap).for_each(found);
+            Ok(Box::new(self.clone()))
+        }
+
+        fn set_aside(&self, _: &Path) -> io::Result<std::path::PathBuf> {
+            Err(io::Error::other("it is not damaged"))
+        }
+    }
+
+    impl StateTree for Failing {
+        fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+            self.0.get(key)
+        }
+
+        fn scan(&self) -> crate::StateScan {
+            self.0.scan()
+        }
+
+        fn apply(&self, batch: StateBatch) -> io::Result<()> {
+            let mut left = lock(&self.1);
+            *left -= 1;
+            match *left {
+                -1 => Err(io::ErrorKind::StorageFull.into()),
+                _ => self.0.apply(batch),
+            }
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            self.0.sync()
+        }
+    }
+
+    #[test]
+    fn a6_a_large_state_replaces_another_whole_or_is_not_used() {
+        let dir = TempDir::new().unwrap();
+        let disk = Failing::at(2, &dir);
+        let (store, _) = disk.start();
+        store.replace(having((0..11_000).step_by(3)));
+        store.flush().unwrap();
+        let new = having((100..10_000).step_by(2));
+        store.replace(new.clone());
+        assert!(store.flush().is_err(), "in the second of its batches");
+
+        let (store, found) = disk.start();
+        assert_eq!(found.state.record_count(), 0);
+        store.push(
+            vec![change(b"overtaken", Some(b"1"))],
+            AppliedMark::default(),
+        );
+        store.replace(new.clone());
+        store.flush().unwrap();
+        assert_eq!(disk.start().1.state.hash(), new.state.hash());
+    }
+
+    #[test]
+    fn a3_nothing_is_written_behind_a_batch_that_failed() {
+        let dir = TempDir::new().unwrap();
+        let disk = Failing::at(0, &dir);
+        let (store, _) = disk.start();
+        store.replace(having(0..3));
+        assert!(store.flush().is_err());
+        store.push(Vec::new(), AppliedMark::default());
+        assert!(store.sync().is_err());
+        assert_eq!(disk.scan().count(), 0);
+    }
+
+    /// Sums are of bytes, so any will do.
     #[test]
     fn a_silently_lost_or_changed_record_is_noticed() {
         let dir = TempDir::new().unwrap();
         let dir = dir.path().join("state");
         let (store, _) = AppliedStore::open_existing(&Sled, &dir).unwrap();
-        let mark = AppliedMark::default();
-        store
-            .write(
-                vec![change(b"a", Some(b"1")), change(b"b", Some(b"2"))],
-                &mark,
-            )
-            .unwrap();
-        store
-            .write(
-                vec![
-                    change(b"b", Some(b"3")),
-                    change(b"c", Some(b"4")),
-                    change(b"c", None),
-                ],
-                &mark,
-            )
-            .unwrap();
-        let intact = store.load();
-        assert!(
-            matches!(intact, Err(AppliedStoreError::Decode(_))),
-            "the sum holds, the bytes are no records"
-        );
+        let first = vec![change(b"a", Some(b"1")), change(b"b", Some(b"2"))];
+        let second = vec![
+            change(b"b", Some(b"3")),
+            change(b"c", Some(b"4")),
+            change(b"c", None),
+        ];
+        for changes in [first, second] {
+            store.push(changes, AppliedMark::default());
+            store.flush().unwrap();
+        }
+        assert!(check(&store).is_ok());
         put(&store, b"b", Some(b"2"));
-        assert!(matches!(store.load(), Err(AppliedStoreError::SumMismatch)));
+        assert!(matches!(check(&store), Err(AppliedStoreError::SumMismatch)));
         put(&store, b"b", Some(b"3"));
         put(&store, b"a", None);
-        assert!(matches!(store.load(), Err(AppliedStoreError::SumMismatch)));
+        assert!(matches!(check(&store), Err(AppliedStoreError::SumMismatch)));
         drop(store);
         let (_, applied) = AppliedStore::open(&Sled, &dir, |_| Ok(())).unwrap();
         assert_eq!(applied.log_id, None);

@@ -7,6 +7,7 @@ mod applied;
 mod applied_changes;
 mod applied_store;
 mod config;
+mod decoder;
 mod disk;
 mod fatal;
 #[doc(hidden)]
@@ -31,6 +32,7 @@ mod snapshot_format;
 mod snapshot_store;
 mod state_engine;
 mod state_machine;
+mod state_writer;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -52,7 +54,7 @@ pub use segment_log::{LogError, LogWriter, MAX_ENTRY_BYTES, proposal_fits};
 pub use snapshot_file::SnapshotFile;
 pub use snapshot_format::SnapshotError;
 pub use snapshot_store::SnapshotInbox;
-pub use state_engine::{StateBatch, StateEngine, StateTree};
+pub use state_engine::{StateBatch, StateEngine, StateRecord, StateScan, StateTree};
 pub use state_machine::{SnapshotBuilder, StateMachine};
 pub use storage::{Storage, StorageError, StorageOptions};
 pub use types::{

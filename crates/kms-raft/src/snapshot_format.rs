@@ -7,7 +7,7 @@
 //! Does not name, move or sync files.
 
 use crate::applied::{Applied, AppliedMark};
-use kms_state::State;
+use crate::decoder::decode_while;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::io::{self, Read, Write};
@@ -53,11 +53,12 @@ pub enum SnapshotError {
 /// Writes a snapshot of `applied`.
 pub(crate) fn write(applied: &Applied, out: impl Write) -> io::Result<()> {
     let mut out = Hashing::new(out);
+    // Counted beforehand, so that the reader knows when something is missing.
+    let (state_hash, records) = applied.state.hash_and_count();
     let header = Header {
         mark: applied.mark(),
-        state_hash: applied.state.hash(),
-        // Counted beforehand, so that the reader knows when something is missing.
-        records: applied.state.records().count() as u64,
+        state_hash,
+        records,
     };
     out.write_all(MAGIC)?;
     write_part(&mut out, &kms_state::encode(&header))?;
@@ -112,22 +113,15 @@ pub(crate) fn read_header(mut input: impl Read) -> Result<Header, SnapshotError>
 /// The state; of a verified file.
 pub(crate) fn read(mut input: impl Read) -> Result<Applied, SnapshotError> {
     let header = read_header(&mut input)?;
-    // `State::restore` takes records and no errors: the first error ends them, and is looked at
-    // afterwards.
-    let mut failed = None;
-    let records = (0..header.records).map_while(|_| match read_record(&mut input) {
-        Ok(record) => Some(record),
-        Err(error) => {
-            failed = Some(error);
-            None
-        }
+    let (read, state) = decode_while(|decode| {
+        (0..header.records).try_for_each(|_| read_record(&mut input).map(&mut *decode))
     });
-    let state = State::restore(records)?;
-    match failed {
-        Some(error) => Err(error),
-        // The bytes were proven by `verify`; this proves that they mean the same state here (A3).
-        None if state.hash() != header.state_hash => Err(SnapshotError::HashMismatch),
-        None => Ok(Applied::new(header.mark, state)),
+    let state = state?;
+    read?;
+    // The bytes were proven by `verify`; this proves that they mean the same state here (A3).
+    match state.hash() == header.state_hash {
+        true => Ok(Applied::new(header.mark, state)),
+        false => Err(SnapshotError::HashMismatch),
     }
 }
 
@@ -152,7 +146,7 @@ pub(crate) fn read_part(input: &mut impl Read) -> Result<Vec<u8>, SnapshotError>
         return Err(SnapshotError::Malformed("a record is too long"));
     }
     // It grows with what is there, not with what the length promises (H1).
-    let mut part = Vec::new();
+    let mut part = Vec::with_capacity(len.min(4096) as usize);
     input.take(u64::from(len)).read_to_end(&mut part)?;
     match part.len() as u64 == u64::from(len) {
         true => Ok(part),

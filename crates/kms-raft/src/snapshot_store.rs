@@ -133,12 +133,28 @@ impl SnapshotStore {
 
     /// The newest sound snapshot, with its state; damaged ones are set aside.
     pub(crate) fn newest(&self) -> io::Result<Option<Applied>> {
+        self.first_sound(|path| load(&*self.disk, path))
+    }
+
+    /// Where the newest snapshot ends whose bytes are sound; damaged ones are set aside.
+    pub(crate) fn newest_end(&self) -> io::Result<Option<crate::LogId>> {
+        let header = self.first_sound(|path| {
+            verify(&*self.disk, path)?;
+            read_header(&*self.disk, path)
+        })?;
+        Ok(header.and_then(|header| header.mark.log_id))
+    }
+
+    fn first_sound<T>(
+        &self,
+        read: impl Fn(&Path) -> Result<T, SnapshotError>,
+    ) -> io::Result<Option<T>> {
         for (_, path) in self.list()? {
-            match load(&*self.disk, &path) {
-                Ok(applied) => {
+            match read(&path) {
+                Ok(content) => {
                     self.trust(&path);
                     self.coverage.store(self.covered()?, Ordering::Release);
-                    return Ok(Some(applied));
+                    return Ok(Some(content));
                 }
                 Err(error) => self.set_aside(&path, &error)?,
             }

@@ -12,10 +12,20 @@ use std::path::{Path, PathBuf};
 /// Values to set, and keys to remove where there is none.
 pub type StateBatch = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
+/// A key and its value.
+pub type StateRecord = (Vec<u8>, Vec<u8>);
+
+/// Records by key, read as they are asked for.
+pub type StateScan = Box<dyn Iterator<Item = io::Result<StateRecord>>>;
+
 /// Opens and sets aside stored states.
 pub trait StateEngine: Send + Sync {
-    /// Opens or creates the one in `dir`, readable from end to end.
-    fn open(&self, dir: &Path) -> io::Result<Box<dyn StateTree>>;
+    /// Opens or creates the one in `dir`, and hands all that it holds to `found`.
+    fn open(
+        &self,
+        dir: &Path,
+        found: &mut dyn FnMut(StateRecord),
+    ) -> io::Result<Box<dyn StateTree>>;
     /// Moves the one in `dir` away, so that the next `open` finds nothing; returns where to.
     fn set_aside(&self, dir: &Path) -> io::Result<PathBuf>;
 }
@@ -24,8 +34,8 @@ pub trait StateEngine: Send + Sync {
 pub trait StateTree: Send + Sync {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
-    /// Everything, by key.
-    fn scan(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
+    /// Everything. Records that it has passed may be changed meanwhile.
+    fn scan(&self) -> StateScan;
     /// Carries out a batch: after a crash all of it is there, or none.
     fn apply(&self, batch: StateBatch) -> io::Result<()>;
     /// Returns once every batch so far would survive a power cut.
@@ -34,6 +44,8 @@ pub trait StateTree: Send + Sync {
 
 /// All state is in memory as well; sled's own cache only has to carry the write path.
 const CACHE_BYTES: u64 = 32 << 20;
+/// sled writes a batch when it gets it. Its own thread is left with tidying up.
+const TIDY_EVERY_MS: u64 = 2_000;
 
 /// sled; the only module that knows it.
 pub(crate) struct Sled;
@@ -41,7 +53,11 @@ pub(crate) struct Sled;
 impl StateEngine for Sled {
     /// sled can panic on what a power cut left. Where panics unwind they are caught; where they
     /// abort, the file that is still there at the next start says so.
-    fn open(&self, dir: &Path) -> io::Result<Box<dyn StateTree>> {
+    fn open(
+        &self,
+        dir: &Path,
+        found: &mut dyn FnMut(StateRecord),
+    ) -> io::Result<Box<dyn StateTree>> {
         let marker = dir.with_extension("opening");
         if marker.exists() {
             // The caller sets this state aside and opens an empty one: the marker must be gone by
@@ -50,7 +66,7 @@ impl StateEngine for Sled {
             return Err(io::Error::other("the process ended while sled opened"));
         }
         File::create(&marker)?;
-        let opened = catch_unwind(AssertUnwindSafe(|| SledTree::open(dir)));
+        let opened = catch_unwind(AssertUnwindSafe(|| SledTree::open(dir, found)));
         std::fs::remove_file(&marker)?;
         match opened {
             Ok(tree) => Ok(Box::new(tree?)),
@@ -79,19 +95,23 @@ struct SledTree {
 }
 
 impl SledTree {
-    fn open(dir: &Path) -> io::Result<Self> {
+    fn open(dir: &Path, found: &mut dyn FnMut(StateRecord)) -> io::Result<Self> {
         let db = sled::Config::new()
             .path(dir)
             .cache_capacity(CACHE_BYTES)
+            .flush_every_ms(Some(TIDY_EVERY_MS))
             .open()?;
         let tree = db.open_tree("applied")?;
-        // Reading everything here keeps sled's panics on damaged pages inside the guard.
-        tree.iter().try_for_each(|item| item.map(drop))?;
-        Ok(Self {
+        let opened = Self {
             db,
             tree,
             dir: dir.to_owned(),
-        })
+        };
+        // Reading everything here keeps sled's panics on damaged pages inside the guard.
+        for record in opened.scan() {
+            found(record?);
+        }
+        Ok(opened)
     }
 }
 
@@ -100,11 +120,9 @@ impl StateTree for SledTree {
         Ok(self.tree.get(key)?.map(|value| value.to_vec()))
     }
 
-    fn scan(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.tree
-            .iter()
-            .map(|item| Ok(item.map(|(key, value)| (key.to_vec(), value.to_vec()))?))
-            .collect()
+    fn scan(&self) -> StateScan {
+        let records = self.tree.iter();
+        Box::new(records.map(|item| Ok(item.map(|(key, value)| (key.to_vec(), value.to_vec()))?)))
     }
 
     fn apply(&self, changes: StateBatch) -> io::Result<()> {

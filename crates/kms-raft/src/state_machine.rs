@@ -10,6 +10,7 @@ use crate::level_mark::LevelMark;
 use crate::rules;
 use crate::runtime::blocking;
 use crate::snapshot_store::SnapshotStore;
+use crate::state_writer::StateWriter;
 use crate::{FatalHook, LogId, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig};
 use futures::{Stream, StreamExt};
 use kms_state::Outcome;
@@ -19,8 +20,7 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Most entries that share one stored batch and one published version; all are answered after the
-/// last.
+/// Most entries that share one published version; all are answered after the last.
 const GROUP_ENTRIES: usize = 256;
 
 /// How many records of the state a snapshot may write for each entry since the last one. Without
@@ -30,7 +30,7 @@ const RECORDS_PER_ENTRY: u64 = 8;
 /// The applied state, for `openraft::Raft::new`.
 pub struct StateMachine {
     applied: Applied,
-    store: AppliedStore,
+    writer: StateWriter,
     snapshots: SnapshotStore,
     level: LevelMark,
     published: watch::Sender<Arc<Applied>>,
@@ -49,7 +49,7 @@ type Answer = (Option<ApplyResponder<TypeConfig>>, Outcome);
 impl StateMachine {
     pub(crate) fn new(
         applied: Applied,
-        store: AppliedStore,
+        writer: StateWriter,
         snapshots: SnapshotStore,
         level: LevelMark,
         fatal: FatalHook,
@@ -60,7 +60,7 @@ impl StateMachine {
         let last_snapshot = snapshots.newest_index().unwrap_or_default();
         Self {
             applied,
-            store,
+            writer,
             snapshots,
             level,
             published,
@@ -75,16 +75,14 @@ impl StateMachine {
         self.published.subscribe()
     }
 
-    /// Stores a group, shows it to readers, then answers: a read that starts after an answer sees
-    /// the change.
-    fn finish_group(&mut self, answers: Vec<Answer>) -> io::Result<()> {
+    /// Shows a group to readers, then answers: a read that starts after an answer sees the change.
+    async fn finish_group(&mut self, answers: Vec<Answer>) -> io::Result<()> {
         // A release that does not know the Region's level ends here, before it stores what it may
         // have misunderstood.
         self.or_fatal(self.level.cover(self.applied.state.level()))?;
-        // Written and not synced: what a power cut takes is applied again from the log, which keeps
-        // it until a snapshot is durable.
         let changes = self.applied.state.take_changes();
-        self.or_fatal(self.store.write(changes, &self.applied.mark()))?;
+        self.writer.store.push(changes, self.applied.mark());
+        self.or_fatal(self.writer.write_soon().await)?;
         // Before the answers: whoever has one may read at once, on this node.
         self.publish();
         for (responder, outcome) in answers {
@@ -131,7 +129,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 let (entry, responder) = item?;
                 answers.push((responder, self.applied.apply(entry)));
             }
-            self.finish_group(answers)?;
+            self.finish_group(answers).await?;
         }
         Ok(())
     }
@@ -164,7 +162,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.last_snapshot = self.applied.index;
         SnapshotBuilder {
             view: self.applied.clone(),
-            store: self.store.clone(),
+            store: self.writer.store.clone(),
             snapshots: self.snapshots.clone(),
             fatal: self.fatal.clone(),
         }
@@ -192,10 +190,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 .map_err(io::Error::other)
         })
         .await??;
-        let store = self.store.clone();
-        let copy = received.clone();
-        let replaced = blocking(move || store.replace(&copy)).await.flatten();
-        self.or_fatal(replaced)?;
+        self.writer.store.replace(received.clone());
+        self.or_fatal(self.writer.write_soon().await)?;
+        self.last_snapshot = received.index;
         self.applied = received;
         self.publish();
         Ok(())

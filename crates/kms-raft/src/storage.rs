@@ -15,6 +15,7 @@ use crate::level_mark::LevelMark;
 use crate::segment_log::{Coverage, LogError, LogOptions, LogWriter, SegmentLog};
 use crate::snapshot_store::SnapshotStore;
 use crate::state_engine::{Sled, StateEngine};
+use crate::state_writer::StateWriter;
 use crate::{FatalHook, LogStore, SnapshotInbox, StateMachine, fatal};
 use kms_state::Level;
 use kms_types::NodeId;
@@ -164,19 +165,18 @@ impl Storage {
         .map_err(at(&snapshots_dir))?;
         sync_dir(&*disk, dir).map_err(at(dir))?;
         // Before the log is opened: its writer removes only files that a snapshot covers.
-        let newest = snapshots.newest().map_err(at(&snapshots_dir))?;
+        let mut covered = snapshots.newest_end().map_err(at(&snapshots_dir))?;
         let options = LogOptions {
             disk,
             fatal: fatal.clone(),
-            writer,
+            writer: writer.clone(),
             segment_bytes,
             cache_bytes,
         };
         let log = SegmentLog::open(&log_dir, node, options, coverage)?;
         let state_dir = dir.join("state");
-        let covered = newest.as_ref().and_then(|snapshot| snapshot.log_id);
-        let (store, applied) =
-            open_state(&*engine, &state_dir, &log, newest).map_err(at(&state_dir))?;
+        let (store, applied) = open_state(&*engine, &state_dir, &log, &snapshots, &mut covered)
+            .map_err(at(&state_dir))?;
         // After the newest state is chosen: a snapshot may bridge what the stored state lacks.
         bridge_gap(&log, &applied);
         check_gap(&log, &applied)?;
@@ -185,7 +185,8 @@ impl Storage {
             snapshots.save(&applied).map_err(at(&snapshots_dir))?;
         }
         let inbox = snapshots.inbox();
-        let machine = StateMachine::new(applied, store, snapshots, level, fatal, lock.clone());
+        let writer = StateWriter::start(store, &writer, fatal.clone()).map_err(at(&state_dir))?;
+        let machine = StateMachine::new(applied, writer, snapshots, level, fatal, lock.clone());
         Ok(Self {
             applied: machine.subscribe(),
             log: LogStore::new(log, lock),
@@ -196,20 +197,27 @@ impl Storage {
 }
 
 /// The stored state, or the newest snapshot where that is ahead of it. openraft applies the rest of
-/// the log.
+/// the log. `covered` is where the newest sound snapshot ends.
 fn open_state(
     engine: &dyn StateEngine,
     dir: &Path,
     log: &SegmentLog,
-    newest: Option<Applied>,
+    snapshots: &SnapshotStore,
+    covered: &mut Option<crate::LogId>,
 ) -> io::Result<(AppliedStore, Applied)> {
-    let covered = newest.as_ref().and_then(|s| s.log_id);
     let (store, applied) =
-        AppliedStore::open(engine, dir, |mark| check_agrees(mark, log, covered))?;
+        AppliedStore::open(engine, dir, |mark| check_agrees(mark, log, *covered))?;
+    if applied.log_id >= *covered {
+        return Ok((store, applied));
+    }
     // The snapshot is ahead when the stored state was just set aside, or lost what was not flushed.
+    // Only then is it decoded, which may show that an older one has to do.
+    let newest = snapshots.newest()?;
+    *covered = newest.as_ref().and_then(|snapshot| snapshot.log_id);
     match newest.filter(|snapshot| snapshot.log_id > applied.log_id) {
         Some(snapshot) => {
-            store.replace(&snapshot)?;
+            store.replace(snapshot.clone());
+            store.flush()?;
             Ok((store, snapshot))
         }
         None => Ok((store, applied)),

@@ -6,7 +6,7 @@
 //! because opening the storage takes its lock.
 
 use kms_crypto::{DomainKey, RootKey};
-use kms_raft::Storage;
+use kms_raft::read_stopped;
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use kms_state::{Key, State};
 use kms_types::{KeyId, NodeId};
@@ -31,9 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn state(dir: &Path, node: NodeId) -> Result<State, Box<dyn Error>> {
-    let storage = Storage::open(dir, node)?;
-    let applied = storage.applied.borrow().clone();
-    Ok(applied.state.clone())
+    Ok(read_stopped(dir, node)?.state)
 }
 
 fn domain_keys(state: &State, root: &RootKey) -> Result<BTreeMap<u32, DomainKey>, Box<dyn Error>> {

@@ -167,21 +167,33 @@ impl State {
 
     /// SHA-256 over all records: equal applied index means equal hash (invariant A3).
     pub fn hash(&self) -> [u8; 32] {
+        self.hash_and_count().0
+    }
+
+    /// The hash and the exact number of records, in one pass over them.
+    pub fn hash_and_count(&self) -> ([u8; 32], u64) {
+        let mut count = 0;
         let mut hash = Sha256::new();
         for (key, value) in self.records() {
+            count += 1;
             // Lengths first: no two lists of records give the same bytes.
             for part in [&key, &value] {
                 hash.update((part.len() as u64).to_be_bytes());
                 hash.update(part);
             }
         }
-        hash.finalize().into()
+        (hash.finalize().into(), count)
     }
 
     /// Rebuilds a state from its records, in any order.
     pub fn restore(
         records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
     ) -> Result<Self, DecodeError> {
+        Self::restore_from(&mut records.into_iter())
+    }
+
+    /// Not generic, so that it is compiled once.
+    fn restore_from(records: &mut dyn Iterator<Item = Record>) -> Result<Self, DecodeError> {
         let mut tables = Tables::default();
         for (key, value) in records {
             tables.restore(&key, &value)?;

@@ -2,15 +2,20 @@
 
 use super::medium::{apply_batch, not_found};
 use super::{SimDisk, StoredState};
-use kms_raft::{StateBatch, StateEngine, StateTree};
+use kms_raft::{StateBatch, StateEngine, StateRecord, StateScan, StateTree};
 use std::io;
 use std::path::{Path, PathBuf};
 
 impl StateEngine for SimDisk {
-    fn open(&self, dir: &Path) -> io::Result<Box<dyn StateTree>> {
+    fn open(
+        &self,
+        dir: &Path,
+        found: &mut dyn FnMut(StateRecord),
+    ) -> io::Result<Box<dyn StateTree>> {
         let mut medium = self.medium();
         medium.operate()?;
-        medium.states.entry(dir.to_owned()).or_default();
+        let state = medium.states.entry(dir.to_owned()).or_default();
+        state.current.clone().into_iter().for_each(found);
         Ok(Box::new(SimTree {
             disk: self.clone(),
             dir: dir.to_owned(),
@@ -46,14 +51,11 @@ impl StateTree for SimTree {
         self.with(|state| state.current.get(key).cloned())
     }
 
-    fn scan(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.with(|state| {
-            state
-                .current
-                .iter()
-                .map(|(key, value)| (key.clone(), value.clone()))
-                .collect()
-        })
+    fn scan(&self) -> StateScan {
+        match self.with(|state| state.current.clone()) {
+            Ok(records) => Box::new(records.into_iter().map(Ok)),
+            Err(error) => Box::new([Err(error)].into_iter()),
+        }
     }
 
     fn apply(&self, batch: StateBatch) -> io::Result<()> {

@@ -214,12 +214,19 @@ macro_rules! tables {
                 0 $(+ self.$table.record_count())+
             }
 
+            // Neither is a chain of all tables, which would be compiled anew wherever it is used.
+            #[inline(never)]
             fn records(&self) -> impl Iterator<Item = Record> {
-                std::iter::empty()$(.chain(self.$table.records()))+
+                [$(Box::new(self.$table.records()) as Box<dyn Iterator<Item = _>>),+]
+                    .into_iter()
+                    .flatten()
             }
 
+            #[inline(never)]
             fn changes_since(&self, earlier: &Self) -> impl Iterator<Item = $crate::Change> {
-                std::iter::empty()$(.chain(self.$table.changes_since(&earlier.$table)))+
+                let mut all = Vec::new();
+                $(all.extend(self.$table.changes_since(&earlier.$table));)+
+                all.into_iter()
             }
 
             fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), DecodeError> {
