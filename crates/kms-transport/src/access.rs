@@ -81,7 +81,7 @@ impl AccessCheck {
         request: &http::Request<Body>,
         target: Target,
     ) -> Result<TlsPeer, Status> {
-        let Caller { peer, key } = Caller::of(request)?;
+        let Caller { peer, key } = Caller::of(request.extensions())?;
         match self.access.rule(&peer, target) {
             Rule::Admitted => {}
             Rule::Operator if self.members.is_revoked(&operator_key(key)) => {

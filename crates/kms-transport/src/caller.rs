@@ -6,7 +6,7 @@ use crate::{
 };
 use kms_raft::KeyPin;
 use std::sync::Arc;
-use tonic::{Status, body::Body, codegen::http, transport::server::TlsConnectInfo};
+use tonic::{Status, codegen::http, transport::server::TlsConnectInfo};
 
 /// A caller of the cluster port.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,10 +17,8 @@ pub(crate) struct Caller {
 
 impl Caller {
     /// The caller of a request.
-    pub(crate) fn of(request: &http::Request<Body>) -> Result<Self, Status> {
-        let info = request
-            .extensions()
-            .get::<TlsConnectInfo<Arc<ConnectionState>>>();
+    pub(crate) fn of(request: &http::Extensions) -> Result<Self, Status> {
+        let info = request.get::<TlsConnectInfo<Arc<ConnectionState>>>();
         let caller = match info {
             Some(info) => info.get_ref().caller(|| Self::read(info)).clone(),
             None => Err(TlsPeerError::NoCertificate),

@@ -8,6 +8,7 @@
 mod access;
 mod acknowledged;
 mod admin;
+mod append_stream;
 mod backoff_gate;
 mod call_error;
 mod caller;

@@ -1,10 +1,10 @@
 //! openraft's view of the network: one client per target and purpose, over shared connections.
 //!
-//! Keeps no connection state of its own and retries nothing: openraft retries, after the pauses of
-//! `backoff`.
+//! What fails is tried again by openraft, after the pauses of `backoff`.
 
 use crate::{
     acknowledged::{Acknowledged, Purpose},
+    append_stream::AppendStream,
     backoff_gate::delays,
     call_error::CallError,
     caller_incarnation::PeerChannel,
@@ -74,6 +74,7 @@ impl RaftNetwork {
             target,
             lane,
             link,
+            appends: AppendStream::default(),
             acknowledged: Acknowledged::new(purpose),
             peer: peer.clone(),
             positions: self.positions.clone(),
@@ -104,6 +105,7 @@ pub struct RaftConnection {
     target: NodeId,
     lane: Lane,
     link: Arc<Link>,
+    appends: AppendStream,
     acknowledged: Acknowledged,
     peer: Peer,
     positions: Arc<NodePositions>,
@@ -205,8 +207,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         option: RPCOption,
     ) -> Answer<AppendResponse> {
         let packed = pack_append(&request);
-        let call = async |channel| client(channel).append_entries(packed.message).await;
-        let reply = self.link.call(self.append_timeout(&option), call).await;
+        let timeout = self.append_timeout(&option);
+        let call = |channel| self.appends.send(channel, packed.message);
+        let reply = self.link.call(timeout, call).await;
         let reply = reply.map_err(|e| self.failed(RPCTypes::AppendEntries, e))?;
         let answer = after_cut(self.decoded(&reply.response)?, packed.cut_after);
         // What the node holds if it agrees. A heartbeat brings nothing, and confirms the entry that

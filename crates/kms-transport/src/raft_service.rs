@@ -3,34 +3,67 @@
 //! That the sender is a member of this Region was checked before (`access.rs`).
 
 use crate::{
+    access::AccessCheck,
+    caller::Caller,
     proto::raft::{self as pb, raft_server::Raft as RaftRpc, snapshot_part::Part},
     raft_codec::{decode, encode, unpack_append, unpack_transfer},
     snapshot_assembly::{SnapshotAssembly, SnapshotId},
     tls_peer::TlsPeer,
 };
-use futures::StreamExt;
+use futures::{StreamExt, stream::BoxStream};
 use kms_raft::{
     AppendResponse, NodePositions, Raft, SnapshotInbox, SnapshotMeta, Vote, VoteRequest,
 };
 use kms_types::NodeId;
 use openraft::{Snapshot, vote::RaftLeaderId};
 use std::{fmt::Display, sync::Arc};
+use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The receiving end of Raft on this node.
+#[derive(Clone)]
 pub(crate) struct RaftService {
     raft: Raft,
     positions: Arc<NodePositions>,
-    snapshots: SnapshotAssembly,
+    snapshots: Arc<SnapshotAssembly>,
+    access_check: AccessCheck,
+    /// True once the port closes.
+    stopped: watch::Receiver<bool>,
 }
 
 impl RaftService {
-    pub(crate) fn new(raft: Raft, positions: Arc<NodePositions>, inbox: SnapshotInbox) -> Self {
+    pub(crate) fn new(
+        raft: Raft,
+        positions: Arc<NodePositions>,
+        inbox: SnapshotInbox,
+        access_check: AccessCheck,
+        stopped: watch::Receiver<bool>,
+    ) -> Self {
         Self {
             raft,
             positions,
-            snapshots: SnapshotAssembly::new(inbox),
+            snapshots: Arc::new(SnapshotAssembly::new(inbox)),
+            access_check,
+            stopped,
         }
+    }
+
+    async fn append(
+        &self,
+        sender: NodeId,
+        request: &pb::AppendEntriesRequest,
+    ) -> Result<pb::AppendEntriesReply, Status> {
+        let append = unpack_append(request)?;
+        speaks_for(sender, &append.vote)?;
+        let raft = self.takes_part()?;
+        let answer = raft.append_entries(append).await.map_err(stopped)?;
+        // Whoever is refused for a higher vote does not lead any more.
+        if !matches!(answer, AppendResponse::HigherVote(_)) {
+            self.positions.followed();
+        }
+        Ok(pb::AppendEntriesReply {
+            response: encode(&answer),
+        })
     }
 
     /// A node that is not admitted answers nothing: it may have forgotten what it answered before
@@ -50,7 +83,7 @@ impl RaftService {
         pre: bool,
     ) -> Result<Response<pb::VoteReply>, Status> {
         let vote: VoteRequest = decode(&request.get_ref().request)?;
-        speaks_for(&request, &vote.vote)?;
+        speaks_for(sender(&request)?, &vote.vote)?;
         let raft = self.takes_part()?;
         let answer = match pre {
             true => raft.pre_vote(vote).await,
@@ -63,8 +96,7 @@ impl RaftService {
 }
 
 /// A node may ask for votes and send entries only in its own name: its certificate says which.
-fn speaks_for<T>(request: &Request<T>, vote: &Vote) -> Result<NodeId, Status> {
-    let sender = sender(request)?;
+fn speaks_for(sender: NodeId, vote: &Vote) -> Result<NodeId, Status> {
     match *vote.leader_id().node_id() == sender {
         true => Ok(sender),
         false => Err(Status::permission_denied(
@@ -87,24 +119,39 @@ fn stopped(error: impl Display) -> Status {
 
 #[tonic::async_trait]
 impl RaftRpc for RaftService {
+    type AppendStreamStream = BoxStream<'static, Result<pb::AppendEntriesReply, Status>>;
+
     async fn append_entries(
         &self,
         request: Request<pb::AppendEntriesRequest>,
     ) -> Result<Response<pb::AppendEntriesReply>, Status> {
-        let append = unpack_append(request.get_ref())?;
-        speaks_for(&request, &append.vote)?;
-        let answer = self
-            .takes_part()?
-            .append_entries(append)
-            .await
-            .map_err(stopped)?;
-        // Whoever is refused for a higher vote does not lead any more.
-        if !matches!(answer, AppendResponse::HigherVote(_)) {
-            self.positions.followed();
-        }
-        Ok(Response::new(pb::AppendEntriesReply {
-            response: encode(&answer),
-        }))
+        let reply = self.append(sender(&request)?, request.get_ref()).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn append_stream(
+        &self,
+        request: Request<Streaming<pb::AppendEntriesRequest>>,
+    ) -> Result<Response<Self::AppendStreamStream>, Status> {
+        let sender = sender(&request)?;
+        let caller = Caller::of(request.extensions())?;
+        let service = Arc::new(self.clone());
+        let answer = move |request: Result<_, Status>| {
+            let service = service.clone();
+            // With every message: the stream may be older than the caller's removal (K4).
+            let is_member = service.access_check.knows(&caller);
+            async move {
+                match is_member {
+                    true => service.append(sender, &request?).await,
+                    false => Err(Status::permission_denied("no member any more")),
+                }
+            }
+        };
+        // The port waits for open calls when it closes, and this one would never end.
+        let mut stopped = self.stopped.clone();
+        let stop = async move { drop(stopped.wait_for(|is_stopped| *is_stopped).await) };
+        let requests = request.into_inner().take_until(stop);
+        Ok(Response::new(requests.then(answer).boxed()))
     }
 
     async fn vote(
@@ -154,7 +201,7 @@ impl RaftRpc for RaftService {
         };
         let (vote, meta): (Vote, SnapshotMeta) = (decode(&header.vote)?, decode(&header.meta)?);
         // Both before the first chunk: a snapshot may be gigabytes.
-        let sender = speaks_for(&request, &vote)?;
+        let sender = speaks_for(sender(&request)?, &vote)?;
         let raft = self.takes_part()?;
         let id = SnapshotId {
             sender,
@@ -184,7 +231,7 @@ impl RaftRpc for RaftService {
         request: Request<pb::TransferLeaderRequest>,
     ) -> Result<Response<pb::TransferLeaderReply>, Status> {
         let transfer = unpack_transfer(&request.get_ref().request)?;
-        speaks_for(&request, transfer.from_leader())?;
+        speaks_for(sender(&request)?, transfer.from_leader())?;
         let answer = self
             .takes_part()?
             .handle_transfer_leader(transfer)

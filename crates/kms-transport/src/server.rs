@@ -128,7 +128,7 @@ impl ClusterServer {
             .with_nodelay(Some(true))
             .map_ok(move |stream| watched.watch(stream));
         let server = builder().serve_with_incoming_shutdown(
-            Dispatch::new(access_check.clone(), services, key),
+            Dispatch::new(access_check.clone(), services, key, stopped.clone()),
             shake_hands(incoming, tls),
             signal,
         );
@@ -239,7 +239,12 @@ struct Dispatch {
 }
 
 impl Dispatch {
-    fn new(access_check: AccessCheck, services: Services, key: KeyPin) -> Self {
+    fn new(
+        access_check: AccessCheck,
+        services: Services,
+        key: KeyPin,
+        stopped: watch::Receiver<bool>,
+    ) -> Self {
         let Services {
             raft,
             positions,
@@ -249,7 +254,8 @@ impl Dispatch {
             tokens,
             admin,
         } = services;
-        let raft = RaftServer::new(RaftService::new(raft, positions, snapshots));
+        let raft = RaftService::new(raft, positions, snapshots, access_check.clone(), stopped);
+        let raft = RaftServer::new(raft);
         let node = NodeService {
             tokens,
             handler: node,
