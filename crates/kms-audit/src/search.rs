@@ -2,7 +2,7 @@
 //!
 //! Beside each full file lies its index, made when the file is closed. The file that is written to
 //! is indexed in memory, as far as it has grown, when somebody asks. So a call costs nothing more,
-//! and a hundred million records answer in about a second.
+//! and ten million records answer in a fraction of a second (docs/measurements.md).
 //!
 //! ```text
 //! audit-<node>-<first time>.jsonl   the records
@@ -171,6 +171,13 @@ pub(crate) fn newest_s(path: &Path) -> io::Result<u32> {
 fn full_index(path: &Path) -> io::Result<Index> {
     let beside = path.with_extension(INDEX);
     let length = fs::metadata(path)?.len();
+    if let Ok(Some(index)) = Index::open(&beside, length) {
+        return Ok(index);
+    }
+    // One at a time: who asks again after a time-out would otherwise index the same files beside
+    // the earlier question, and make both slower.
+    static INDEXING: Mutex<()> = Mutex::new(());
+    let _alone = INDEXING.lock().unwrap_or_else(PoisonError::into_inner);
     if let Ok(Some(index)) = Index::open(&beside, length) {
         return Ok(index);
     }

@@ -312,3 +312,22 @@ fn files_that_are_renamed_or_deleted_meanwhile_are_no_error_and_lose_no_other_re
     let found = query::events(&segments, &by(&[]), &page).unwrap();
     assert_eq!(found.events.len(), 200);
 }
+
+#[test]
+fn questions_at_the_same_time_index_a_file_once() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let path = folder.path().join("audit-1-20260202T024000Z.jsonl");
+    let lines: Vec<u8> = calls().into_iter().flat_map(line).collect();
+    fs::write(&path, lines.repeat(5)).unwrap();
+    let ask = || {
+        index_full_file(&path).unwrap();
+        let index = fs::metadata(path.with_extension(INDEX)).unwrap();
+        (index.ino(), index.modified().unwrap())
+    };
+    let seen = std::thread::scope(|scope| {
+        [(); 8]
+            .map(|()| scope.spawn(ask))
+            .map(|asker| asker.join().unwrap())
+    });
+    assert_eq!(seen, [seen[0]; 8]);
+}
