@@ -79,6 +79,8 @@ def key(machines, kms, policy) -> str:
     kms.replicate_key(KeyId=key, ReplicaRegion="eu-west-1", Policy=policy)
     europe = machines.kms(EU, attempts=5)
     wait_until(lambda: call(machines, f"keys/{key}/encrypt", HELLO, at=EU)[0] == 200, "the replica serves")
+    # The root's secret comes from the identity home, by a way of its own.
+    wait_until(lambda: machines.knows_root(EU), "the root may call in Europe")
     wait_state(europe, key)
     return key
 

@@ -11,6 +11,7 @@ import urllib.request
 
 import boto3
 from botocore.config import Config
+from botocore.exceptions import ClientError
 
 from harness import settings
 from harness.cluster import meridian, wait_until
@@ -80,6 +81,13 @@ class Machines:
             verify=str(self.output / "operator" / "api-ca.pem"),
             config=Config(retries={"total_max_attempts": attempts, "mode": "standard"}),
         )
+
+    def knows_root(self, node: str) -> bool:
+        try:
+            return bool(self.kms(node).list_keys())
+        except ClientError as error:
+            assert error.response["Error"]["Code"] == "UnrecognizedClientException", error
+            return False
 
     def end(self):
         for process in self.running.values():

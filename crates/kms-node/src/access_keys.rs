@@ -79,7 +79,10 @@ impl AccessKeys {
             let state = self.group.applied().state.clone();
             let situation = Situation::of(&state);
             let has_work = situation.is_home && settled.as_ref() != Some(&situation);
-            if !has_work || !self.group.is_leader() {
+            // Before its first tick a Region would seal for days of 1970, and the others would refuse
+            // every call until they hear of the next sealing.
+            let knows_the_day = situation.today > 0;
+            if !has_work || !knows_the_day || !self.group.is_leader() {
                 continue;
             }
             self.keyring.follow(&state);
