@@ -208,7 +208,9 @@ impl AuditLog {
 
 /// One line: JSON escapes every line break inside.
 pub(crate) fn encode(record: &Record) -> Result<Vec<u8>, AuditError> {
-    let mut line = serde_json::to_vec(record).map_err(|source| AuditError::Encode {
+    // Most records fit.
+    let mut line = Vec::with_capacity(1536);
+    serde_json::to_writer(&mut line, record).map_err(|source| AuditError::Encode {
         source: source.into(),
     })?;
     line.push(b'\n');

@@ -93,7 +93,10 @@ const MOST_TEXT_CHARS: usize = 1024;
 
 /// Free text from outside, cut to CloudTrail's bound.
 pub(crate) fn clip(text: &str) -> String {
-    text.chars().take(MOST_TEXT_CHARS).collect()
+    match text.len() <= MOST_TEXT_CHARS {
+        true => text.to_owned(),
+        false => text.chars().take(MOST_TEXT_CHARS).collect(),
+    }
 }
 
 /// CloudTrail's own bound of the members of a request or an answer, in bytes.

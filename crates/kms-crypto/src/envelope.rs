@@ -26,8 +26,10 @@ pub use receiver::{ReceiverKey, ReceiverPublic};
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The encapsulated key.
+    #[serde(with = "serde_bytes")]
     pub encapsulated: Vec<u8>,
     /// Ciphertext and 16-byte tag.
+    #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
 }
 

@@ -33,8 +33,7 @@ pub struct VerifyingKey(pub [u8; 32]);
 
 /// A signature of 64 bytes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Vec<u8>", into = "Vec<u8>")]
-pub struct Signature([u8; 64]);
+pub struct Signature(#[serde(with = "serde_bytes")] [u8; 64]);
 
 const LABEL: &str = "meridian/v1/signature";
 

@@ -11,6 +11,7 @@ pub struct WrappedMaterial {
     /// 96-bit random nonce.
     pub nonce: [u8; 12],
     /// Ciphertext and 16-byte tag.
+    #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
 }
 
@@ -24,6 +25,7 @@ pub struct WrappedDomainKey {
     /// 96-bit random nonce.
     pub nonce: [u8; 12],
     /// Ciphertext and 16-byte tag.
+    #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
 }
 

@@ -8,7 +8,7 @@ use kms_ops::{
 };
 use kms_types::{Operation, Principal, Region, RequestId, Timestamp};
 use serde_json::{Map, Value};
-use std::{future::Future, net::IpAddr, pin::Pin};
+use std::{future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
 use crate::{ApiError, Authenticated, Credentials, TraceContext, tls::TlsSession};
 
@@ -25,7 +25,7 @@ pub type IamAnswer = Result<kms_ops::iam::Answer, IamError>;
 pub trait KmsService: Send + Sync + 'static {
     /// One linearizable version of the state, confirmed after this call began: the signature is
     /// verified, and the call decided, in it (invariants B1, B5).
-    fn admit(&self) -> Reply<'_, Result<Box<dyn Admission>, kms_ops::Error>>;
+    fn admit(self: Arc<Self>) -> Reply<'static, Result<Box<dyn Admission>, kms_ops::Error>>;
 
     /// A fresh id for a call.
     fn request_id(&self) -> RequestId;

@@ -53,7 +53,6 @@ const EXCLUDED: &str = "This Region was removed from its deployment, or went bac
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
 /// One node's API.
-#[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) node: NodeId,
     pub(crate) region: Region,
@@ -96,7 +95,7 @@ impl Asker {
 
 /// A call's view of the state, with the service behind it.
 struct Admitted {
-    service: Service,
+    service: Arc<Service>,
     course: Course,
     credentials: StateCredentials,
 }
@@ -577,7 +576,7 @@ fn concluded(record: RecordBuilder, facts: &AuditFacts, answer: &Answer) -> Reco
 }
 
 impl KmsService for Service {
-    fn admit(&self) -> Reply<'_, Result<Box<dyn Admission>, Error>> {
+    fn admit(self: Arc<Self>) -> Reply<'static, Result<Box<dyn Admission>, Error>> {
         let mut course = Course::begin(self.traces.is_some());
         Box::pin(async move {
             let view = self.serving_view().await?;
@@ -594,7 +593,7 @@ impl KmsService for Service {
             };
             course.passed("confirm");
             Ok(Box::new(Admitted {
-                service: self.clone(),
+                service: self,
                 course,
                 credentials,
             }) as Box<dyn Admission>)

@@ -28,6 +28,9 @@ const MOST_RESERVE_BYTES: u64 = 256 << 20;
 const RESERVED_PART: u64 = 8;
 /// Between two looks at the disk.
 const PAUSE: Duration = Duration::from_millis(200);
+/// No disk takes so much in the longer pause.
+const PLENTY_BYTES: u64 = 16 << 30;
+const PAUSE_WITH_PLENTY: Duration = Duration::from_secs(1);
 /// How often a node that waits says so.
 const REMIND_EVERY: Duration = Duration::from_secs(60);
 /// A file system may say that there is room and refuse to give it: a quota, a limit of the process.
@@ -69,7 +72,8 @@ impl Space {
     /// Follows the disk until it is dropped.
     pub(crate) async fn run(&self) {
         loop {
-            sleep(PAUSE).await;
+            let has_plenty = self.free_bytes() > PLENTY_BYTES;
+            sleep(if has_plenty { PAUSE_WITH_PLENTY } else { PAUSE }).await;
             // A disk that cannot be asked will say more when it is written to.
             if let Ok((_, free_bytes)) = measure(&self.dir) {
                 self.note(free_bytes);

@@ -42,3 +42,7 @@ pub use run::{Options, Report, run};
 pub use sweep::{Summary, Sweep, sweep};
 pub use trace::Show;
 pub use workload::CallCounts;
+
+/// The server's allocator. The C library's takes a tenth of a run.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -39,10 +39,13 @@ pub struct Evidence {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedOrder {
     /// The encoded order.
+    #[serde(with = "serde_bytes")]
     pub order: Vec<u8>,
     /// The operator's certificate, in DER.
+    #[serde(with = "serde_bytes")]
     pub certificate: Vec<u8>,
     /// The signature over `order` by the certificate's key.
+    #[serde(with = "serde_bytes")]
     pub signature: Vec<u8>,
 }
 

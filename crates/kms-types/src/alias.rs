@@ -1,11 +1,11 @@
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::{fmt, str::FromStr, sync::Arc};
 
 use crate::{ParseError, text_identifier};
 
 /// An alias name with its prefix, for example `alias/ledger`: 1 to 256 of `[a-zA-Z0-9:/_-]`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct AliasName(Arc<str>);
 
 text_identifier!(AliasName);

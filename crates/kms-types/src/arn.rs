@@ -1,11 +1,11 @@
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::{fmt, str::FromStr};
 
 use crate::{AccountId, AliasName, KeyId, ParseError, Region, text_identifier};
 
 /// `arn:aws:kms:<region>:<account>:key/<id>`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct KeyArn {
     /// The Region of this member of the key.
     pub region: Region,
@@ -16,8 +16,8 @@ pub struct KeyArn {
 }
 
 /// `arn:aws:kms:<region>:<account>:alias/<name>`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct AliasArn {
     /// The Region in which the alias resolves.
     pub region: Region,

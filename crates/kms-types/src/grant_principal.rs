@@ -72,8 +72,8 @@ impl fmt::Display for GrantPrincipal {
 /// arn:aws:iam::<account>:user/[<path>/]<name>      arn:aws:sts::<account>:federated-user/<name>
 /// arn:aws:iam::<account>:role/[<path>/]<name>
 /// ```
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct IdentityArn {
     account: AccountId,
     text: String,
@@ -210,8 +210,8 @@ impl fmt::Display for IdentityArn {
 }
 
 /// The name of a service, for example `ledger.amazonaws.com`: three or more labels.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct ServiceName(String);
 
 text_identifier!(ServiceName);

@@ -13,8 +13,8 @@ pub enum KeyIdKind {
 }
 
 /// A key id: a UUID, or `mrk-` with 32 hex digits for a multi-Region key.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct KeyId {
     kind: KeyIdKind,
     bytes: [u8; 16],
@@ -61,15 +61,19 @@ pub(crate) fn set_uuid_v4_bits(bytes: &mut [u8; 16]) {
 
 /// Writes 16 bytes as `8-4-4-4-12` lower-case hex.
 pub(crate) fn write_uuid(f: &mut fmt::Formatter<'_>, bytes: &[u8; 16]) -> fmt::Result {
-    let mut digits = [0; 32];
-    let mut rest = hex_text(bytes, &mut digits)?;
-    for length in [8, 4, 4, 4] {
-        let (part, others) = rest.split_at(length);
-        f.write_str(part)?;
-        f.write_str("-")?;
-        rest = others;
+    // In one piece, or a string that takes it would grow three times.
+    let mut text = [b'-'; 36];
+    for (from, to) in [
+        (0..4, 0..8),
+        (4..6, 9..13),
+        (6..8, 14..18),
+        (8..10, 19..23),
+        (10..16, 24..36),
+    ] {
+        let (part, digits) = bytes.get(from).zip(text.get_mut(to)).ok_or(fmt::Error)?;
+        hex::encode_to_slice(part, digits).map_err(|_| fmt::Error)?;
     }
-    f.write_str(rest)
+    f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
 }
 
 /// The digits of `bytes` in a buffer of twice their length. Every call writes a dozen ids, so that

@@ -91,6 +91,11 @@ macro_rules! text_identifier {
                 value.to_string()
             }
         }
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                to.serialize_str(&crate::text_of(self, &mut [0; 128]))
+            }
+        }
         impl std::fmt::Debug for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 write!(f, "{}({self})", stringify!($name))
@@ -99,6 +104,16 @@ macro_rules! text_identifier {
     };
 }
 pub(crate) use text_identifier;
+
+/// The text of a value, in `room` if it fits there: a stored key has a dozen identifiers.
+fn text_of<'a>(value: &dyn std::fmt::Display, room: &'a mut [u8]) -> std::borrow::Cow<'a, str> {
+    use std::io::Write;
+    let all = room.len();
+    let mut free = &mut *room;
+    let used = write!(free, "{value}").ok().map(|()| all - free.len());
+    let text = used.and_then(|used| std::str::from_utf8(room.get(..used)?).ok());
+    text.map_or_else(|| value.to_string().into(), Into::into)
+}
 
 /// An id of 32 bytes whose text form is 64 lower-case hex digits. `$what` names it in errors.
 macro_rules! hex_identifier {

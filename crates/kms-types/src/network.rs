@@ -1,13 +1,13 @@
 //! A range of addresses, as policies and configurations name it.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::{fmt, net::IpAddr, str::FromStr};
 
 use crate::{ParseError, text_identifier};
 
 /// An address, or an address and the length of its network prefix: `203.0.113.9`, `10.0.0.0/8`.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
 pub struct Network {
     address: IpAddr,
     prefix_bits: u8,

@@ -1,11 +1,11 @@
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::{fmt, str::FromStr, sync::Arc};
 
 use crate::{ParseError, text_identifier};
 
 /// A Region name, for example `eu-west-1`: `^([a-z]+-){2,3}\d+$`, 1 to 32 characters.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct Region(Arc<str>);
 
 text_identifier!(Region);

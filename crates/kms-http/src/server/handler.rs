@@ -192,7 +192,7 @@ async fn admit(
     api: Api,
 ) -> Result<Admitted, Box<Refusal>> {
     if let Some(call) = unsigned_call(origin, head, body) {
-        let admission = context.service.admit().await;
+        let admission = context.service.clone().admit().await;
         let admission = admission.map_err(|error| Refusal::unauthenticated(Api::Sts, &error))?;
         return Ok(Admitted::WebIdentity(admission, Box::new(call)));
     }
@@ -205,6 +205,7 @@ async fn admit(
     // another node has deleted a moment ago is unknown (B1, B5).
     let admission = context
         .service
+        .clone()
         .admit()
         .await
         .map_err(|error| Refusal::unauthenticated(api, &error))?;
@@ -511,10 +512,12 @@ fn query_failure(api: Api, error: &ApiError, id: RequestId) -> Response<Full<Byt
 const AWS_JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
 
 fn success(body: Option<Value>) -> Response<Full<Bytes>> {
-    let bytes = body
-        .map(|value| Bytes::from(value.to_string()))
-        .unwrap_or_default();
-    response(StatusCode::OK, AWS_JSON, bytes)
+    let mut bytes = Vec::with_capacity(512);
+    if let Some(value) = body {
+        // Neither a value nor a vector can fail.
+        let _ = serde_json::to_writer(&mut bytes, &value);
+    }
+    response(StatusCode::OK, AWS_JSON, bytes.into())
 }
 
 fn failure(error: &ApiError) -> Response<Full<Bytes>> {

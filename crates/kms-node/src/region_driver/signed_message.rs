@@ -31,6 +31,7 @@ const CONTEXT: &str = "meridian/v2/region-link";
 /// What travels.
 #[derive(Serialize, Deserialize)]
 struct SignedMessage {
+    #[serde(with = "serde_bytes")]
     body: Vec<u8>,
     signature: Signature,
 }
@@ -60,8 +61,10 @@ struct Body {
     memory_signature: Option<Signature>,
     /// The position of the sender that the receiver remembers, once found in the sender's history.
     confirms: Option<RegionPosition>,
+    #[serde(with = "serde_bytes")]
     message: Vec<u8>,
     /// What proves the message (invariant K1).
+    #[serde(with = "serde_bytes")]
     attached: Vec<u8>,
 }
 

@@ -7,7 +7,7 @@ use kms_ops::{
 };
 use kms_types::{Principal, Region, RequestId, Timestamp};
 use std::sync::{
-    Arc, Mutex, OnceLock,
+    Arc, Mutex,
     atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
 };
 use std::{
@@ -47,7 +47,6 @@ pub(super) struct Fake {
     /// Calls of this action are refused for their rate.
     pub(super) throttled_action: Mutex<Option<kms_ops::iam::Action>>,
     pub(super) no_leader: AtomicBool,
-    me: OnceLock<std::sync::Weak<Self>>,
     pub(super) ready: AtomicBool,
     pub(super) jump_s: AtomicU64,
     /// When set, EnableKey waits for `go`.
@@ -56,12 +55,12 @@ pub(super) struct Fake {
 }
 
 impl KmsService for Fake {
-    fn admit(&self) -> Reply<'_, Result<Box<dyn Admission>, Error>> {
-        Box::pin(async {
+    fn admit(self: Arc<Self>) -> Reply<'static, Result<Box<dyn Admission>, Error>> {
+        Box::pin(async move {
             match self.no_leader.load(SeqCst) {
                 true => Err(Error::Internal("no leader")),
                 false => Ok(Box::new(Admitted {
-                    fake: self.me(),
+                    fake: self,
                     credentials: credentials(),
                 }) as Box<dyn Admission>),
             }
@@ -211,19 +210,6 @@ pub(super) fn authenticator() -> Authenticator {
     Authenticator::new(REGION.parse().unwrap())
 }
 
-impl Fake {
-    /// One that its admissions can point back to.
-    pub(super) fn shared() -> Arc<Self> {
-        let fake = Arc::new(Self::default());
-        fake.me.set(Arc::downgrade(&fake)).unwrap();
-        fake
-    }
-
-    fn me(&self) -> Arc<Self> {
-        self.me.get().and_then(std::sync::Weak::upgrade).unwrap()
-    }
-}
-
 /// What a request is handled with, without a server.
 pub(super) async fn handled_by(fake: &Arc<Fake>) -> (Context, Client) {
     let options = ServerOptions::default();
@@ -282,7 +268,7 @@ pub(super) async fn start_with(options: ServerOptions) -> Running {
 pub(super) async fn start_port(options: ServerOptions, tls: Option<Arc<ApiTls>>) -> Running {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let fake = Fake::shared();
+    let fake = Arc::new(Fake::default());
     let stop = Arc::new(Notify::new());
     fake.ready.store(true, SeqCst);
     let service = fake.clone();

@@ -5,7 +5,7 @@ use http::Request;
 use http_body_util::Full;
 use kms_types::limits::MAX_REQUEST_BYTES;
 use proptest::prelude::*;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::Instant};
 
 use super::{fake::*, wire};
@@ -239,7 +239,7 @@ proptest! {
             request = request.header("x-amz-target", target);
         }
         let Ok(request) = request.body(Full::new(Bytes::from(body))) else { return Ok(()) };
-        let fake = Fake::shared();
+        let fake = Arc::new(Fake::default());
         let answer = runtime().block_on(async {
             let (context, client) = handled_by(&fake).await;
             handle(&context, &client, request).await.unwrap()
@@ -256,7 +256,7 @@ proptest! {
         body in "\\PC{0,200}|\\{(\"(KeyId|Plaintext|Tags|Limit|DryRun|Recipient|EncryptionContext)\":(\"YQ==\"|1|true|null|\\[\\{\\}\\]|\\{\\}|\\[1\\]),?){0,4}\\}",
     ) {
         let request = wire::signed("127.0.0.1:1".parse().unwrap(), operation.name(), body.as_bytes()).map(Full::new);
-        let fake = Fake::shared();
+        let fake = Arc::new(Fake::default());
         let answer = runtime().block_on(async {
             let (context, client) = handled_by(&fake).await;
             handle(&context, &client, request).await.unwrap()
