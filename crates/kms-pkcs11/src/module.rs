@@ -98,7 +98,8 @@ impl Module {
     fn login(&self, pin: &str) -> Result<(), TokenError> {
         let (library, slot) = self.attached.get().ok_or(TokenError::NoToken)?;
         let token = library.get_token_info(*slot)?;
-        // The last try is for a person who is sure of the PIN.
+        // The last try is for a person who is sure of the PIN. ConnectCustomKeyStore shows both as
+        // USER_LOCKED_OUT.
         if token.user_pin_locked() || token.user_pin_final_try() {
             return Err(TokenError::UserLocked);
         }

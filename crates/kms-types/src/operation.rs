@@ -9,7 +9,8 @@ use crate::ParseError;
 /// decides it, its JSON.
 ///
 /// A new operation is a row here, and a file of the row's name, with its `mod` line, in
-/// `kms-ops/src/operations` and in `kms-http/src/shapes`. The columns:
+/// `kms-ops/src/operations` and in `kms-http/src/shapes`; docs/spec/operations.md lists it. The
+/// columns:
 ///
 /// 1. the operation as AWS names it; its permission is `kms:` and that name
 /// 2. its files

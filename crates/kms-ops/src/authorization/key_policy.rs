@@ -22,7 +22,7 @@ pub(crate) fn default_policy(account: AccountId) -> String {
     )
 }
 
-/// Whether the caller asked to leave out the lockout check.
+/// BypassPolicyLockoutSafetyCheck: whether the caller asked to leave out [`check_lockout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LockoutCheck {
     Apply,

@@ -17,9 +17,9 @@ pub struct GrantConstraints {
 /// that always holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ContextConstraint {
-    /// Exactly these pairs.
+    /// EncryptionContextEquals: exactly these pairs.
     Equals(EncryptionContext),
-    /// At least these pairs.
+    /// EncryptionContextSubset: at least these pairs.
     Subset(EncryptionContext),
 }
 
