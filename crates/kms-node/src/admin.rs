@@ -26,7 +26,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     access_keys::{self, AccessKeys},
-    backup::{BackupPlan, key_counts},
+    backup::BackupPlan,
     certificates::Certificates,
     config::{NodeConfig, Role},
     entropy::OsEntropy,
@@ -263,7 +263,7 @@ fn scope_name(request: &pb::RegionPromoteRequest) -> String {
 impl AdminHandler for Admin {
     async fn status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus> {
         let state = self.group.applied().state.clone();
-        let (key_count, multi_region_key_count) = key_counts(&state);
+        let (key_count, multi_region_key_count) = state.key_counts();
         let state_hash = request
             .with_state_hash
             .then(|| self.group.applied().state.hash().to_vec());

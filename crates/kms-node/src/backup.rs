@@ -18,7 +18,7 @@ use kms_crypto::{DomainKey, RecoveryPublic, backup::BackupKey};
 use kms_ops::KeyRing;
 use kms_raft::Applied;
 use kms_state::State;
-use kms_types::{AccountId, Entropy};
+use kms_types::Entropy;
 use std::{
     collections::BTreeSet,
     fs,
@@ -96,7 +96,7 @@ impl Source {
 pub(crate) fn about(applied: &Applied) -> Option<About> {
     let state = &applied.state;
     let directory = state.directory()?;
-    let (keys, multi_region_keys) = key_counts(state);
+    let (keys, multi_region_keys) = state.key_counts();
     Some(About {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         deployment: state.deployment()?,
@@ -109,15 +109,6 @@ pub(crate) fn about(applied: &Applied) -> Option<About> {
         keys,
         multi_region_keys,
         identity_records: u64::try_from(state.identity().len()).unwrap_or(u64::MAX),
-    })
-}
-
-/// How many keys there are, and how many of them are multi-Region keys.
-pub(crate) fn key_counts(state: &State) -> (u64, u64) {
-    // The identity key belongs to the deployment: no account sees or counts it (docs/adr/0013).
-    let of_accounts = state.keys().filter(|key| key.account != AccountId::SYSTEM);
-    of_accounts.fold((0, 0), |(all, multi), key| {
-        (all + 1, multi + u64::from(key.multi_region.is_some()))
     })
 }
 

@@ -313,6 +313,9 @@ proptest! {
         prop_assert_eq!(restored.hash(), whole.hash());
         let far = Timestamp::default().plus_days(10_000);
         prop_assert!(restored.due(far).eq(whole.due(far)));
+        let all = whole.keys().count() as u64;
+        let multi_region = whole.keys().filter(|key| key.multi_region.is_some()).count() as u64;
+        prop_assert_eq!([whole.key_counts(), restored.key_counts()], [(all, multi_region); 2]);
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub(super) struct Keys {
     rows: Table<b'K', KeyId, Arc<Key>>,
     by_account: OrdSet<(AccountId, KeyId)>,
     customer_keys: OrdMap<AccountId, usize>,
+    /// How many of `by_account` are multi-Region keys.
+    multi_region_keys: usize,
     /// How many materials lie under each domain key.
     materials: OrdMap<u32, u64>,
     due: OrdSet<(Timestamp, KeyId)>,
@@ -76,8 +78,9 @@ impl Keys {
         };
         self.clear_deadlines(&key, region);
         self.count_materials(&key, |count| count.saturating_sub(1));
-        self.by_account.remove(&(key.account, *id));
-        self.count(&key, |count| count.saturating_sub(1));
+        if self.by_account.remove(&(key.account, *id)).is_some() {
+            self.count(&key, |count| count.saturating_sub(1));
+        }
     }
 
     /// The deployment's own key is in no list and counts for nobody.
@@ -90,6 +93,9 @@ impl Keys {
     }
 
     fn count(&mut self, key: &Key, change: fn(usize) -> usize) {
+        if key.id.is_multi_region() {
+            self.multi_region_keys = change(self.multi_region_keys);
+        }
         if key.manager == CustomerKeyManager::Customer {
             let count = self.customer_keys.entry(key.account).or_insert(0);
             *count = change(*count);
@@ -179,6 +185,12 @@ impl State {
     pub fn key_count(&self, account: AccountId) -> usize {
         let counts = &self.tables.keys.customer_keys;
         counts.get(&account).copied().unwrap_or(0)
+    }
+
+    /// How many keys all accounts have, and how many of them are multi-Region keys. Takes no time.
+    pub fn key_counts(&self) -> (u64, u64) {
+        let keys = &self.tables.keys;
+        (keys.by_account.len() as u64, keys.multi_region_keys as u64)
     }
 
     /// Keys with a deadline at or before `now`: deletion, automatic rotation where this Region is
