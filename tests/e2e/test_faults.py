@@ -89,6 +89,10 @@ def test_a_cut_off_primary_can_change_nothing_that_is_shared(faulty):
             return rotate(faulty, US, key, settings.REGIONS)
         except gateway(faulty, US).exceptions.ConflictException:
             return None  # the first one is about to happen
+        except gateway(faulty, US).exceptions.DependencyTimeoutException as error:
+            # The first one is outstanding until the primary asks again, which may outlast an SDK's retries (rule 2).
+            assert "nothing was changed" in str(error)
+            return None
 
     wait_until(rotates, "the key is rotated")
 
