@@ -38,9 +38,11 @@ class Outsider:
         def change(kms):
             kms.enable_key_rotation(KeyId=self.key, RotationPeriodInDays=next(periods))
 
+        failed_at: dict[str, float] = {}
         # Changes stay with who takes them: there is one primary.
-        work = [(encrypt, self.calls, {}, AVOID_S), (change, self.changes, {}, math.inf)]
+        work = [(encrypt, self.calls, failed_at, AVOID_S), (change, self.changes, {}, math.inf)]
         self.threads = [threading.Thread(target=self._repeat, args=one, daemon=True) for one in work * AT_ONCE]
+        self.threads.append(threading.Thread(target=self._stay_home, args=(encrypt, failed_at), daemon=True))
 
     def _key(self, endpoint: str) -> str:
         home, *others = self.regions
@@ -71,6 +73,15 @@ class Outsider:
                 failed_at.pop(region, None)
                 break
             time.sleep(PAUSE_S)
+
+    def _stay_home(self, call, failed_at: dict[str, float]):
+        """Some calls have nowhere else to go, as under single-Region keys. Their failures keep the others away."""
+        home = self.regions[0]
+        while not self.ended.wait(AVOID_S / 3):
+            try:
+                call(self.clients[home])
+            except (BotoCoreError, ClientError):
+                failed_at[home] = time.time()
 
     def __enter__(self):
         for thread in self.threads:
