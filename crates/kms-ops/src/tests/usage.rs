@@ -46,6 +46,21 @@ fn the_newest_use_counts_whatever_order_nodes_report_in() {
 }
 
 #[test]
+fn of_two_uses_between_two_ticks_the_one_reported_later_counts() {
+    let mut f = Fixture::new();
+    let key = f.single().key_id;
+    let last = LastUsage {
+        operation: UsageOperation::ReEncrypt,
+        ..used(&mut f, key, START)
+    };
+    f.run(Command::RecordUsage {
+        keys: vec![UsedKey { key, last }],
+        access_keys: Vec::new(),
+    });
+    assert_eq!(last_usage(&mut f, &key).key_last_usage, Some(last));
+}
+
+#[test]
 fn a_use_changes_no_revision_and_goes_with_the_key() {
     let mut f = Fixture::new();
     let key = f.single().key_id;

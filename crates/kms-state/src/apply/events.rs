@@ -11,8 +11,11 @@ use crate::{
 /// Only keys that are here, and only newer uses: batches of several nodes arrive in any order.
 pub(super) fn record_usage(state: &mut State, keys: &[UsedKey]) -> Outcome {
     for UsedKey { key, last } in keys {
-        let newer = state.last_usage(key).is_none_or(|known| last.at > known.at);
-        if newer && state.key(key).is_some() {
+        // Region time moves in steps: of two uses in one of them the later entry has the later.
+        let newest = state
+            .last_usage(key)
+            .is_none_or(|known| last.at >= known.at);
+        if newest && state.key(key).is_some() {
             state.put_usage(*key, *last);
         }
     }
@@ -22,7 +25,6 @@ pub(super) fn record_usage(state: &mut State, keys: &[UsedKey]) -> Outcome {
 /// The same for access keys.
 pub(super) fn record_access_key_usage(state: &mut State, access_keys: &[UsedAccessKey]) {
     for UsedAccessKey { id, last } in access_keys {
-        // Region time moves in steps: of two uses in one of them the later entry has the later.
         let newest = state
             .access_key_usage(id)
             .is_none_or(|known| last.at >= known.at);
