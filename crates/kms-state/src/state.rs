@@ -135,7 +135,7 @@ impl State {
 
     /// What has to be written over the records of an earlier state to have this one. Takes time in
     /// proportion to that, and not to the state, as long as both are of one process.
-    pub fn changes_since(&self, earlier: &Self) -> impl Iterator<Item = Change> {
+    pub fn changes_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = Change> {
         self.tables.changes_since(&earlier.tables)
     }
 

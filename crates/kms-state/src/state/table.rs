@@ -223,10 +223,10 @@ macro_rules! tables {
             }
 
             #[inline(never)]
-            fn changes_since(&self, earlier: &Self) -> impl Iterator<Item = $crate::Change> {
-                let mut all = Vec::new();
-                $(all.extend(self.$table.changes_since(&earlier.$table));)+
-                all.into_iter()
+            fn changes_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = $crate::Change> {
+                [$(Box::new(self.$table.changes_since(&earlier.$table)) as Box<dyn Iterator<Item = _>>),+]
+                    .into_iter()
+                    .flatten()
             }
 
             fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), DecodeError> {
