@@ -6,6 +6,7 @@
 use crate::applied::{Applied, AppliedMark};
 use crate::decoder::decode_while;
 use crate::disk::is_full;
+use crate::mutex::lock;
 use crate::rules;
 use crate::state_engine::{StateBatch, StateEngine, StateRecord, StateTree};
 use kms_state::{Change, DecodeError};
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::{io, mem};
 
 const MARK_KEY: &[u8] = b"m";
@@ -283,10 +284,6 @@ impl AppliedStore {
     }
 }
 
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// One change per record, the last: a batch keeps no order.
 fn last_of_each(changes: Vec<Change>) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
     changes
@@ -425,6 +422,17 @@ mod tests {
         store.push(Vec::new(), AppliedMark::default());
         assert!(store.sync().is_err());
         assert_eq!(disk.scan().count(), 0);
+    }
+
+    #[test]
+    fn bytes_that_are_no_records_are_not_used_although_their_sum_holds() {
+        let dir = TempDir::new().unwrap();
+        let disk = Failing::at(1, &dir);
+        let (store, _) = disk.start();
+        store.push(vec![change(b"a", Some(b"1"))], AppliedMark::default());
+        store.flush().unwrap();
+        let opened = AppliedStore::open_existing(&disk, dir.path());
+        assert!(matches!(opened, Err(AppliedStoreError::Decode(_))));
     }
 
     /// Sums are of bytes, so any will do.

@@ -15,6 +15,7 @@ pub mod fuzzing;
 mod key_pin;
 mod level_mark;
 mod log_store;
+mod mutex;
 mod offline;
 mod peer_format;
 mod position;

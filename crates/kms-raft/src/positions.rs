@@ -4,6 +4,7 @@
 //! Both are in the log, beside vote and entries: they are as durable as these, and cost a group's
 //! fsync at most. Decides nothing: kms-node asks, compares and draws the conclusions.
 
+use crate::mutex::lock;
 use crate::position::{Boot, NodeIncarnation, NodePosition, PeerNodePosition};
 use crate::segment_log::{LogError, SegmentLog};
 use crate::{AppendResponse, LogId, Peer, Vote};
@@ -11,7 +12,7 @@ use kms_types::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -52,13 +53,11 @@ impl NodePositions {
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerNodePosition>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.peers)
     }
 
     fn followed_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.followed_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.followed_at)
     }
 
     /// How far this node is, as far as its disk holds it. What is only queued for the disk does not

@@ -8,6 +8,7 @@ use crate::SnapshotFile;
 use crate::applied::{Applied, AppliedMark};
 use crate::disk::{Appender, Disk, Reader};
 use crate::level_mark::LevelMark;
+use crate::mutex::lock;
 use crate::rules;
 use crate::segment_log::Coverage;
 use crate::snapshot_file::Origin;
@@ -15,7 +16,7 @@ use crate::snapshot_format::{self, Header, SnapshotError};
 use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -194,12 +195,12 @@ impl SnapshotStore {
     }
 
     fn trust(&self, path: &Path) {
-        let mut sound = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sound = lock(&self.sound);
         *sound = Some((path.to_owned(), Instant::now()));
     }
 
     fn is_trusted(&self, path: &Path) -> bool {
-        let sound = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
+        let sound = lock(&self.sound);
         sound
             .as_ref()
             .is_some_and(|(known, at)| known == path && at.elapsed() < TRUSTED_FOR)

@@ -41,6 +41,7 @@ pub(crate) use writer::Coverage;
 pub use writer::LogWriter;
 
 use crate::disk::{self, Disk, DiskRead};
+use crate::mutex::lock;
 use crate::rules;
 use crate::{Boot, Entry, FatalHook, LogId, PeerNodePosition, TypeConfig, Vote};
 use index::{Index, Place};
@@ -135,7 +136,7 @@ impl SegmentLog {
 
     /// The log in memory.
     pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
-        writer::lock(&self.index)
+        lock(&self.index)
     }
 
     /// Queues entries; they are readable at once, and `done` is told when they are durable.

@@ -10,13 +10,14 @@ use super::replay::{Marks, SegmentSummary};
 use super::sector::{self, SECTOR_BYTES};
 use super::segment::{self, Header};
 use crate::disk::{Disk, DiskFile};
+use crate::mutex::lock;
 use crate::rules;
 use crate::{Boot, FatalHook, LogId, PeerNodePosition, TypeConfig, Vote};
 use openraft::storage::IOFlushed;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -406,12 +407,6 @@ fn finish(job: Job) {
         Done::Waiter(waiter) => waiter.send(()).unwrap_or_default(),
         Done::Nobody => {}
     }
-}
-
-/// The index stays usable after a panic elsewhere: every change of it is complete before its lock
-/// is released.
-pub(super) fn lock(index: &Mutex<Index>) -> std::sync::MutexGuard<'_, Index> {
-    index.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// An error with its source, for the one line that is logged.
