@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests")]
 
 use kms_sim::{Bug, Clients, Fault, Options, Shape, Show, run};
+use std::{collections::BTreeSet, sync::Mutex};
 
 /// Most seeds until a bug is found. The first one that the table names usually does.
 const MOST_SEEDS: u64 = 6;
@@ -116,15 +117,19 @@ fn assert_found(name: &str, first: u64, how: Options) {
                 "{name}: seed {seed}, {} simulated ms: {violation}",
                 found.simulated_ms
             );
-            assert_eq!(
-                run(options).violation,
-                None,
-                "seed {seed} is bad without {name} as well"
-            );
-            return;
+            return assert_good(options);
         }
     }
     panic!("{name} is not found in {MOST_SEEDS} seeds");
+}
+
+/// Several bugs are found by one seed, and a seed is the same run each time: the first makes it.
+fn assert_good(options: Options) {
+    static BEGUN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let is_first = BEGUN.lock().unwrap().insert(format!("{options:?}"));
+    if is_first {
+        assert_eq!(run(options).violation, None, "without a bug: {options:?}");
+    }
 }
 
 macro_rules! bugs {
@@ -138,13 +143,16 @@ macro_rules! bugs {
         /// it.
         #[test]
         fn the_documentation_says_who_finds_each_bug() {
-            let found = [$($bug),*];
+            let found = [$(($bug, $seed)),*];
             let text = include_str!("../../../docs/verification.md");
             let (_, table) = text.split_once("## Seeded bugs of the simulation").unwrap();
             for bug in Bug::all().iter().map(|bug| format!("{bug:?}")) {
                 let line = table.lines().find(|line| line.starts_with(&format!("| {bug} |")));
                 let line = line.unwrap_or_else(|| panic!("{bug} has no line"));
-                assert_eq!(line.contains("seed"), found.contains(&bug.as_str()), "{line}");
+                match found.iter().find(|(name, _)| *name == bug) {
+                    Some((_, seed)) => assert!(line.contains(&format!("seed {seed},")), "{line}"),
+                    None => assert!(!line.contains("seed"), "{line}"),
+                }
             }
         }
     };
@@ -156,17 +164,17 @@ bugs! {
     answer_before_sync: "AnswerBeforeSync", 1, ORDINARY;
     ignore_failed_write: "IgnoreFailedWrite", 1, FULL_DISKS;
     forget_vote: "ForgetVote", 1, TORN;
-    skip_directory_sync: "SkipDirectorySync", 1, ORDINARY;
+    skip_directory_sync: "SkipDirectorySync", 2, ORDINARY;
     keep_torn_tail: "KeepTornTail", 1, TORN;
     ignore_truncation: "IgnoreTruncation", 2, OVERTAKEN;
-    trust_stored_state: "TrustStoredState", 1, ORDINARY;
+    trust_stored_state: "TrustStoredState", 2, ORDINARY;
     purge_before_durable: "PurgeBeforeDurable", 12, POWER_CUTS;
-    restore_leader: "RestoreLeader", 1, TORN;
+    restore_leader: "RestoreLeader", 3, TORN;
     read_locally: "ReadLocally", 1, CROWDED;
-    leader_reads_locally: "LeaderReadsLocally", 1, PAUSED;
+    leader_reads_locally: "LeaderReadsLocally", 2, PAUSED;
     share_confirmation: "ShareConfirmation", 15, DELAYED;
     read_before_applied: "ReadBeforeApplied", 1, CROWDED;
-    retry_as_new: "RetryAsNew", 3, CROWDED;
+    retry_as_new: "RetryAsNew", 6, CROWDED;
     fastest_clock: "FastestClock", 1, CROWDED;
     activate_without_barrier: "ActivateWithoutBarrier", 1, CONTEST;
     use_before_commit: "UseBeforeCommit", 1, CONTEST;
@@ -174,7 +182,7 @@ bugs! {
     promote_without_majority: "PromoteWithoutMajority", 1, CONTEST;
     active_before_installed: "ActiveBeforeInstalled", 1, CONTEST;
     accept_lower_epoch: "AcceptLowerEpoch", 1, CONTEST;
-    equal_epoch_of_another: "EqualEpochOfAnother", 4, CONTEST;
+    equal_epoch_of_another: "EqualEpochOfAnother", 9, CONTEST;
     forget_promise: "ForgetPromise", 1, CONTEST;
     evict_without_commit: "EvictWithoutCommit", 1, EVICTING_SHORT;
     reuse_version: "ReuseVersion", 1, CONTEST;
