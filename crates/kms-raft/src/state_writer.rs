@@ -6,12 +6,20 @@
 
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
-use std::{io, time::Duration};
+use std::{
+    io,
+    time::{Duration, Instant},
+};
 
 use crate::{FatalHook, LogWriter, applied_store::AppliedStore, runtime::blocking};
 
 /// Between two batches. However small one is, sled writes to the disk twice for it.
 const PAUSE: Duration = Duration::from_millis(100);
+/// After a batch that took long, so many times as long: of the changes that a record goes through
+/// meanwhile only the last is written.
+const PAUSE_FACTOR: u32 = 20;
+/// What a crash may take from the stored state, for the next start to apply again.
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// With more changes waiting than this, entries wait for the store (H2).
 const MOST_WAITING_BYTES: usize = 32 << 20;
 
@@ -43,8 +51,13 @@ impl StateWriter {
 
     /// Sees to it that what waits in the store is written.
     pub(crate) async fn write_soon(&self) -> io::Result<()> {
+        let waiting_bytes = self.store.waiting_bytes();
         match &self.thread {
-            Some((wake, _)) if self.store.waiting_bytes() <= MOST_WAITING_BYTES => {
+            Some((wake, thread)) if waiting_bytes <= MOST_WAITING_BYTES => {
+                // No pause lasts until entries have to wait.
+                if waiting_bytes > MOST_WAITING_BYTES / 2 {
+                    thread.thread().unpark();
+                }
                 // Full: it was woken already, and has not looked yet.
                 let _ = wake.try_send(());
                 Ok(())
@@ -59,10 +72,11 @@ impl StateWriter {
 
 fn run(store: &AppliedStore, woken: Receiver<()>, fatal: &FatalHook) {
     for () in woken {
+        let began = Instant::now();
         if let Err(error) = store.flush() {
             return fatal(&error);
         }
-        thread::park_timeout(PAUSE);
+        thread::park_timeout((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE, LONGEST_PAUSE));
     }
 }
 
