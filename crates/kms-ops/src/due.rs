@@ -1,7 +1,8 @@
 //! What the Region's leader proposes by itself when Region time, the replicated
 //! median of the voters' clocks, has come: what EnableKeyRotation,
 //! ScheduleKeyDeletion and the ValidTo of ImportKeyMaterial lead to. `apply` refuses whatever is
-//! not due, so that a proposal made twice, or on an old view, does nothing.
+//! not due, so that a proposal made twice, or on an old view, does nothing. It is asked by
+//! `kms-node/src/timers.rs`.
 
 use kms_state::{Command, Key, Lifecycle, Origin, Proposal, State};
 use kms_types::{NodeId, ProposalId, Region, RotationType, Timestamp};
@@ -42,7 +43,7 @@ fn due_command(
     now: Timestamp,
     env: &mut Env<'_>,
 ) -> Option<Command> {
-    // Whatever state the key is in: ValidTo is a promise.
+    // Whatever state the key is in: ValidTo is a promise (`kms-state/src/apply/import.rs`).
     if key.expiries().any(|at| at <= now) {
         return Some(Command::ExpireMaterials { key: key.id });
     }

@@ -1,5 +1,6 @@
-//! Every limit of the KMS API, in one place. Sources: the API model's shapes and [KMS:limits].
-//! Those of IAM and STS stand with their actions, in `kms-ops/src/iam`.
+//! The limits of the KMS API. Sources: the API model's shapes and [KMS:limits].
+//! Those of IAM and STS stand with their actions, in `kms-ops/src/iam`; a range that only a
+//! request's shape has stands with it, in `kms-http/src/shapes`.
 
 /// Largest HTTP request body that a node reads, in bytes.
 pub const MAX_REQUEST_BYTES: usize = 1 << 20;

@@ -92,6 +92,7 @@ impl<'r> Source<'r> {
         {
             let named = ciphertext::key_id(blob).ok_or(Error::InvalidCiphertext)?;
             if named != key.arn().key {
+                // IncorrectKeyException says that the ciphertext's own key is here.
                 return Err(match context.key(&named) {
                     Some(_) => Error::IncorrectKey,
                     None => not_visible(context),

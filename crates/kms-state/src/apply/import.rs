@@ -160,7 +160,7 @@ pub(super) fn delete(
     changed(state, key)
 }
 
-/// What is due goes, in whatever state the key is.
+/// Material whose ValidTo has passed goes, in whatever state the key is.
 pub(super) fn expire(state: &mut State, key: &KeyId) -> Result<Outcome, Refusal> {
     let mut key = found(state, key)?;
     let now = state.region_time();
