@@ -39,9 +39,11 @@ class Outsider:
             kms.enable_key_rotation(KeyId=self.key, RotationPeriodInDays=next(periods))
 
         failed_at: dict[str, float] = {}
-        # Changes stay with who takes them: there is one primary.
-        work = [(encrypt, self.calls, failed_at, AVOID_S), (change, self.changes, {}, math.inf)]
-        self.threads = [threading.Thread(target=self._repeat, args=one, daemon=True) for one in work * AT_ONCE]
+        work = [(encrypt, self.calls, failed_at, AVOID_S)] * AT_ONCE
+        # Changes stay with who takes them: there is one primary. They contend for one key, and the failure of one must
+        # not send all of them to a Region that is just starting.
+        work += [(change, self.changes, {}, math.inf) for _ in range(AT_ONCE)]
+        self.threads = [threading.Thread(target=self._repeat, args=one, daemon=True) for one in work]
         self.threads.append(threading.Thread(target=self._stay_home, args=(encrypt, failed_at), daemon=True))
 
     def _key(self, endpoint: str) -> str:
