@@ -187,7 +187,7 @@ def test_rsa_encryption_in_both_directions(kms, made, spec):
         assert len(blob) == bits // 8 and kms.decrypt(CiphertextBlob=blob, **named)["Plaintext"] == b"y" * most
         error = refused(lambda: kms.encrypt(Plaintext=b"y" * (most + 1), **named), "ValidationException")
         assert f"Algorithm {algorithm} and key spec {spec} cannot encrypt data larger than {most} bytes." in str(error)
-        refused(lambda: kms.decrypt(CiphertextBlob=blob[:-1] + b"x", **named), "InvalidCiphertextException")
+        refused(lambda: kms.decrypt(CiphertextBlob=blob[:-1] + bytes([blob[-1] ^ 1]), **named), "InvalidCiphertextException")
         context = {"EncryptionContext": {"a": "1"}}
         refused(lambda: kms.encrypt(Plaintext=b"y", **named, **context), "ValidationException")
         refused(lambda: kms.decrypt(CiphertextBlob=blob, **named, **context), "ValidationException")
