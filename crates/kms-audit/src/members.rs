@@ -2,7 +2,7 @@
 //! secret (G3).
 
 use kms_types::Timestamp;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 /// Members that never enter a record, in lower camel case. [KMS:logging-using-cloudtrail]
 const WITHHELD: [&str; 18] = [
@@ -55,8 +55,11 @@ pub(crate) fn shown(value: Value) -> Value {
     }
 }
 
-fn shown_member((name, value): (String, Value)) -> Option<(String, Value)> {
-    let name = lower_first(&name);
+fn shown_member((mut name, value): (String, Value)) -> Option<(String, Value)> {
+    // AWS lowers the first letter only, hence its `aWSAccountId`.
+    if let Some(first) = name.get_mut(..1) {
+        first.make_ascii_lowercase();
+    }
     if WITHHELD.contains(&name.as_str()) {
         return None;
     }
@@ -66,14 +69,6 @@ fn shown_member((name, value): (String, Value)) -> Option<(String, Value)> {
         other => shown(other),
     };
     Some((name, value))
-}
-
-/// AWS lowers the first letter only, hence its `aWSAccountId`.
-fn lower_first(name: &str) -> String {
-    let mut letters = name.chars();
-    letters.next().map_or_else(String::new, |first| {
-        first.to_ascii_lowercase().to_string() + letters.as_str()
-    })
 }
 
 fn date(seconds: &serde_json::Number) -> Value {
@@ -86,11 +81,6 @@ fn date(seconds: &serde_json::Number) -> Value {
 /// `Nov 18, 2020, 1:29:18 AM`, as `keyMetadata` in records shows times.
 pub fn human_date(time: Timestamp) -> String {
     time.format("%b %-d, %Y, %-I:%M:%S %p")
-}
-
-/// An object with one member.
-pub(crate) fn single(name: &str, value: String) -> Map<String, Value> {
-    Map::from_iter([(name.to_owned(), Value::String(value))])
 }
 
 #[cfg(test)]

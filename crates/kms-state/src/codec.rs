@@ -7,6 +7,7 @@ use bincode::{
     Decode,
     config::{Configuration, Fixint, Limit, LittleEndian},
     de::{Decoder, DecoderImpl, read::Reader},
+    enc::write::Writer,
     serde::Compat,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -59,12 +60,15 @@ enum Frame<T> {
     reason = "only unbounded sequences and foreign serializers can fail, and there are none"
 )]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    // Most records fit. Growing to that from nothing would copy them seven times.
+    let mut written = Written(Vec::with_capacity(1024));
     // Without the limit, which would let encoding fail.
-    bincode::serde::encode_to_vec(
-        Frame::V1(value),
-        bincode::config::standard().with_fixed_int_encoding(),
-    )
-    .expect("state types encode without error")
+    let config = config().with_no_limit();
+    bincode::serde::encode_into_writer(Frame::V1(value), &mut written, config)
+        .expect("state types encode without error");
+    // Caches and queues that keep it go by its length.
+    written.0.shrink_to_fit();
+    written.0
 }
 
 /// Decodes a value of any known frame version; refuses trailing bytes and lengths past the limit.
@@ -80,6 +84,17 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     match unread.0.len() {
         0 => Ok(value),
         rest => Err(DecodeError::TrailingBytes(rest)),
+    }
+}
+
+/// The bytes that are encoded so far.
+struct Written(Vec<u8>);
+
+impl Writer for Written {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
     }
 }
 

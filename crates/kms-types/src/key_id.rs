@@ -71,16 +71,24 @@ pub(crate) fn write_uuid(f: &mut fmt::Formatter<'_>, bytes: &[u8; 16]) -> fmt::R
         (10..16, 24..36),
     ] {
         let (part, digits) = bytes.get(from).zip(text.get_mut(to)).ok_or(fmt::Error)?;
-        hex::encode_to_slice(part, digits).map_err(|_| fmt::Error)?;
+        write_hex(part, digits);
     }
     f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
 }
 
 /// The digits of `bytes` in a buffer of twice their length. Every call writes a dozen ids, so that
 /// none of them allocates.
-pub(crate) fn hex_text<'a>(bytes: &[u8], digits: &'a mut [u8]) -> Result<&'a str, fmt::Error> {
-    hex::encode_to_slice(bytes, digits).map_err(|_| fmt::Error)?;
-    std::str::from_utf8(digits).map_err(|_| fmt::Error)
+pub(crate) fn hex_text<'a>(bytes: &[u8], digits: &'a mut [u8]) -> &'a str {
+    write_hex(bytes, digits);
+    std::str::from_utf8(digits).unwrap_or_default()
+}
+
+/// Without a table, so that the compiler does sixteen bytes at a time.
+fn write_hex(bytes: &[u8], digits: &mut [u8]) {
+    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+    for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(bytes) {
+        *pair = [digit(byte >> 4), digit(byte & 15)];
+    }
 }
 
 /// Parses `8-4-4-4-12` lower-case hex.
@@ -147,7 +155,7 @@ impl fmt::Display for KeyId {
             KeyIdKind::SingleRegion => write_uuid(f, &self.bytes),
             KeyIdKind::MultiRegion => {
                 f.write_str("mrk-")?;
-                f.write_str(hex_text(&self.bytes, &mut [0; 32])?)
+                f.write_str(hex_text(&self.bytes, &mut [0; 32]))
             }
         }
     }

@@ -78,8 +78,12 @@ impl ParseError {
 }
 
 /// Serde through the text form, so that decoding runs the one constructor.
+/// `$text` is a shorter way to that text than `Display`.
 macro_rules! text_identifier {
     ($name:ident) => {
+        crate::text_identifier!($name, |id| &crate::text_of(id, &mut [0; 128]));
+    };
+    ($name:ident, |$id:ident| $text:expr) => {
         impl TryFrom<String> for $name {
             type Error = crate::ParseError;
             fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -93,7 +97,8 @@ macro_rules! text_identifier {
         }
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                to.serialize_str(&crate::text_of(self, &mut [0; 128]))
+                let $id = self;
+                to.serialize_str($text)
             }
         }
         impl std::fmt::Debug for $name {
@@ -118,7 +123,7 @@ fn text_of<'a>(value: &dyn std::fmt::Display, room: &'a mut [u8]) -> std::borrow
 /// An id of 32 bytes whose text form is 64 lower-case hex digits. `$what` names it in errors.
 macro_rules! hex_identifier {
     ($name:ident, $what:literal) => {
-        crate::text_identifier!($name);
+        crate::text_identifier!($name, |id| crate::key_id::hex_text(&id.0, &mut [0; 64]));
 
         impl $name {
             /// The id with exactly these bytes.
@@ -151,7 +156,7 @@ macro_rules! hex_identifier {
 
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(crate::key_id::hex_text(&self.0, &mut [0; 64])?)
+                f.write_str(crate::key_id::hex_text(&self.0, &mut [0; 64]))
             }
         }
     };

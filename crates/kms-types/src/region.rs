@@ -8,7 +8,7 @@ use crate::{ParseError, text_identifier};
 #[serde(try_from = "String")]
 pub struct Region(Arc<str>);
 
-text_identifier!(Region);
+text_identifier!(Region, |region| region.as_str());
 
 impl Region {
     /// The name as text.
@@ -27,13 +27,11 @@ impl FromStr for Region {
                 text,
             )
         };
-        let mut words: Vec<&str> = text.split('-').collect();
-        let number = words.pop().ok_or_else(error)?;
-        let number_ok = !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit());
-        let words_ok = (2..=3).contains(&words.len())
-            && words
-                .iter()
-                .all(|w| !w.is_empty() && w.bytes().all(|b| b.is_ascii_lowercase()));
+        let mut words = text.as_bytes().split(|byte| *byte == b'-');
+        let number = words.next_back().ok_or_else(error)?;
+        let number_ok = !number.is_empty() && number.iter().all(u8::is_ascii_digit);
+        let words_ok = (2..=3).contains(&words.clone().count())
+            && words.all(|word| !word.is_empty() && word.iter().all(u8::is_ascii_lowercase));
         if number_ok && words_ok && text.len() <= 32 {
             Ok(Self(text.into()))
         } else {

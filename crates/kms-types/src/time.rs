@@ -67,7 +67,9 @@ impl Timestamp {
 
     /// `20260203T081409Z`, as SigV4 writes times.
     pub fn to_iso_basic(self) -> String {
-        self.format("%Y%m%dT%H%M%SZ")
+        let mut text = self.to_rfc3339();
+        text.retain(|letter| !matches!(letter, '-' | ':'));
+        text
     }
 
     /// Whole seconds. Every number has a text: what jiff cannot write shows as its last moment.

@@ -4,11 +4,7 @@ use kms_types::{AccountId, AliasArn, GrantId, KeyArn, MaterialId, Region, Reques
 use serde_json::{Map, Value};
 
 use super::{Record, Resource, TlsDetails, bounded, clip};
-use crate::{
-    Event, UserIdentity,
-    members::{shown, single},
-    user_identity::INTERNAL,
-};
+use crate::{Event, UserIdentity, members::shown, user_identity::INTERNAL};
 
 /// A record in the making.
 #[derive(Debug, Clone)]
@@ -116,12 +112,12 @@ impl RecordBuilder {
 
     /// The material that a cryptographic call used.
     pub fn key_material_id(self, id: &MaterialId) -> Self {
-        self.additional_event_data(single("keyMaterialId", id.to_string()))
+        self.additional("keyMaterialId", id.to_string().into())
     }
 
     /// The grant that RetireGrant is about.
     pub fn grant_id(self, id: &GrantId) -> Self {
-        self.additional_event_data(single("grantId", id.to_string()))
+        self.additional("grantId", id.to_string().into())
     }
 
     /// The enclave that alone reads the answer, by its attestation document.
@@ -134,18 +130,17 @@ impl RecordBuilder {
                 digest.into(),
             );
         }
-        self.additional_event_data(Map::from_iter([(
-            "recipient".to_owned(),
-            Value::Object(shown),
-        )]))
+        self.additional("recipient", shown.into())
     }
 
     /// How many refusals of the same kind have no record since the last one that has.
     pub fn refusals_left_out(self, count: u64) -> Self {
-        self.additional_event_data(Map::from_iter([(
-            "refusalsLeftOut".to_owned(),
-            count.into(),
-        )]))
+        self.additional("refusalsLeftOut", count.into())
+    }
+
+    fn additional(mut self, name: &str, value: Value) -> Self {
+        self.0.additional_event_data.insert(name.to_owned(), value);
+        self
     }
 
     /// More members of `additionalEventData`.

@@ -465,12 +465,11 @@ pub(super) fn origin<B>(
     // Anybody can send these, and the audit record keeps them: they are cut.
     let text = |name: header::HeaderName, most: usize| {
         let value = request.headers().get(name)?;
-        Some(
-            String::from_utf8_lossy(value.as_bytes())
-                .chars()
-                .take(most)
-                .collect::<String>(),
-        )
+        let text = String::from_utf8_lossy(value.as_bytes());
+        Some(match text.len() <= most {
+            true => text.into_owned(),
+            false => text.chars().take(most).collect(),
+        })
     };
     let authority = || {
         request

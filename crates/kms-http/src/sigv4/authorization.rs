@@ -17,13 +17,10 @@ fn claimed(head: &http::request::Parts) -> Option<String> {
             .ok()?
             .strip_prefix(ALGORITHM)?
             .split_once("Credential=")?;
-        return Some(
-            claim
-                .chars()
-                .take_while(|c| *c != ',' && *c != ' ')
-                .take(256)
-                .collect(),
-        );
+        // `to_str` has made sure that every byte is a character.
+        let bytes = claim.bytes().take(256);
+        let length = bytes.take_while(|b| !matches!(b, b',' | b' ')).count();
+        return claim.get(..length).map(str::to_owned);
     }
     // A presigned request has its credential in the query.
     let pairs = head

@@ -426,9 +426,9 @@ fn listed(list: &[Value]) -> String {
 
 /// `KeyId` to `keyId`, the spelling of messages and audit records.
 pub(crate) fn lower_camel(name: &str) -> String {
-    let mut chars = name.chars();
-    match chars.next() {
-        Some(first) => first.to_lowercase().chain(chars).collect(),
-        None => String::new(),
+    let mut name = name.to_owned();
+    if let Some(first) = name.get_mut(..1) {
+        first.make_ascii_lowercase();
     }
+    name
 }
