@@ -149,6 +149,11 @@ impl AuditLog {
         };
         let queue = self.0.queue.as_ref().ok_or(AuditError::Closed)?;
         queue.send(entry).await.map_err(|_| self.gone())?;
+        // Calls that are ready to run bring their records first, and all share one barrier. Nobody
+        // waits for a clock: without other work this goes on at once.
+        let wake = WakeOnDrop(&self.0);
+        tokio::task::yield_now().await;
+        drop(wake);
         answer.await.map_err(|_| self.gone())?
     }
 
@@ -217,11 +222,29 @@ pub(crate) fn encode(record: &Record) -> Result<Vec<u8>, AuditError> {
     Ok(line)
 }
 
+/// Wakes the writer, also for a call that is given up: its record is queued.
+struct WakeOnDrop<'a>(&'a Handle);
+
+impl Drop for WakeOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.wake_writer();
+    }
+}
+
+impl Handle {
+    fn wake_writer(&self) {
+        if let Some(writer) = &self.writer {
+            writer.thread().unpark();
+        }
+    }
+}
+
 impl Drop for Handle {
     /// Waits for the write in progress, so that the file may be opened again at once.
     fn drop(&mut self) {
         // The writer ends when the last sender is gone, so this has to come before the join.
         drop(self.queue.take());
+        self.wake_writer();
         if let Some(writer) = self.writer.take()
             && writer.join().is_err()
         {

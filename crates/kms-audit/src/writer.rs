@@ -4,7 +4,7 @@
 
 use kms_tlog::Hash;
 use std::{io, sync::Arc, sync::atomic::Ordering};
-use tokio::sync::mpsc::Receiver;
+use tokio::sync::mpsc::{Receiver, error::TryRecvError};
 
 use crate::{
     AuditError,
@@ -17,13 +17,24 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// Serves until every handle is dropped or a write fails.
 pub(crate) fn run(mut file: ActiveFile, mut entries: Receiver<Entry>, shared: &Shared) {
-    while let Some(first) = entries.blocking_recv() {
+    while let Some(first) = next(&mut entries) {
         let batch = collect(first, &mut entries);
         let written = write(&mut file, &batch);
         if let Err(error) = finish(batch, written, shared) {
             tracing::error!(error = %error, path = %file.path().display(), "audit log cannot be written, node refuses calls");
             // Drops the receiver: every later `append` fails at once (failure case 28).
             return;
+        }
+    }
+}
+
+/// Who has queued a record, or closed the queue, unparks this thread.
+fn next(entries: &mut Receiver<Entry>) -> Option<Entry> {
+    loop {
+        match entries.try_recv() {
+            Ok(entry) => return Some(entry),
+            Err(TryRecvError::Empty) => std::thread::park(),
+            Err(TryRecvError::Disconnected) => return None,
         }
     }
 }

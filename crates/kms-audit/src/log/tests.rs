@@ -180,3 +180,24 @@ async fn dropped_log_can_be_opened_again_at_once() {
     }
     assert_eq!(lines(&directory.path().join("audit-1.jsonl")).len(), 5);
 }
+
+#[tokio::test]
+async fn call_that_is_given_up_keeps_no_other_out_of_a_full_queue() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = AuditOptions {
+        queue_records: 1,
+        ..AuditOptions::default()
+    };
+    let log = AuditLog::open_with(directory.path(), 1, options).unwrap();
+    for _ in 0..20 {
+        // Polled once: its record is queued, and it has not come to wake the writer.
+        tokio::select! {
+            biased;
+            _ = log.append(record(1)) => {}
+            () = std::future::ready(()) => {}
+        }
+        let next = tokio::time::timeout(std::time::Duration::from_secs(60), log.append(record(2)));
+        next.await.unwrap().unwrap();
+    }
+    assert_eq!(log.stats().records, 40);
+}

@@ -36,6 +36,8 @@ use tokio::{
 /// Calls that may wait for a confirmation; more are refused, so that overload sheds early
 /// (invariant H2).
 const WAITING_READS: usize = 8192;
+/// With so many calls around one confirmation, more are taken to be on their way.
+const BUSY_READS: usize = 12;
 /// Longest wait of the leader for a quorum; a little more than the longest election.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(400);
 
@@ -137,11 +139,19 @@ impl ReadQueue {
 /// attempt's waiters stay for the next, with whoever came meanwhile, until their own deadlines.
 async fn confirm_batches(core: Arc<GroupParts>, mut waiting: mpsc::Receiver<Waiter>) {
     let mut batch: Vec<Waiter> = Vec::new();
+    let mut is_busy = false;
     loop {
         if batch.is_empty() && waiting.recv_many(&mut batch, WAITING_READS).await == 0 {
             return;
         }
-        match rules::confirm_arrived(&core, &mut waiting, &mut batch).await {
+        // A confirmation costs three nodes more than a call costs one. Calls that are ready to run
+        // join it first; without any, this goes on at once.
+        if is_busy {
+            tokio::task::yield_now().await;
+        }
+        let confirmed = rules::confirm_arrived(&core, &mut waiting, &mut batch).await;
+        is_busy = batch.len() + waiting.len() >= BUSY_READS;
+        match confirmed {
             // A call that has given up needs no answer.
             Some(index) => batch.drain(..).for_each(|waiter| _ = waiter.send(index)),
             None => {
