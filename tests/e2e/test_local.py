@@ -26,6 +26,16 @@ def test_data_survives_down_and_up(small):
     assert gateway(small, settings.REGIONS[0]).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
 
 
+def test_a_leader_waits_for_no_successor_when_all_stop(small):
+    small.nodes_per_region = 3
+    small.up()
+    region = small.region(settings.REGIONS[0])
+    for node in {1, 2, 3} - {region["leader"]}:
+        small.kill(f"{region['name']}/{node}")
+    small.down()
+    assert small.logged("node stopped") and not small.logged("cannot hand over the lead")
+
+
 def test_a_second_up_is_refused_and_harmless(small):
     small.up()
     again = small.local("up", "--detach", check=False)

@@ -283,7 +283,12 @@ async fn hand_over(group: &Group) {
     if !group.is_leader() {
         return;
     }
-    match tokio::time::timeout(HANDOVER, group.transfer_leader(None)).await {
+    let handed = tokio::select! {
+        handed = tokio::time::timeout(HANDOVER, group.transfer_leader(None)) => handed,
+        // The whole Region is being stopped.
+        () = group.until_majority_is_gone() => return tracing::info!("nobody is left to lead"),
+    };
+    match handed {
         Ok(Ok(to)) => tracing::info!(to, "handed over the lead"),
         Ok(Err(error)) => tracing::warn!(%error, "cannot hand over the lead"),
         Err(_) => tracing::warn!("handing over the lead took too long"),

@@ -109,7 +109,8 @@ fn proposal_id(entropy: &mut (dyn Entropy + Send)) -> ProposalId {
 }
 
 impl GroupParts {
-    async fn median_clock(&self) -> Option<Timestamp> {
+    /// None unless a majority of the voters answers.
+    pub(super) async fn median_clock(&self) -> Option<Timestamp> {
         let voters: Vec<NodeId> = self.raft.voter_ids().collect();
         let samples =
             futures::future::join_all(voters.iter().map(|voter| self.sample(*voter))).await;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// While a node that stops waits for its successor.
+const ASK_EVERY: Duration = Duration::from_millis(50);
 /// Longer than any election, restart or admission takes.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Whoever opens the log finds it near the end.
@@ -32,6 +34,15 @@ pub async fn run_majority_watch(group: Group) {
 }
 
 impl Group {
+    /// Completes when no majority of the voters has answered twice in a row.
+    pub(crate) async fn until_majority_is_gone(&self) {
+        let is_silent = || async {
+            sleep(ASK_EVERY).await;
+            self.core.median_clock().await.is_none()
+        };
+        while !(is_silent().await && is_silent().await) {}
+    }
+
     /// True while nobody leads this node's Region, as far as it can tell. One that waits to be added
     /// has no Region yet, and one that was refused has said why.
     fn lacks_majority(&self) -> bool {
