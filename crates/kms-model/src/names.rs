@@ -3,6 +3,7 @@
 use kms_crypto::{Commitment, SigningKey, WrappedMaterial};
 use kms_state::NewMaterial;
 use kms_types::{Incarnation, KeyId, KeyIdKind, MaterialId, Region};
+use std::sync::OnceLock;
 use zeroize::Zeroizing;
 
 /// The Region with a short name: `a` is `test-a-1`.
@@ -28,9 +29,12 @@ pub(crate) fn rebuilt_incarnation(region: &Region) -> Incarnation {
 }
 
 /// The signing key of a Region, in all its incarnations.
-pub(crate) fn signing_key(region: &Region) -> SigningKey {
+pub(crate) fn signing_key(region: &Region) -> &'static SigningKey {
+    // Making one takes longer than a step of the model.
+    static KEYS: [OnceLock<SigningKey>; 256] = [const { OnceLock::new() }; 256];
     let initial = short(region).bytes().next().unwrap_or_default();
-    SigningKey::from_seed(Zeroizing::new([initial; 32]))
+    let key = KEYS.get(usize::from(initial)).expect("one for every byte");
+    key.get_or_init(|| SigningKey::from_seed(Zeroizing::new([initial; 32])))
 }
 
 /// The one key of every scenario.

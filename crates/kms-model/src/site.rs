@@ -437,12 +437,12 @@ impl Stepped {
         let signing = names::signing_key(&own);
         let message = carrier.message(record.clone());
         let mut attached = match &mut self.site.notary {
-            Some(notary) => notary.attach(&self.site.state, &signing, &message),
+            Some(notary) => notary.attach(&self.site.state, signing, &message),
             None => Attachments::default(),
         };
         attached
             .evidence
-            .extend(endorsed(&self.site.state, &signing, &record));
+            .extend(endorsed(&self.site.state, signing, &record));
         attached.bases.push(record);
         self.post(to.clone(), message, attached);
     }
@@ -549,7 +549,6 @@ impl Stepped {
         };
         let before = site.state.clone();
         let outcome = site.state.apply(index, &proposal);
-        site.state.take_changes();
         let command = match &proposal.command {
             Command::FromPeers { command, .. } => command,
             command => command,
@@ -606,7 +605,7 @@ impl CarryOut for Stepped {
         }
         let signing = names::signing_key(&self.site.region);
         let notary = self.site.notary.as_mut();
-        let attached = notary.map(|notary| notary.attach(&self.site.state, &signing, &message));
+        let attached = notary.map(|notary| notary.attach(&self.site.state, signing, &message));
         self.post(to, message, attached.unwrap_or_default());
     }
 

@@ -9,10 +9,9 @@ use crate::disk::is_full;
 use crate::mutex::lock;
 use crate::rules;
 use crate::state_engine::{StateBatch, StateEngine, StateRecord, StateTree};
-use kms_state::{Change, DecodeError};
+use kms_state::{Change, DecodeError, State};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{io, mem};
@@ -21,8 +20,9 @@ const MARK_KEY: &[u8] = b"m";
 /// Stands in the place of the mark while the store has parts of two states.
 const REPLACING: &[u8] = b"";
 const RECORD_PREFIX: u8 = b'r';
-/// A whole state is written in batches of so many records, so that it is not in memory twice.
-const BATCH_RECORDS: usize = 4096;
+/// Many records are written in batches of so many: they are not in memory twice, and the pages that
+/// were read for a batch are still in sled's cache when it is written.
+const BATCH_RECORDS: usize = 1024;
 
 /// Why a stored state is not used.
 #[derive(Debug, thiserror::Error)]
@@ -47,19 +47,23 @@ pub(crate) struct AppliedStore {
     tree: Arc<dyn StateTree>,
     /// Held by whoever writes, so that batches keep their order. None after a failure: a later
     /// batch would put a right sum on a state that lacks the earlier one (A3).
-    sum: Arc<Mutex<Option<RecordSum>>>,
+    written: Arc<Mutex<Option<Written>>>,
     waiting: Arc<Mutex<Waiting>>,
+}
+
+/// What the tree holds.
+struct Written {
+    /// Shares all that has not changed since with the state that calls are served from.
+    state: State,
+    sum: RecordSum,
 }
 
 /// What is applied and not written yet.
 #[derive(Default)]
 struct Waiting {
-    /// Takes the place of all that is stored, before the changes.
-    replacement: Option<Applied>,
-    changes: Vec<Change>,
-    changes_bytes: usize,
-    /// How far the changes go.
-    mark: Option<AppliedMark>,
+    newest: Option<Applied>,
+    /// It does not descend from what was written last.
+    is_replacement: bool,
 }
 
 /// What reading a store has found beside the records of the state.
@@ -168,66 +172,73 @@ impl AppliedStore {
                 found.note(record).map_or((), &mut *decode)
             })
         });
+        let tree = tree?.into();
+        // No damage, and nothing for an operator to look at: snapshot and log are written over it.
+        let is_replacement = found.mark.as_deref() == Some(REPLACING);
+        let applied = match is_replacement {
+            true => Applied::default(),
+            false => Applied::new(found.mark()?, state?),
+        };
+        let written = Written {
+            state: applied.state.clone(),
+            sum: found.sum,
+        };
         let store = Self {
-            tree: tree?.into(),
-            sum: Arc::new(Mutex::new(Some(found.sum))),
+            tree,
+            written: Arc::new(Mutex::new(Some(written))),
             waiting: Arc::default(),
         };
-        // No damage, and nothing for an operator to look at: the snapshot is written over it again.
-        if found.mark.as_deref() == Some(REPLACING) {
-            store.replace(Applied::default());
-            return Ok((store, Applied::default()));
+        if is_replacement {
+            store.replace(applied.clone());
         }
-        Ok((store, Applied::new(found.mark()?, state?)))
+        Ok((store, applied))
     }
 
-    /// Takes the changes of a group of entries, for the next [`Self::flush`].
-    pub(crate) fn push(&self, changes: Vec<Change>, mark: AppliedMark) {
-        let mut waiting = lock(&self.waiting);
-        let bytes = |change: &Change| change.key.len() + change.value.as_ref().map_or(0, Vec::len);
-        waiting.changes_bytes += changes.iter().map(bytes).sum::<usize>();
-        waiting.changes.extend(changes);
-        waiting.mark = Some(mark);
+    /// Takes what more entries have made of the state, for the next [`Self::flush`].
+    pub(crate) fn push(&self, applied: Applied) {
+        lock(&self.waiting).newest = Some(applied);
     }
 
     /// Takes a state that a durable snapshot has in the place of all before, for the next
     /// [`Self::flush`].
     pub(crate) fn replace(&self, applied: Applied) {
         *lock(&self.waiting) = Waiting {
-            replacement: Some(applied),
-            ..Waiting::default()
+            newest: Some(applied),
+            is_replacement: true,
         };
-    }
-
-    pub(crate) fn waiting_bytes(&self) -> usize {
-        lock(&self.waiting).changes_bytes
     }
 
     /// Writes what waits.
     pub(crate) fn flush(&self) -> io::Result<()> {
-        let mut kept = lock(&self.sum);
+        let mut kept = lock(&self.written);
         let failed = || io::Error::other("an earlier write of the stored state has failed");
-        let mut sum = kept.take().ok_or_else(failed)?;
+        let mut written = kept.take().ok_or_else(failed)?;
         let waiting = mem::take(&mut *lock(&self.waiting));
-        if let Some(applied) = waiting.replacement {
-            sum = self.write_all(&applied)?;
+        if let Some(applied) = waiting.newest {
+            let earlier = mem::replace(&mut written.state, applied.state.clone());
+            written.sum = if waiting.is_replacement {
+                // It shares nothing with the new one, and takes as much memory.
+                drop(earlier);
+                self.write_all(&applied)?
+            } else {
+                let changes = applied.state.changes_since(&earlier);
+                self.write(changes, applied.mark(), written.sum)?
+            };
         }
-        if let Some(mark) = waiting.mark {
-            self.write(waiting.changes, mark, &mut sum)?;
-        }
-        *kept = Some(sum);
+        *kept = Some(written);
         Ok(())
     }
 
-    /// Writes changes: all of them or, after a crash, none.
+    /// Writes changes, at most one of each record, over records that have `sum`.
     fn write(
         &self,
-        changes: Vec<Change>,
+        changes: impl IntoIterator<Item = Change>,
         mark: AppliedMark,
-        sum: &mut RecordSum,
-    ) -> io::Result<()> {
+        mut sum: RecordSum,
+    ) -> io::Result<RecordSum> {
         let mut batch = StateBatch::new();
-        for (key, value) in last_of_each(changes) {
+        for Change { key, value } in changes {
+            let key = record_key(&key);
             // A change does not say what it replaces, and the sum has to forget that.
             if let Some(old) = self.tree.get(&key)? {
                 sum.subtract(&key, &old);
@@ -236,12 +247,13 @@ impl AppliedStore {
                 sum.add(&key, value);
             }
             batch.insert(key, value);
+            self.write_if_full(&mut batch)?;
         }
-        self.finish(batch, StoredMark { mark, sum: *sum })
+        self.finish(batch, StoredMark { mark, sum })?;
+        Ok(sum)
     }
 
-    /// Writes where a state differs from the stored one. The mark goes with the first batch and
-    /// comes with the last: a store that holds parts of both is never used (A6).
+    /// Writes where a state differs from the stored one, all of which it reads.
     fn write_all(&self, applied: &Applied) -> io::Result<RecordSum> {
         let mut sum = RecordSum::default();
         let mut batch = StateBatch::new();
@@ -257,10 +269,7 @@ impl AppliedStore {
                 next = stored.next().transpose()?;
             }
             batch.extend((!is_stored).then_some((key, Some(value))));
-            if batch.len() >= BATCH_RECORDS {
-                batch.insert(MARK_KEY.to_vec(), Some(REPLACING.to_vec()));
-                self.tree.apply(mem::take(&mut batch))?;
-            }
+            self.write_if_full(&mut batch)?;
         }
         while let Some((old_key, _)) = next {
             batch.insert(old_key, None);
@@ -270,6 +279,16 @@ impl AppliedStore {
         self.finish(batch, StoredMark { mark, sum })?;
         self.tree.sync()?;
         Ok(sum)
+    }
+
+    /// The mark goes with the first batch and comes with the last: a store that holds parts of two
+    /// states is never used (A6).
+    fn write_if_full(&self, batch: &mut StateBatch) -> io::Result<()> {
+        if batch.len() < BATCH_RECORDS {
+            return Ok(());
+        }
+        batch.insert(MARK_KEY.to_vec(), Some(REPLACING.to_vec()));
+        self.tree.apply(mem::take(batch))
     }
 
     fn finish(&self, mut batch: StateBatch, mark: StoredMark) -> io::Result<()> {
@@ -282,14 +301,6 @@ impl AppliedStore {
         self.flush()?;
         self.tree.sync()
     }
-}
-
-/// One change per record, the last: a batch keeps no order.
-fn last_of_each(changes: Vec<Change>) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
-    changes
-        .into_iter()
-        .map(|change| (record_key(&change.key), change.value))
-        .collect()
 }
 
 fn record_key(key: &[u8]) -> Vec<u8> {
@@ -395,21 +406,36 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let disk = Failing::at(2, &dir);
         let (store, _) = disk.start();
-        store.replace(having((0..11_000).step_by(3)));
+        store.replace(having((0..2_750).step_by(3)));
         store.flush().unwrap();
-        let new = having((100..10_000).step_by(2));
+        let new = having((100..2_500).step_by(2));
         store.replace(new.clone());
         assert!(store.flush().is_err(), "in the second of its batches");
 
         let (store, found) = disk.start();
         assert_eq!(found.state.record_count(), 0);
-        store.push(
-            vec![change(b"overtaken", Some(b"1"))],
-            AppliedMark::default(),
-        );
+        store.push(having(0..1));
         store.replace(new.clone());
         store.flush().unwrap();
         assert_eq!(disk.start().1.state.hash(), new.state.hash());
+    }
+
+    #[test]
+    fn a3_many_changes_that_were_written_in_part_are_not_used_and_not_built_on() {
+        let dir = TempDir::new().unwrap();
+        let disk = Failing::at(1, &dir);
+        let (store, _) = disk.start();
+        store.push(having(0..3_000));
+        assert!(store.flush().is_err(), "in the second of its batches");
+
+        let (store, found) = disk.start();
+        assert_eq!(found.state.record_count(), 0);
+        for applied in [having(0..5), having(3..3_000), having(2_000..2_001)] {
+            store.push(having(9_000..9_001));
+            store.push(applied.clone());
+            store.flush().unwrap();
+            assert_eq!(disk.start().1.state.hash(), applied.state.hash());
+        }
     }
 
     #[test]
@@ -419,7 +445,7 @@ mod tests {
         let (store, _) = disk.start();
         store.replace(having(0..3));
         assert!(store.flush().is_err());
-        store.push(Vec::new(), AppliedMark::default());
+        store.push(having(0..4));
         assert!(store.sync().is_err());
         assert_eq!(disk.scan().count(), 0);
     }
@@ -429,8 +455,10 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let disk = Failing::at(1, &dir);
         let (store, _) = disk.start();
-        store.push(vec![change(b"a", Some(b"1"))], AppliedMark::default());
-        store.flush().unwrap();
+        let changes = [change(b"a", Some(b"1"))];
+        store
+            .write(changes, AppliedMark::default(), RecordSum::default())
+            .unwrap();
         let opened = AppliedStore::open_existing(&disk, dir.path());
         assert!(matches!(opened, Err(AppliedStoreError::Decode(_))));
     }
@@ -442,14 +470,10 @@ mod tests {
         let dir = dir.path().join("state");
         let (store, _) = AppliedStore::open_existing(&Sled, &dir).unwrap();
         let first = vec![change(b"a", Some(b"1")), change(b"b", Some(b"2"))];
-        let second = vec![
-            change(b"b", Some(b"3")),
-            change(b"c", Some(b"4")),
-            change(b"c", None),
-        ];
-        for changes in [first, second] {
-            store.push(changes, AppliedMark::default());
-            store.flush().unwrap();
+        let second = vec![change(b"b", Some(b"3")), change(b"c", Some(b"4"))];
+        let mut sum = RecordSum::default();
+        for changes in [first, second, vec![change(b"c", None)]] {
+            sum = store.write(changes, AppliedMark::default(), sum).unwrap();
         }
         assert!(check(&store).is_ok());
         put(&store, b"b", Some(b"2"));

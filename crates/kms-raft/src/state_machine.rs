@@ -23,10 +23,6 @@ use tokio::sync::watch;
 /// Most entries that share one published version; all are answered after the last.
 const GROUP_ENTRIES: usize = 256;
 
-/// How many records of the state a snapshot may write for each entry since the last one. Without
-/// such a bound a large state is written again and again for a few changes.
-const RECORDS_PER_ENTRY: u64 = 8;
-
 /// The applied state, for `openraft::Raft::new`.
 pub struct StateMachine {
     applied: Applied,
@@ -37,6 +33,8 @@ pub struct StateMachine {
     fatal: FatalHook,
     /// The last entry that a snapshot was begun at.
     last_snapshot: u64,
+    /// See [`crate::StorageOptions::snapshot_records_per_entry`].
+    records_per_entry: u64,
     /// Said once, not with every entry.
     lacks_room: bool,
     /// Keeps the directory locked while anybody may write to it.
@@ -54,6 +52,7 @@ impl StateMachine {
         level: LevelMark,
         fatal: FatalHook,
         lock: DirLock,
+        records_per_entry: u64,
     ) -> Self {
         let (published, _) = watch::channel(Arc::new(applied.clone()));
         // Without one that is read here, the next one comes early.
@@ -66,6 +65,7 @@ impl StateMachine {
             published,
             fatal,
             last_snapshot,
+            records_per_entry,
             lacks_room: false,
             _lock: lock,
         }
@@ -80,8 +80,7 @@ impl StateMachine {
         // A release that does not know the Region's level ends here, before it stores what it may
         // have misunderstood.
         self.or_fatal(self.level.cover(self.applied.state.level()))?;
-        let changes = self.applied.state.take_changes();
-        self.writer.store.push(changes, self.applied.mark());
+        self.writer.store.push(self.applied.clone());
         self.or_fatal(self.writer.write_soon().await)?;
         // Before the answers: whoever has one may read at once, on this node.
         self.publish();
@@ -100,7 +99,7 @@ impl StateMachine {
     /// True once enough has changed to write everything again.
     fn is_snapshot_due(&self) -> bool {
         let entries = self.applied.index.saturating_sub(self.last_snapshot);
-        entries.saturating_mul(RECORDS_PER_ENTRY) >= self.applied.state.record_count()
+        entries.saturating_mul(self.records_per_entry) >= self.applied.state.record_count()
     }
 
     fn or_fatal<T>(&self, result: io::Result<T>) -> io::Result<T> {
@@ -191,7 +190,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         })
         .await??;
         self.writer.store.replace(received.clone());
-        self.or_fatal(self.writer.write_soon().await)?;
+        // Until then the store keeps the old state in memory.
+        self.or_fatal(self.writer.write_next().await)?;
         self.last_snapshot = received.index;
         self.applied = received;
         self.publish();

@@ -16,18 +16,24 @@ use crate::{FatalHook, LogWriter, applied_store::AppliedStore, runtime::blocking
 /// Between two batches. However small one is, sled writes to the disk twice for it.
 const PAUSE: Duration = Duration::from_millis(100);
 /// After a batch that took long, so many times as long: of the changes that a record goes through
-/// meanwhile only the last is written.
+/// meanwhile only the last is written, and neighbours share the reading and writing of their page.
 const PAUSE_FACTOR: u32 = 20;
 /// What a crash may take from the stored state, for the next start to apply again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// With more changes waiting than this, entries wait for the store (H2).
-const MOST_WAITING_BYTES: usize = 32 << 20;
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// Has written all that waits when it is dropped.
 pub(crate) struct StateWriter {
     pub(crate) store: AppliedStore,
     /// None on simulated disks, which do not block.
-    thread: Option<(SyncSender<()>, JoinHandle<()>)>,
+    thread: Option<Thread>,
+}
+
+struct Thread {
+    /// Something waits.
+    wake: SyncSender<()>,
+    /// The pause is over.
+    hurry: SyncSender<()>,
+    handle: JoinHandle<()>,
 }
 
 impl StateWriter {
@@ -41,28 +47,38 @@ impl StateWriter {
             LogWriter::Task { .. } => None,
             LogWriter::Thread => {
                 let (wake, woken) = mpsc::sync_channel(1);
+                let (hurry, hurried) = mpsc::sync_channel(1);
                 let store = store.clone();
                 let named = thread::Builder::new().name("state-writer".to_owned());
-                Some((wake, named.spawn(move || run(&store, woken, &fatal))?))
+                let handle = named.spawn(move || run(&store, woken, hurried, &fatal))?;
+                Some(Thread {
+                    wake,
+                    hurry,
+                    handle,
+                })
             }
         };
         Ok(Self { store, thread })
     }
 
+    /// As [`Self::write_soon`], and ends the pause.
+    pub(crate) async fn write_next(&self) -> io::Result<()> {
+        if let Some(thread) = &self.thread {
+            // Full: it was told already.
+            let _ = thread.hurry.try_send(());
+        }
+        self.write_soon().await
+    }
+
     /// Sees to it that what waits in the store is written.
     pub(crate) async fn write_soon(&self) -> io::Result<()> {
-        let waiting_bytes = self.store.waiting_bytes();
         match &self.thread {
-            Some((wake, thread)) if waiting_bytes <= MOST_WAITING_BYTES => {
-                // No pause lasts until entries have to wait.
-                if waiting_bytes > MOST_WAITING_BYTES / 2 {
-                    thread.thread().unpark();
-                }
+            Some(Thread { wake, .. }) => {
                 // Full: it was woken already, and has not looked yet.
                 let _ = wake.try_send(());
                 Ok(())
             }
-            _ => {
+            None => {
                 let store = self.store.clone();
                 blocking(move || store.flush()).await?
             }
@@ -70,22 +86,23 @@ impl StateWriter {
     }
 }
 
-fn run(store: &AppliedStore, woken: Receiver<()>, fatal: &FatalHook) {
-    for () in woken {
+fn run(store: &AppliedStore, woken: Receiver<()>, hurried: Receiver<()>, fatal: &FatalHook) {
+    while woken.recv().is_ok() {
         let began = Instant::now();
         if let Err(error) = store.flush() {
             return fatal(&error);
         }
-        thread::park_timeout((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE, LONGEST_PAUSE));
+        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE, LONGEST_PAUSE);
+        // Ends at once, each time, when the other end is gone.
+        let _ = hurried.recv_timeout(pause);
     }
 }
 
 impl Drop for StateWriter {
     fn drop(&mut self) {
-        if let Some((wake, thread)) = self.thread.take() {
-            drop(wake);
-            thread.thread().unpark();
-            if thread.join().is_err() {
+        if let Some(thread) = self.thread.take() {
+            drop((thread.wake, thread.hurry));
+            if thread.handle.join().is_err() {
                 tracing::error!("the writer of the stored state panicked");
             }
         }

@@ -57,6 +57,9 @@ pub struct StorageOptions {
     pub segment_bytes: u64,
     /// How much of the newest entries stays in memory.
     pub cache_bytes: usize,
+    /// How many records of the state a snapshot may write for each entry since the last one.
+    /// Without such a bound a large state is written again and again for a few changes.
+    pub snapshot_records_per_entry: u64,
     /// The newest feature level that this node knows.
     pub knows: Level,
 }
@@ -71,6 +74,8 @@ impl Default for StorageOptions {
             writer: LogWriter::Thread,
             segment_bytes: SEGMENT_BYTES,
             cache_bytes: CACHE_BYTES,
+            // The log reaches back over two snapshots, so that it stays half as large as the state.
+            snapshot_records_per_entry: 4,
             knows: Level::NEWEST,
         }
     }
@@ -147,6 +152,7 @@ impl Storage {
             writer,
             segment_bytes,
             cache_bytes,
+            snapshot_records_per_entry,
             knows,
         } = options;
         disk.create_dir(&log_dir).map_err(at(&log_dir))?;
@@ -186,7 +192,15 @@ impl Storage {
         }
         let inbox = snapshots.inbox();
         let writer = StateWriter::start(store, &writer, fatal.clone()).map_err(at(&state_dir))?;
-        let machine = StateMachine::new(applied, writer, snapshots, level, fatal, lock.clone());
+        let machine = StateMachine::new(
+            applied,
+            writer,
+            snapshots,
+            level,
+            fatal,
+            lock.clone(),
+            snapshot_records_per_entry,
+        );
         Ok(Self {
             applied: machine.subscribe(),
             log: LogStore::new(log, lock),

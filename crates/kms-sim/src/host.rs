@@ -219,6 +219,8 @@ impl Host {
             },
             segment_bytes: SEGMENT_BYTES,
             cache_bytes: CACHE_BYTES,
+            // Snapshots come more often than on a real disk.
+            snapshot_records_per_entry: 8,
             knows: kms_state::Level::NEWEST,
         };
         let storage = Storage::open_on(Path::new(DATA_DIR), config.node, options)?;

@@ -26,7 +26,7 @@ pub use key_stores::InStore;
 pub(crate) use meta::{DirectoryRegister, Meta};
 pub(crate) use proposals::Remembered;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};
-pub(crate) use table::{Changes, Record, StoredTable, changes_between};
+pub(crate) use table::{Record, StoredTable, changes_between};
 
 use sha2::{Digest, Sha256};
 use std::{
@@ -55,7 +55,6 @@ const BOOKKEEPING: [u8; 9] = [
 #[derive(Debug, Clone, Default)]
 pub struct State {
     tables: Version,
-    changes: Changes,
     /// Log index of the entry that is applied at the moment.
     applying: u64,
 }
@@ -116,11 +115,6 @@ impl State {
     /// Entries from here on have this log index.
     pub(crate) fn begin(&mut self, index: u64) {
         self.applying = index;
-    }
-
-    /// The changes since the last call, for the store.
-    pub fn take_changes(&mut self) -> Vec<Change> {
-        self.changes.take()
     }
 
     /// About how many records there are. Takes no time.

@@ -323,8 +323,9 @@ proptest! {
         let mut state = State::new();
         let mut table = BTreeMap::new();
         for (proposal, index) in proposals.iter().zip(1..) {
+            let before = state.clone();
             state.apply(index, proposal);
-            store(&mut table, state.take_changes());
+            store(&mut table, state.changes_since(&before).collect());
         }
         let records: BTreeMap<_, _> = state.records().collect();
         prop_assert_eq!(table, records);

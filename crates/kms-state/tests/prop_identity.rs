@@ -102,8 +102,9 @@ impl Site {
             expect: None,
             command,
         };
+        let before = self.state.clone();
         let outcome = self.state.apply(self.index, &proposal);
-        for change in self.state.take_changes() {
+        for change in self.state.changes_since(&before) {
             match change.value {
                 Some(value) => drop(self.stored.insert(change.key, value)),
                 None => drop(self.stored.remove(&change.key)),

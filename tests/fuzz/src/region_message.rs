@@ -81,7 +81,6 @@ fn region(number: u8) -> State {
             command,
         };
         state.apply(u64::from(index), &proposal);
-        state.take_changes();
     }
     state
 }

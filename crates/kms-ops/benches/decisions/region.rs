@@ -135,9 +135,7 @@ impl Site {
 
     pub(crate) fn apply(&mut self, proposal: &Proposal) -> Outcome {
         self.index += 1;
-        let outcome = self.state.apply(self.index, proposal);
-        self.state.take_changes();
-        outcome
+        self.state.apply(self.index, proposal)
     }
 
     pub(crate) fn prepare(

@@ -54,9 +54,7 @@ fn apply(state: &mut State, n: u64, command: Command) -> Outcome {
         expect: None,
         command,
     };
-    let outcome = state.apply(n, &proposal);
-    state.take_changes();
-    outcome
+    state.apply(n, &proposal)
 }
 
 fn fill(state: &mut State, key: KeyId, numbers: impl Iterator<Item = usize>) {

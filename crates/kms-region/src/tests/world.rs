@@ -296,7 +296,6 @@ impl World {
             command,
         };
         let outcome = site.state.apply(site.index, &proposal);
-        site.state.take_changes();
         self.check();
         outcome
     }

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     Change, DecodeError, Refusal, decode, encode,
-    state::{Changes, Record, StoredTable, changes_between},
+    state::{Record, StoredTable, changes_between},
 };
 
 /// A record and when it was last changed.
@@ -230,14 +230,13 @@ fn same_kind(key: &IdentityKey, first: &IdentityKey) -> bool {
     }
 }
 
-// Writing. Every function adds what the store has to write.
+// Writing.
 impl Identity {
     /// A change by the home, in `epoch`. Refused when a guarded record moved meanwhile.
     pub(crate) fn change(
         &mut self,
         change: &IdentityChange,
         epoch: &kms_types::Epoch,
-        changes: &mut Changes,
     ) -> Result<(), Refusal> {
         let moved = |guard: &&super::Guard| {
             self.records.get(&guard.key).map(|s| s.changed) != guard.changed
@@ -252,15 +251,12 @@ impl Identity {
         };
         let puts = change.puts.clone();
         let deletes = change.deletes.clone();
-        self.take(
-            IdentityEntry {
-                previous,
-                position,
-                puts,
-                deletes,
-            },
-            changes,
-        );
+        self.take(IdentityEntry {
+            previous,
+            position,
+            puts,
+            deletes,
+        });
         Ok(())
     }
 
@@ -275,11 +271,7 @@ impl Identity {
 
     /// Entries of the home, in order. What came before is skipped; a gap or another history ends
     /// it.
-    pub(crate) fn follow(
-        &mut self,
-        entries: &[IdentityEntry],
-        changes: &mut Changes,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn follow(&mut self, entries: &[IdentityEntry]) -> Result<(), Refusal> {
         for entry in entries {
             if entry.position <= self.position {
                 continue;
@@ -287,23 +279,19 @@ impl Identity {
             if entry.previous != self.position {
                 return Err(Refusal::IdentityGap);
             }
-            self.take(entry.clone(), changes);
+            self.take(entry.clone());
         }
         Ok(())
     }
 
     /// One part of a whole copy. Parts of an older copy than this one are refused; the first part
     /// of a newer copy begins afresh.
-    pub(crate) fn replace(
-        &mut self,
-        copy: &IdentityCopy,
-        changes: &mut Changes,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn replace(&mut self, copy: &IdentityCopy) -> Result<(), Refusal> {
         if copy.position <= self.position {
             return Err(Refusal::IdentityGap);
         }
         if copy.part == 0 {
-            self.drop_incoming(changes);
+            self.incoming.clear();
         }
         // In order and without gaps. A part that is missing is asked for again (`incoming`).
         let fits = self.incoming.last().is_none_or(|last| {
@@ -314,59 +302,42 @@ impl Identity {
         if !fits || (self.incoming.is_empty() && copy.part != 0) || copy.part >= copy.parts {
             return Err(Refusal::IdentityGap);
         }
-        changes.put(incoming_key(copy.part), copy);
         self.incoming.push_back(Arc::new(copy.clone()));
         if copy.part.checked_add(1) == Some(copy.parts) {
-            self.install(copy.position.clone(), changes);
+            self.install(copy.position.clone());
         }
         Ok(())
     }
 
-    fn install(&mut self, position: Position, changes: &mut Changes) {
+    fn install(&mut self, position: Position) {
         let parts = std::mem::take(&mut self.incoming);
-        for part in &parts {
-            changes.delete(incoming_key(part.part));
-        }
+
         // What the copy does not list was deleted at the home.
         let old: Vec<IdentityKey> = self.records.keys().cloned().collect();
         for key in old {
-            self.remove(&key, changes);
+            self.remove(&key);
         }
         for stored in parts.iter().flat_map(|part| &part.records) {
-            self.put(stored.clone(), changes);
+            self.put(stored.clone());
         }
         // The tail led to another position. Who pulls from here later takes a whole copy as well.
-        let tail: Vec<u64> = self.tail.keys().copied().collect();
-        for sequence in tail {
-            self.tail.remove(&sequence);
-            changes.delete(tail_key(sequence));
-        }
-        self.move_to(position, changes);
+        self.tail.clear();
+        self.position = position;
     }
 
-    fn drop_incoming(&mut self, changes: &mut Changes) {
-        for part in std::mem::take(&mut self.incoming) {
-            changes.delete(incoming_key(part.part));
-        }
-    }
-
-    fn take(&mut self, entry: IdentityEntry, changes: &mut Changes) {
+    fn take(&mut self, entry: IdentityEntry) {
         let sequence = entry.position.sequence;
         // Removals first, so that a rename may free an index entry that the new record takes.
         for key in &entry.deletes {
-            self.remove(key, changes);
+            self.remove(key);
         }
         for record in &entry.puts {
-            self.put(
-                Stored {
-                    changed: sequence,
-                    record: record.clone(),
-                },
-                changes,
-            );
+            self.put(Stored {
+                changed: sequence,
+                record: record.clone(),
+            });
         }
-        self.move_to(entry.position.clone(), changes);
-        changes.put(tail_key(sequence), &entry);
+        self.position = entry.position.clone();
         self.tail.insert(sequence, Arc::new(entry));
         // A Region that is further behind takes a whole copy (docs/adr/0013).
         while self.tail.len() > limits::IDENTITY_TAIL {
@@ -375,22 +346,11 @@ impl Identity {
             };
             let oldest = *oldest;
             self.tail.remove(&oldest);
-            changes.delete(tail_key(oldest));
         }
     }
 
-    fn move_to(&mut self, position: Position, changes: &mut Changes) {
-        changes.put(vec![Self::BYTE, part::POSITION], &position);
-        self.position = position;
-    }
-
-    fn put(&mut self, stored: Stored, changes: &mut Changes) {
+    fn put(&mut self, stored: Stored) {
         let key = stored.record.key();
-        changes.put(record_key(&key), &stored);
-        self.insert(key, stored);
-    }
-
-    fn insert(&mut self, key: IdentityKey, stored: Stored) {
         // A user that was made anew under an old name has another unique id (section 9.4).
         self.unindex(&key);
         if let Some(old) = self.records.get(&key) {
@@ -402,11 +362,9 @@ impl Identity {
         self.records.insert(key, Arc::new(stored));
     }
 
-    fn remove(&mut self, key: &IdentityKey, changes: &mut Changes) {
+    fn remove(&mut self, key: &IdentityKey) {
         self.unindex(key);
-        if self.records.remove(key).is_some() {
-            changes.delete(record_key(key));
-        }
+        self.records.remove(key);
     }
 
     fn unindex(&mut self, key: &IdentityKey) {
@@ -496,7 +454,7 @@ impl StoredTable for Identity {
                 if record_key(&place) != key {
                     return Err(DecodeError::KeyMismatch);
                 }
-                self.insert(place, stored);
+                self.put(stored);
             }
             part::TAIL => {
                 let entry: IdentityEntry = decode(value)?;

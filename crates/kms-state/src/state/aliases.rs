@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     State,
-    table::{Changes, Record, StoredKey, StoredTable, Table},
+    table::{Record, StoredKey, StoredTable, Table},
 };
 use crate::{Alias, Change, DecodeError};
 
@@ -59,10 +59,10 @@ impl StoredTable for Aliases {
 }
 
 impl Aliases {
-    fn put(&mut self, alias: Alias, changes: &mut Changes) {
+    fn put(&mut self, alias: Alias) {
         let place = (alias.account, alias.name.clone());
         let pointer = (alias.target, alias.name.clone());
-        let old = self.rows.put(place, Arc::new(alias), changes);
+        let old = self.rows.put(place, Arc::new(alias));
         // The old pointer goes first: it may be equal to the new one.
         if let Some(old) = old {
             self.by_key.remove(&(old.target, old.name.clone()));
@@ -70,8 +70,8 @@ impl Aliases {
         self.by_key.insert(pointer);
     }
 
-    fn remove(&mut self, place: &(AccountId, AliasName), changes: &mut Changes) {
-        if let Some(old) = self.rows.remove(place, changes) {
+    fn remove(&mut self, place: &(AccountId, AliasName)) {
+        if let Some(old) = self.rows.remove(place) {
             self.by_key.remove(&(old.target, old.name.clone()));
         }
     }
@@ -100,11 +100,11 @@ impl State {
     }
 
     pub(crate) fn put_alias(&mut self, alias: Alias) {
-        self.tables.aliases.put(alias, &mut self.changes);
+        self.tables.aliases.put(alias);
     }
 
     pub(crate) fn remove_alias(&mut self, account: AccountId, name: &AliasName) {
         let place = (account, name.clone());
-        self.tables.aliases.remove(&place, &mut self.changes);
+        self.tables.aliases.remove(&place);
     }
 }

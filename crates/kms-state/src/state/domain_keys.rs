@@ -103,18 +103,16 @@ impl State {
     }
 
     pub(crate) fn put_succession(&mut self, succession: KeySuccession) {
-        let changes = &mut self.changes;
-        self.tables.successions.put((), succession, changes);
+        self.tables.successions.put((), succession);
     }
 
     pub(crate) fn put_domain_key(&mut self, wrapped: WrappedDomainKey) {
         let place = (wrapped.version, wrapped.recipient.0);
-        let changes = &mut self.changes;
-        self.tables.domain_keys.put(place, wrapped, changes);
+        self.tables.domain_keys.put(place, wrapped);
     }
 
     pub(crate) fn remove_domain_key(&mut self, version: u32, recipient: RecipientId) {
         let place = (version, recipient.0);
-        self.tables.domain_keys.remove(&place, &mut self.changes);
+        self.tables.domain_keys.remove(&place);
     }
 }

@@ -57,7 +57,7 @@ impl State {
         versions.sort_by(|(a, _), (b, _)| a.cmp(b));
         versions.truncate(MOST_VERSIONS);
         let table = &mut self.tables.record_evidence;
-        table.put(key, Arc::new(versions), &mut self.changes);
+        table.put(key, Arc::new(versions));
     }
 
     pub(crate) fn keep_directory(&mut self, proven: &ProvenDirectory) {
@@ -69,12 +69,12 @@ impl State {
         {
             kept.evidence.merge(known.evidence.clone());
         }
-        table.put(generation, Arc::new(kept), &mut self.changes);
+        table.put(generation, Arc::new(kept));
         while table.len() > MOST_DIRECTORIES {
             let Some(oldest) = table.get_min().map(|(generation, _)| *generation) else {
                 return;
             };
-            table.remove(&oldest, &mut self.changes);
+            table.remove(&oldest);
         }
     }
 }

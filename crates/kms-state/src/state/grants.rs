@@ -31,7 +31,7 @@ use std::{
 
 use super::{
     State,
-    table::{Changes, Record, StoredKey, StoredTable, Table},
+    table::{Record, StoredKey, StoredTable, Table},
 };
 use crate::{
     Change, ComparedContext, ContextConstraint, DecodeError, Grant, GrantTerms, GrantUse, encode,
@@ -190,21 +190,21 @@ impl Grants {
         self.get(&key, id).filter(|grant| grant.terms == *terms)
     }
 
-    fn put(&mut self, grant: Grant, changes: &mut Changes) {
+    fn put(&mut self, grant: Grant) {
         let grant = Arc::new(grant);
-        let old = self.rows.put((grant.key, grant.id), grant.clone(), changes);
+        let old = self.rows.put((grant.key, grant.id), grant.clone());
         if let Some(old) = old {
             self.unindex(&old);
         }
         self.index(&grant);
     }
 
-    fn remove(&mut self, key: &KeyId, id: &GrantId, changes: &mut Changes) {
+    fn remove(&mut self, key: &KeyId, id: &GrantId) {
         // What waits to be swept is not there any more for anybody else.
         if !self.per_key.contains_key(key) {
             return;
         }
-        if let Some(grant) = self.rows.remove(&(*key, *id), changes) {
+        if let Some(grant) = self.rows.remove(&(*key, *id)) {
             self.unindex(&grant);
         }
     }
@@ -267,25 +267,25 @@ impl Grants {
     }
 
     /// Removes what is left of the grants of a key that went.
-    pub(super) fn sweep_key(&mut self, key: &KeyId, changes: &mut Changes) {
+    pub(super) fn sweep_key(&mut self, key: &KeyId) {
         if self.unswept.contains(key) {
-            self.sweep_up_to(usize::MAX, key, changes);
+            self.sweep_up_to(usize::MAX, key);
         }
     }
 
     /// Removes some of what keys that went left behind. A key may have 50,000 grants, and one entry
     /// must not hold up the ones behind it.
-    fn sweep(&mut self, changes: &mut Changes) {
+    fn sweep(&mut self) {
         let mut left = SWEPT_PER_ENTRY;
         while left > 0
             && let Some(key) = self.unswept.get_min().copied()
         {
-            left -= self.sweep_up_to(left, &key, changes);
+            left -= self.sweep_up_to(left, &key);
         }
     }
 
     /// Removes up to `most` grants of one key, and says how many there were.
-    fn sweep_up_to(&mut self, most: usize, key: &KeyId, changes: &mut Changes) -> usize {
+    fn sweep_up_to(&mut self, most: usize, key: &KeyId) -> usize {
         let rest = self.rows.range((from_grant(*key, None), Unbounded));
         let mut found: Vec<Arc<Grant>> = rest
             .take_while(|((k, _), _)| k == key)
@@ -298,7 +298,7 @@ impl Grants {
         }
         found.truncate(most);
         for grant in &found {
-            self.rows.remove(&(grant.key, grant.id), changes);
+            self.rows.remove(&(grant.key, grant.id));
             self.unindex_retiring(grant);
         }
         found.len()
@@ -413,16 +413,16 @@ impl State {
     }
 
     pub(crate) fn put_grant(&mut self, grant: Grant) {
-        self.tables.grants.put(grant, &mut self.changes);
+        self.tables.grants.put(grant);
     }
 
     pub(crate) fn remove_grant(&mut self, key: &KeyId, id: &GrantId) {
-        self.tables.grants.remove(key, id, &mut self.changes);
+        self.tables.grants.remove(key, id);
     }
 
     /// Takes away a part of what keys that went left behind.
     pub(crate) fn sweep(&mut self) {
-        self.tables.grants.sweep(&mut self.changes);
+        self.tables.grants.sweep();
     }
 }
 

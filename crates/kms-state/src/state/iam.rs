@@ -55,15 +55,13 @@ impl State {
         change: &IdentityChange,
         epoch: &Epoch,
     ) -> Result<(), Refusal> {
-        let changes = &mut self.changes;
-        self.tables.identity.change(change, epoch, changes)?;
+        self.tables.identity.change(change, epoch)?;
         self.forget_access_keys(&change.deletes);
         Ok(())
     }
 
     pub(crate) fn follow_identity(&mut self, entries: &[IdentityEntry]) -> Result<(), Refusal> {
-        let changes = &mut self.changes;
-        let followed = self.tables.identity.follow(entries, changes);
+        let followed = self.tables.identity.follow(entries);
         // Entries before a gap were taken, so what they deleted is forgotten in any case.
         let deleted = entries.iter().flat_map(|entry| &entry.deletes);
         let gone: Vec<&IdentityKey> = deleted
@@ -74,7 +72,7 @@ impl State {
     }
 
     pub(crate) fn replace_identity(&mut self, copy: &IdentityCopy) -> Result<(), Refusal> {
-        self.tables.identity.replace(copy, &mut self.changes)?;
+        self.tables.identity.replace(copy)?;
         // Uses are this Region's own, so that the copy says nothing about them.
         let used = self.tables.access_key_usage.keys();
         let gone: Vec<IdentityKey> = used

@@ -155,31 +155,26 @@ impl State {
     }
 
     pub(crate) fn put_logins(&mut self, token: &str, logins: Logins) {
-        let changes = &mut self.changes;
-        self.tables
-            .token_logins
-            .put(token.to_owned(), logins, changes);
+        self.tables.token_logins.put(token.to_owned(), logins);
     }
 
     pub(crate) fn put_key_store(&mut self, store: KeyStore) {
-        let changes = &mut self.changes;
-        self.tables.key_stores.put(store.id.clone(), store, changes);
+        self.tables.key_stores.put(store.id.clone(), store);
     }
 
     pub(crate) fn remove_key_store(&mut self, id: &str) {
-        let changes = &mut self.changes;
-        self.tables.key_stores.remove(&id.to_owned(), changes);
+        self.tables.key_stores.remove(&id.to_owned());
     }
 
     pub(crate) fn put_backing_key(&mut self, key: KeyId, backing: BackingKey) {
         let table = &mut self.tables.backing_keys;
         table.by_store.insert(place(backing.clone()), key);
-        table.rows.put(key, backing, &mut self.changes);
+        table.rows.put(key, backing);
     }
 
     pub(crate) fn remove_backing_key(&mut self, key: &KeyId) -> Option<BackingKey> {
         let table = &mut self.tables.backing_keys;
-        let backing = table.rows.remove(key, &mut self.changes)?;
+        let backing = table.rows.remove(key)?;
         table.by_store.remove(&place(backing.clone()));
         Some(backing)
     }

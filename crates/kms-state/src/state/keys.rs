@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     State,
-    table::{Changes, Record, StoredTable, Table},
+    table::{Record, StoredTable, Table},
 };
 use crate::{Change, DecodeError, Key, Lifecycle};
 
@@ -58,9 +58,9 @@ impl Keys {
         self.rows.contains_key(id)
     }
 
-    fn put(&mut self, key: Key, region: Option<&Region>, changes: &mut Changes) {
+    fn put(&mut self, key: Key, region: Option<&Region>) {
         let key = Arc::new(key);
-        let old = self.rows.put(key.id, key.clone(), changes);
+        let old = self.rows.put(key.id, key.clone());
         if let Some(old) = old {
             self.clear_deadlines(&old, region);
             self.count_materials(&old, |count| count.saturating_sub(1));
@@ -72,8 +72,8 @@ impl Keys {
         }
     }
 
-    fn remove(&mut self, id: &KeyId, region: Option<&Region>, changes: &mut Changes) {
-        let Some(key) = self.rows.remove(id, changes) else {
+    fn remove(&mut self, id: &KeyId, region: Option<&Region>) {
+        let Some(key) = self.rows.remove(id) else {
             return;
         };
         self.clear_deadlines(&key, region);
@@ -213,9 +213,9 @@ impl State {
         let id = key.id;
         let tables = &mut *self.tables;
         let region = tables.meta.region();
-        tables.keys.put(key, region, &mut self.changes);
+        tables.keys.put(key, region);
         // A replica that comes back must not find the grants of the one that went.
-        tables.grants.sweep_key(&id, &mut self.changes);
+        tables.grants.sweep_key(&id);
     }
 
     /// The key goes with its grants: they never outlive it, even if their records do for some
@@ -224,12 +224,12 @@ impl State {
         let tables = &mut *self.tables;
         let region = tables.meta.region();
         tables.grants.schedule_sweep(id);
-        tables.keys.remove(id, region, &mut self.changes);
-        tables.usage.remove(id, &mut self.changes);
+        tables.keys.remove(id, region);
+        tables.usage.remove(id);
     }
 
     /// Remembers the id of a destroyed single-Region key for ever (invariant D3).
     pub(crate) fn retire(&mut self, id: KeyId) {
-        self.tables.destroyed_ids.put(id, (), &mut self.changes);
+        self.tables.destroyed_ids.put(id, ());
     }
 }

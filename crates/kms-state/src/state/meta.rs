@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     State,
-    table::{Changes, Record, StoredTable},
+    table::{Record, StoredTable},
 };
 use crate::{
     Change, DecodeError, Directory, Level, OperatorKey, ProposedDirectory, RegionClock, decode,
@@ -88,8 +88,7 @@ impl MetaTable {
         self.0.as_ref().map(|meta| &meta.region)
     }
 
-    fn put(&mut self, meta: Meta, changes: &mut Changes) {
-        changes.put(vec![Self::BYTE], &meta);
+    fn put(&mut self, meta: Meta) {
         self.0 = Some(Arc::new(meta));
     }
 }
@@ -100,7 +99,7 @@ impl State {
     }
 
     pub(crate) fn put_meta(&mut self, meta: Meta) {
-        self.tables.meta.put(meta, &mut self.changes);
+        self.tables.meta.put(meta);
     }
 
     /// True once Bootstrap was applied.

@@ -74,25 +74,24 @@ impl State {
     pub(crate) fn keep_signed_position(&mut self, peer: &Region, signed: &SignedPosition) {
         if self.peer_memory(peer) == Some(&signed.position) {
             let table = &mut self.tables.signed_positions;
-            table.put(peer.clone(), signed.clone(), &mut self.changes);
+            table.put(peer.clone(), signed.clone());
         }
     }
 
     pub(crate) fn put_leadership(&mut self, index: u64, leadership: LeadershipId) {
-        let changes = &mut self.changes;
         let leaderships = &mut self.tables.leaderships;
-        leaderships.put(index, leadership, changes);
+        leaderships.put(index, leadership);
         while leaderships.len() > MAX_LEADERSHIPS {
             let Some(oldest) = leaderships.get_min().map(|(index, _)| *index) else {
                 return;
             };
-            leaderships.remove(&oldest, changes);
+            leaderships.remove(&oldest);
         }
     }
 
     pub(crate) fn put_peer_position(&mut self, peer: Region, position: PeerPosition) {
         let positions = &mut self.tables.peer_positions;
-        positions.put(peer, position, &mut self.changes);
+        positions.put(peer, position);
     }
 
     /// Drops the positions of incarnations that are not in the directory any more.
@@ -104,9 +103,9 @@ impl State {
             .collect();
         for peer in gone {
             let positions = &mut self.tables.peer_positions;
-            positions.remove(&peer, &mut self.changes);
+            positions.remove(&peer);
             let signed = &mut self.tables.signed_positions;
-            signed.remove(&peer, &mut self.changes);
+            signed.remove(&peer);
         }
     }
 }

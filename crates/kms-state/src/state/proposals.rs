@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{
     State,
-    table::{Changes, Record, StoredKey, StoredTable, Table},
+    table::{Record, StoredKey, StoredTable, Table},
 };
 use crate::{Change, DecodeError, Outcome};
 
@@ -58,16 +58,16 @@ impl StoredTable for Proposals {
 }
 
 impl Proposals {
-    fn put(&mut self, id: ProposalId, remembered: Remembered, changes: &mut Changes) {
+    fn put(&mut self, id: ProposalId, remembered: Remembered) {
         self.by_index.insert(remembered.index, id);
-        self.rows.put(id, Arc::new(remembered), changes);
+        self.rows.put(id, Arc::new(remembered));
     }
 
     /// Drops outcomes that nobody can ask for any more, oldest first.
-    fn forget_old(&mut self, now: Timestamp, changes: &mut Changes) {
+    fn forget_old(&mut self, now: Timestamp) {
         while let Some((index, id)) = self.oldest_forgettable(now) {
             self.by_index.remove(&index);
-            self.rows.remove(&id, changes);
+            self.rows.remove(&id);
         }
     }
 
@@ -90,13 +90,12 @@ impl State {
     }
 
     pub(crate) fn remember(&mut self, id: ProposalId, remembered: Remembered) {
-        let changes = &mut self.changes;
-        self.tables.proposals.put(id, remembered, changes);
+        self.tables.proposals.put(id, remembered);
     }
 
     pub(crate) fn forget_proposals(&mut self) {
         let now = self.region_time();
-        self.tables.proposals.forget_old(now, &mut self.changes);
+        self.tables.proposals.forget_old(now);
     }
 }
 
@@ -111,12 +110,12 @@ mod tests {
             at: Timestamp::from_millis(at_ms),
             outcome: Outcome::Applied,
         };
-        proposals.put(id, remembered, &mut Changes::default());
+        proposals.put(id, remembered);
     }
 
     fn kept_at(proposals: &mut Proposals, now_ms: u64) -> usize {
         let now = Timestamp::from_millis(now_ms);
-        proposals.forget_old(now, &mut Changes::default());
+        proposals.forget_old(now);
         proposals.rows.len()
     }
 

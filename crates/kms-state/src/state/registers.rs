@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     State,
-    table::{Changes, Record, StoredTable, Table},
+    table::{Record, StoredTable, Table},
 };
 use crate::{Change, ControlRecord, DecodeError, Register};
 
@@ -45,9 +45,9 @@ impl StoredTable for Registers {
 }
 
 impl Registers {
-    fn put(&mut self, key: KeyId, register: Register, changes: &mut Changes) {
+    fn put(&mut self, key: KeyId, register: Register) {
         let register = Arc::new(register);
-        let old = self.rows.put(key, register.clone(), changes);
+        let old = self.rows.put(key, register.clone());
         if let Some(old) = old {
             self.by_sequence.remove(&(old.sequence, key));
         }
@@ -113,7 +113,6 @@ impl State {
     }
 
     pub(crate) fn put_register(&mut self, key: KeyId, register: Register) {
-        let changes = &mut self.changes;
-        self.tables.registers.put(key, register, changes);
+        self.tables.registers.put(key, register);
     }
 }

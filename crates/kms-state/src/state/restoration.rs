@@ -79,8 +79,6 @@ impl State {
                 true => state.forget_keys_of_others(),
                 false => state.leave_agreements(),
             }
-            // Nobody stores them one by one.
-            state.take_changes();
             state
         }))
     }

@@ -46,7 +46,7 @@ impl State {
         };
         let id = self.next_event_id();
         let events = &mut self.tables.service_events;
-        events.put(id, Arc::new(event), &mut self.changes);
+        events.put(id, Arc::new(event));
     }
 
     /// Events of one entry are numbered, so that equal entries name them equally on every node.
@@ -62,6 +62,6 @@ impl State {
 
     pub(crate) fn forget_service_event(&mut self, id: &ServiceEventId) {
         let events = &mut self.tables.service_events;
-        events.remove(id, &mut self.changes);
+        events.remove(id);
     }
 }

@@ -1,7 +1,7 @@
 //! One table of the stored form, and the list of them that a state is.
 //!
-//! Reading a [`Table`] is reading an ordered map. Writing goes through [`Table::put`] and
-//! [`Table::remove`], which leave a change for the store, so that memory and disk never part.
+//! A [`Table`] is an ordered map whose versions share rows. What the disk or a backup lacks is the
+//! difference between two versions, so that no way of writing can forget to tell them.
 
 use imbl::{OrdMap, ordmap::DiffItem};
 use kms_types::KeyId;
@@ -12,25 +12,6 @@ use crate::{Change, DecodeError, decode, encode};
 
 /// A stored key and its value.
 pub(crate) type Record = (Vec<u8>, Vec<u8>);
-
-/// What the store has to write, in order.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Changes(Vec<Change>);
-
-impl Changes {
-    pub(crate) fn put(&mut self, key: Vec<u8>, value: &impl Serialize) {
-        let value = Some(encode(value));
-        self.0.push(Change { key, value });
-    }
-
-    pub(crate) fn delete(&mut self, key: Vec<u8>) {
-        self.0.push(Change { key, value: None });
-    }
-
-    pub(super) fn take(&mut self) -> Vec<Change> {
-        std::mem::take(&mut self.0)
-    }
-}
 
 /// How rows are found in the stored form. Bytes have the order of the keys themselves, because a
 /// snapshot lists its records in order.
@@ -102,16 +83,13 @@ where
     V: Clone + Serialize + DeserializeOwned,
 {
     /// Writes a row and gives back the one that it replaces.
-    pub(super) fn put(&mut self, key: K, value: V, changes: &mut Changes) -> Option<V> {
-        changes.put(Self::stored_key(&key), &value);
+    pub(super) fn put(&mut self, key: K, value: V) -> Option<V> {
         self.0.insert(key, value)
     }
 
     /// Removes a row, if there is one.
-    pub(super) fn remove(&mut self, key: &K, changes: &mut Changes) -> Option<V> {
-        let old = self.0.remove(key)?;
-        changes.delete(Self::stored_key(key));
-        Some(old)
+    pub(super) fn remove(&mut self, key: &K) -> Option<V> {
+        self.0.remove(key)
     }
 
     /// Takes a record back, and shows its row to whoever has an index beside the table.
@@ -239,3 +217,45 @@ macro_rules! tables {
     };
 }
 pub(super) use tables;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::{collection::vec, option, prelude::*};
+    use std::collections::BTreeMap;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        /// Other tests have tables of one node. Versions of these share whole subtrees, and runs of
+        /// rows split and merge the nodes beside them.
+        #[test]
+        fn a3_no_change_hides_beside_what_two_versions_share(
+            versions in vec(vec((0..6_000_u64, 1..40_u64, option::of(0..3_u8)), 1..6), 20),
+        ) {
+            let mut table = Table::<b'X', u64, u8>::default();
+            for key in (0..6_000).step_by(2) {
+                table.put(key, 0);
+            }
+            let mut stored: BTreeMap<_, _> = table.records().collect();
+            for runs in versions {
+                let earlier = table.clone();
+                for (first, length, value) in runs {
+                    for key in first..first + length {
+                        match value {
+                            Some(value) => table.put(key, value),
+                            None => table.remove(&key),
+                        };
+                    }
+                }
+                for change in table.changes_since(&earlier) {
+                    match change.value {
+                        Some(value) => stored.insert(change.key, value),
+                        None => stored.remove(&change.key),
+                    };
+                }
+            }
+            prop_assert!(table.records().eq(stored));
+        }
+    }
+}

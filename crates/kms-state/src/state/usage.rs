@@ -36,13 +36,12 @@ impl State {
     }
 
     pub(crate) fn put_usage(&mut self, key: KeyId, last: LastUsage) {
-        self.tables.usage.put(key, last, &mut self.changes);
+        self.tables.usage.put(key, last);
     }
 
     pub(crate) fn put_access_key_usage(&mut self, id: &str, last: AccessKeyUsage) {
-        let changes = &mut self.changes;
         let usage = &mut self.tables.access_key_usage;
-        usage.put(id.to_owned(), last, changes);
+        usage.put(id.to_owned(), last);
     }
 
     /// What is known of the use of access keys that are gone goes with them.
@@ -52,8 +51,7 @@ impl State {
     ) {
         for key in deleted {
             if let IdentityKey::AccessKey(id) = key {
-                let changes = &mut self.changes;
-                self.tables.access_key_usage.remove(id, changes);
+                self.tables.access_key_usage.remove(id);
             }
         }
     }

@@ -133,7 +133,6 @@ impl Log {
         self.applied.send_modify(|now| {
             let mut state = now.state.clone();
             outcome = Some(state.apply(now.index + 1, proposal));
-            state.take_changes();
             *now = Arc::new(applied(now.index + 1, state));
         });
         outcome.unwrap()
