@@ -96,7 +96,7 @@ def test_the_path_of_a_python_user(binary, tmp_path):
     """An empty folder, a fresh environment, the example, and README's commands as they stand there."""
     (tmp_path / "test_region_loss.py").write_text(blocks("python")[0])
     commands = next(block for block in BLOCKS if "pip install -e" in block)
-    assert "1 passed" in paste(commands, tmp_path)
+    assert "1 passed" in paste(commands, tmp_path, PIP_COMPILE="0")
 
 
 @pytest.mark.skipif(not shutil.which("cargo"), reason="there is no cargo")
@@ -108,7 +108,7 @@ def test_the_path_of_a_rust_user(binary, tmp_path):
     start = "mkdir -p tests\n"
     assert commands.count(start) == 1
     # Not used. With it, crates have the features that examples/rust-envelope has compiled them with.
-    features = "cargo add --dev aes-gcm"
+    features = "cargo add --dev aes-gcm@0.11"
     commands = commands.replace(start, f"{start}{features}\ncp ../region_loss.rs tests/\ncp '{lock}' .\n")
     (tmp_path / ".cargo").mkdir()
     shutil.copy(settings.ROOT / "examples" / "profile.toml", tmp_path / ".cargo" / "config.toml")
