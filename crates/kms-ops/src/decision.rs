@@ -15,7 +15,9 @@ use kms_types::{
 };
 use std::{net::IpAddr, sync::Arc};
 
-use crate::{Error, Request, Response, authorization::key_states, key_stores::KeyStoreFacts};
+use crate::{
+    Error, Request, Response, authorization::key_states, key_stores::facts::KeyStoreFacts,
+};
 
 /// A verified call.
 #[derive(Debug, Clone)]

@@ -2,10 +2,12 @@
 //! operations share; whoever drives the core reaches them, behind [`KeyStores`].
 
 mod error;
+pub(crate) mod facts;
 pub(crate) mod keys;
 mod members;
 
 pub use error::{KeyStoreError, StoreFault};
+pub use facts::KeyStoreFacts;
 pub(crate) use members::check_backend;
 pub use members::{StoreMembers, XksCredential};
 
@@ -53,35 +55,6 @@ pub trait KeyStores {
         store: &KeyStore,
         length_bytes: usize,
     ) -> Result<Zeroizing<Vec<u8>>, StoreFault>;
-}
-
-/// What the audit record tells of a custom key store.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyStoreFacts {
-    /// Its id.
-    pub id: String,
-    /// Its name.
-    pub name: String,
-    /// Its cluster, if it has one.
-    pub cluster_id: Option<String>,
-    /// The external key, where one is concerned.
-    pub xks_key_id: Option<String>,
-}
-
-impl KeyStoreFacts {
-    pub(crate) fn of(store: &KeyStore, key: Option<&str>) -> Self {
-        let is_external = matches!(store.backend, kms_state::Backend::Proxy(_));
-        Self {
-            id: store.id.clone(),
-            name: store.name.clone(),
-            cluster_id: (!is_external).then(|| store.backend.name().to_owned()),
-            xks_key_id: key.filter(|_| is_external).map(str::to_owned),
-        }
-    }
-
-    pub(crate) fn of_key(key: InStore<'_>) -> Self {
-        Self::of(key.store, Some(key.name))
-    }
 }
 
 /// The way to `store`. Where nobody may wait the decision ends here, before it has had any effect.

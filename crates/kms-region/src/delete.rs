@@ -10,7 +10,7 @@ use kms_types::{KeyId, RecordVersion, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Message, context::Context, evict::Removals, message::batches, pending::Pending, primary::Next,
+    Message, context::Context, evict::Removals, message::batches, next::Next, pending::Pending,
     rules,
 };
 

@@ -6,7 +6,7 @@ use kms_state::{ControlRecord, MaterialInfo};
 use kms_types::KeyId;
 use std::collections::BTreeMap;
 
-use crate::{Ack, context::Context, primary::Next};
+use crate::{Ack, context::Context, next::Next};
 
 /// What members have reported for keys whose primary is this Region.
 #[derive(Debug, Clone, Default)]

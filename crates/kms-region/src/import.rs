@@ -5,7 +5,7 @@
 use kms_state::{ControlRecord, MaterialInfo, MaterialStatus};
 use std::iter::once;
 
-use crate::{Alarm, acks::Acks, context::Context, primary::Next};
+use crate::{Alarm, acks::Acks, context::Context, next::Next};
 
 /// A pending import is ready for its rotation once every active member has it, and no longer ready
 /// when one of them says under this very record that it has lost it.

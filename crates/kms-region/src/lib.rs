@@ -36,6 +36,7 @@ mod install;
 mod learn;
 mod machine;
 mod message;
+mod next;
 mod notary;
 mod order;
 mod output;

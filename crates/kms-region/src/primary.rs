@@ -1,7 +1,7 @@
 //! What a primary does with a settled record: it proposes the next one, if anything asks for it.
 //! One record at a time (rule 2).
 
-use kms_state::{Command, ControlRecord, Outcome, RecordError};
+use kms_state::{Command, ControlRecord, Outcome};
 use kms_types::{KeyId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,15 +12,12 @@ use crate::{
     delete::{self, Deletions},
     displaced::Displaced,
     evict::{self, Removals},
+    next::Next,
     pending::Pending,
     promote::Promotions,
     replicate, rotate,
     watch::Watched,
 };
-
-/// The record that follows, or why the present one allows no such change now; none when nothing is
-/// to be changed.
-pub(crate) type Next = Option<Result<ControlRecord, RecordError>>;
 
 /// What this Region knows of the keys whose primary it is. Nothing of it is stored: a new leader or
 /// primary is sent it anew (rule 7).

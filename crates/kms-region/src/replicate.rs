@@ -9,7 +9,7 @@
 
 use kms_state::{ControlRecord, Membership};
 
-use crate::{acks::Acks, context::Context, primary::Next, rules};
+use crate::{acks::Acks, context::Context, next::Next, rules};
 
 /// The record with one more active member, if one has installed everything that it gets from other
 /// members. One of an imported key gets nothing: it shows `PendingImport` until its own caller

@@ -10,7 +10,7 @@ use kms_state::ControlRecord;
 use kms_types::{MaterialId, Region};
 use std::iter::once;
 
-use crate::{Alarm, acks::Acks, context::Context, import, primary::Next, rules, watch::Watched};
+use crate::{Alarm, acks::Acks, context::Context, import, next::Next, rules, watch::Watched};
 
 pub(crate) fn next_record(
     cx: &mut Context,

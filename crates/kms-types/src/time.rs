@@ -68,7 +68,7 @@ impl Timestamp {
     /// `20260203T081409Z`, as SigV4 writes times.
     pub fn to_iso_basic(self) -> String {
         let mut text = self.to_rfc3339();
-        text.retain(|letter| !matches!(letter, '-' | ':'));
+        text.retain(|c| !matches!(c, '-' | ':'));
         text
     }
 

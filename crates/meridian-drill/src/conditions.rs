@@ -5,6 +5,17 @@ use std::{fs, num::NonZero, thread};
 
 use crate::definition::LoadPlan;
 
+/// How one run differs from another of the same definition.
+#[derive(Debug, Clone)]
+pub struct Run {
+    /// Seed of every choice.
+    pub seed: u64,
+    /// What `hold` steps are multiplied by.
+    pub pace: f64,
+    /// What repeats the run.
+    pub command: String,
+}
+
 /// The program that ran the drill, and the nodes of a cluster of its own.
 #[derive(Debug, Clone, Serialize)]
 pub struct Program {

@@ -13,9 +13,10 @@ use crate::{
     callers::Callers,
     catching_up::CatchingUp,
     changes::Changes,
+    checks::Checks,
     definition::{Definition, Place, StopConditions},
     error::{Error, SetupError},
-    figures::{Measure, Stretches},
+    figures::{Figures, Measure, Rpo, Stretches},
     ground::Ground,
     in_force::InForce,
     keys::{self, DrillKey, Keys},
@@ -23,8 +24,8 @@ use crate::{
     parts::{self, Parts},
     prober::Prober,
     recovery::{Disturbance, Kind, Moment},
-    report::{Checkpoint, Checks, Figures, Rpo, StepRun},
-    steps::Succession,
+    report::{Checkpoint, StepRun},
+    succession::Succession,
 };
 
 /// The state of an experiment under way.

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     change_prober::ChangeProber,
     changes::ChangeStream,
-    conditions::{self, Machine, Program},
+    conditions::{self, Machine, Program, Run},
     context::Context,
     definition::{Definition, Written},
     error::Error,
@@ -21,17 +21,6 @@ use crate::{
     report::{ClusterShape, Report, StepOutcome, StepRun, VERSION},
     verdict::Verdict,
 };
-
-/// How one run differs from another of the same definition.
-#[derive(Debug, Clone)]
-pub struct Run {
-    /// Seed of every choice.
-    pub seed: u64,
-    /// What `hold` steps are multiplied by.
-    pub pace: f64,
-    /// What repeats the run.
-    pub command: String,
-}
 
 /// Runs `definition` in `environment`; the report says how it went, also if `interrupt` was
 /// cancelled. An error only if the experiment could not begin: the cluster does not fit, or keys

@@ -6,10 +6,68 @@ use std::collections::BTreeMap;
 
 use crate::{
     definition::{Targets, Time},
+    ledger::Missing,
     observer::Counts,
     recovery::{Disturbance, Kind, Standstill},
-    report::{Figures, Rpo},
 };
+
+/// Times in milliseconds; absent if the moment never came.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Figures {
+    /// From a fault until it was noticed.
+    pub detection_ms: Option<u64>,
+    /// The longest time that the clients of any Region had no success after a fault.
+    pub crypto_rto_ms: Option<u64>,
+    /// The same after a fault was mended.
+    pub crypto_rto_at_return_ms: Option<u64>,
+    /// The longest time between two successes of the clients of each Region, from the first fault to
+    /// the end.
+    pub longest_gap_ms: BTreeMap<String, u64>,
+    /// From the command until a new primary led every key.
+    pub promotion_ms: Option<u64>,
+    /// The longest time that no shared change was acknowledged after a fault.
+    pub control_rto_ms: Option<u64>,
+    /// The same after a fault was mended.
+    pub control_rto_at_return_ms: Option<u64>,
+    /// From the start of nodes until all of their Region served.
+    pub restart_ms: Option<u64>,
+    /// From the end of the last fault until all Regions agreed.
+    pub catch_up_ms: Option<u64>,
+    /// Half of the clients' operations took no longer.
+    pub p50_ms: Option<u64>,
+    /// 99 of 100 of the clients' operations took no longer.
+    pub p99_ms: Option<u64>,
+    /// Rotations that a `rotate-under-faults` step saw complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotations: Option<u64>,
+}
+
+/// The recovery point: what was acknowledged and what of it is gone.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Rpo {
+    /// Changes acknowledged in the whole drill.
+    pub acknowledged: usize,
+    /// Changes without an answer, which may or may not hold.
+    pub unknown: usize,
+    /// Changes that the service refused.
+    pub refused: u64,
+    /// On-demand rotations that were acknowledged and not complete when the first fault began.
+    pub rotations_in_progress_at_loss: usize,
+    /// Those of them that a promotion gave up, as rule 7 allows; nothing was encrypted under their
+    /// material.
+    pub rotations_given_up: usize,
+    /// Acknowledged changes that were missing at a check before the last.
+    pub missing_during_loss: Vec<Missing>,
+    /// Acknowledged changes that were missing in the end.
+    pub missing_after_return: Vec<Missing>,
+}
+
+impl Rpo {
+    /// How many acknowledged changes were missing, at any check.
+    pub fn missing(&self) -> usize {
+        self.missing_during_loss.len() + self.missing_after_return.len()
+    }
+}
 
 /// A stretch of time that a step has seen begin and end.
 #[derive(Debug, Clone, PartialEq, Eq)]

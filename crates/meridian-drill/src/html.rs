@@ -11,10 +11,11 @@ pub(crate) mod tests;
 use std::fmt::Write;
 
 use crate::{
+    checks::Check,
     figures::{Measure, Phase},
     glossary::GLOSSARY,
     history::{self, Past},
-    report::{Check, Report, StepOutcome},
+    report::{Report, StepOutcome},
     verdict::Verdict,
 };
 

@@ -5,7 +5,7 @@ use kms_types::Region;
 use meridian_local::{layout::Cluster, links::LinkFault, node_key::NodeKey};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::report::FaultWindow;
+use crate::timeline::FaultWindow;
 
 /// What is wrong with a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,6 +18,7 @@ use crate::{
     latency::Sample,
     recovery::Successes,
     terminal::{Paint, RegionView, Terminal, View},
+    timeline::Event,
 };
 
 /// Between two looks at how it goes.
@@ -42,15 +43,6 @@ pub struct Sealed {
     pub context: Value,
     /// When it was returned, since the drill's begin.
     pub at_ms: u64,
-}
-
-/// One line of the timeline.
-#[derive(Debug, Clone, Serialize)]
-pub struct Event {
-    /// Milliseconds since the drill's begin.
-    pub at_ms: u64,
-    /// What happened.
-    pub event: String,
 }
 
 /// How many calls went how.

@@ -5,7 +5,7 @@ use kms_types::Region;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-use crate::{observer::Event, report::FaultWindow};
+use crate::timeline::{Event, FaultWindow};
 
 /// Between two calls there is always some time. What is shorter than this is no standstill that
 /// anybody has to read about.

@@ -18,8 +18,6 @@ mod storm;
 mod succession;
 mod waiting;
 
-pub use succession::Succession;
-
 use crate::{context::Context, definition::Step, error::Error};
 
 impl Context<'_> {

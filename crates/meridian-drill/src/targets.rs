@@ -1,8 +1,8 @@
 //! Turns figures with a target into checks, and says which have none. Pure.
 
 use crate::{
+    checks::Check,
     figures::{Measure, Phase},
-    report::Check,
 };
 
 /// One check for each figure that has a target.

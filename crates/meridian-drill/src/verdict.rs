@@ -1,8 +1,8 @@
-//! What a drill says in one word and in one sentence.
+//! What a drill says in one word.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{report::Report, targets::without_target, terminal::Colour};
+use crate::terminal::Colour;
 
 /// The one word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,43 +33,5 @@ impl Verdict {
             Self::Failed => Colour::Bad,
             Self::Interrupted => Colour::Doubtful,
         }
-    }
-}
-
-impl Report {
-    /// What the word is about, and what it says nothing about.
-    pub fn headline(&self) -> String {
-        let all = self.checks.len();
-        let held = all - self.failed().count();
-        match self.verdict {
-            Verdict::Passed => format!("All {all} checks held. {}", self.targets()),
-            Verdict::Failed => format!("{held} of {all} checks held. {}", self.targets()),
-            Verdict::Interrupted => {
-                format!(
-                    "A signal ended it. {held} checks had held by then; the others were not made."
-                )
-            }
-        }
-    }
-
-    /// Which targets there were: without any, a drill cannot miss one.
-    fn targets(&self) -> String {
-        let names = |reached| {
-            let judged = self.measures.iter();
-            let judged = judged.filter(move |measure| measure.reached == Some(reached));
-            let names: Vec<String> = judged.map(|measure| measure.full_name()).collect();
-            names.join(", ")
-        };
-        let open = without_target(&self.measures).join(" and ");
-        let sentences = [
-            ("Targets missed: ", names(false)),
-            ("Targets reached: ", names(true)),
-            ("No target was set for ", open),
-        ];
-        let said = sentences.into_iter().filter(|(_, names)| !names.is_empty());
-        let said: Vec<String> = said
-            .map(|(about, names)| format!("{about}{names}."))
-            .collect();
-        said.join(" ")
     }
 }

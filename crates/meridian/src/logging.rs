@@ -1,8 +1,9 @@
 //! The log of a node: its form, and its levels, which are read again on SIGHUP.
 
+use clap::ValueEnum;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
-use crate::{failure::Failure, server::LogFormat};
+use crate::failure::Failure;
 
 /// What is logged unless somebody says otherwise. The consensus library has a line for every
 /// message that fails.
@@ -10,6 +11,15 @@ const DEFAULT: &str = "info,openraft=error";
 
 /// Changes what is logged.
 type SetFilter = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
+
+/// The form of log lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    /// For people.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
 
 /// The levels of a running log.
 pub struct LogLevels {

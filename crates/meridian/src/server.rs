@@ -27,7 +27,12 @@ use std::{
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
-use crate::{aws, disturbances, failure::Failure, logging::LogLevels, opener, toml_file};
+use crate::{
+    aws, disturbances,
+    failure::Failure,
+    logging::{LogFormat, LogLevels},
+    opener, toml_file,
+};
 
 /// Examples of the command.
 pub const EXAMPLES: &str = "Examples:
@@ -158,15 +163,6 @@ pub enum RateModeArg {
     Off,
     /// AWS's default rates.
     Aws,
-}
-
-/// The form of log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    /// For people.
-    Text,
-    /// One JSON object per line.
-    Json,
 }
 
 /// Runs the node until SIGTERM, Ctrl-C, or the end of standard input where asked.

@@ -10,7 +10,9 @@ use kms_types::{
 };
 use zeroize::Zeroizing;
 
-use crate::{Algorithms, decision::DecisionContext, grants::principal, key_stores::KeyStoreFacts};
+use crate::{
+    Algorithms, decision::DecisionContext, grants::principal, key_stores::facts::KeyStoreFacts,
+};
 
 /// A tag.
 #[derive(Debug, Clone, PartialEq, Eq)]

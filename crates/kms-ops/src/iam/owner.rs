@@ -11,8 +11,11 @@ use super::{
     IamError,
     call::IamContext,
     params::{LONG_NAME, NAME},
-    service_linked, write,
+    write,
 };
+
+/// The path of every service-linked role begins so.
+pub(super) const SERVICE_LINKED_PATH: &str = "/aws-service-role/";
 
 /// Which kind of holder an action is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +101,7 @@ impl OwnerKind {
         if let (Owner::Role(role), false) = (&owner, context.call.action.is_read())
             && !context.is_twin
         {
-            service_linked::check_modifiable(&role.path, &role.name)?;
+            check_modifiable(&role.path, &role.name)?;
         }
         Ok(owner)
     }
@@ -228,4 +231,14 @@ pub(super) fn all(view: &State, account: kms_types::AccountId) -> impl Iterator<
             .collect();
         records
     })
+}
+
+/// Refuses a change of a role that belongs to a service.
+pub(super) fn check_modifiable(path: &str, name: &str) -> Result<(), IamError> {
+    match path.starts_with(SERVICE_LINKED_PATH) {
+        true => Err(IamError::UnmodifiableEntity(format!(
+            "Cannot perform the operation on the protected role '{name}' - this role is only modifiable by AWS"
+        ))),
+        false => Ok(()),
+    }
 }

@@ -10,10 +10,10 @@ use super::{
     call::{Decided, IamContext},
     ids::{self, Kind},
     inline_policies::{encoded, size},
-    owner::OwnerKind,
+    owner::{OwnerKind, check_modifiable},
     page::page,
     params::{DESCRIPTION, DOCUMENT, NAME},
-    service_linked, tags, trust,
+    tags, trust,
     write::{self, Change},
 };
 use crate::Env;
@@ -140,7 +140,7 @@ fn authorized<'a>(context: &IamContext<'a>, action: &str) -> Result<&'a Role, Ia
     context.authorize(action, &OwnerKind::Role.arn(context, name), |_| {})?;
     let role = write::role(context.view, context.account(), name)?;
     if !context.call.action.is_read() {
-        service_linked::check_modifiable(&role.path, &role.name)?;
+        check_modifiable(&role.path, &role.name)?;
     }
     Ok(role)
 }

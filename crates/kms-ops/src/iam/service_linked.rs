@@ -9,14 +9,12 @@ use super::{
     IamError, Tree,
     call::{Decided, IamContext},
     ids::{self, Kind},
+    owner::SERVICE_LINKED_PATH,
     params::{DESCRIPTION, NAME, Rule},
     roles::{put, role_duration_default},
     write::{self, Change},
 };
 use crate::Env;
-
-/// The path of every one of them begins so.
-const PATH: &str = "/aws-service-role/";
 
 /// The services that have a role, by the name that they are asked for with, and the name of that
 /// role behind `AWSServiceRoleFor` [IAM:services]. A test keeps the table sorted.
@@ -99,16 +97,6 @@ fn name_of(service: &str) -> Option<String> {
     Some(format!("AWSServiceRoleFor{name}"))
 }
 
-/// Refuses a change of a role that belongs to a service.
-pub(super) fn check_modifiable(path: &str, name: &str) -> Result<(), IamError> {
-    match path.starts_with(PATH) {
-        true => Err(IamError::UnmodifiableEntity(format!(
-            "Cannot perform the operation on the protected role '{name}' - this role is only modifiable by AWS"
-        ))),
-        false => Ok(()),
-    }
-}
-
 pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Decided, IamError> {
     let params = context.params();
     let service = params.get("AWSServiceName").unwrap_or_default();
@@ -130,7 +118,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         }
     };
     let account = context.account();
-    let path = format!("{PATH}{service}/");
+    let path = format!("{SERVICE_LINKED_PATH}{service}/");
     context.authorize(
         "iam:CreateServiceLinkedRole",
         &format!("arn:aws:iam::{account}:role{path}{name}"),
@@ -171,11 +159,14 @@ pub(super) fn delete(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
     let found = write::role(context.view, context.account(), name);
     let arn = match &found {
         Ok(role) => role.arn(),
-        Err(_) => format!("arn:aws:iam::{}:role{PATH}*/{name}", context.account()),
+        Err(_) => format!(
+            "arn:aws:iam::{}:role{SERVICE_LINKED_PATH}*/{name}",
+            context.account()
+        ),
     };
     context.authorize("iam:DeleteServiceLinkedRole", &arn, |_| {})?;
     let role = found?;
-    if !role.path.starts_with(PATH) {
+    if !role.path.starts_with(SERVICE_LINKED_PATH) {
         return Err(IamError::InvalidInput(format!(
             "The role {name} is not a service-linked role."
         )));

@@ -5,13 +5,14 @@ use kms_crypto::{
     CryptoError, KeyMaterial,
     import::{WrappingKey, token_domain_version},
 };
-use kms_state::{Key, MaterialInfo, MaterialStatus};
-use kms_types::{ExpirationModel, ImportState, KeyOrigin, KeySpec, MaterialId, Timestamp};
+use kms_state::{Key, MaterialInfo};
+use kms_types::{ImportState, KeyOrigin, KeySpec, MaterialId};
 
 use crate::{
     Env, Error, ImportFault, ImportedEntry,
     authorization::{authorize::Authorized, usable::Usable},
     decision::DecisionContext,
+    keys::expiration::model,
 };
 
 /// Message 9 of section 3: only keys of origin EXTERNAL take material from outside.
@@ -67,33 +68,6 @@ pub(crate) fn unwrap<P>(
 /// Material ids are shown for symmetric encryption keys only.
 pub(crate) fn shown_id(key: &Key, id: MaterialId) -> Option<MaterialId> {
     (key.spec == KeySpec::SymmetricDefault).then_some(id)
-}
-
-/// `ExpirationModel` and `ValidTo` of the whole key: while material that belongs to it is here, the
-/// earliest expiry.
-pub(crate) fn expiration(key: &Key) -> (Option<ExpirationModel>, Option<Timestamp>) {
-    let belongs = |id: &MaterialId| {
-        key.material(id)
-            .is_some_and(|m| m.status == MaterialStatus::Active)
-    };
-    // Pending material does not count: the key works without it.
-    let present = key.is_external() && key.held.keys().any(belongs);
-    let valid_to = key
-        .expiring()
-        .filter(|(id, _)| belongs(id))
-        .map(|(_, at)| at)
-        .min();
-    (
-        present.then(|| model(valid_to)),
-        valid_to.filter(|_| present),
-    )
-}
-
-fn model(valid_to: Option<Timestamp>) -> ExpirationModel {
-    match valid_to {
-        Some(_) => ExpirationModel::KeyMaterialExpires,
-        None => ExpirationModel::KeyMaterialDoesNotExpire,
-    }
 }
 
 /// What ListKeyRotations shows of a material of an imported key in this Region; nothing for other

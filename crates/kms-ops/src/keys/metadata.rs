@@ -5,8 +5,8 @@ use kms_types::{AccountId, KeyArn, KeyId, KeySpec, KeyState, MultiRegionKeyType,
 use std::collections::BTreeMap;
 
 use crate::{
-    Algorithms, KeyMetadata, MultiRegionConfiguration, MultiRegionKey, key_stores::KeyStoreFacts,
-    keys::imported,
+    Algorithms, KeyMetadata, MultiRegionConfiguration, MultiRegionKey,
+    key_stores::facts::KeyStoreFacts, keys::expiration,
 };
 
 /// The key as DescribeKey shows it in `region`.
@@ -17,7 +17,7 @@ pub(crate) fn of(view: &State, key: &Key, region: &Region) -> KeyMetadata {
         Lifecycle::PendingReplicaDeletion { window_days } => (None, Some(window_days)),
         Lifecycle::Enabled | Lifecycle::Disabled => (None, None),
     };
-    let (expiration_model, valid_to) = imported::expiration(key);
+    let (expiration_model, valid_to) = expiration::of_key(key);
     KeyMetadata {
         aws_account_id: key.account,
         key_id: key.id,

@@ -22,8 +22,9 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    conditions::Run,
     definition::{Definition, Part, Targets, Time},
-    engine::{self, Run},
+    engine,
     error::{Error, SetupError},
     ground::Ground,
     history, html,

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::{
     conditions::{Load, Machine, Program},
-    figures::Unit,
+    figures::{Figures, Rpo, Unit},
     latency::{Bucket, Series},
-    observer::{Counts, Event, Gap},
+    observer::{Counts, Gap},
     recovery::{Disturbance, Kind, Moment, Standstill},
-    report::{Checkpoint, ClusterShape, FaultWindow, Figures, Rpo, StepRun, VERSION},
+    report::{Checkpoint, ClusterShape, StepRun, VERSION},
+    timeline::{Event, FaultWindow},
     verify::Sweep,
 };
 

@@ -9,14 +9,13 @@ use crate::{
     definition::{Targets, Time},
     engine::Traffic,
     error::{Error, StepError},
-    figures::{self, Seen},
+    figures::{self, Figures, Seen},
     ground::Ground,
     in_force::Ill,
     keys,
     latency::percentile,
     ledger::Outcome,
     recovery::{self, Kind, Moment},
-    report::Figures,
     targets,
 };
 

@@ -9,7 +9,7 @@ use meridian_local::{
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-use crate::{context::Context, error::Error};
+use crate::{context::Context, error::Error, succession::Succession};
 
 /// Somebody who is frozen does not answer, and must not keep the others waiting.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -17,17 +17,6 @@ const POLL: Duration = Duration::from_millis(50);
 /// An election is over by then. After that nobody is in a hurry to know.
 const SOON: Duration = Duration::from_secs(10);
 const LATER: Duration = Duration::from_secs(1);
-
-/// The next leader of a Region, and since when it leads.
-#[derive(Debug)]
-pub struct Succession(JoinSet<(NodeId, Instant)>);
-
-impl Succession {
-    /// Ends when there is one.
-    pub async fn leader(&mut self) -> Option<(NodeId, Instant)> {
-        self.0.join_next().await?.ok()
-    }
-}
 
 impl Context<'_> {
     /// Watches from now on who leads `region` in the place of `old`.

@@ -5,7 +5,6 @@
 pub mod access;
 pub mod audit;
 pub mod authz;
-mod compare;
 pub mod console;
 pub mod key;
 pub mod node;

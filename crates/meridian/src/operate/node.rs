@@ -1,5 +1,7 @@
 //! `meridian node add|replace|promote|remove|transfer-leader|compare|snapshot`: changes of one Region's Raft group.
 
+mod compare;
+
 use clap::{Args, Subcommand};
 use kms_transport::{
     AdminClient, AdminError,
@@ -10,7 +12,7 @@ use meridian_local::confirm::ConfirmArgs;
 
 use crate::{
     failure::Failure,
-    operate::{access::AccessArgs, compare, region::print_change},
+    operate::{access::AccessArgs, region::print_change},
 };
 
 /// Commands of `meridian node`.
@@ -54,12 +56,12 @@ The same as `node remove`, `node add --promote`, at the same address. Repeat it 
 pub struct RegionArgs {
     /// The Region [default: that of --admin, or a local cluster's first].
     #[arg(long = "in", value_name = "REGION")]
-    pub(super) region: Option<Region>,
+    region: Option<Region>,
     #[command(flatten)]
-    pub(super) access: AccessArgs,
+    access: AccessArgs,
     /// Print JSON.
     #[arg(long)]
-    pub(super) json: bool,
+    json: bool,
 }
 
 /// Flags of `node add`.
