@@ -62,12 +62,9 @@ fn crates(repository: &Repository) -> BTreeMap<String, Crate> {
         .collect();
     let names: BTreeSet<&str> = manifests.keys().copied().collect();
     let measured = manifests.iter().map(|(name, manifest)| {
-        let folder = format!("{CRATES}{name}/");
-        let sources = repository.under(&folder, ".rs");
-        let files = sources.filter_map(|file| Some((file.path.strip_prefix(&folder)?, file)));
         let measured = Crate {
             uses: used(&manifest.text, &names),
-            ..measured(files)
+            ..measured(repository, name)
         };
         ((*name).to_owned(), measured)
     });
@@ -92,7 +89,21 @@ fn used(manifest: &str, names: &BTreeSet<&str>) -> usize {
     found.len()
 }
 
-fn measured<'a>(files: impl Iterator<Item = (&'a str, &'a SourceFile)>) -> Crate {
+/// The circles of one crate, each as a list of its modules.
+pub(crate) fn circles_in(repository: &Repository, name: &str) -> Vec<String> {
+    let circles = measured(repository, name).circles;
+    circles.iter().map(listed).collect()
+}
+
+fn listed(circle: &BTreeSet<Module>) -> String {
+    let modules: Vec<String> = circle.iter().map(|module| module.join("::")).collect();
+    modules.join(", ")
+}
+
+fn measured(repository: &Repository, name: &str) -> Crate {
+    let folder = format!("{CRATES}{name}/");
+    let files = repository.under(&folder, ".rs");
+    let files = files.filter_map(|file| Some((file.path.strip_prefix(&folder)?, file)));
     let files: Vec<(Option<Module>, &SourceFile, Masked)> = files
         .map(|(path, file)| (module(path), file, Masked::of(&file.text)))
         .collect();
@@ -213,10 +224,8 @@ fn code_row(one: &Crate) -> Vec<String> {
 
 fn list_of_circles(crates: &BTreeMap<String, Crate>) -> String {
     let lines = crates.iter().flat_map(|(name, one)| {
-        one.circles.iter().map(move |circle| {
-            let modules: Vec<String> = circle.iter().map(|module| module.join("::")).collect();
-            format!("circle in {name}: {}\n", modules.join(", "))
-        })
+        let circles = one.circles.iter().map(listed);
+        circles.map(move |modules| format!("circle in {name}: {modules}\n"))
     });
     lines.collect()
 }

@@ -4,6 +4,7 @@
 mod adr;
 mod architecture;
 mod books;
+mod circles;
 pub(crate) mod citations;
 mod comment;
 mod core_tree;
@@ -57,6 +58,10 @@ fn reports() -> Result<Vec<Report>, String> {
         (
             "rules, cases, sections and invariants are in their books",
             books::check(&repository),
+        ),
+        (
+            "the program's files form no circle",
+            circles::check(&repository),
         ),
         ("decision records have their parts", adr::check(&repository)),
         (
