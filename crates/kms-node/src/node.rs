@@ -49,6 +49,8 @@ use crate::{
 
 /// Longest wait for another node to take over the lead before this one stops.
 const HANDOVER: Duration = Duration::from_secs(3);
+/// Longest wait of a node that stops for its stored state, which snapshot and log can replace.
+const STORING: Duration = Duration::from_secs(30);
 
 /// Why a node cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -262,6 +264,7 @@ impl Node {
         ending.all.cancel();
         tasks.all_end().await;
         self.group.shutdown().await;
+        until_stored(&self.group).await;
         tracing::info!("node stopped");
         ended
     }
@@ -274,6 +277,15 @@ impl Node {
             Ok(()) => std::future::pending().await,
             Err(error) => error.into(),
         }
+    }
+}
+
+/// Consensus does not wait for its state machine, which writes the stored state as it ends.
+async fn until_stored(group: &Group) {
+    let mut applied = group.watch_applied();
+    let ended = async { while applied.changed().await.is_ok() {} };
+    if tokio::time::timeout(STORING, ended).await.is_err() {
+        tracing::warn!("the stored state is not complete: the next start takes longer");
     }
 }
 

@@ -23,6 +23,10 @@ const RECORD_PREFIX: u8 = b'r';
 /// Many records are written in batches of so many: they are not in memory twice, and the pages that
 /// were read for a batch are still in sled's cache when it is written.
 const BATCH_RECORDS: usize = 1024;
+/// Changes up to this size are one batch all the same, so that a crash leaves a state to start from.
+const ATOMIC_BYTES: usize = 32 << 20;
+/// What the smallest change counts as: sled keeps its page in memory until the batch ends.
+const LEAST_CHANGE_BYTES: usize = 1024;
 
 /// Why a stored state is not used.
 #[derive(Debug, thiserror::Error)]
@@ -237,7 +241,9 @@ impl AppliedStore {
         mut sum: RecordSum,
     ) -> io::Result<RecordSum> {
         let mut batch = StateBatch::new();
+        let mut size_bytes = 0;
         for Change { key, value } in changes {
+            size_bytes += value.as_ref().map_or(0, Vec::len).max(LEAST_CHANGE_BYTES);
             let key = record_key(&key);
             // A change does not say what it replaces, and the sum has to forget that.
             if let Some(old) = self.tree.get(&key)? {
@@ -247,7 +253,9 @@ impl AppliedStore {
                 sum.add(&key, value);
             }
             batch.insert(key, value);
-            self.write_if_full(&mut batch)?;
+            if size_bytes > ATOMIC_BYTES {
+                self.write_if_full(&mut batch)?;
+            }
         }
         self.finish(batch, StoredMark { mark, sum })?;
         Ok(sum)
@@ -266,6 +274,7 @@ impl AppliedStore {
             while let Some((old_key, old_value)) = next.take_if(|(old_key, _)| *old_key <= key) {
                 is_stored = old_key == key && old_value == value;
                 batch.extend((!is_stored).then_some((old_key, None)));
+                self.write_if_full(&mut batch)?;
                 next = stored.next().transpose()?;
             }
             batch.extend((!is_stored).then_some((key, Some(value))));
@@ -273,6 +282,7 @@ impl AppliedStore {
         }
         while let Some((old_key, _)) = next {
             batch.insert(old_key, None);
+            self.write_if_full(&mut batch)?;
             next = stored.next().transpose()?;
         }
         let mark = applied.mark();
@@ -423,9 +433,11 @@ mod tests {
     #[test]
     fn a3_many_changes_that_were_written_in_part_are_not_used_and_not_built_on() {
         let dir = TempDir::new().unwrap();
-        let disk = Failing::at(1, &dir);
+        let disk = Failing::at(2, &dir);
         let (store, _) = disk.start();
-        store.push(having(0..3_000));
+        store.push(having(0..5_000));
+        store.flush().expect("so many are one batch");
+        store.push(having(0..38_000));
         assert!(store.flush().is_err(), "in the second of its batches");
 
         let (store, found) = disk.start();

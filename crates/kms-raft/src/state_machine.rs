@@ -29,6 +29,7 @@ pub struct StateMachine {
     writer: StateWriter,
     snapshots: SnapshotStore,
     level: LevelMark,
+    /// Dropped after `writer`: its end tells that all is written.
     published: watch::Sender<Arc<Applied>>,
     fatal: FatalHook,
     /// The last entry that a snapshot was begun at.

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// After a batch that took long, so many times as long: of the changes that a record goes through
 /// meanwhile only the last is written, and neighbours share the reading and writing of their page.
 const PAUSE_FACTOR: u32 = 20;
-/// What a crash may take from the stored state, for the next start to apply again.
+/// After a crash the entries of a pause, and of the writing around it, are applied again.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// Has written all that waits when it is dropped.

@@ -90,7 +90,7 @@ impl Node {
         };
         let xks_proxy = open_xks_proxy(&config).await?;
         let cluster = listen(config.listen.cluster, "cluster").await?;
-        // What this node has written before, and whether the configuration fits it.
+        // What this node has written before.
         let space = Space::of(&config.data_dir).map_err(|source| DataDirError::Io {
             path: config.data_dir.clone(),
             source,
@@ -102,9 +102,7 @@ impl Node {
             ..StorageOptions::default()
         };
         let storage = Storage::open_on(&config.data_dir, config.node, options)?;
-        check_clock(&config, &storage.applied.borrow().state)?;
-        let invitation =
-            read_invitation(&config, &storage.applied.borrow().state, &signing.newest())?;
+
         // The ways to other nodes, and consensus over them.
         let dialer = dialer(&config, &tls);
         let snapshots = storage.inbox.clone();
@@ -120,6 +118,11 @@ impl Node {
             signing: signing.clone(),
         };
         let group = join_group(&config, storage, outside).await?;
+        // Only now is the log applied, and the stored state alone may be old or empty. The node
+        // takes no part yet.
+        let state = group.applied().state.clone();
+        check_clock(&config, &state)?;
+        let invitation = read_invitation(&config, &state, &signing.newest())?;
         let certificates = Certificates::new(&config, tls.clone(), clock.clone());
         let inlets = Inlets {
             api,

@@ -97,7 +97,8 @@ impl<'a> Setting<'a> {
     }
 }
 
-/// A service that calls with the identity of whoever called it [IAM:forward-access-sessions].
+/// A service that calls with the identity of whoever called it [IAM:forward-access-sessions]. One
+/// that calls as itself gets `kms:ViaService` in `kms-policy/src/caller.rs`.
 fn describe_via(service: &ServicePrincipal, conditions: &mut Context) {
     conditions.set("aws:ViaAWSService", [true.into()]);
     for key in ["aws:CalledVia", "aws:CalledViaFirst", "aws:CalledViaLast"] {
