@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence},
     },
     thread::{self, JoinHandle},
 };
@@ -83,6 +83,10 @@ pub(crate) struct Shared {
     pub(crate) failure: OnceLock<Arc<io::Error>>,
     pub(crate) records: AtomicU64,
     pub(crate) syncs: AtomicU64,
+    /// It has to be woken for the next record.
+    pub(crate) is_resting: AtomicBool,
+    /// How many records shared the last barrier.
+    pub(crate) last_batch: AtomicUsize,
 }
 
 impl AuditLog {
@@ -149,11 +153,18 @@ impl AuditLog {
         };
         let queue = self.0.queue.as_ref().ok_or(AuditError::Closed)?;
         queue.send(entry).await.map_err(|_| self.gone())?;
-        // Calls that are ready to run bring their records first, and all share one barrier. Nobody
-        // waits for a clock: without other work this goes on at once.
-        let wake = WakeOnDrop(&self.0);
-        tokio::task::yield_now().await;
-        drop(wake);
+        // A writer that is at work looks at the queue before it rests. Of the two, the fences let at
+        // least one see what the other has done.
+        fence(Ordering::SeqCst);
+        let shared = &self.0.shared;
+        if shared.is_resting.load(Ordering::Relaxed) {
+            let _wake = WakeOnDrop(&self.0);
+            // Under load, calls that are ready to run bring their records first, and all share one
+            // barrier. For a lone call that would wake another thread to find nothing.
+            if shared.last_batch.load(Ordering::Relaxed) > 1 {
+                tokio::task::yield_now().await;
+            }
+        }
         answer.await.map_err(|_| self.gone())?
     }
 

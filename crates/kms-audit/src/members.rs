@@ -47,12 +47,22 @@ const TIMES: [&str; 5] = [
 /// The members of a request or response as a record shows them. Applying it twice changes nothing.
 pub(crate) fn shown(value: Value) -> Value {
     match value {
+        // The parameters of most calls: `kms-http` has noted them so.
+        Value::Object(members) if members.iter().all(is_shown) => Value::Object(members),
         Value::Object(members) => {
             Value::Object(members.into_iter().filter_map(shown_member).collect())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(shown).collect()),
         scalar => scalar,
     }
+}
+
+/// True for a member that [`shown_member`] leaves as it is.
+fn is_shown((name, value): (&String, &Value)) -> bool {
+    let is_plain = value.is_string() || value.is_object() && CALLERS_OWN.contains(&name.as_str());
+    is_plain
+        && !name.starts_with(|first: char| first.is_ascii_uppercase())
+        && !WITHHELD.contains(&name.as_str())
 }
 
 fn shown_member((mut name, value): (String, Value)) -> Option<(String, Value)> {
@@ -101,6 +111,12 @@ mod tests {
         });
         assert_eq!(made, answer);
         assert_eq!(shown(made), answer);
+    }
+
+    #[test]
+    fn a_secret_is_withheld_also_among_members_that_need_no_change() {
+        let made = shown(json!({"keyId": "k", "plaintext": "c2VjcmV0"}));
+        assert_eq!(made, json!({"keyId": "k"}));
     }
 
     #[test]

@@ -5,9 +5,10 @@ mod builder;
 #[cfg(test)]
 mod tests;
 
-use kms_types::Timestamp;
+use kms_types::{AccountId, AliasArn, KeyArn, Region, RequestId, Timestamp};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use std::borrow::Cow;
 
 use crate::UserIdentity;
 pub use builder::RecordBuilder;
@@ -21,10 +22,10 @@ pub struct Record {
     event_time: String,
     event_source: &'static str,
     event_name: &'static str,
-    aws_region: String,
+    aws_region: Region,
     #[serde(rename = "sourceIPAddress")]
-    source_ip_address: String,
-    user_agent: String,
+    source_ip_address: Cow<'static, str>,
+    user_agent: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error_code: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,18 +35,18 @@ pub struct Record {
     #[serde(skip_serializing_if = "Map::is_empty")]
     additional_event_data: Map<String, Value>,
     #[serde(rename = "requestID", skip_serializing_if = "Option::is_none")]
-    request_id: Option<String>,
+    request_id: Option<RequestId>,
     #[serde(rename = "eventID")]
-    event_id: String,
+    event_id: RequestId,
     read_only: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     resources: Vec<Resource>,
     event_type: &'static str,
     management_event: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    recipient_account_id: Option<String>,
+    recipient_account_id: Option<AccountId>,
     #[serde(rename = "sharedEventID", skip_serializing_if = "Option::is_none")]
-    shared_event_id: Option<String>,
+    shared_event_id: Option<RequestId>,
     event_category: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     service_event_details: Option<Value>,
@@ -59,11 +60,18 @@ pub struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct Resource {
     #[serde(rename = "accountId")]
-    account_id: String,
+    account_id: AccountId,
     #[serde(rename = "type")]
     kind: &'static str,
     #[serde(rename = "ARN")]
-    arn: String,
+    arn: Arn,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+enum Arn {
+    Key(KeyArn),
+    Alias(AliasArn),
 }
 
 /// What the transport negotiated.

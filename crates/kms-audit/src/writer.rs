@@ -3,7 +3,13 @@
 //! over a hole. A disk without room is no such failure: nothing was written, and it goes on.
 
 use kms_tlog::Hash;
-use std::{io, sync::Arc, sync::atomic::Ordering};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{Ordering, fence},
+    },
+};
 use tokio::sync::mpsc::{Receiver, error::TryRecvError};
 
 use crate::{
@@ -17,8 +23,9 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// Serves until every handle is dropped or a write fails.
 pub(crate) fn run(mut file: ActiveFile, mut entries: Receiver<Entry>, shared: &Shared) {
-    while let Some(first) = next(&mut entries) {
+    while let Some(first) = next(&mut entries, shared) {
         let batch = collect(first, &mut entries);
+        shared.last_batch.store(batch.len(), Ordering::Relaxed);
         let written = write(&mut file, &batch);
         if let Err(error) = finish(batch, written, shared) {
             tracing::error!(error = %error, path = %file.path().display(), "audit log cannot be written, node refuses calls");
@@ -28,15 +35,19 @@ pub(crate) fn run(mut file: ActiveFile, mut entries: Receiver<Entry>, shared: &S
     }
 }
 
-/// Who has queued a record, or closed the queue, unparks this thread.
-fn next(entries: &mut Receiver<Entry>) -> Option<Entry> {
-    loop {
+/// Who has queued a record while this thread rests, or closed the queue, unparks it.
+fn next(entries: &mut Receiver<Entry>, shared: &Shared) -> Option<Entry> {
+    shared.is_resting.store(true, Ordering::Relaxed);
+    fence(Ordering::SeqCst);
+    let first = loop {
         match entries.try_recv() {
-            Ok(entry) => return Some(entry),
+            Ok(entry) => break entry,
             Err(TryRecvError::Empty) => std::thread::park(),
             Err(TryRecvError::Disconnected) => return None,
         }
-    }
+    };
+    shared.is_resting.store(false, Ordering::Relaxed);
+    Some(first)
 }
 
 fn collect(first: Entry, entries: &mut Receiver<Entry>) -> Vec<Entry> {

@@ -2,17 +2,30 @@
 //! absent.
 
 use kms_types::Timestamp;
+use smallvec::{SmallVec, smallvec};
 use std::{collections::BTreeMap, fmt, net::IpAddr};
 
 use crate::keys;
 
 /// The condition keys of one request. Names are case-insensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Context(BTreeMap<String, Values>);
+pub struct Context(BTreeMap<Name, Values>);
+
+/// In lower case, as UTF-8. Every call has some twenty, and those of AWS need no allocation.
+type Name = SmallVec<[u8; 32]>;
+
+fn name(key: &str) -> Name {
+    if !key.is_ascii() {
+        return key.to_lowercase().into_bytes().into();
+    }
+    let mut name = Name::from_slice(key.as_bytes());
+    name.make_ascii_lowercase();
+    name
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Values {
-    values: Vec<Value>,
+    values: SmallVec<[Value; 1]>,
     assumed: bool,
 }
 
@@ -35,7 +48,7 @@ impl Context {
     /// Adds a value to a key. Two names that differ only in case give one key with two values.
     pub fn add(&mut self, key: &str, value: impl Into<Value>) {
         self.0
-            .entry(key.to_lowercase())
+            .entry(name(key))
             .or_default()
             .values
             .push(value.into());
@@ -45,10 +58,10 @@ impl Context {
     /// sees it absent (section 9.7).
     pub fn add_assumed(&mut self, key: &str, value: impl Into<Value>) {
         let values = Values {
-            values: vec![value.into()],
+            values: smallvec![value.into()],
             assumed: true,
         };
-        self.0.insert(key.to_lowercase(), values);
+        self.0.insert(name(key), values);
     }
 
     /// Replaces every value of a key.
@@ -57,20 +70,23 @@ impl Context {
             values: values.into_iter().collect(),
             assumed: false,
         };
-        self.0.insert(key.to_lowercase(), values);
+        self.0.insert(name(key), values);
     }
 
     /// Every key, in lower case and in order, with its values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[Value])> {
-        self.0
-            .iter()
-            .map(|(key, values)| (key.as_str(), values.values.as_slice()))
+        self.0.iter().map(|(key, values)| {
+            (
+                str::from_utf8(key).unwrap_or_default(),
+                values.values.as_slice(),
+            )
+        })
     }
 
     /// The values of a key given in lower case, empty when it is absent.
     pub(crate) fn values(&self, key: &str) -> &[Value] {
         self.0
-            .get(key)
+            .get(key.as_bytes())
             .map_or(&[], |values| values.values.as_slice())
     }
 
@@ -78,7 +94,7 @@ impl Context {
     pub(crate) fn is_null(&self, key: &str) -> bool {
         let empty = |value: &Value| matches!(value, Value::Text(text) if text.is_empty());
         self.0
-            .get(key)
+            .get(key.as_bytes())
             .is_none_or(|values| values.assumed || values.values.iter().all(empty))
     }
 

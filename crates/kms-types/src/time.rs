@@ -46,17 +46,7 @@ impl Timestamp {
 
     /// Parses the basic ISO 8601 form of SigV4, `20260203T081409Z`, or an RFC 3339 text.
     pub fn parse_iso(text: &str) -> Option<Self> {
-        let stamp = match jiff::fmt::strtime::parse("%Y%m%dT%H%M%SZ", text) {
-            // jiff also reads numbers without their zeros, and blanks before them. SigV4 has one
-            // form.
-            Ok(broken) if text.len() == 16 => broken
-                .to_datetime()
-                .ok()?
-                .to_zoned(jiff::tz::TimeZone::UTC)
-                .ok()?
-                .timestamp(),
-            _ => text.parse::<jiff::Timestamp>().ok()?,
-        };
+        let stamp = parse_basic(text).or_else(|| text.parse().ok())?;
         u64::try_from(stamp.as_millisecond()).ok().map(Self)
     }
 
@@ -88,6 +78,21 @@ impl Timestamp {
     }
 }
 
+/// `20260203T081409Z`, which every signature has.
+fn parse_basic(text: &str) -> Option<jiff::Timestamp> {
+    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
+    let is_digits =
+        |part: &str, count| part.len() == count && part.bytes().all(|b| b.is_ascii_digit());
+    if !is_digits(date, 8) || !is_digits(time, 6) {
+        return None;
+    }
+    let pair = |part: &str, at: usize| part.get(at..at + 2)?.parse().ok();
+    let date = jiff::civil::Date::new(date.get(..4)?.parse().ok()?, pair(date, 4)?, pair(date, 6)?);
+    let time = jiff::civil::Time::new(pair(time, 0)?, pair(time, 2)?, pair(time, 4)?, 0);
+    let civil = date.ok()?.to_datetime(time.ok()?);
+    jiff::tz::Offset::UTC.to_timestamp(civil).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,5 +104,13 @@ mod tests {
         assert_eq!(Timestamp::parse_iso("2026-02-03T08:14:09Z"), Some(t));
         assert_eq!(t.to_iso_basic(), "20260203T081409Z");
         assert_eq!(Timestamp::parse_iso("20260203"), None);
+        for wrong in [
+            "20260230T081409Z",
+            "20260203T241409Z",
+            "2026023T0814090Z",
+            "+0260203T081409Z",
+        ] {
+            assert_eq!(Timestamp::parse_iso(wrong), None, "{wrong}");
+        }
     }
 }

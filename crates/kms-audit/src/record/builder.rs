@@ -3,7 +3,7 @@
 use kms_types::{AccountId, AliasArn, GrantId, KeyArn, MaterialId, Region, RequestId, Timestamp};
 use serde_json::{Map, Value};
 
-use super::{Record, Resource, TlsDetails, bounded, clip};
+use super::{Arn, Record, Resource, TlsDetails, bounded, clip};
 use crate::{Event, UserIdentity, members::shown, user_identity::INTERNAL};
 
 /// A record in the making.
@@ -28,14 +28,14 @@ impl Record {
     ) -> RecordBuilder {
         RecordBuilder(Record {
             event_version: EVENT_VERSION,
-            recipient_account_id: identity.account().map(|account| account.to_string()),
+            recipient_account_id: identity.account(),
             user_identity: identity,
             event_time: time.to_rfc3339(),
             event_source: event.source(),
             event_name: event.name(),
-            aws_region: region.to_string(),
-            source_ip_address: INTERNAL.to_owned(),
-            user_agent: INTERNAL.to_owned(),
+            aws_region: region.clone(),
+            source_ip_address: INTERNAL.into(),
+            user_agent: INTERNAL.into(),
             error_code: None,
             error_message: None,
             request_parameters: Value::Null,
@@ -43,7 +43,7 @@ impl Record {
             additional_event_data: Map::new(),
             request_id: None,
             // A request id is a UUID version 4, and so is an event id.
-            event_id: RequestId::from_random(event_id_bytes).to_string(),
+            event_id: RequestId::from_random(event_id_bytes),
             read_only: event.read_only(),
             resources: Vec::new(),
             event_type: event.event_type(),
@@ -60,14 +60,14 @@ impl Record {
 impl RecordBuilder {
     /// Where the request came from and what sent it.
     pub fn client(mut self, source_ip: &str, user_agent: &str) -> Self {
-        self.0.source_ip_address = clip(source_ip);
-        self.0.user_agent = clip(user_agent);
+        self.0.source_ip_address = clip(source_ip).into();
+        self.0.user_agent = clip(user_agent).into();
         self
     }
 
     /// The id in the answer's `x-amzn-RequestId`.
     pub fn request_id(mut self, id: RequestId) -> Self {
-        self.0.request_id = Some(id.to_string());
+        self.0.request_id = Some(id);
         self
     }
 
@@ -93,17 +93,17 @@ impl RecordBuilder {
 
     /// A key that the event touches; for ReEncrypt the source first.
     pub fn key(self, arn: &KeyArn) -> Self {
-        self.resource(arn.account, arn.to_string())
+        self.resource(arn.account, Arn::Key(arn.clone()))
     }
 
     /// An alias that the event touches.
     pub fn alias(self, arn: &AliasArn) -> Self {
-        self.resource(arn.account, arn.to_string())
+        self.resource(arn.account, Arn::Alias(arn.clone()))
     }
 
-    fn resource(mut self, account: AccountId, arn: String) -> Self {
+    fn resource(mut self, account: AccountId, arn: Arn) -> Self {
         self.0.resources.push(Resource {
-            account_id: account.to_string(),
+            account_id: account,
             kind: RESOURCE_TYPE,
             arn,
         });
@@ -158,14 +158,14 @@ impl RecordBuilder {
 
     /// The account that gets this record, where it is not the caller's.
     pub fn recipient(mut self, account: AccountId) -> Self {
-        self.0.recipient_account_id = Some(account.to_string());
+        self.0.recipient_account_id = Some(account);
         self
     }
 
     /// The id that the caller's and the owner's record of one call have in common, from 16 random
     /// bytes.
     pub fn shared_event_id(mut self, bytes: [u8; 16]) -> Self {
-        self.0.shared_event_id = Some(RequestId::from_random(bytes).to_string());
+        self.0.shared_event_id = Some(RequestId::from_random(bytes));
         self
     }
 

@@ -3,10 +3,10 @@
 
 use kms_types::Timestamp;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::borrow::Cow;
 
-use super::{TermKind, uses::Use};
+use super::{TermKind, uses::Tally};
 
 /// The members of a record that are looked for.
 #[derive(Debug, Default, Deserialize)]
@@ -33,7 +33,16 @@ pub(super) struct Facts<'a> {
     user_identity: Identity<'a>,
     #[serde(borrow)]
     resources: Vec<Resource<'a>>,
-    request_parameters: Option<Map<String, Value>>,
+    request_parameters: Option<Parameters>,
+}
+
+/// Those with the caller's own pairs.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Parameters {
+    encryption_context: Value,
+    source_encryption_context: Value,
+    destination_encryption_context: Value,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -73,12 +82,6 @@ struct Resource<'a> {
     arn: Cow<'a, str>,
 }
 
-/// Parameters with the caller's own pairs.
-const CONTEXTS: [&str; 3] = [
-    "encryptionContext",
-    "sourceEncryptionContext",
-    "destinationEncryptionContext",
-];
 /// Where a refusal says what it is about; such a record has no resources.
 const ON_RESOURCE: &str = "on resource: ";
 /// Who nobody knows.
@@ -97,18 +100,15 @@ impl<'a> Facts<'a> {
         u32::try_from(time.as_millis() / 1000).ok()
     }
 
-    /// Everything that the record is found by.
-    pub(super) fn terms(&self) -> Vec<(TermKind, Cow<'_, str>)> {
+    /// Shows everything that the record is found by.
+    pub(super) fn each_term(&self, mut show: impl FnMut(TermKind, &str)) {
         use TermKind as K;
-        let mut terms = vec![
-            (K::EventId, Cow::Borrowed(&*self.event_id)),
-            (K::EventName, Cow::Borrowed(&*self.event_name)),
-            (K::EventSource, Cow::Borrowed(&*self.event_source)),
-            (K::ReadOnly, self.read_only.to_string().into()),
-        ];
-        let mut add = |kind, value: Option<&'_ str>| {
-            terms.extend(value.map(|value| (kind, Cow::Owned(value.to_owned()))));
-        };
+        show(K::EventId, &self.event_id);
+        show(K::EventName, &self.event_name);
+        show(K::EventSource, &self.event_source);
+        show(K::ReadOnly, if self.read_only { "true" } else { "false" });
+        let mut add =
+            |kind, value: Option<&'_ str>| value.into_iter().for_each(|value| show(kind, value));
         add(K::Account, self.recipient_account_id.as_deref());
         add(K::SourceIp, self.source_ip.as_deref());
         add(K::AccessKey, self.user_identity.access_key_id.as_deref());
@@ -131,17 +131,12 @@ impl<'a> Facts<'a> {
             add(K::Context, Some(&format!("{name}={value}")));
             add(K::Context, Some(name));
         }
-        terms
     }
 
-    /// What the record tells of each key's use.
-    pub(super) fn uses(&self) -> Vec<Use> {
-        let Some(time_s) = self.time_s() else {
-            return Vec::new();
-        };
-        let caller = self.caller();
-        let of_key = |key: &str| {
-            let mut found = Use::new(key, caller, time_s);
+    /// Adds what the record tells of each key's use.
+    pub(super) fn count_uses(&self, time_s: u32, keys: impl Fn(&str) -> bool, tally: &mut Tally) {
+        for key in self.keys().into_iter().filter(|key| keys(key)) {
+            let found = tally.at(key, self.caller(), time_s);
             match &self.error_code {
                 Some(code) => found.refused(code),
                 None => found.done(&self.event_name),
@@ -152,9 +147,7 @@ impl<'a> Facts<'a> {
             for (name, value) in self.context() {
                 found.had_context(name, value);
             }
-            found
-        };
-        self.keys().into_iter().map(of_key).collect()
+        }
     }
 
     /// The caller as it is shown.
@@ -210,8 +203,12 @@ impl<'a> Facts<'a> {
     fn context(&self) -> impl Iterator<Item = (&str, &str)> {
         let parameters = self.request_parameters.as_ref();
         let contexts = parameters.into_iter().flat_map(|parameters| {
-            let found = CONTEXTS.iter().filter_map(|name| parameters.get(*name));
-            found.filter_map(Value::as_object)
+            let found = [
+                &parameters.encryption_context,
+                &parameters.source_encryption_context,
+                &parameters.destination_encryption_context,
+            ];
+            found.into_iter().filter_map(Value::as_object)
         });
         contexts.flat_map(|pairs| {
             pairs

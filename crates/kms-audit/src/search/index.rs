@@ -14,8 +14,9 @@
 //! A hash may stand for two terms: whoever reads a record judges it again.
 
 use sha2::{Digest, Sha256};
+use smallvec::SmallVec;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     fs::File,
     io::{self, BufRead, BufReader, Read, Seek, SeekFrom},
     os::unix::fs::FileExt,
@@ -58,7 +59,8 @@ pub(super) struct Builder {
     indexed_bytes: u64,
     damaged: u32,
     records: Vec<(u32, u32)>,
-    terms: BTreeMap<u64, Vec<u32>>,
+    /// Most terms are the id of one event.
+    terms: HashMap<u64, SmallVec<[u32; 4]>>,
     uses: Tally,
 }
 
@@ -102,17 +104,14 @@ impl Builder {
             return;
         };
         self.records.push((offset, time_s));
-        for (kind, value) in facts.terms() {
-            let found = self.terms.entry(hash(kind, &value)).or_default();
+        facts.each_term(|kind, value| {
+            let found = self.terms.entry(hash(kind, value)).or_default();
             // One record may have a term twice, as when a context is on both sides.
             if found.last() != Some(&number) {
                 found.push(number);
             }
-        }
-        facts
-            .uses()
-            .into_iter()
-            .for_each(|found| self.uses.add(found));
+        });
+        facts.count_uses(time_s, |_| true, &mut self.uses);
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -132,9 +131,10 @@ impl Builder {
                 of_uses.entry(hash).or_default().push(number);
             }
         }
-        // Two sorted runs, which the sort merges.
-        let mut terms: Vec<(&u64, &Vec<u32>)> = self.terms.iter().chain(&of_uses).collect();
-        terms.sort_by_key(|(hash, _)| **hash);
+        let of_records = self.terms.iter().map(|(hash, found)| (*hash, &found[..]));
+        let of_uses = of_uses.iter().map(|(hash, found)| (*hash, &found[..]));
+        let mut terms: Vec<(u64, &[u32])> = of_records.chain(of_uses).collect();
+        terms.sort_unstable_by_key(|(hash, _)| *hash);
         let mut postings = Vec::new();
         let mut table = Vec::with_capacity(terms.len() * TERM_BYTES);
         for (hash, numbers) in &terms {

@@ -224,12 +224,11 @@ impl Coverage {
 
 impl Filter {
     fn allows(&self, facts: &Facts<'_>) -> bool {
-        let terms = facts.terms();
-        self.terms.iter().all(|wanted| {
-            terms
-                .iter()
-                .any(|(kind, value)| *kind == wanted.kind && *value == wanted.value)
-        })
+        let mut lacking: Vec<&Term> = self.terms.iter().collect();
+        facts.each_term(|kind, value| {
+            lacking.retain(|term| term.kind != kind || term.value != value)
+        });
+        lacking.is_empty()
     }
 
     fn is_in_time(&self, time_s: u32) -> bool {
@@ -421,12 +420,9 @@ fn add_up(index: &Index, file: &mut File, filter: &Filter, tally: &mut Tally) ->
         let Some(facts) = Facts::of(&line).filter(|facts| filter.allows(facts)) else {
             continue;
         };
-        for found in facts.uses() {
-            // ReEncrypt is about two keys, and one may have been asked for.
-            if keys.iter().all(|key| found.key.ends_with(&key.value)) {
-                tally.add(found);
-            }
-        }
+        // ReEncrypt is about two keys, and one may have been asked for.
+        let is_asked = |arn: &str| keys.iter().all(|key| arn.ends_with(&key.value));
+        facts.count_uses(place.time_s, is_asked, tally);
     }
     Ok(())
 }

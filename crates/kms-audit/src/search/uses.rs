@@ -69,20 +69,22 @@ impl Use {
     }
 
     pub(super) fn done(&mut self, event: &str) {
-        *self.done.entry(event.to_owned()).or_default() += 1;
+        *entry(&mut self.done, event, || 0) += 1;
     }
 
     pub(super) fn refused(&mut self, code: &str) {
-        *self.refused.entry(code.to_owned()).or_default() += 1;
+        *entry(&mut self.refused, code, || 0) += 1;
     }
 
     pub(super) fn came_from(&mut self, source: &str) {
-        add_example(&mut self.sources, source.to_owned());
+        add_example(&mut self.sources, source);
     }
 
     pub(super) fn had_context(&mut self, name: &str, value: &str) {
-        let pair = format!("{name}={value}");
-        add_example(&mut self.contexts, pair.chars().take(MOST_CHARS).collect());
+        if self.contexts.len() < MOST_EXAMPLES {
+            let pair = name.chars().chain(['=']).chain(value.chars());
+            self.contexts.insert(pair.take(MOST_CHARS).collect());
+        }
     }
 
     /// Adds what the same caller did with the same key at other times.
@@ -96,46 +98,67 @@ impl Use {
         self.first_s = self.first_s.min(other.first_s);
         self.last_s = self.last_s.max(other.last_s);
         for context in &other.contexts {
-            add_example(&mut self.contexts, context.clone());
+            add_example(&mut self.contexts, context);
         }
         for source in &other.sources {
-            add_example(&mut self.sources, source.clone());
+            add_example(&mut self.sources, source);
         }
     }
 }
 
-fn add_example(examples: &mut BTreeSet<String>, example: String) {
-    if examples.len() < MOST_EXAMPLES {
-        examples.insert(example);
+fn add_example(examples: &mut BTreeSet<String>, example: &str) {
+    if examples.len() < MOST_EXAMPLES && !examples.contains(example) {
+        examples.insert(example.to_owned());
     }
+}
+
+/// As `entry().or_insert_with()`, without a copy of a name that is there.
+#[expect(clippy::expect_used, reason = "it has just been put there")]
+fn entry<'a, V>(
+    map: &'a mut BTreeMap<String, V>,
+    name: &str,
+    new: impl FnOnce() -> V,
+) -> &'a mut V {
+    if !map.contains_key(name) {
+        map.insert(name.to_owned(), new());
+    }
+    map.get_mut(name).expect("the name is in the map")
 }
 
 /// Adds up uses by key and caller.
 #[derive(Debug, Default)]
-pub(super) struct Tally(BTreeMap<(String, String), Use>);
+pub(super) struct Tally(BTreeMap<String, BTreeMap<String, Use>>);
 
 impl Tally {
     pub(super) fn add(&mut self, found: Use) {
-        let place = (found.key.clone(), found.caller.clone());
-        match self.0.get_mut(&place) {
-            Some(known) => known.add(&found),
-            None => {
-                self.0.insert(place, found);
-            }
-        }
+        self.at(&found.key, &found.caller, found.first_s)
+            .add(&found);
+    }
+
+    /// What a caller did with a key, which includes a call at `time_s`.
+    pub(super) fn at(&mut self, key: &str, caller: &str, time_s: u32) -> &mut Use {
+        let of_key = entry(&mut self.0, key, BTreeMap::new);
+        let found = entry(of_key, caller, || Use::new(key, caller, time_s));
+        found.first_s = found.first_s.min(time_s);
+        found.last_s = found.last_s.max(time_s);
+        found
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Use> {
-        self.0.values()
+        self.0.values().flat_map(BTreeMap::values)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.0.values().map(BTreeMap::len).sum()
     }
 
     /// Newest last call first.
     pub(super) fn into_uses(self) -> Vec<Use> {
-        let mut uses: Vec<Use> = self.0.into_values().collect();
+        let mut uses: Vec<Use> = self
+            .0
+            .into_values()
+            .flat_map(BTreeMap::into_values)
+            .collect();
         uses.sort_by_key(|found| std::cmp::Reverse(found.last_s));
         uses
     }

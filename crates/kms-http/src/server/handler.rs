@@ -126,6 +126,8 @@ pub(super) async fn handle<B: Body<Data = Bytes> + Unpin>(
 }
 
 /// One call of the API. Every way out has its audit record before it answers.
+///
+/// Every request carries room for all that this may wait for, so that what is rare is boxed.
 async fn api<B: Body<Data = Bytes> + Unpin>(
     context: &Context,
     calls: &Calls,
@@ -142,7 +144,7 @@ async fn api<B: Body<Data = Bytes> + Unpin>(
         Ok(body) => body,
         Err(error) => {
             let refusal = Refusal::unauthenticated(api, &error);
-            let answer = refuse(context, origin, &head, *refusal).await;
+            let answer = Box::pin(refuse(context, origin, &head, *refusal)).await;
             // Bytes of the body are unread, so no other request can follow on this connection.
             return Ok(closing(answer, head.version));
         }
@@ -160,25 +162,27 @@ async fn api<B: Body<Data = Bytes> + Unpin>(
     }
     Ok(match admitted {
         Ok(Admitted::Kms(admission, call)) => answer(admission, *call).await,
-        Ok(Admitted::Query(admission, call)) => answer_query(admission, *call).await,
+        Ok(Admitted::Query(admission, call)) => Box::pin(answer_query(admission, *call)).await,
         Ok(Admitted::WebIdentity(admission, call)) => {
             let (action, id) = (call.action, call.origin.request_id);
             query_answer(Api::Sts, action, id, admission.web_identity(*call).await)
         }
-        Err(refusal) => refuse(context, origin, &head, *refusal).await,
+        Err(refusal) => Box::pin(refuse(context, origin, &head, *refusal)).await,
     })
 }
 
 /// Whose words a refusal is told in while nothing is verified: by the claimed scope, else by the
 /// kind of body.
 fn claimed_api(head: &Parts) -> Api {
-    let form = head.headers.get(header::CONTENT_TYPE).is_some_and(|value| {
-        value
-            .as_bytes()
-            .to_ascii_lowercase()
-            .starts_with(b"application/x-www-form-urlencoded")
-    });
-    sigv4::claimed_api(head).unwrap_or(if form { Api::Iam } else { Api::Kms })
+    sigv4::claimed_api(head).unwrap_or_else(|| {
+        let form = head.headers.get(header::CONTENT_TYPE).is_some_and(|value| {
+            value
+                .as_bytes()
+                .to_ascii_lowercase()
+                .starts_with(b"application/x-www-form-urlencoded")
+        });
+        if form { Api::Iam } else { Api::Kms }
+    })
 }
 
 /// From bytes to a verified, typed call. The signature comes first: nothing parses what nobody
@@ -493,6 +497,7 @@ pub(super) fn origin<B>(
 }
 
 const TWIN_CONDITIONS: header::HeaderName = header::HeaderName::from_static("x-twin-conditions");
+const REQUEST_ID: header::HeaderName = header::HeaderName::from_static("x-amzn-requestid");
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
 
 /// A refusal of a call of IAM, STS or CloudTrail.
@@ -561,8 +566,8 @@ fn response(status: StatusCode, content_type: HeaderValue, body: Bytes) -> Respo
 
 /// The request id on every answer.
 fn finish(mut response: Response<Full<Bytes>>, id: RequestId) -> Response<Full<Bytes>> {
-    if let Ok(id) = HeaderValue::from_str(&id.to_string()) {
-        response.headers_mut().insert("x-amzn-requestid", id);
+    if let Ok(id) = HeaderValue::try_from(id.to_string()) {
+        response.headers_mut().insert(REQUEST_ID, id);
     }
     response
 }

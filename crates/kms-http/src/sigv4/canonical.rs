@@ -1,6 +1,10 @@
-use std::fmt::Write;
+use std::{borrow::Cow, fmt::Write};
 
-use super::{ALGORITHM, scope::Scope, sha256_hex};
+use super::{
+    ALGORITHM,
+    scope::{Scope, TERMINATOR},
+    sha256_hex,
+};
 
 /// How the canonical path is made from the path on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,10 +66,14 @@ pub(crate) fn string_to_sign(
     scope: &Scope,
     canonical_request: &[u8],
 ) -> String {
-    format!(
-        "{ALGORITHM}\n{time_iso_basic}\n{scope}\n{}",
-        sha256_hex(canonical_request)
-    )
+    let Scope {
+        date,
+        region,
+        service,
+    } = scope;
+    let hash = sha256_hex(canonical_request);
+    let scope = [date, "/", region, "/", service, "/", TERMINATOR].concat();
+    [ALGORITHM, time_iso_basic, &scope, &hash].join("\n")
 }
 
 /// Trims the value and turns each inner run of white space into one space.
@@ -81,7 +89,11 @@ fn push_collapsed(value: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-fn canonical_path(path: &str, form: PathForm) -> String {
+fn canonical_path(path: &str, form: PathForm) -> Cow<'static, str> {
+    // That of every call of KMS.
+    if path == "/" {
+        return "/".into();
+    }
     let path = match form {
         PathForm::Normalized => normalize_path(path),
         PathForm::AsSent => path.to_owned(),
@@ -89,7 +101,11 @@ fn canonical_path(path: &str, form: PathForm) -> String {
     let mut out = String::with_capacity(path.len() + 1);
     // The path on the wire is encoded; the signature covers it encoded once more [SIGV4].
     percent_encode(path.as_bytes(), b"/", &mut out);
-    if out.is_empty() { "/".into() } else { out }
+    if out.is_empty() {
+        "/".into()
+    } else {
+        out.into()
+    }
 }
 
 fn normalize_path(path: &str) -> String {

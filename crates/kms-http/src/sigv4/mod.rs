@@ -82,5 +82,8 @@ impl Api {
 
 /// Lower-case hex of the SHA-256 of `bytes`.
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
-    hex::encode(kms_crypto::sha256(&[bytes]))
+    // `hex::encode` makes a character of each digit, which takes longer than the hash.
+    let mut digits = vec![0; 64];
+    let _ = hex::encode_to_slice(kms_crypto::sha256(&[bytes]), &mut digits);
+    String::from_utf8(digits).unwrap_or_default()
 }
