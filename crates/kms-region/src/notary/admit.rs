@@ -235,7 +235,10 @@ impl Claim<'_> {
         let known = self.notary.known_evidence(self.state, record, digest);
         let mut all = known.endorsements;
         if let Some(claimed) = self.evidence.get(digest) {
-            all.extend(genuine(self.state, digest, &claimed.endorsements, &all));
+            // Peers bring this Region's own signature back with theirs.
+            let mut known = all.clone();
+            known.extend(self.notary.own_endorsement(self.state, digest));
+            all.extend(genuine(self.state, digest, &claimed.endorsements, &known));
         }
         all
     }

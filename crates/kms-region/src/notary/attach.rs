@@ -1,8 +1,8 @@
 //! What this Region adds to its words.
 
 use kms_crypto::SigningKey;
-use kms_state::{ControlRecord, Evidence, State};
-use kms_types::KeyId;
+use kms_state::{ControlRecord, Endorsement, Evidence, State};
+use kms_types::{KeyId, Region};
 use std::collections::BTreeMap;
 
 use super::{
@@ -106,12 +106,26 @@ impl Notary {
         evidence
     }
 
+    /// What this Region has signed lately, with the key that it is known by.
+    pub(super) fn own_endorsement(
+        &self,
+        state: &State,
+        digest: &Digest,
+    ) -> Option<(Region, Endorsement)> {
+        let signed = self.signed.get(digest)?;
+        let region = state.region()?;
+        let key = state
+            .directory()?
+            .verifying_key(region, signed.incarnation)?;
+        (self.signed_with == Some(key)).then(|| (region.clone(), signed.clone()))
+    }
+
     pub(super) fn endorse(
         &mut self,
         state: &State,
         signing: &SigningKey,
         digest: &Digest,
-    ) -> Option<kms_state::Endorsement> {
+    ) -> Option<Endorsement> {
         // This Region may have got another key.
         let key = signing.verifying();
         if self.signed_with.replace(key) != Some(key) {
