@@ -17,6 +17,7 @@ from harness.load import Load
 from harness.machines import Machines
 
 REGION = "us-east-1"
+NEXT_LEVEL = 3
 NODES = [f"{REGION}-node-{number}" for number in (1, 2, 3)]
 PREVIOUS = pathlib.Path(os.environ.get("MERIDIAN_PREVIOUS", settings.BINARY))
 
@@ -47,7 +48,7 @@ def change(machines, node: str, to: str):
 
 def start(machines, node: str, to: str):
     path = machines.configuration(node)
-    path.write_text(re.sub(r"(?<=knows_level = ).*", "2" if to == "next" else "1", path.read_text()))
+    path.write_text(re.sub(r"(?<=knows_level = ).*", str(NEXT_LEVEL) if to == "next" else "1", path.read_text()))
     machines.start(node, settings.BINARY if to == "next" else PREVIOUS)
 
 
@@ -72,7 +73,7 @@ def test_a_release_comes_in_node_by_node_and_goes_until_its_level_is_raised(mach
         machines.wait_ready()
         some = levels(machines)
         assert (some["level"], some["next_level"]) == (1, 1), "one of three knows more"
-        assert sorted(node["knows_level"] for node in some["nodes"]) == [1, 1, 2]
+        assert sorted(node["knows_level"] for node in some["nodes"]) == [1, 1, NEXT_LEVEL]
         for _ in range(settings.rounds("upgrades", 1, 50)):
             roll(machines, "next")
             roll(machines, "previous")
@@ -82,17 +83,17 @@ def test_a_release_comes_in_node_by_node_and_goes_until_its_level_is_raised(mach
     assert compared["same"] and len(compared["hashes"]) == 3 and load.calls > 0
 
     ready = levels(machines)
-    assert (ready["level"], ready["next_level"]) == (1, 2)
+    assert (ready["level"], ready["next_level"]) == (1, NEXT_LEVEL)
     wrong = machines.operator("region", "upgrade", "--confirm", "eu-west-1", check=False)
     assert wrong.returncode == 1 and "typing the name" in wrong.stderr
     # Nothing is written that the previous release could not read.
     create_store = lambda: machines.kms(NODES[0]).create_custom_key_store(**external("new"))  # noqa: E731
     assert "region upgrade" in str(refused(create_store, "LimitExceededException"))
-    assert levels(machines, "--confirm", REGION)["level"] == 2
+    assert levels(machines, "--confirm", REGION)["level"] == NEXT_LEVEL
     refused(create_store, "XksProxyUriUnreachableException")
     # There is no way back from here: the previous release says why it does not start, and touches nothing.
     change(machines, NODES[0], "previous")
-    said = "the Region is at feature level 2, and this release knows levels up to 1"
+    said = f"the Region is at feature level {NEXT_LEVEL}, and this release knows levels up to 1"
     wait_until(lambda: said in machines.log(NODES[0]), "it says why")
     assert machines.running.pop(NODES[0]).wait(timeout=30) != 0
     start(machines, NODES[0], "next")

@@ -5,7 +5,8 @@
 
 use crate::disturbance::Disturbances;
 use kms_types::Timestamp;
-use std::time::{SystemTime, UNIX_EPOCH};
+use rustix::time::{ClockId, clock_gettime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A clock that shows calendar time.
 pub trait Clock: Send + Sync + 'static {
@@ -15,6 +16,18 @@ pub trait Clock: Send + Sync + 'static {
     /// What the machine's clock shows, whatever fault of it is being rehearsed.
     fn of_machine(&self) -> Timestamp {
         self.now()
+    }
+
+    /// Time that nobody sets, and that goes on while the machine is suspended: CLOCK_BOOTTIME.
+    fn since_boot(&self) -> Duration {
+        let since = clock_gettime(ClockId::Boottime);
+        Duration::try_from(since).unwrap_or_default()
+    }
+
+    /// Time that stands still with the machine, for the known bug that goes by it.
+    #[cfg(feature = "seeded-bugs")]
+    fn while_running(&self) -> Duration {
+        self.since_boot()
     }
 }
 

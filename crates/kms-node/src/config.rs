@@ -22,7 +22,7 @@ use kms_crypto::{RecipientId, VerifyingKey};
 use kms_ops::Settings;
 use kms_raft::{KeyPin, Peer};
 use kms_state::{Directory, Level, RegionClock, RegionRole, Voter};
-use kms_transport::Release;
+use kms_transport::{ReadIndexQuestion, Release};
 use kms_types::{AccountId, DeploymentId, Incarnation, Network, NodeId, Quotas, Region};
 use serde::{Deserialize, Deserializer, de::Error as _};
 use std::{
@@ -147,6 +147,14 @@ pub struct NodeConfig {
     /// seconds.
     #[serde(default = "default_usage_interval")]
     pub usage_interval_s: u64,
+    /// False where the machine can be stopped together with its clocks, as some hypervisors do: then
+    /// a majority confirms every call (docs/adr/0057-serving-leases.md).
+    #[serde(default = "default_serving_leases")]
+    pub serving_leases: bool,
+}
+
+fn default_serving_leases() -> bool {
+    true
 }
 
 fn default_usage_interval() -> u64 {
@@ -397,6 +405,14 @@ impl NodeConfig {
                 ..
             }) => RegionClock::VIRTUAL,
             _ => RegionClock::Real,
+        }
+    }
+
+    /// What this node asks its leader for when it needs a view.
+    pub(crate) fn read_index_question(&self) -> ReadIndexQuestion {
+        match self.serving_leases {
+            true => ReadIndexQuestion::IndexAndLease,
+            false => ReadIndexQuestion::Index,
         }
     }
 

@@ -81,8 +81,8 @@ impl Decider {
             match decision? {
                 Decision::Answer(response) => return Ok(response),
                 Decision::Propose(pending) => {
-                    self.ask_elsewhere(pending.elsewhere.as_ref()).await?;
-                    match self.carry_out(*pending, course).await {
+                    // Boxed: most calls change nothing, and would carry room for it.
+                    match Box::pin(self.carry_out(*pending, course)).await {
                         Ok(response) => return Ok(response),
                         Err(RespondError::Failed(error)) => return Err(error),
                         Err(RespondError::Retry(refusal)) => {
@@ -147,10 +147,9 @@ impl Decider {
         )
     }
 
-    /// A linearizable view of the Region (invariant B1): confirmed by a quorum after this call
-    /// began.
+    /// A linearizable view of the Region (invariant B1).
     pub(crate) async fn view(&self) -> Result<State, Error> {
-        let view = self.group.read_view().await.map_err(|error| {
+        let view = self.group.leased_view().await.map_err(|error| {
             tracing::warn!(%error, "no linearizable view");
             Error::Internal("the Region has no leader that a majority confirms; retry")
         })?;
@@ -175,6 +174,10 @@ impl Decider {
             };
             return prepare(call, &view, &*self.keyring, &self.settings, facts);
         }
+        Box::pin(self.prepare_heavy(call, facts)).await
+    }
+
+    async fn prepare_heavy(&self, call: &Call, facts: &mut AuditFacts) -> Result<Decision, Error> {
         let given_up = |GivenUp| Error::Internal("the computation was given up; retry");
         let place = self.heavy.place().await.map_err(given_up)?;
         let call = call.clone();
@@ -201,7 +204,7 @@ impl Decider {
         let given_up = Error::Internal("this node reaches no custom key store");
         let stores = self.key_stores.clone().ok_or(given_up.clone())?;
         let admitted = (backend.to_owned(), stores.admit(store, backend).await?);
-        // No older than the view that a majority has just confirmed for this call (B1).
+        // No older than the view that this call was admitted in (B1).
         let view = self.group.applied().state.clone();
         self.keyring.follow(&view);
         let call = call.clone();
@@ -238,6 +241,8 @@ impl Decider {
         pending: Pending,
         course: &mut Course,
     ) -> Result<Response, RespondError> {
+        let elsewhere = self.ask_elsewhere(pending.elsewhere.as_ref()).await;
+        elsewhere.map_err(RespondError::Failed)?;
         let proposed = Instant::now();
         let committed = self
             .group

@@ -12,6 +12,12 @@ kms_state::seeded_bugs! {
         ShareConfirmation,
         /// A view is taken before the confirmed entry is applied (B1).
         ReadBeforeApplied,
+        /// A lease is measured by a clock that stands still with its machine (B1).
+        LeaseByStoppedClock,
+        /// A lease is measured by the calendar, which may be set back (B1).
+        LeaseByCalendar,
+        /// A lease is counted from its arrival and not from the request (B1).
+        LeaseFromAnswer,
         /// A proposal is repeated under a new id (B4).
         RetryAsNew,
         /// Region time follows the fastest clock and not the median (B5).

@@ -7,7 +7,7 @@
 use kms_audit::{Answer, Question};
 use kms_crypto::{RootKey, SigningKey};
 use kms_ops::{AuditFacts, Call, Error, Response};
-use kms_raft::{Applied, KeyPin, NodePositions, Raft, SnapshotInbox};
+use kms_raft::{Applied, KeyPin, Leases, NodePositions, Raft, SnapshotInbox};
 use kms_region::{DirectoryResult, EvictScope, Force, Losses, OrderedAction, PromoteScope};
 use kms_rootkey::RootKeys;
 use kms_state::{Directory, DirectoryChange, LastUsage, Proposal, SignedOrder};
@@ -69,6 +69,8 @@ pub struct Parts {
     pub applied: watch::Receiver<Arc<Applied>>,
     /// Of the same storage: how far this node and the others have come.
     pub positions: Arc<NodePositions>,
+    /// Of the same storage, and known to the network of consensus.
+    pub leases: Arc<Leases>,
     /// Of the same storage: where snapshots are received.
     pub inbox: SnapshotInbox,
     /// The ways to the other nodes of the Region beside consensus.
@@ -157,6 +159,8 @@ impl SimulatedNode {
             release: config.release(),
             raft: parts.raft,
             positions: parts.positions,
+            leases: parts.leases,
+            asks: config.read_index_question(),
             applied: parts.applied,
             client: parts.client,
             clock: parts.clock.clone(),

@@ -13,6 +13,7 @@ mod fatal;
 #[doc(hidden)]
 pub mod fuzzing;
 mod key_pin;
+mod leases;
 mod level_mark;
 mod log_store;
 mod mutex;
@@ -45,6 +46,7 @@ pub use config::{Tuning, raft_config};
 pub use disk::{DirLock, Disk, DiskFile, DiskRead, is_full, lacks_room};
 pub use fatal::{FATAL_EXIT_CODE, FatalHook, exit_process};
 pub use key_pin::{KeyPin, NotAPin};
+pub use leases::{Grantor, LEASE, LeasedRead, Leases};
 pub use level_mark::TooOld;
 pub use log_store::LogStore;
 pub use offline::{found, found_on, read_stopped};

@@ -5,13 +5,14 @@
 use crate::disk::DirLock;
 use crate::runtime::blocking;
 use crate::segment_log::{LogError, SegmentLog, Slot};
-use crate::{Entry, LogId, NodePositions, TypeConfig, Vote};
+use crate::{Entry, Leases, LogId, NodePositions, TypeConfig, Vote};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Most bytes that one replication read returns, if no single entry is larger; less than one
 /// message carries.
@@ -38,6 +39,11 @@ impl LogStore {
     /// it.
     pub fn positions(&self, covered: Option<LogId>, nonce: [u8; 16]) -> Arc<NodePositions> {
         Arc::new(NodePositions::new(self.log.clone(), covered, nonce))
+    }
+
+    /// The serving leases of this start, each of `length`.
+    pub fn leases(&self, length: Duration) -> Arc<Leases> {
+        Arc::new(Leases::new(self.log.clone(), length))
     }
 
     /// Entries in `start..end` as far as the log contains them.

@@ -3,7 +3,7 @@
 //!
 //! Compares only. Which node remembers what of which is in [`crate::NodePositions`].
 
-use crate::{LeaderId, LogId, Vote};
+use crate::{AppendResponse, LeaderId, LogId, Vote};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -147,6 +147,16 @@ impl PeerNodePosition {
         } else if newer.voted == self.voted {
             self.last = self.last.max(newer.last);
         }
+    }
+}
+
+/// Where a node's log ends at least, by its answer to entries up to `last`; none when it has
+/// confirmed nothing.
+pub(crate) fn acknowledged(last: Option<LogId>, answer: &AppendResponse) -> Option<Option<LogId>> {
+    match answer {
+        AppendResponse::Success => Some(last),
+        AppendResponse::PartialSuccess(last) => Some(*last),
+        AppendResponse::Conflict | AppendResponse::HigherVote(_) => None,
     }
 }
 

@@ -5,7 +5,7 @@
 //! fsync at most. Decides nothing: kms-node asks, compares and draws the conclusions.
 
 use crate::mutex::lock;
-use crate::position::{Boot, NodeIncarnation, NodePosition, PeerNodePosition};
+use crate::position::{Boot, NodeIncarnation, NodePosition, PeerNodePosition, acknowledged};
 use crate::segment_log::{LogError, SegmentLog};
 use crate::{AppendResponse, LogId, Peer, Vote};
 use kms_types::NodeId;
@@ -127,11 +127,8 @@ impl NodePositions {
         last: Option<LogId>,
         answer: &AppendResponse,
     ) {
-        let held = match answer {
-            AppendResponse::Success => last,
-            AppendResponse::PartialSuccess(last) => *last,
-            // The node has confirmed nothing by these.
-            AppendResponse::Conflict | AppendResponse::HigherVote(_) => return,
+        let Some(held) = acknowledged(last, answer) else {
+            return;
         };
         self.remember(
             node,

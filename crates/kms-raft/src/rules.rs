@@ -1,4 +1,4 @@
-//! The single steps and checks that durability rests on. Each is a function of its own, so that the
+//! The single steps and checks that durability and leases rest on. Each is a function of its own, so that the
 //! rule can be read by itself, and so that kms-sim can leave out one at a time and see that it
 //! notices.
 
@@ -6,6 +6,8 @@ use crate::disk::{Disk, DiskFile};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// A batch of the log is answered only after its fsync (A2).
 pub(crate) fn sync_batch(file: &mut dyn DiskFile) -> io::Result<()> {
@@ -71,4 +73,25 @@ pub(crate) fn sync_state(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()
 /// differ. A new term overwrites nothing.
 pub(crate) fn restores_leader() -> bool {
     false
+}
+
+/// An entry is committed only once every holder of a lease has it (B1).
+pub(crate) fn lacks(acknowledged: u64, index: u64) -> bool {
+    acknowledged < index
+}
+
+/// A new leader commits nothing for as long as a lease of its predecessors may last (B1). A majority
+/// confirmed each of those before it elected this one.
+pub(crate) fn earlier_leases(end: Instant) -> Option<Instant> {
+    Some(end)
+}
+
+/// A leader waits a quarter longer than a holder serves, whose clock may be so much slower (B1).
+pub(crate) fn with_drift(lease: Duration) -> Duration {
+    lease + lease / 4
+}
+
+/// A holder applies all that it knows of before it serves (B1): it may be committed by now.
+pub(crate) fn leased_index(confirmed: u64, known: u64) -> u64 {
+    confirmed.max(known)
 }

@@ -6,6 +6,8 @@ use crate::seeded::{Bug, is};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::Instant;
 
 #[path = "rules.rs"]
 mod sound;
@@ -77,4 +79,26 @@ pub(crate) fn sync_state(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()
 
 pub(crate) fn restores_leader() -> bool {
     is(Bug::RestoreLeader) || sound::restores_leader()
+}
+
+pub(crate) fn lacks(acknowledged: u64, index: u64) -> bool {
+    !is(Bug::CommitPastHolder) && sound::lacks(acknowledged, index)
+}
+
+pub(crate) fn earlier_leases(end: Instant) -> Option<Instant> {
+    sound::earlier_leases(end).filter(|_| !is(Bug::ForgetEarlierLeases))
+}
+
+pub(crate) fn with_drift(lease: Duration) -> Duration {
+    match is(Bug::NoDriftMargin) {
+        true => lease,
+        false => sound::with_drift(lease),
+    }
+}
+
+pub(crate) fn leased_index(confirmed: u64, known: u64) -> u64 {
+    match is(Bug::HolderIgnoresEntries) {
+        true => confirmed,
+        false => sound::leased_index(confirmed, known),
+    }
 }

@@ -23,5 +23,13 @@ kms_state::seeded_bugs! {
         PurgeBeforeDurable,
         /// A leader that restarts goes on in its old term (A1, A3).
         RestoreLeader,
+        /// An entry is committed that the holder of a lease lacks (B1).
+        CommitPastHolder,
+        /// A new leader commits while leases of the old one last (B1).
+        ForgetEarlierLeases,
+        /// A leader takes a holder's clock for as fast as its own (B1).
+        NoDriftMargin,
+        /// A holder serves without the entries that came after its lease (B1).
+        HolderIgnoresEntries,
     }
 }

@@ -81,7 +81,9 @@ pub(crate) async fn answer(node: SimulatedNode, from: Address, request: Request)
             let proposal = Arc::unwrap_or_clone(proposal);
             Reply::Forward(NodeHandler::forward(group, from.node, proposal).await)
         }
-        Request::ReadIndex => Reply::ReadIndex(NodeHandler::read_index(group).await),
+        Request::ReadIndex(question) => {
+            Reply::ReadIndex(NodeHandler::read_index(group, from.node, question).await)
+        }
         Request::Clock => Reply::Clock(NodeHandler::clock(group)),
         Request::Introduce(position) => {
             Reply::Opinion(NodeHandler::introduced(group, from.node, position).await)

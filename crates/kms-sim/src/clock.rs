@@ -1,9 +1,10 @@
 //! The clocks of the nodes: simulated time, plus what is wrong with each.
 
 use kms_node::clock::Clock;
-use kms_types::Timestamp;
+use kms_types::{NodeId, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 /// When every simulation begins.
 const START_MS: u64 = 1_770_000_000_000;
@@ -37,17 +38,45 @@ impl WorldClock {
     }
 }
 
-/// One node's clock.
+/// One node's clocks.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeClock {
-    pub(crate) world: WorldClock,
-    /// How far it is ahead; negative when behind.
-    pub(crate) skew_ms: Arc<AtomicI64>,
+    world: WorldClock,
+    /// How far its calendar is ahead; negative when behind.
+    skew_ms: Arc<AtomicI64>,
+    /// How many microseconds it counts in a millisecond since its boot.
+    pace_us: u64,
+    /// By the time of its process, which a pause stops.
+    #[cfg(feature = "seeded-bugs")]
+    started: tokio::time::Instant,
+}
+
+impl NodeClock {
+    /// To be made in the node's runtime. Of three nodes one is as slow as serving leases allow, but
+    /// for the length of a step, and one as fast.
+    pub(crate) fn new(world: WorldClock, skew_ms: Arc<AtomicI64>, node: NodeId) -> Self {
+        Self {
+            world,
+            skew_ms,
+            pace_us: 850 + 150 * (node % 3),
+            #[cfg(feature = "seeded-bugs")]
+            started: tokio::time::Instant::now(),
+        }
+    }
 }
 
 impl Clock for NodeClock {
     fn now(&self) -> Timestamp {
         let skew_ms = self.skew_ms.load(Ordering::Relaxed);
         Timestamp::from_millis(self.world.calendar_ms().saturating_add_signed(skew_ms))
+    }
+
+    fn since_boot(&self) -> Duration {
+        Duration::from_micros(self.world.now_ms() * self.pace_us)
+    }
+
+    #[cfg(feature = "seeded-bugs")]
+    fn while_running(&self) -> Duration {
+        self.started.elapsed()
     }
 }

@@ -15,6 +15,7 @@ use kms_transport::CallError;
 use kms_types::{DeploymentId, Entropy, Incarnation, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How long every process runs at a time; no message is faster.
 pub(crate) const STEP_MS: u64 = 2;
@@ -96,7 +97,7 @@ impl Secrets {
 
 impl Deployment {
     /// Machines with empty disks; nothing runs yet.
-    pub(crate) fn new(shape: Shape, seed: u64) -> Result<Self, String> {
+    pub(crate) fn new(shape: Shape, lease: Duration, seed: u64) -> Result<Self, String> {
         let world = WorldClock::default();
         let net = Net::new(world.clone(), Draw::new(seed, "network"));
         let mut draw = Draw::new(seed, "secrets");
@@ -114,7 +115,7 @@ impl Deployment {
                 let disk = SimDisk::new(Draw::new(seed, &format!("disk {address}")));
                 hosts.insert(
                     address,
-                    Host::new(address, setup, disk, world.clone(), net.clone()),
+                    Host::new(address, setup, disk, world.clone(), net.clone(), lease),
                 );
             }
         }

@@ -80,6 +80,8 @@ pub(crate) struct Host {
     setup: Setup,
     world: WorldClock,
     net: Net,
+    /// How long its serving leases last.
+    lease: Duration,
     process: Option<Process>,
     life: u64,
     /// How many machines were at this address before: each has a certificate of its own.
@@ -142,6 +144,7 @@ impl Host {
         disk: SimDisk,
         world: WorldClock,
         net: Net,
+        lease: Duration,
     ) -> Self {
         Self {
             address,
@@ -150,6 +153,7 @@ impl Host {
             setup,
             world,
             net,
+            lease,
             process: None,
             life: 0,
             replaced: 0,
@@ -233,10 +237,12 @@ impl Host {
         let mut nonce = [0; 16];
         kms_raft::simulation::fill(&mut nonce);
         let positions = log.positions(applied.borrow().log_id, nonce);
+        let leases = log.leases(self.lease);
         let exit = Exit {
             net: self.net.clone(),
             from: endpoint,
             positions: positions.clone(),
+            leases: leases.clone(),
         };
         let mut settings = raft_config(config.region.as_str(), TUNING).map_err(other)?;
         // Until the node is admitted (A5), as in kms-node.
@@ -251,13 +257,15 @@ impl Host {
             raft,
             applied: applied.clone(),
             positions,
+            leases,
             inbox,
             client: Arc::new(exit.clone()),
             link: Arc::new(MessageLink::new(exit, self.setup.nodes.clone())),
-            clock: Arc::new(NodeClock {
-                world: self.world.clone(),
-                skew_ms: self.skew_ms.clone(),
-            }),
+            clock: Arc::new(NodeClock::new(
+                self.world.clone(),
+                self.skew_ms.clone(),
+                self.address.node,
+            )),
             root: self.setup.root.clone(),
             signing: self.setup.signing.clone(),
             joining: self.setup.joining.clone(),

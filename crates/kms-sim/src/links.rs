@@ -6,13 +6,13 @@ use crate::net::Net;
 use bytes::Bytes;
 use kms_node::region_driver::RegionLink;
 use kms_raft::{
-    AppendRequest, AppendResponse, Boot, KeyPin, NodePosition, NodePositions, Peer,
+    AppendRequest, AppendResponse, Boot, KeyPin, Leases, NodePosition, NodePositions, Peer,
     PeerNodePosition, SnapshotFile, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_state::Proposal;
 use kms_transport::{
     Acknowledged, CallError, DeliverAnswer, ForwardAnswer, LinkError, NodeCalls, Opinion, Purpose,
-    ReadIndexAnswer, Release, async_trait,
+    ReadIndexAnswer, ReadIndexQuestion, Release, async_trait,
 };
 use kms_types::{KeyId, KeyState, NodeId, Region, Timestamp};
 use openraft::RPCTypes;
@@ -38,6 +38,7 @@ pub(crate) struct Exit {
     pub(crate) from: Endpoint,
     /// What the node has seen of the others.
     pub(crate) positions: Arc<NodePositions>,
+    pub(crate) leases: Arc<Leases>,
 }
 
 impl Exit {
@@ -150,6 +151,8 @@ impl RaftNetworkV2<TypeConfig> for RaftLink {
         // As in kms-transport: a node that has lost what it acknowledged gets nothing more (A5).
         let known = self.acknowledged.check(previous, last, &answer);
         known.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
+        let leases = &self.exit.leases;
+        leases.release(self.to.node, &vote, last, &answer).await;
         Ok(answer)
     }
 
@@ -271,10 +274,11 @@ impl NodeCalls for Exit {
         &self,
         node: NodeId,
         _: &Peer,
+        question: ReadIndexQuestion,
         timeout: Duration,
     ) -> Result<ReadIndexAnswer, CallError> {
         match self
-            .ask(self.neighbour(node), Request::ReadIndex, timeout)
+            .ask(self.neighbour(node), Request::ReadIndex(question), timeout)
             .await?
         {
             Reply::ReadIndex(answer) => Ok(answer),

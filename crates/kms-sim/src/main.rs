@@ -55,6 +55,9 @@ struct Arguments {
     /// the witness.
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=3))]
     hostile: Option<u8>,
+    /// How long serving leases last, in milliseconds; many more faults fall into long ones.
+    #[arg(long, default_value_t = kms_raft::LEASE.as_millis() as u64)]
+    lease_ms: u64,
     /// Build a known bug in; needs the feature `seeded-bugs`.
     #[arg(long, value_parser = bug)]
     bug: Option<kms_sim::Bug>,
@@ -91,6 +94,7 @@ impl Arguments {
             favour,
             clients,
             hostile: self.hostile.map(usize::from),
+            lease: Duration::from_millis(self.lease_ms),
         }
     }
 
@@ -118,8 +122,8 @@ impl Arguments {
             .map(|region| format!(" --hostile {region}"))
             .unwrap_or_default();
         format!(
-            "cargo run -p kms-sim --release{features} -- --seed {seed} --chaos-seconds {} --regions {}{favour}{clients}{hostile}{bug} --trace",
-            self.chaos_seconds, self.regions
+            "cargo run -p kms-sim --release{features} -- --seed {seed} --chaos-seconds {} --regions {} --lease-ms {}{favour}{clients}{hostile}{bug} --trace",
+            self.chaos_seconds, self.regions, self.lease_ms
         )
     }
 }

@@ -6,7 +6,7 @@ use kms_raft::{
     SnapshotMeta, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_state::Proposal;
-use kms_transport::{DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer};
+use kms_transport::{DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion};
 use kms_types::{KeyId, KeyState, Region, Timestamp};
 use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};
 use std::fmt;
@@ -25,7 +25,7 @@ pub(crate) enum Request {
     },
     Transfer(Arc<TransferLeaderRequest<TypeConfig>>),
     Forward(Arc<Proposal>),
-    ReadIndex,
+    ReadIndex(ReadIndexQuestion),
     Clock,
     Introduce(NodePosition),
     Announce(PeerNodePosition),
@@ -66,7 +66,7 @@ impl fmt::Display for Request {
             }
             Self::Transfer(request) => write!(f, "transfer of {}", request.from_leader()),
             Self::Forward(proposal) => write!(f, "forward {}", proposal.id),
-            Self::ReadIndex => f.write_str("read index?"),
+            Self::ReadIndex(question) => write!(f, "{question:?}?"),
             Self::Clock => f.write_str("clock?"),
             Self::Introduce(position) => {
                 write!(

@@ -7,7 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests")]
 
 use kms_sim::{Bug, Clients, Fault, Options, Shape, Show, run};
-use std::{collections::BTreeSet, sync::Mutex};
+use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
 /// Most seeds until a bug is found. The first one that the table names usually does.
 const MOST_SEEDS: u64 = 6;
@@ -22,6 +22,7 @@ const ORDINARY: Options = Options {
     favour: None,
     clients: Some(Clients::Ordinary),
     hostile: None,
+    lease: kms_raft::LEASE,
 };
 const SHARING: Options = Options {
     clients: Some(Clients::Sharing),
@@ -75,7 +76,9 @@ const ROLLED_BACK: Options = Options {
     favour: Some(Fault::Rollback),
     ..ORDINARY
 };
+/// Without leases, so that every call waits for a confirmation.
 const DELAYED: Options = Options {
+    lease: Duration::ZERO,
     favour: Some(Fault::Delay),
     ..CROWDED
 };
@@ -98,6 +101,26 @@ const POWER_CUTS: Options = Options {
 };
 const FULL_DISKS: Options = Options {
     favour: Some(Fault::DiskFull),
+    ..CROWDED
+};
+/// Leases that outlast an election, so that faults fall into them.
+const LONG_LEASES: Options = Options {
+    lease: Duration::from_millis(1_500),
+    favour: Some(Fault::Reordering),
+    ..CROWDED
+};
+const PAUSED_HOLDERS: Options = Options {
+    favour: Some(Fault::Pause),
+    ..LONG_LEASES
+};
+/// Leases that are shorter than the delays of late messages.
+const LATE_LEASES: Options = Options {
+    lease: Duration::from_millis(300),
+    ..LONG_LEASES
+};
+const JUMPING_HOLDERS: Options = Options {
+    lease: Duration::from_millis(400),
+    favour: Some(Fault::ClockJump),
     ..CROWDED
 };
 
@@ -172,8 +195,15 @@ bugs! {
     restore_leader: "RestoreLeader", 3, TORN;
     read_locally: "ReadLocally", 1, CROWDED;
     leader_reads_locally: "LeaderReadsLocally", 2, PAUSED;
-    share_confirmation: "ShareConfirmation", 15, DELAYED;
+    share_confirmation: "ShareConfirmation", 14, DELAYED;
     read_before_applied: "ReadBeforeApplied", 1, CROWDED;
+    commit_past_holder: "CommitPastHolder", 2, LONG_LEASES;
+    forget_earlier_leases: "ForgetEarlierLeases", 2, LONG_LEASES;
+    no_drift_margin: "NoDriftMargin", 3, LONG_LEASES;
+    holder_ignores_entries: "HolderIgnoresEntries", 3, LONG_LEASES;
+    lease_by_stopped_clock: "LeaseByStoppedClock", 1, PAUSED_HOLDERS;
+    lease_by_calendar: "LeaseByCalendar", 2, JUMPING_HOLDERS;
+    lease_from_answer: "LeaseFromAnswer", 8, LATE_LEASES;
     retry_as_new: "RetryAsNew", 6, CROWDED;
     fastest_clock: "FastestClock", 1, CROWDED;
     activate_without_barrier: "ActivateWithoutBarrier", 1, CONTEST;

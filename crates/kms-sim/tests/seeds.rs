@@ -70,7 +70,7 @@ fn the_same_seed_gives_the_same_trace_on_another_thread() {
 #[test]
 fn one_region_keeps_its_promises() {
     let summary = good_runs(
-        40,
+        44,
         Options {
             shape: Shape::ONE_REGION,
             ..Options::of_seed(0)
@@ -78,6 +78,24 @@ fn one_region_keeps_its_promises() {
     );
     let succeeded = summary.calls.succeeded;
     assert!(succeeded > 5_000, "{succeeded}");
+}
+
+/// B1: holders are paused, cut off and killed within their leases, and leaders follow each other.
+#[test]
+fn no_holder_of_a_long_lease_serves_a_stale_view() {
+    let summary = good_runs(
+        8,
+        Options {
+            shape: Shape::ONE_REGION,
+            clients: Some(Clients::Crowded),
+            chaos_ms: 20_000,
+            lease: Duration::from_millis(1_500),
+            favour: Some(Fault::Reordering),
+            ..Options::of_seed(0)
+        },
+    );
+    let judged = summary.histories.1;
+    assert!(judged > 1_000, "{judged}");
 }
 
 /// A5: whoever is set back takes no part, nobody else is refused, and nothing is lost.

@@ -16,10 +16,12 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Custom key stores, and nodes that take turns to log in to tokens.
     pub const KEY_STORES: Self = Self(2);
+    /// Serving leases, which every new leader has to wait for.
+    pub const SERVING_LEASES: Self = Self(3);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.
-    pub const NEWEST: Self = Self::KEY_STORES;
+    pub const NEWEST: Self = Self::SERVING_LEASES;
 
     /// Its number, from 1.
     pub const fn number(self) -> u32 {

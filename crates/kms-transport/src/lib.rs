@@ -51,7 +51,7 @@ pub use limits::{
 pub use node_client::{NodeCalls, NodeClient};
 pub use node_service::{
     DeliverAnswer, ForwardAnswer, Found, MemberKeys, MembersOpinion, NodeHandler, Opinion,
-    ReadIndexAnswer, Release, TokenHandler,
+    ReadIndexAnswer, ReadIndexQuestion, Release, TokenHandler,
 };
 pub use order::OperatorOrders;
 pub use order_action::OrderedRequest;

@@ -4,7 +4,9 @@ use crate::{
     call_error::CallError,
     caller_incarnation::PeerChannel,
     limits::MAX_RAFT_MESSAGE_BYTES,
-    node_service::{DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, Release},
+    node_service::{
+        DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion, Release,
+    },
     peer_links::{Lane, Link, PeerLinks},
     proto::raft::{self as pb, node_client::NodeClient as Rpc},
     raft_codec::encode,
@@ -34,6 +36,7 @@ pub trait NodeCalls: Send + Sync + 'static {
         &self,
         node: NodeId,
         peer: &Peer,
+        question: ReadIndexQuestion,
         timeout: Duration,
     ) -> Result<ReadIndexAnswer, CallError>;
 
@@ -200,10 +203,13 @@ impl NodeCalls for NodeClient {
         &self,
         node: NodeId,
         peer: &Peer,
+        question: ReadIndexQuestion,
         timeout: Duration,
     ) -> Result<ReadIndexAnswer, CallError> {
         use pb::read_index_reply::Answer;
-        let message = pb::ReadIndexRequest {};
+        let message = pb::ReadIndexRequest {
+            wants_lease: question == ReadIndexQuestion::IndexAndLease,
+        };
         let reply = self
             .link(node, peer)
             .call(timeout, async |channel| {
@@ -212,6 +218,7 @@ impl NodeCalls for NodeClient {
             .await?;
         Ok(match reply.answer.ok_or_else(empty)? {
             Answer::Index(index) => ReadIndexAnswer::Index(index),
+            Answer::LeasedIndex(index) => ReadIndexAnswer::Leased(index),
             Answer::NotLeader(pb::NotLeader { leader }) => ReadIndexAnswer::NotLeader(leader),
             Answer::Unconfirmed(pb::Unknown {}) => ReadIndexAnswer::Unconfirmed,
         })

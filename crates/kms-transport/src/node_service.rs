@@ -29,11 +29,22 @@ pub enum ForwardAnswer {
     Unknown,
 }
 
+/// What a node asks its leader for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadIndexQuestion {
+    /// A read index.
+    Index,
+    /// A serving lease as well.
+    IndexAndLease,
+}
+
 /// The answer to a request for a read index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadIndexAnswer {
     /// Confirmed by a quorum after the request arrived.
     Index(u64),
+    /// The same with a serving lease.
+    Leased(u64),
     /// The node does not lead. It names the leader it knows.
     NotLeader(Option<NodeId>),
     /// The node could not confirm that it leads.
@@ -128,7 +139,7 @@ pub trait NodeHandler: Send + Sync + 'static {
     /// Proposes a write of another node, if this node leads, once it is on record here.
     async fn forward(&self, from: NodeId, proposal: Proposal) -> ForwardAnswer;
     /// Confirms leadership for a read of another node, if this node leads.
-    async fn read_index(&self) -> ReadIndexAnswer;
+    async fn read_index(&self, from: NodeId, question: ReadIndexQuestion) -> ReadIndexAnswer;
     /// This node's own clock.
     fn clock(&self) -> Timestamp;
     /// Queues a message of another Region, if this node leads.
@@ -182,11 +193,16 @@ impl Node for NodeService {
 
     async fn read_index(
         &self,
-        _: Request<pb::ReadIndexRequest>,
+        request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexReply>, Status> {
         use pb::read_index_reply::Answer;
-        let answer = match self.handler.read_index().await {
+        let question = match request.get_ref().wants_lease {
+            true => ReadIndexQuestion::IndexAndLease,
+            false => ReadIndexQuestion::Index,
+        };
+        let answer = match self.handler.read_index(sender(&request)?, question).await {
             ReadIndexAnswer::Index(index) => Answer::Index(index),
+            ReadIndexAnswer::Leased(index) => Answer::LeasedIndex(index),
             ReadIndexAnswer::NotLeader(leader) => Answer::NotLeader(pb::NotLeader { leader }),
             ReadIndexAnswer::Unconfirmed => Answer::Unconfirmed(pb::Unknown {}),
         };

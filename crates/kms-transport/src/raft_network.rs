@@ -16,8 +16,8 @@ use crate::{
 };
 use futures::future::BoxFuture;
 use kms_raft::{
-    AppendRequest, AppendResponse, LogId, LogStore, NodePositions, Peer, Raft, SnapshotFile,
-    SnapshotMeta, StateMachine, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, Leases, LogId, LogStore, NodePositions, Peer, Raft,
+    SnapshotFile, SnapshotMeta, StateMachine, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_types::NodeId;
 use openraft::{
@@ -37,15 +37,23 @@ pub struct RaftNetwork {
     own: NodeId,
     links: Arc<PeerLinks>,
     positions: Arc<NodePositions>,
+    leases: Arc<Leases>,
 }
 
 impl RaftNetwork {
-    /// `own` is this node; `positions` remembers what the others answer.
-    pub fn new(own: NodeId, links: Arc<PeerLinks>, positions: Arc<NodePositions>) -> Self {
+    /// `own` is this node; `positions` remembers what the others answer, and `leases` say when
+    /// consensus may hear it.
+    pub fn new(
+        own: NodeId,
+        links: Arc<PeerLinks>,
+        positions: Arc<NodePositions>,
+        leases: Arc<Leases>,
+    ) -> Self {
         Self {
             own,
             links,
             positions,
+            leases,
         }
     }
 
@@ -78,6 +86,7 @@ impl RaftNetwork {
             acknowledged: Acknowledged::new(purpose),
             peer: peer.clone(),
             positions: self.positions.clone(),
+            leases: self.leases.clone(),
         }
     }
 }
@@ -109,6 +118,7 @@ pub struct RaftConnection {
     acknowledged: Acknowledged,
     peer: Peer,
     positions: Arc<NodePositions>,
+    leases: Arc<Leases>,
 }
 
 type Answer<T> = Result<T, RPCError<TypeConfig>>;
@@ -220,6 +230,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             .map(|entry| entry.log_id)
             .or(request.prev_log_id);
         self.check_acknowledged(&request.vote, request.prev_log_id, last, &answer)?;
+        self.leases
+            .release(self.target, &request.vote, last, &answer)
+            .await;
         Ok(answer)
     }
 

@@ -124,8 +124,12 @@ pub struct ServerArgs {
     /// How many whole backups are kept; overrides the file.
     #[arg(long, value_name = "N", env = "MERIDIAN_BACKUP_KEEP")]
     pub backup_keep: Option<NonZeroU32>,
-    /// How much of the audit log to keep, in MiB, the newest of it; overrides the file. Everything is
-    /// kept without it.
+    /// Whether calls that follow each other within 20 ms go without a round trip to a majority. Say
+    /// `false` on a virtual machine that may be paused, saved or migrated; overrides the file.
+    #[arg(long, value_name = "BOOL", env = "MERIDIAN_SERVING_LEASES")]
+    pub serving_leases: Option<bool>,
+    /// How much of the audit log to keep, in MiB, the newest of it; overrides the file. Everything
+    /// is kept without it.
     #[arg(long, value_name = "MIB", env = "MERIDIAN_AUDIT_KEEP_MIB")]
     pub audit_keep_mib: Option<u64>,
     /// For how many days at most to keep a full audit file; overrides the file.
@@ -184,6 +188,7 @@ pub async fn run(
     let file = args.root_key_passphrase_file.clone();
     set_passphrase(&mut config, args.root_key_passphrase.clone(), file)?;
     config.attestation_root = args.attestation_root.clone().or(config.attestation_root);
+    config.serving_leases = args.serving_leases.unwrap_or(config.serving_leases);
     override_audit(&mut config, &args);
     override_traces(&mut config, &args);
     config.listen.api = args.listen_api.unwrap_or(config.listen.api);

@@ -3,7 +3,7 @@
 //! Answers for itself only: a request that it cannot serve names the leader it knows, and the
 //! caller goes there.
 
-use super::{Group, LEADER_CALL_TIMEOUT, RegionInput, leader::Leader, rules};
+use super::{Group, LEADER_CALL_TIMEOUT, RegionInput, leader::Leader};
 use bytes::Bytes;
 use kms_raft::{Boot, KeyPin, NodePosition, PeerNodePosition};
 use kms_state::{OperatorKey, Proposal};
@@ -12,7 +12,8 @@ use kms_transport::region_messages::{
 };
 use kms_transport::{
     DeliverAnswer, ForwardAnswer, KeepAuditRequest, MembersOpinion, NodeHandler, Opinion,
-    ReadIndexAnswer, RegionHandler, RegionRefusal, Release, TlsPeer, async_trait,
+    ReadIndexAnswer, ReadIndexQuestion, RegionHandler, RegionRefusal, Release, TlsPeer,
+    async_trait,
 };
 use kms_types::{KeyId, KeyState, NodeId, Region, Timestamp};
 
@@ -39,8 +40,8 @@ impl NodeHandler for Group {
         self.core.write_here(proposal, LEADER_CALL_TIMEOUT).await
     }
 
-    async fn read_index(&self) -> ReadIndexAnswer {
-        rules::confirm_leadership(&self.core).await
+    async fn read_index(&self, from: NodeId, question: ReadIndexQuestion) -> ReadIndexAnswer {
+        self.core.confirm_for(from, question).await
     }
 
     fn clock(&self) -> Timestamp {

@@ -9,6 +9,7 @@ mod clock;
 mod elsewhere;
 mod handler;
 mod leader;
+mod lease;
 mod level;
 mod majority;
 mod membership;
@@ -44,10 +45,10 @@ use crate::clock::Clock;
 use access::HeardLists;
 use bytes::Bytes;
 use kms_audit::{Answer, Question};
-use kms_raft::{Applied, KeyPin, NodePositions, Raft};
+use kms_raft::{Applied, KeyPin, Leases, NodePositions, Raft};
 use kms_state::Proposal;
 use kms_transport::{
-    KeepAuditRequest, NodeCalls, Release, async_trait,
+    KeepAuditRequest, NodeCalls, ReadIndexQuestion, Release, async_trait,
     region_messages::{RememberRequest, remember_reply::Answer as RememberAnswer},
 };
 use kms_types::{NodeId, Region};
@@ -104,6 +105,10 @@ pub struct GroupParts {
     pub raft: Raft,
     /// How far this node has come, and what it remembers of the others.
     pub positions: Arc<NodePositions>,
+    /// The serving leases that it holds and grants; its network has the same.
+    pub leases: Arc<Leases>,
+    /// Whether it serves under leases itself.
+    pub asks: ReadIndexQuestion,
     /// Every applied state.
     pub applied: watch::Receiver<Arc<Applied>>,
     /// Calls to the other nodes.
@@ -164,7 +169,7 @@ impl Group {
         self.core.key
     }
 
-    /// The newest state applied here. May be stale: calls are decided on [`Group::read_view`] only.
+    /// The newest state applied here. May be stale: calls are decided on [`Group::leased_view`] only.
     pub fn applied(&self) -> Arc<Applied> {
         self.core.applied.borrow().clone()
     }

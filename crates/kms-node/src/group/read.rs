@@ -15,7 +15,7 @@
 //! (openraft's `max_quorum_ack_age` of zero), so no other leader had been elected when the index
 //! was taken. The view is taken once that index is applied here.
 //!
-//! No clock is part of this. A leader that was paused (SIGSTOP, a suspended virtual machine) and
+//! No clock is part of this (one is of lease.rs). A leader that was paused (SIGSTOP, a suspended virtual machine) and
 //! resumes as if no time had passed has to collect those acknowledgements like any other: its
 //! followers have moved to a higher term and refuse, it steps down, and the call is repeated at the
 //! new leader. Acknowledgements that were collected before the pause serve only calls that had
@@ -24,6 +24,7 @@
 //! by the same argument.
 
 use super::{Group, GroupParts, READ_DEADLINE, RETRY_PAUSE, leader::Leader, rules};
+use kms_raft::{Applied, Grantor};
 use kms_state::State;
 use kms_transport::ReadIndexAnswer;
 use openraft::LinearizerOption;
@@ -49,6 +50,15 @@ pub struct View {
     pub state: State,
     /// The index it was applied at.
     pub index: u64,
+}
+
+impl View {
+    pub(super) fn of(applied: &Applied) -> Self {
+        Self {
+            state: applied.state.clone(),
+            index: applied.index,
+        }
+    }
 }
 
 /// Why there is no view.
@@ -84,31 +94,31 @@ impl Group {
             Ok(Ok(index)) => index,
             _ => return Err(ReadError::NotConfirmed(limit)),
         };
-        self.applied_from(index, deadline, limit).await
+        let left = deadline.saturating_duration_since(Instant::now());
+        let applied = self.applied_within(index, left).await;
+        let applied = applied.ok_or(ReadError::Behind { index, limit })?;
+        Ok(View::of(&applied))
     }
 
     /// What a change has made that this call has committed at `index`. No majority is asked again:
     /// the view holds at a moment between the change and the answer, both of them the caller's (B1).
     pub async fn view_from(&self, index: u64) -> Result<View, ReadError> {
-        let deadline = Instant::now() + READ_DEADLINE;
-        self.applied_from(index, deadline, READ_DEADLINE).await
+        let limit = READ_DEADLINE;
+        let applied = self.applied_within(index, limit).await;
+        let applied = applied.ok_or(ReadError::Behind { index, limit })?;
+        Ok(View::of(&applied))
     }
 
-    async fn applied_from(
-        &self,
-        index: u64,
-        deadline: Instant,
-        limit: Duration,
-    ) -> Result<View, ReadError> {
+    /// The state here once it has the entry `index`.
+    pub(super) async fn applied_within(&self, index: u64, limit: Duration) -> Option<Arc<Applied>> {
+        let newest = self.applied();
+        if rules::has_applied(&newest, index) {
+            return Some(newest);
+        }
         let mut applied = self.core.applied.clone();
         let reached = applied.wait_for(|applied| rules::has_applied(applied, index));
-        match timeout_at(deadline, reached).await {
-            Ok(Ok(applied)) => Ok(View {
-                state: applied.state.clone(),
-                index: applied.index,
-            }),
-            _ => Err(ReadError::Behind { index, limit }),
-        }
+        let reached = timeout(limit, reached).await.ok()?.ok()?;
+        Some(reached.clone())
     }
 }
 
@@ -125,6 +135,12 @@ impl ReadQueue {
         let (queue, waiting) = mpsc::channel(WAITING_READS);
         tokio::spawn(confirm_batches(core, waiting));
         Self(queue)
+    }
+
+    /// Has a confirmation begin that nobody waits for.
+    pub(super) fn confirm_soon(&self) {
+        // A full queue has one coming.
+        let _ = self.join();
     }
 
     /// Completes with the next confirmation that begins from now on.
@@ -165,21 +181,24 @@ async fn confirm_batches(core: Arc<GroupParts>, mut waiting: mpsc::Receiver<Wait
 impl GroupParts {
     /// One attempt to learn a read index; `None` says nothing about who leads.
     pub(super) async fn confirm(&self) -> Option<u64> {
+        let asked_at = self.lease_time();
         match self.find_leader(None)? {
-            Leader::Here => match rules::confirm_leadership(self).await {
-                ReadIndexAnswer::Index(index) => Some(index),
-                _ => None,
-            },
-            // A leader that is deposed meanwhile may never answer, and everybody waits for this one
-            // call: it is given up.
-            Leader::There(id, peer) => tokio::select! {
-                biased;
-                answer = self.client.read_index(id, &peer, CONFIRM_TIMEOUT + RETRY_PAUSE) => match answer {
-                    Ok(ReadIndexAnswer::Index(index)) => Some(index),
-                    _ => None,
-                },
-                () = self.until_leader_is_not(id) => None,
-            },
+            Leader::Here => {
+                let grantor = self.leases.itself();
+                let answer = self.confirm_for(self.node, self.asks).await;
+                self.take_answer(answer, grantor, asked_at)
+            }
+            Leader::There(id, peer) => {
+                let limit = CONFIRM_TIMEOUT + RETRY_PAUSE;
+                // A leader that is deposed meanwhile may never answer, and everybody waits for this
+                // one call: it is given up.
+                let answer = tokio::select! {
+                    biased;
+                    answer = self.client.read_index(id, &peer, self.asks, limit) => answer.ok()?,
+                    () = self.until_leader_is_not(id) => return None,
+                };
+                self.take_answer(answer, Grantor::Leader, asked_at)
+            }
         }
     }
 

@@ -2,12 +2,12 @@
 //! function of its own, so that the rule can be read by itself, and so that kms-sim can leave out
 //! one at a time and see that it notices.
 
-use crate::group::GroupParts;
+use crate::{clock::Clock, group::GroupParts};
 use kms_raft::{Applied, NodePosition, Peer, PeerNodePosition, Rollback};
 use kms_state::Proposal;
 use kms_transport::ReadIndexAnswer;
 use kms_types::{NodeId, Timestamp};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 
 /// Every node, the leader too, reads at an index that was confirmed after the call arrived (B1).
@@ -37,6 +37,17 @@ pub(super) async fn confirm_leadership(core: &GroupParts) -> ReadIndexAnswer {
 /// A view is taken once the confirmed index is applied here (B1).
 pub(super) fn has_applied(applied: &Applied, index: u64) -> bool {
     applied.index >= index
+}
+
+/// A lease is measured by a clock that nobody sets, and that goes on while the process or its
+/// machine is suspended (B1).
+pub(super) fn lease_time(clock: &dyn Clock) -> Duration {
+    clock.since_boot()
+}
+
+/// A lease counts from when it was asked for (B1): the answer may have been long on its way.
+pub(super) fn lease_start(asked_at: Duration, _answered_at: Duration) -> Duration {
+    asked_at
 }
 
 /// A proposal is repeated under the id that it had first (B4): the state remembers the outcome of

@@ -2,6 +2,7 @@
 //! that breaks the rule is switched on ([`crate::seeded`]).
 
 use crate::{
+    clock::Clock,
     entropy::OsEntropy,
     group::GroupParts,
     seeded::{Bug, is},
@@ -10,7 +11,7 @@ use kms_raft::{Applied, NodePosition, Peer, PeerNodePosition, Rollback};
 use kms_state::Proposal;
 use kms_transport::ReadIndexAnswer;
 use kms_types::{Entropy, NodeId, ProposalId, Timestamp};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 
 #[path = "rules.rs"]
@@ -50,6 +51,23 @@ pub(super) async fn confirm_leadership(core: &GroupParts) -> ReadIndexAnswer {
 
 pub(super) fn has_applied(applied: &Applied, index: u64) -> bool {
     is(Bug::ReadBeforeApplied) || sound::has_applied(applied, index)
+}
+
+pub(super) fn lease_time(clock: &dyn Clock) -> Duration {
+    if is(Bug::LeaseByStoppedClock) {
+        return clock.while_running();
+    }
+    match is(Bug::LeaseByCalendar) {
+        true => Duration::from_millis(clock.now().as_millis()),
+        false => sound::lease_time(clock),
+    }
+}
+
+pub(super) fn lease_start(asked_at: Duration, answered_at: Duration) -> Duration {
+    match is(Bug::LeaseFromAnswer) {
+        true => answered_at,
+        false => sound::lease_start(asked_at, answered_at),
+    }
 }
 
 pub(super) fn repeated(proposal: &Arc<Proposal>) -> Arc<Proposal> {

@@ -6,7 +6,7 @@ use kms_audit::{AuditLog, AuditOptions, Copies, Memory, Retention, Search};
 use kms_crypto::{CryptoError, RecoveryKey, SigningKey};
 use kms_http::{ApiPort, ServerOptions, TrustedProxies, tls::ApiTls};
 use kms_ops::Settings;
-use kms_raft::{KeyPin, Storage, StorageOptions, Tuning, raft_config};
+use kms_raft::{KeyPin, LEASE, Storage, StorageOptions, Tuning, raft_config};
 use kms_state::{RegionClock, State};
 use kms_transport::{
     CurrentTls, Dialer, NodeClient, OperatorOrders, PeerLinks, RaftNetwork, TlsError, TlsIdentity,
@@ -211,7 +211,13 @@ async fn join_group(
     let covered = storage.applied.borrow().log_id;
     let nonce = (&mut OsEntropy as &mut dyn Entropy).array();
     let positions = storage.log.positions(covered, nonce);
-    let network = RaftNetwork::new(config.node, links.clone(), positions.clone());
+    let leases = storage.log.leases(LEASE);
+    let network = RaftNetwork::new(
+        config.node,
+        links.clone(),
+        positions.clone(),
+        leases.clone(),
+    );
     let mut settings = raft_config(config.region.as_str(), Tuning::default())
         .map_err(|e| NodeError::Raft(e.to_string()))?;
     // Until the node is admitted (invariant A5).
@@ -235,6 +241,8 @@ async fn join_group(
         release: config.release(),
         raft,
         positions,
+        leases,
+        asks: config.read_index_question(),
         applied: storage.applied,
         client: Arc::new(NodeClient::new(links)),
         clock,

@@ -20,6 +20,7 @@ use crate::workload::{CallCounts, Workload};
 use settled::{registers, unsettled};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 /// How long a new deployment may take until every Region has a leader and knows itself: many
 /// elections, some of them without a majority for anybody.
@@ -51,6 +52,8 @@ pub struct Options {
     pub clients: Option<Clients>,
     /// A Region whose keys a thief has.
     pub hostile: Option<usize>,
+    /// How long serving leases last. Faults seldom fall into those of a real node.
+    pub lease: Duration,
 }
 
 impl Options {
@@ -65,6 +68,7 @@ impl Options {
             favour: None,
             clients: None,
             hostile: None,
+            lease: kms_raft::LEASE,
         }
     }
 }
@@ -163,7 +167,7 @@ impl Run {
         let workload = Workload::new(data_regions, clients, Draw::new(seed, "workload"));
         Ok(Self {
             options,
-            deployment: Deployment::new(options.shape, seed)?,
+            deployment: Deployment::new(options.shape, options.lease, seed)?,
             faults,
             workload,
             liar: options

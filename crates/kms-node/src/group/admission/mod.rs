@@ -88,6 +88,9 @@ impl Group {
     /// Waits for admission as long as a call waits for a leader; a node that was refused says so at
     /// once.
     pub async fn takes_part(&self) -> bool {
+        if matches!(*self.admission.borrow(), AdmissionPhase::Admitted { .. }) {
+            return true;
+        }
         let mut phases = self.admission.subscribe();
         let decided = phases.wait_for(|phase| !matches!(phase, AdmissionPhase::Asking(_)));
         let decided = timeout(READ_DEADLINE, decided).await;

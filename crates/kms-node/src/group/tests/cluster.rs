@@ -45,11 +45,22 @@ pub(super) fn history() -> Incarnation {
 
 /// A clock that a test sets.
 #[derive(Debug, Default)]
-pub(super) struct TestClock(pub(super) AtomicU64);
+pub(super) struct TestClock {
+    pub(super) calendar_ms: AtomicU64,
+    /// Where its time since the boot stands still; that runs while this is zero.
+    pub(super) stopped_ms: AtomicU64,
+}
 
 impl Clock for TestClock {
     fn now(&self) -> Timestamp {
-        Timestamp::from_millis(self.0.load(Ordering::Relaxed))
+        Timestamp::from_millis(self.calendar_ms.load(Ordering::Relaxed))
+    }
+
+    fn since_boot(&self) -> Duration {
+        match self.stopped_ms.load(Ordering::Relaxed) {
+            0 => crate::clock::SystemClock.since_boot(),
+            stopped_ms => Duration::from_millis(stopped_ms),
+        }
     }
 }
 
@@ -344,7 +355,8 @@ async fn start_node(
     let covered = storage.applied.borrow().log_id;
     let nonce = (&mut crate::entropy::OsEntropy as &mut dyn kms_types::Entropy).array();
     let positions = storage.log.positions(covered, nonce);
-    let network = RaftNetwork::new(node, links.clone(), positions.clone());
+    let leases = storage.log.leases(kms_raft::LEASE);
+    let network = RaftNetwork::new(node, links.clone(), positions.clone(), leases.clone());
     let config = raft_config(region.as_str(), tuning).unwrap();
     let config = Arc::new(openraft::Config {
         enable_elect: false,
@@ -355,7 +367,10 @@ async fn start_node(
         .await
         .unwrap();
     let (region_inbox, inbox) = mpsc::channel(16);
-    let clock = Arc::new(TestClock(AtomicU64::new(NOW.as_millis())));
+    let clock = Arc::new(TestClock {
+        calendar_ms: NOW.as_millis().into(),
+        ..TestClock::default()
+    });
     let applied = storage.applied;
     let client = Arc::new(NodeClient::new(links));
     let forwarded = Arc::<Forwarded>::default();
@@ -366,6 +381,8 @@ async fn start_node(
         records: forwarded.clone(),
         raft: raft.clone(),
         positions: positions.clone(),
+        leases,
+        asks: kms_transport::ReadIndexQuestion::IndexAndLease,
         applied,
         client,
         clock: clock.clone(),

@@ -2,6 +2,7 @@
 
 mod access;
 mod cluster;
+mod leases;
 mod membership;
 mod reads;
 mod removed;

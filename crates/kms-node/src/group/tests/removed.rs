@@ -90,7 +90,15 @@ async fn k4_the_certificate_of_a_removed_node_replaces_no_key_policy() {
         matches!(refused, Err(CallError::NotAMember(_))),
         "{refused:?}"
     );
-    let refused = thief.client.read_index(leader, &thief.peer, TIMEOUT).await;
+    let refused = thief
+        .client
+        .read_index(
+            leader,
+            &thief.peer,
+            kms_transport::ReadIndexQuestion::IndexAndLease,
+            TIMEOUT,
+        )
+        .await;
     assert!(
         matches!(refused, Err(CallError::NotAMember(_))),
         "{refused:?}"

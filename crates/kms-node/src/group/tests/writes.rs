@@ -115,7 +115,7 @@ async fn b4_without_a_quorum_a_sent_write_is_unknown_and_not_failed() {
 async fn region_time_is_the_median_and_one_wrong_clock_moves_nothing() {
     let cluster = TestCluster::start(3).await;
     let leader = cluster.leader().await;
-    let clock = |node: u64| &cluster.node(node).clock.0;
+    let clock = |node: u64| &cluster.node(node).clock.calendar_ms;
     clock(leader).store(u64::MAX / 2, Ordering::Relaxed);
     let tickers: Vec<_> = cluster
         .nodes
