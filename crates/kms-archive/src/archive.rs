@@ -92,7 +92,8 @@ impl Archive {
     ) -> Result<Kept<C>, ArchiveError> {
         match &self.place {
             Place::Folder(folder) => {
-                let (folder, name) = (folder.clone(), name.to_owned());
+                let folder = folder.clone();
+                let name = name.to_owned();
                 blocking(move || {
                     let bytes = folder.keep(&name, &mut content)?;
                     Ok(Kept { content, bytes })
@@ -107,7 +108,8 @@ impl Archive {
     pub async fn read(&self, name: &str) -> Result<Box<dyn Read + Send>, ArchiveError> {
         match &self.place {
             Place::Folder(folder) => {
-                let (folder, name) = (folder.clone(), name.to_owned());
+                let folder = folder.clone();
+                let name = name.to_owned();
                 let file = blocking(move || folder.read(&name)).await?;
                 Ok(Box::new(io::BufReader::new(file)))
             }
@@ -119,7 +121,8 @@ impl Archive {
     pub async fn remove(&self, name: &str) -> Result<(), ArchiveError> {
         match &self.place {
             Place::Folder(folder) => {
-                let (folder, name) = (folder.clone(), name.to_owned());
+                let folder = folder.clone();
+                let name = name.to_owned();
                 blocking(move || folder.remove(&name)).await
             }
             Place::Bucket(bucket) => bucket.remove(name).await,

@@ -93,7 +93,8 @@ impl Location {
                 }
                 let at = whole.rfind('/').map_or(0, |slash| slash + 1);
                 let (prefix, name) = whole.split_at(at);
-                let (prefix, name) = (prefix.to_owned(), name.to_owned());
+                let prefix = prefix.to_owned();
+                let name = name.to_owned();
                 (Self::Bucket { bucket, prefix }, Some(name))
             }
         }

@@ -98,11 +98,9 @@ mod tests {
     #[test]
     fn changes_go_with_the_state_that_they_follow() {
         let at = |minute: u64| Timestamp::from_millis(1_800_000_000_000 + minute * 60_000);
-        let (old, lost, newest) = (
-            name("us-east-1", 0),
-            name("us-east-1", 30),
-            name("us-east-1", 60),
-        );
+        let old = name("us-east-1", 0);
+        let lost = name("us-east-1", 30);
+        let newest = name("us-east-1", 60);
         let names = [
             old.clone(),
             old.changes(at(1), 1),

@@ -111,11 +111,9 @@ impl AuditLog {
         let (queue, entries) = mpsc::channel(options.queue_records.max(1));
         let shared = Arc::new(Shared::default());
         let path = file.path().to_owned();
-        let (directory, stem, tree) = (
-            file.directory().to_owned(),
-            file.stem().to_owned(),
-            file.tree(),
-        );
+        let directory = file.directory().to_owned();
+        let stem = file.stem().to_owned();
+        let tree = file.tree();
         let told = Arc::clone(&shared);
         let id = file.id().to_owned();
         // A thread of its own, because an fsync would hold up the other tasks of a runtime thread.

@@ -100,7 +100,8 @@ impl RememberedLog {
         let newest = parts
             .first()
             .ok_or_else(|| invalid("nothing is remembered"))?;
-        let (mut tree, oldest) = (newest.before.clone(), parts.last());
+        let mut tree = newest.before.clone();
+        let oldest = parts.last();
         let first = oldest.map_or(0, |part| part.before.size());
         let signed = Checkpoint::read(&checkpoint).map_err(io::Error::other)?;
         let covered =

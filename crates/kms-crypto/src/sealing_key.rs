@@ -257,7 +257,8 @@ mod tests {
     #[test]
     fn a_sealed_key_opens_for_its_holders_and_in_its_place() {
         let entropy = &mut Seeded::new(5);
-        let (key, person) = (SealingKey::generate(entropy), SealingKey::generate(entropy));
+        let key = SealingKey::generate(entropy);
+        let person = SealingKey::generate(entropy);
         let sealed = key.seal_for(&person, "passphrase", entropy).unwrap();
         let opened = SealingKey::opened_by(&person, "passphrase", &sealed).unwrap();
         assert_eq!(**opened.0, **key.0);

@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn every_region_reads_the_content_and_keys_of_its_own() {
-        let (a, b) = (Site::new("eu-west-1", 1), Site::new("ap-south-1", 2));
+        let a = Site::new("eu-west-1", 1);
+        let b = Site::new("ap-south-1", 2);
         let token = token(&a, &[&a, &b]);
         for (site, other) in [(&a, &b), (&b, &a)] {
             let (content, keys) = site.open(&token, &a).unwrap();
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn it_opens_for_whom_it_was_made_and_by_the_key_that_made_it() {
-        let (a, b) = (Site::new("eu-west-1", 1), Site::new("ap-south-1", 2));
+        let a = Site::new("eu-west-1", 1);
+        let b = Site::new("ap-south-1", 2);
         let for_a = token(&a, &[&a]);
         assert!(
             b.open(&for_a, &a).is_none(),

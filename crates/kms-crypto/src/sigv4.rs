@@ -381,7 +381,8 @@ mod tests {
     #[test]
     fn they_travel_sealed_for_one_region_and_access_key() {
         let entropy = &mut Seeded::new(1);
-        let (own, other) = (SigningKey::generate(entropy), SigningKey::generate(entropy));
+        let own = SigningKey::generate(entropy);
+        let other = SigningKey::generate(entropy);
         let name = region("eu-west-1");
         let keys = DerivedKeys::derive(SECRET, &name, IamRequests::Taken, DAY..=DAY + 90);
         let receiver = RegionReceiver {

@@ -19,13 +19,17 @@ impl TraceContext {
     pub fn parse(header: &str) -> Option<Self> {
         let mut parts = header.split('-');
         let mut next = || parts.next();
-        let (version, trace, span, flags) = (next()?, next()?, next()?, next()?);
+        let version = next()?;
+        let trace = next()?;
+        let span = next()?;
+        let flags = next()?;
         let version: [u8; 1] = bytes(version)?;
         // The present version has no more parts; later ones may.
         if version == [0xff] || version == [0] && parts.next().is_some() {
             return None;
         }
-        let (trace, span): ([u8; 16], [u8; 8]) = (bytes(trace)?, bytes(span)?);
+        let trace: [u8; 16] = bytes(trace)?;
+        let span: [u8; 8] = bytes(span)?;
         let [flags]: [u8; 1] = bytes(flags)?;
         let is_known = trace != [0; 16] && span != [0; 8];
         is_known.then_some(Self {
@@ -51,7 +55,8 @@ mod tests {
 
     #[test]
     fn headers_are_read_as_the_recommendation_says() {
-        let (trace, span) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
+        let trace = "0af7651916cd43dd8448eb211c80319c";
+        let span = "b7ad6b7169203331";
         let found = TraceContext::parse(&format!("00-{trace}-{span}-01")).unwrap();
         assert_eq!(hex::encode(found.trace), trace);
         assert_eq!(hex::encode(found.span), span);

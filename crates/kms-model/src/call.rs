@@ -138,7 +138,8 @@ fn import(
     };
     let announces = may_announce && Some(&record.primary) == state.region();
     let next = record.import(announced).ok().filter(|_| announces)?;
-    let (record, base) = (Box::new(next), record.version.clone());
+    let base = record.version.clone();
+    let record = Box::new(next);
     Some(Command::ProposeImport {
         record,
         base,

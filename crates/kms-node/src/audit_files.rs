@@ -179,7 +179,8 @@ impl Content for FileContent {
 
     fn check(&mut self, input: &mut dyn Read) -> Result<(), BoxError> {
         let mut own = File::open(self.0.path())?;
-        let (mut expected, mut found) = (vec![0; 1 << 20], Vec::new());
+        let mut expected = vec![0; 1 << 20];
+        let mut found = Vec::new();
         loop {
             let length = own.read(&mut expected)?;
             found.clear();

@@ -83,7 +83,8 @@ impl Countersigning {
                 continue;
             };
             let others = directory.voters.keys().filter(|region| *region != own);
-            let (now, size) = (Instant::now(), self.audit.tree().size());
+            let now = Instant::now();
+            let size = self.audit.tree().size();
             let told = others.map(async |region| {
                 let known = remembered.get(region).copied().unwrap_or_default();
                 Some((region.clone(), self.tell(&state, region, known).await?))
@@ -104,7 +105,8 @@ impl Countersigning {
             .await
             .ok()?;
         let Some(growth) = growth.ok()? else {
-            let (size, known) = (self.audit.tree().size(), known.records);
+            let size = self.audit.tree().size();
+            let known = known.records;
             tracing::error!(%to, size, known, "this audit log lacks records that the Region remembers");
             return None;
         };

@@ -206,7 +206,8 @@ mod tests {
     #[test]
     fn what_others_could_read_is_mended_at_the_start() {
         let home = tempfile::tempdir().unwrap();
-        let (dir, outside) = (home.path().join("data"), home.path().join("outside"));
+        let dir = home.path().join("data");
+        let outside = home.path().join("outside");
         let log = dir.join("log");
         let file = log.join("log-00000001.seg");
         fs::create_dir_all(&log).unwrap();

@@ -46,7 +46,8 @@ impl Rewrapping {
 
     /// One way through all keys; false when something has to be looked at.
     async fn move_all(&self, newest: u32) -> bool {
-        let (mut after, mut unopened) = (None, 0);
+        let mut after = None;
+        let mut unopened = 0;
         loop {
             let state = self.group.applied().state.clone();
             self.keyring.follow(&state);

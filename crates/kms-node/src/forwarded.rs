@@ -87,7 +87,8 @@ impl AuditRecords for ForwardedChanges {
         growth: RememberRequest,
     ) -> RememberAnswer {
         let state = self.applied.borrow().state.clone();
-        let (region, remembered) = (region.clone(), self.remembered.clone());
+        let region = region.clone();
+        let remembered = self.remembered.clone();
         let answer = blocking(move || remembered.remember(&state, &region, node, &growth));
         let answer = answer.await.map_err(|error| error.to_string());
         answer.unwrap_or_else(RememberAnswer::Refused)

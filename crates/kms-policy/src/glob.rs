@@ -203,7 +203,8 @@ mod tests {
     proptest! {
         #[test]
         fn matching_agrees_with_a_plain_recursion(pattern in "[abä*?]{0,9}", text in "[abä]{0,9}") {
-            let (p, t): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
+            let p: Vec<char> = pattern.chars().collect();
+            let t: Vec<char> = text.chars().collect();
             prop_assert_eq!(
                 matches(&pieces(&pattern), &text, &Steps::default()),
                 slow(&p, &t)

@@ -103,7 +103,8 @@ impl SealedKeys {
             keys: Vec::new(),
         };
         if let Some(passphrase) = &recipients.passphrase {
-            let (cost, salt) = (PassphraseCost::RECOMMENDED, entropy.array());
+            let cost = PassphraseCost::RECOMMENDED;
+            let salt = entropy.array();
             let person = SealingKey::from_passphrase(passphrase, &salt, cost).ok()?;
             let recipient = Recipient::Passphrase {
                 cost,
@@ -114,7 +115,8 @@ impl SealedKeys {
         }
         let mut written = Vec::new();
         if let Some(count) = recipients.shares {
-            let (people, set) = (SealingKey::generate(entropy), entropy.array());
+            let people = SealingKey::generate(entropy);
+            let set = entropy.array();
             let shares = people.split(count, entropy).ok()?.into_iter();
             written = shares
                 .map(|share| WrittenShare { set, count, share })

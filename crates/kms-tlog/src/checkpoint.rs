@@ -92,7 +92,8 @@ example.com/audit
     #[test]
     fn signatures_count_for_their_text_name_key_and_role() {
         let note: Note = EXAMPLE.parse().unwrap();
-        let (log, witness) = (key(1).verifying(), key(2).verifying());
+        let log = key(1).verifying();
+        let witness = key(2).verifying();
         let signed = |note: &Note, role, name, key| note.signed_at(role, name, key);
         assert_eq!(
             signed(&note, Role::Log, "example.com/audit", &log),

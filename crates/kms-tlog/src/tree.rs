@@ -105,7 +105,8 @@ impl Tree {
     pub fn path(&self, index: u64, size: u64) -> Option<Vec<Hash>> {
         let is_known = index >= self.before.size && index < size && size <= self.size();
         let mut path = Vec::new();
-        let (mut begin, mut end) = (0, size);
+        let mut begin = 0;
+        let mut end = size;
         while is_known && end - begin > 1 {
             let middle = begin + split(end - begin);
             let is_left = index < middle;

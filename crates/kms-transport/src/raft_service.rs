@@ -199,7 +199,8 @@ impl RaftRpc for RaftService {
         else {
             return Err(Status::invalid_argument("expected a header"));
         };
-        let (vote, meta): (Vote, SnapshotMeta) = (decode(&header.vote)?, decode(&header.meta)?);
+        let vote: Vote = decode(&header.vote)?;
+        let meta: SnapshotMeta = decode(&header.meta)?;
         // Both before the first chunk: a snapshot may be gigabytes.
         let sender = speaks_for(sender(&request)?, &vote)?;
         let raft = self.takes_part()?;

@@ -146,7 +146,9 @@ impl Place {
     }
 
     fn request(&self, call: &Outgoing<'_>, body: Bytes) -> io::Result<Request<Full<Bytes>>> {
-        let (region, keys, now) = (self.region.as_str(), call.keys, call.now);
+        let region = self.region.as_str();
+        let keys = call.keys;
+        let now = call.now;
         let mut request = signed_call(&self.endpoint, region, call.target, body, keys, now)?;
         if let Some(agent) = call.user_agent {
             request

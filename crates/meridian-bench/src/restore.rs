@@ -177,7 +177,8 @@ async fn measure(
 /// How many calls a second there are while something is done, what comes of that, and how long it
 /// takes.
 async fn rate_during<T>(calls: &AtomicU64, work: impl Future<Output = T>) -> (f64, (T, Duration)) {
-    let (before, began) = (calls.load(Ordering::Relaxed), Instant::now());
+    let before = calls.load(Ordering::Relaxed);
+    let began = Instant::now();
     let done = work.await;
     let time = began.elapsed();
     let made = calls.load(Ordering::Relaxed) - before;
@@ -217,7 +218,8 @@ async fn opens(kms: &KmsClient, sealed: &str) -> bool {
 }
 
 async fn count_keys(kms: &KmsClient) -> Result<u64, Error> {
-    let (mut found, mut marker) = (0, None);
+    let mut found = 0;
+    let mut marker = None;
     loop {
         let mut body = json!({ "Limit": PAGE });
         if let (Some(marker), Some(body)) = (marker, body.as_object_mut()) {

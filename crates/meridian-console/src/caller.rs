@@ -347,7 +347,8 @@ fn unescaped(text: &str) -> String {
 /// The texts of all elements of this name. Answers of IAM and STS have names and ARNs in them, and
 /// nothing that XML would have to escape but quotes and ampersands.
 fn elements(xml: &str, name: &str) -> Vec<String> {
-    let (begin, end) = (format!("<{name}>"), format!("</{name}>"));
+    let begin = format!("<{name}>");
+    let end = format!("</{name}>");
     let found = xml.split(&begin).skip(1);
     let texts = found.filter_map(|rest| rest.split(&end).next());
     let plain = |text: &str| {

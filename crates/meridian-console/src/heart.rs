@@ -214,7 +214,8 @@ pub(crate) async fn key(caller: &Caller, regions: &[Region]) -> Result<String, R
         (region, answer)
     });
     let answers = join_all(asked).await;
-    let (mut known, mut without) = (None, Vec::new());
+    let mut known = None;
+    let mut without = Vec::new();
     let mut refused = None;
     for (region, answer) in answers {
         match answer {
@@ -293,7 +294,8 @@ mod tests {
 
     #[test]
     fn a_cell_knows_since_when_it_fails() {
-        let (a, b) = (region("us-east-1"), region("eu-west-1"));
+        let a = region("us-east-1");
+        let b = region("eu-west-1");
         let mut heart = Heart::default();
         let outcomes = [
             Ok(900),

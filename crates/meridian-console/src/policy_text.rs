@@ -22,7 +22,8 @@ pub(crate) fn indented(text: &str) -> String {
     }
     let mut out = String::new();
     let mut depth = 0_usize;
-    let (mut in_string, mut escaped) = (false, false);
+    let mut in_string = false;
+    let mut escaped = false;
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         if in_string {

@@ -180,7 +180,8 @@ impl Watch {
     }
 
     async fn follow_keys(&self) {
-        let (mut looked, mut lost) = (Instant::now(), self.lost());
+        let mut looked = Instant::now();
+        let mut lost = self.lost();
         loop {
             self.somebody().await;
             let begin = Instant::now();
@@ -294,7 +295,9 @@ impl Watch {
             let Some(part) = now.heart.part(from) else {
                 continue;
             };
-            let (watch, from, regions) = (self.clone(), from.clone(), regions.to_vec());
+            let watch = self.clone();
+            let from = from.clone();
+            let regions = regions.to_vec();
             rows.spawn(async move {
                 let row = heart::row(&watch.caller, part, beat, from, &regions).await;
                 watch.lock().heart.record(beat, row);

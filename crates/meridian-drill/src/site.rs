@@ -153,7 +153,8 @@ impl Site {
                 let open = || -> Result<Kms, ClientError> {
                     let credentials = credentials.clone();
                     let clock = Arc::new(now);
-                    let (name, endpoint) = (region.name.as_str(), Some(endpoint.as_str()));
+                    let name = region.name.as_str();
+                    let endpoint = Some(endpoint.as_str());
                     Kms::open(name, endpoint, environment, credentials, clock)
                 };
                 let client = open().map_err(|error| fail(error.to_string()))?;

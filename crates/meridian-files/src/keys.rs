@@ -210,7 +210,8 @@ mod tests {
     #[test]
     fn a_multi_region_key_is_itself_in_every_region() {
         let arn = |region: &str, id: &str| format!("arn:aws:kms:{region}:000000000000:key/{id}");
-        let (us, eu) = (arn("us-east-1", "mrk-1"), arn("eu-west-1", "mrk-1"));
+        let us = arn("us-east-1", "mrk-1");
+        let eu = arn("eu-west-1", "mrk-1");
         let other = arn("eu-west-1", "mrk-2");
         let allowed = [eu.clone(), other, us.clone()];
         assert_eq!(candidates(&us, Some(&allowed)), [eu.as_str(), us.as_str()]);

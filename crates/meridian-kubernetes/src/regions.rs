@@ -139,7 +139,8 @@ fn parse(arn: &str) -> Option<Arn<'_>> {
     let ("arn", _, "kms") = (fields.next()?, fields.next()?, fields.next()?) else {
         return None;
     };
-    let (region, account) = (fields.next()?, fields.next()?);
+    let region = fields.next()?;
+    let account = fields.next()?;
     let key = fields.next()?.strip_prefix("key/")?;
     let is_whole = fields.next().is_none() && !key.is_empty() && !region.is_empty();
     is_whole.then_some(Arn {

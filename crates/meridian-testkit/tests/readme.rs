@@ -33,7 +33,8 @@ async fn a_ciphertext_outlives_its_region() -> Result<(), Box<dyn std::error::Er
 
 #[test]
 fn this_is_the_example() {
-    let (readme, this) = (include_str!("../README.md"), include_str!("readme.rs"));
+    let readme = include_str!("../README.md");
+    let this = include_str!("readme.rs");
     let example = readme
         .split("```rust\n")
         .nth(1)

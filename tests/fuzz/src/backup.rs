@@ -43,7 +43,8 @@ fn run(input: &[u8]) {
     let Ok(sealed) = SealedBackup::read(input) else {
         return;
     };
-    let (about, id) = (sealed.header().about.clone(), sealed.id());
+    let about = sealed.header().about.clone();
+    let id = sealed.id();
     let Ok(mut opened) = sealed.open(recipient()) else {
         return;
     };

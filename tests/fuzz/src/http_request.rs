@@ -92,7 +92,8 @@ fn seeds() -> Vec<(&'static str, Vec<u8>)> {
             .body(Bytes::from_static(b"{}"))
             .expect("a request")
     };
-    let (mut signed, mut presigned) = (bare(), bare());
+    let mut signed = bare();
+    let mut presigned = bare();
     sign_request(&mut signed, ID, "another secret", &context()).expect("it has a host");
     presign_request(
         &mut presigned,

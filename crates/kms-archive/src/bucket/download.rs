@@ -49,7 +49,8 @@ async fn receive(
     to: &mpsc::Sender<io::Result<Bytes>>,
 ) -> io::Result<()> {
     let mut body = answer.into_body();
-    let (mut taken_bytes, mut breaks) = (0, 0);
+    let mut taken_bytes = 0;
+    let mut breaks = 0;
     loop {
         let broke = match timeout(SILENCE, body.frame()).await {
             Ok(None) => return Ok(()),

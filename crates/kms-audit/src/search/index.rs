@@ -288,7 +288,8 @@ impl Index {
 
     fn postings(&self, wanted: u64) -> io::Result<Vec<u32>> {
         let terms_at = HEAD_BYTES + self.head.records * RECORD_BYTES;
-        let (mut low, mut high) = (0, self.head.terms);
+        let mut low = 0;
+        let mut high = self.head.terms;
         while low < high {
             let middle = low + (high - low) / 2;
             let term = self

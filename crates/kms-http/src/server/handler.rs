@@ -164,7 +164,8 @@ async fn api<B: Body<Data = Bytes> + Unpin>(
         Ok(Admitted::Kms(admission, call)) => answer(admission, *call).await,
         Ok(Admitted::Query(admission, call)) => Box::pin(answer_query(admission, *call)).await,
         Ok(Admitted::WebIdentity(admission, call)) => {
-            let (action, id) = (call.action, call.origin.request_id);
+            let action = call.action;
+            let id = call.origin.request_id;
             query_answer(Api::Sts, action, id, admission.web_identity(*call).await)
         }
         Err(refusal) => Box::pin(refuse(context, origin, &head, *refusal)).await,

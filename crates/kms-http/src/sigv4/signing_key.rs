@@ -88,7 +88,8 @@ mod tests {
             let key = cache.key("AK", secret, &scope("us-east-1"), AT).unwrap();
             key.sign("x")
         };
-        let (old, new) = (secret("old"), secret("new"));
+        let old = secret("old");
+        let new = secret("new");
         let signed = sign(&old);
         assert_ne!(sign(&new), signed);
         assert_eq!(sign(&old), signed);

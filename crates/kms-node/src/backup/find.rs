@@ -83,7 +83,8 @@ struct Source<'a> {
 impl Source<'_> {
     async fn newest(&self, region: &Region) -> Result<Recovered, RestoreError> {
         let own = |name: &&BackupName| name.is_whole() && name.region() == region;
-        let (mut left_out, mut first_error) = (Vec::new(), None);
+        let mut left_out = Vec::new();
+        let mut first_error = None;
         for name in self.names.iter().rev().filter(own) {
             match self.state(name).await {
                 Ok(mut recovered) => {
@@ -181,7 +182,8 @@ impl Source<'_> {
         let with = self.with.clone();
         let opened = blocking(move || {
             let sealed = SealedBackup::read(input)?;
-            let (id, base) = (sealed.id(), sealed.base().copied());
+            let id = sealed.id();
+            let base = sealed.base().copied();
             let mut reader = sealed.open(&with)?;
             let content = read(&mut reader)?;
             Ok(Opened {

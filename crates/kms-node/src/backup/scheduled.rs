@@ -235,7 +235,8 @@ impl ScheduledBackups {
         let about = about(&applied).ok_or(NoBackup::NotBootstrapped)?;
         let name = BackupName::whole(about.region, about.region_time, about.log_index);
         let whole = self.keep(name.clone(), applied, None).await?;
-        let (bytes, place) = (whole.bytes, self.plan.watch.place());
+        let bytes = whole.bytes;
+        let place = self.plan.watch.place();
         tracing::info!(%name, bytes, place, "backup made, and read back");
         series.chain = Some(Written {
             chain: Chain::begin(whole),

@@ -94,7 +94,8 @@ impl Site {
         let peer = Peer::default();
         let applied = Arc::new(Applied::alone(1, peer, self.index, self.state.clone()));
         let about = about(&applied).unwrap();
-        let (at, index) = (about.region_time, about.log_index);
+        let at = about.region_time;
+        let index = about.log_index;
         let name = match whole {
             Some(whole) => whole.changes(at, index),
             None => BackupName::whole(about.region.clone(), at, index),

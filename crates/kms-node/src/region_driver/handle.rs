@@ -99,7 +99,8 @@ impl DriverCommand {
                 order,
                 ..
             } => {
-                let (scope, force) = (scope.clone(), *force);
+                let scope = scope.clone();
+                let force = *force;
                 (order.clone(), OrderedAction::Promote { scope, force })
             }
             Self::Evict {
@@ -108,7 +109,8 @@ impl DriverCommand {
                 order,
                 ..
             } => {
-                let (region, scope) = (region.clone(), scope.clone());
+                let region = region.clone();
+                let scope = scope.clone();
                 (order.clone(), OrderedAction::Evict { region, scope })
             }
             Self::ChangeDirectory {

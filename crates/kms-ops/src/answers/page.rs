@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn a_marker_of_another_list_or_region_is_refused() {
-        let (own, foreign) = (ring(1), ring(2));
+        let own = ring(1);
+        let foreign = ring(2);
         let keys = list(Operation::ListKeys, "a", &own);
         let page = keys.page(0..3, 2, |n| n.to_string()).unwrap();
         let marker = page.next_marker.as_deref();

@@ -172,10 +172,8 @@ pub fn access_key_renewals(
         return Vec::new();
     }
     let is_configured = |id: &str| configured.iter().any(|known| known.id == id);
-    let (first_secret, first_key) = (
-        IdentityKey::AccessKeySecret(String::new()),
-        IdentityKey::AccessKey(String::new()),
-    );
+    let first_secret = IdentityKey::AccessKeySecret(String::new());
+    let first_key = IdentityKey::AccessKey(String::new());
     let sealed_before = view.identity().from(&first_secret);
     let sealed_before = sealed_before.filter_map(|record| match record {
         IdentityRecord::AccessKeySecret(secret) if !is_configured(&secret.id) => {

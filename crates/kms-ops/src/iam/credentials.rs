@@ -39,7 +39,8 @@ pub fn open_session_token(view: &State, env: &Env<'_>, token: &str) -> Option<Op
     let token = SessionToken::parse(&bytes)?;
     let maker = token.issuer();
     let key = &view.directory()?.voters.get(maker)?.verifying_key;
-    let (deployment, region) = (view.deployment()?, view.region()?);
+    let deployment = view.deployment()?;
+    let region = view.region()?;
     // A session lasts for hours, and this Region may have got another key since.
     let signing = env.keyring.signing_keys();
     let (content, keys) = signing.iter().find_map(|signing| {

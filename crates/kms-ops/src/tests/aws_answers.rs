@@ -157,8 +157,10 @@ fn a_replica_that_is_parked_or_leaving_is_no_next_primary() {
 /// Whatever key the request names.
 #[test]
 fn a_blob_of_another_region_is_not_seen() {
-    let (mut here, mut there) = (Fixture::new(), Fixture::in_region("eu-west-1"));
-    let (own, foreign) = (here.single(), there.single());
+    let mut here = Fixture::new();
+    let mut there = Fixture::in_region("eu-west-1");
+    let own = here.single();
+    let foreign = there.single();
     let blob = sealed(&mut there, &foreign.key_id);
     for key in [
         None,

@@ -11,7 +11,9 @@ use crate::{Response, cryptography::material, rewrap_batch};
 
 /// Goes through all keys; how many batches there were, and how many materials did not open.
 fn rewrap_all(f: &mut Fixture) -> (usize, u64) {
-    let (mut batches, mut unopened, mut after) = (0, 0, None);
+    let mut batches = 0;
+    let mut unopened = 0;
+    let mut after = None;
     loop {
         let (mut env, view) = f.env();
         let batch = rewrap_batch(view, &mut env, 1, after);

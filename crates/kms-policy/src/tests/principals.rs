@@ -310,11 +310,9 @@ fn not_principal_spares_only_who_is_named_in_full() {
     };
     let job = Caller::bare(session(OWN, "Ledger", "job"));
     let denied = Verdict::ExplicitDeny(PolicySource::Resource);
-    let (root, role, session) = (
-        r#""111122223333""#,
-        r#""arn:aws:iam::111122223333:role/apps/Ledger""#,
-        r#""arn:aws:sts::111122223333:assumed-role/Ledger/job""#,
-    );
+    let root = r#""111122223333""#;
+    let role = r#""arn:aws:iam::111122223333:role/apps/Ledger""#;
+    let session = r#""arn:aws:sts::111122223333:assumed-role/Ledger/job""#;
     assert_eq!(verdict(&deny(root), &job), denied);
     assert_eq!(verdict(&deny(&[root, role].join(",")), &job), denied);
     assert_eq!(verdict(&deny(&[role, session].join(",")), &job), denied);

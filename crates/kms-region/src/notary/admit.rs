@@ -148,7 +148,8 @@ impl Claim<'_> {
                 epochs.retain(|(key, epoch)| {
                     let may_lead = self.may_lead(key, epoch);
                     if !may_lead {
-                        let (key, epoch) = (*key, epoch.clone());
+                        let key = *key;
+                        let epoch = epoch.clone();
                         self.refused.push(Unproven::Leader { key, epoch });
                     }
                     may_lead

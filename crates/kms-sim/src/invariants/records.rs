@@ -47,7 +47,8 @@ impl Records {
                 }
                 if before.version > record.version {
                     let name = region_name(region);
-                    let (before, now) = (&before.version, &record.version);
+                    let before = &before.version;
+                    let now = &record.version;
                     return broken(
                         "C6",
                         format!("{name} went back from {before} to {now} of {key}"),
@@ -121,7 +122,8 @@ impl Records {
         for (lower, higher) in pairs.into_iter().flatten() {
             if !higher.is_destroyed() && !invariants::keeps_materials(lower, higher) {
                 let key = record.key;
-                let (lower, higher) = (&lower.version, &higher.version);
+                let lower = &lower.version;
+                let higher = &higher.version;
                 return broken(
                     "C3",
                     format!("record {higher} of {key} drops a material of {lower}"),

@@ -28,7 +28,8 @@ impl Run {
         let cut = links(&nodes, |a, b| {
             between(a.region, b.region) || between(b.region, a.region)
         });
-        let (one, other) = (region_name(one), region_name(other));
+        let one = region_name(one);
+        let other = region_name(other);
         self.note(format_args!("{one} and {other} do not reach each other"));
         let net = &self.deployment.net;
         net.change_rules(|rules| rules.cut.extend(cut.iter().copied()));

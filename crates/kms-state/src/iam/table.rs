@@ -418,7 +418,8 @@ impl StoredTable for Identity {
                 .map(|copy| (copy.part, copy.clone()))
                 .collect()
         };
-        let (before, now) = (by_part(&earlier.incoming), by_part(&self.incoming));
+        let before = by_part(&earlier.incoming);
+        let now = by_part(&self.incoming);
         let incoming: Vec<Change> =
             changes_between(&before, &now, |part| incoming_key(*part)).collect();
         let has_moved = self.position != earlier.position;

@@ -87,7 +87,8 @@ mod tests {
 
     fn verifies(dir: &Path, name: &str) -> bool {
         let der = |file| CertificateDer::from_pem_file(dir.join(file)).unwrap();
-        let (root, leaf) = (der("api-ca.pem"), der("api.pem"));
+        let root = der("api-ca.pem");
+        let leaf = der("api.pem");
         let anchors = [webpki::anchor_from_trusted_cert(&root).unwrap()];
         let parsed = webpki::EndEntityCert::try_from(&leaf).unwrap();
         let algorithms = rustls::crypto::aws_lc_rs::default_provider()

@@ -307,7 +307,8 @@ fn one_grant(grant: &Grant, region: &Region, id: &str) -> Markup {
 }
 
 fn names(key: &Key, place: &Place, details: &Details) -> Markup {
-    let (region, id) = (&details.region, &key.id);
+    let region = &details.region;
+    let id = &key.id;
     html! {
         section #names {
             h2 { "What it is called" small { "in " (region) } }

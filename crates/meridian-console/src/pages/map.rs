@@ -293,7 +293,8 @@ fn pulse(cell: Option<&Cell>, beat: u64) -> Markup {
 
 /// A stroke for each try: as high as it took long, or the whole height when it failed.
 fn strokes(cell: &Cell, beat: u64) -> (String, String) {
-    let (mut opened, mut failed) = (String::new(), String::new());
+    let mut opened = String::new();
+    let mut failed = String::new();
     for (number, outcome) in &cell.outcomes {
         let x = 2 * (SHOWN + number).saturating_sub(beat) - 1;
         let _ = match outcome {

@@ -136,7 +136,8 @@ pub(crate) fn report() -> Report {
 /// Every element that is opened is closed, in order; the answer is the elements that occur.
 fn elements(page: &str) -> Vec<String> {
     const VOID: [&str; 1] = ["meta"];
-    let (mut open, mut all): (Vec<String>, Vec<String>) = (Vec::new(), Vec::new());
+    let mut open: Vec<String> = Vec::new();
+    let mut all: Vec<String> = Vec::new();
     for tag in page.split('<').skip(1).filter(|tag| !tag.starts_with('!')) {
         let inside = tag.split('>').next().unwrap();
         let name: String = inside

@@ -24,7 +24,8 @@ pub(super) struct Received<P> {
 impl<P: FnMut(u64)> Received<P> {
     /// Waits for the header.
     pub(super) async fn begin(mut parts: BackupParts, progress: P) -> Result<Self, Failure> {
-        let (mut begun, mut has_ended) = (Vec::new(), false);
+        let mut begun = Vec::new();
+        let mut has_ended = false;
         let about = loop {
             match SealedBackup::read(&*begun) {
                 Ok(sealed) => break sealed.header().about.clone(),

@@ -196,7 +196,8 @@ async fn k4_a_removed_region_is_heard_once_a_second_and_a_stranger_never() {
         let nodes = BTreeMap::from([(cluster.region.clone(), vec![node.peer.cluster.clone()])]);
         TonicRegionLink::new(nodes, &Dialer::direct(cluster.tls(&name(from), 1)))
     };
-    let (peer, stranger) = (link("eu-west-1"), link("eu-north-1"));
+    let peer = link("eu-west-1");
+    let stranger = link("eu-north-1");
     for _ in 0..5 {
         peer.send(&cluster.region, vec![1]).await.unwrap();
     }

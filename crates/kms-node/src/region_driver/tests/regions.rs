@@ -128,7 +128,8 @@ async fn promotion_and_eviction_answer_with_a_result_per_key() {
         matches!(results[&key], KeyResult::Promoted { .. }),
         "{results:?}"
     );
-    let (member, scope) = (region("a"), EvictScope::All);
+    let member = region("a");
+    let scope = EvictScope::All;
     let evict = OrderedAction::Evict {
         region: member.clone(),
         scope: scope.clone(),
@@ -177,7 +178,8 @@ async fn garbage_in_the_inbox_is_counted_and_harms_nothing() {
 #[tokio::test]
 async fn k2_a_region_tells_what_it_alone_holds_and_not_to_a_witness() {
     let world = Deployment::new(&ALL).start();
-    let (shared, alone) = (key_id(1), key_id(2));
+    let shared = key_id(1);
+    let alone = key_id(2);
     world.create_key("a", shared);
     world.create_key("a", alone);
     world.replicate("a", "b", shared);
@@ -202,7 +204,8 @@ async fn k2_a_region_tells_what_it_alone_holds_and_not_to_a_witness() {
 #[tokio::test]
 async fn k2_members_of_a_key_are_told_its_state_and_nobody_else() {
     let world = Deployment::new(&ALL).start();
-    let (shared, alone) = (key_id(1), key_id(2));
+    let shared = key_id(1);
+    let alone = key_id(2);
     world.create_key("a", shared);
     world.create_key("a", alone);
     world.replicate("a", "b", shared);
@@ -251,7 +254,8 @@ async fn k1_a_region_goes_on_with_another_signing_key_and_the_earlier_one_says_n
         region: region("a"),
         verifying_key: next.verifying(),
     };
-    let (force, losses) = (Force::Safe, Losses::Refused);
+    let force = Force::Safe;
+    let losses = Losses::Refused;
     let order = world.order(
         "a",
         OrderedAction::ChangeDirectory {

@@ -133,11 +133,9 @@ fn rule_13_a_message_proves_its_sender_and_is_taken_once() {
 #[test]
 fn rule_13_other_identities_are_refused() {
     let world = Deployment::new(&["a", "b", "w"]);
-    let (a, b, signing) = (
-        view(&world, "a"),
-        view(&world, "b"),
-        &world.site("a").signing.newest(),
-    );
+    let a = view(&world, "a");
+    let b = view(&world, "b");
+    let signing = &world.site("a").signing.newest();
     let counters = Counters::default();
     let read = |state: &View, signing: &SigningKey| {
         Reader::default()
@@ -236,7 +234,8 @@ fn case_17_a_removed_incarnation_is_recognised_and_refused() {
 #[test]
 fn messages_to_and_from_an_isolated_region_are_not_read() {
     let world = Deployment::new(&["a", "b", "w"]);
-    let (a, signing) = (view(&world, "a"), &world.site("a").signing.newest());
+    let a = view(&world, "a");
+    let signing = &world.site("a").signing.newest();
     let counters = Counters::default();
     for (isolated, accepted) in [("a", false), ("w", true), ("b", false)] {
         let set = |isolated_now| Command::SetIsolation {
@@ -254,11 +253,9 @@ fn messages_to_and_from_an_isolated_region_are_not_read() {
 #[test]
 fn a5_a_new_leader_is_accepted_once_it_shows_the_position_that_is_remembered() {
     let world = Deployment::new(&["a", "b", "w"]);
-    let (a, log, signing) = (
-        view(&world, "a"),
-        &world.site("b").log,
-        &world.site("a").signing.newest(),
-    );
+    let a = view(&world, "a");
+    let log = &world.site("b").log;
+    let signing = &world.site("a").signing.newest();
     let counters = Counters::default();
     let first = Sender {
         signing,
@@ -396,7 +393,8 @@ fn a5_a_region_that_was_set_back_is_told_so_by_whoever_remembers_more() {
 #[test]
 fn k1_a_replaced_key_brings_an_answer_about_the_directory_and_nothing_else() {
     let world = Deployment::new(&["a", "b", "w"]);
-    let (a, b) = (view(&world, "a"), view(&world, "b"));
+    let a = view(&world, "a");
+    let b = view(&world, "b");
     let stolen = world.site("a").signing.newest();
     let next = fresh_signing_key();
     let change = DirectoryChange::Rekey {

@@ -49,7 +49,8 @@ pub(super) fn prove(args: &ProveArgs) -> Result<(), Failure> {
         let proof = known.remembered.prove(&record);
         let proof = proof.ok_or_else(|| Failure::NotRemembered(args.event.clone()))?;
         let to = |end: &str| args.out.join(format!("{}.{end}", args.event));
-        let (record_file, proof_file) = (to("json"), to("tlog-proof"));
+        let record_file = to("json");
+        let proof_file = to("tlog-proof");
         fs::write(&record_file, record)?;
         fs::write(&proof_file, proof.to_string())?;
         let answer = json!({ "record": record_file, "proof": proof_file });
