@@ -75,7 +75,8 @@ impl fmt::Display for Location {
 }
 
 impl Location {
-    /// Where the backup lies that this names, and its name there; no name for a folder, or a prefix.
+    /// Where the backup lies that this names, and its name there; no name for a folder, or a
+    /// prefix.
     pub fn of_backup(self) -> (Self, Option<String>) {
         match self {
             Self::Folder(path) if path.is_dir() => (Self::Folder(path), None),

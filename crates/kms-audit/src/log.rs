@@ -151,8 +151,8 @@ impl AuditLog {
         };
         let queue = self.0.queue.as_ref().ok_or(AuditError::Closed)?;
         queue.send(entry).await.map_err(|_| self.gone())?;
-        // A writer that is at work looks at the queue before it rests. Of the two, the fences let at
-        // least one see what the other has done.
+        // A writer that is at work looks at the queue before it rests. Of the two, the fences let
+        // at least one see what the other has done.
         fence(Ordering::SeqCst);
         let shared = &self.0.shared;
         if shared.is_resting.load(Ordering::Relaxed) {

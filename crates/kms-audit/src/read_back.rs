@@ -82,8 +82,8 @@ impl LogText {
 }
 
 impl RememberedLog {
-    /// Reads one log of a directory of remembered ones. What a gap separates from the newest is left
-    /// out. Refuses what is not what was signed.
+    /// Reads one log of a directory of remembered ones. What a gap separates from the newest is
+    /// left out. Refuses what is not what was signed.
     pub fn read(directory: &Path) -> io::Result<Self> {
         let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
         let note = fs::read_to_string(directory.join(CHECKPOINT))?;

@@ -54,8 +54,9 @@ struct Known {
 }
 
 /// `found` has a hash for each record that was read, in this order; `remembered` those of the log
-/// from its record `first` on. The oldest may be missing, as far as the node says that it has deleted
-/// them: `deleted_until`. One that is missing behind a record that is there did not go by its age.
+/// from its record `first` on. The oldest may be missing, as far as the node says that it has
+/// deleted them: `deleted_until`. One that is missing behind a record that is there did not go by
+/// its age.
 pub fn verify(found: &[Hash], remembered: &[Hash], first: u64, deleted_until: u64) -> Verdict {
     let read: HashSet<&Hash> = found.iter().collect();
     let deleted = remembered.iter().zip(first..deleted_until);

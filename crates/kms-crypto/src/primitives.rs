@@ -1,5 +1,5 @@
-//! AES-256-GCM, SHA-256, HMAC and HKDF for our own formats, from RustCrypto. With the feature `fips`
-//! `primitives_fips.rs` takes the place of this file; the bytes are the same.
+//! AES-256-GCM, SHA-256, HMAC and HKDF for our own formats, from RustCrypto. With the feature
+//! `fips` `primitives_fips.rs` takes the place of this file; the bytes are the same.
 
 use aes_gcm::{Aes256Gcm, Key, Nonce, aead::AeadInOut};
 use hkdf::Hkdf;

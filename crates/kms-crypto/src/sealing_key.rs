@@ -133,8 +133,8 @@ impl SealingKey {
         Ok(shares.into_iter().map(Zeroizing::new).collect())
     }
 
-    /// The key that shares stand for. Too few, or such of another key, give another key, which opens
-    /// nothing.
+    /// The key that shares stand for. Too few, or such of another key, give another key, which
+    /// opens nothing.
     pub fn combine(shares: &[Share]) -> Result<Self, CryptoError> {
         let failed = || CryptoError::InvalidWrappedKey;
         // The library takes plain vectors; it wipes none, so these are wiped here.

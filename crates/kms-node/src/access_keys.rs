@@ -79,8 +79,8 @@ impl AccessKeys {
             let state = self.group.applied().state.clone();
             let situation = Situation::of(&state);
             let has_work = situation.is_home && settled.as_ref() != Some(&situation);
-            // Before its first tick a Region would seal for days of 1970, and the others would refuse
-            // every call until they hear of the next sealing.
+            // Before its first tick a Region would seal for days of 1970, and the others would
+            // refuse every call until they hear of the next sealing.
             let knows_the_day = situation.today > 0;
             if !has_work || !knows_the_day || !self.group.is_leader() {
                 continue;
@@ -96,7 +96,8 @@ impl AccessKeys {
         }
     }
 
-    /// A local cluster has its recovery key from the beginning, so that its drills need no operator.
+    /// A local cluster has its recovery key from the beginning, so that its drills need no
+    /// operator.
     async fn name_recovery_key(&self, state: &State) {
         if let Some(key) = &self.recovery
             && state.identity().recovery_key().is_none()

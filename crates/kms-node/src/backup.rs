@@ -1,6 +1,6 @@
 //! What a backup of a Region is made of (docs/adr/0035-backups.md): one applied state, or what has
-//! changed since another backup; the Region's domain keys; and the key of the backup for whoever may
-//! open it.
+//! changed since another backup; the Region's domain keys; and the key of the backup for whoever
+//! may open it.
 //!
 //! Deliberately absent: the form of the file (kms-backup), where it is kept (kms-archive), and what
 //! a Region does with one that it gets (`restore.rs`).

@@ -119,7 +119,8 @@ impl Certificates {
                 Ok(Ok(Renewed::Unchanged)) | Err(_) => None,
                 Ok(Err(error)) => Some(error.to_string()),
             };
-            // Once for each reason; also between the writing of the certificate and that of its key.
+            // Once for each reason; also between the writing of the certificate and that of its
+            // key.
             if error != refused
                 && let Some(error) = &error
             {
@@ -172,8 +173,8 @@ impl Certificates {
     }
 }
 
-/// Renews a node's certificate for the key that it has, if its Region has an issuer and less is left
-/// than is announced. Before the node listens as well: one that was off for long comes back.
+/// Renews a node's certificate for the key that it has, if its Region has an issuer and less is
+/// left than is announced. Before the node listens as well: one that was off for long comes back.
 pub(crate) fn renew_own(region: &Region, files: &TlsFiles, now: Timestamp) -> Result<(), PkiError> {
     let Some(issuer) = &files.issuer else {
         return Ok(());

@@ -94,8 +94,8 @@ pub struct NodeConfig {
     pub xks_endpoints: Vec<XksEndpointConfig>,
     /// This node as the external key store of another KMS.
     pub xks_proxy: Option<XksProxyConfig>,
-    /// Proxies in front of the API that are believed when they say who their client is, as addresses
-    /// or networks.
+    /// Proxies in front of the API that are believed when they say who their client is, as
+    /// addresses or networks.
     #[serde(default)]
     pub trusted_proxies: Vec<Network>,
     /// The Region where identity records begin; the first data Region of the voter list when
@@ -117,8 +117,8 @@ pub struct NodeConfig {
     /// Present exactly on a node of a cluster for development and tests, all of whose addresses are
     /// loopback.
     pub local: Option<LocalConfig>,
-    /// How much of the audit log to keep, in MiB: the oldest full files go first. Everything is kept
-    /// without it, and 1024 by nodes of a local cluster.
+    /// How much of the audit log to keep, in MiB: the oldest full files go first. Everything is
+    /// kept without it, and 1024 by nodes of a local cluster.
     #[serde(default)]
     pub audit_keep_mib: Option<u64>,
     /// For how many days at most to keep a full file of the audit log, counted from its newest
@@ -147,8 +147,8 @@ pub struct NodeConfig {
     /// seconds.
     #[serde(default = "default_usage_interval")]
     pub usage_interval_s: u64,
-    /// False where the machine can be stopped together with its clocks, as some hypervisors do: then
-    /// a majority confirms every call (docs/adr/0057-serving-leases.md).
+    /// False where the machine can be stopped together with its clocks, as some hypervisors do:
+    /// then a majority confirms every call (docs/adr/0057-serving-leases.md).
     #[serde(default = "default_serving_leases")]
     pub serving_leases: bool,
 }
@@ -180,12 +180,12 @@ pub struct LocalConfig {
     /// promotes without an operator who keeps it (docs/adr/0033).
     #[serde(default)]
     pub recovery_key: Option<PathBuf>,
-    /// The secret of every access key id that is the number of an account, whose root calls with it,
-    /// or the name of a service of AWS. A test calls as whoever it likes, as in LocalStack.
+    /// The secret of every access key id that is the number of an account, whose root calls with
+    /// it, or the name of a service of AWS. A test calls as whoever it likes, as in LocalStack.
     #[serde(default)]
     pub well_known_secret: Option<Zeroizing<String>>,
-    /// The newest feature level that this node says it knows, for rehearsing an upgrade to a release
-    /// that does not exist yet (docs/adr/0040).
+    /// The newest feature level that this node says it knows, for rehearsing an upgrade to a
+    /// release that does not exist yet (docs/adr/0040).
     #[serde(default)]
     pub knows_level: Option<u32>,
     /// Makes this the twin of an account at AWS, with the condition keys that every call has there

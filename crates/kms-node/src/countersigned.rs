@@ -1,6 +1,6 @@
-//! G2: audit records cannot be taken back. Each node hands the hashes of its new records to a node of
-//! every other Region, which remembers them and countersigns how far the log has come. Who rewrites
-//! a log, its tree and its signatures has not been there.
+//! G2: audit records cannot be taken back. Each node hands the hashes of its new records to a node
+//! of every other Region, which remembers them and countersigns how far the log has come. Who
+//! rewrites a log, its tree and its signatures has not been there.
 
 use futures::future::join_all;
 use kms_audit::{AuditLog, Growth, Memory, MemoryError};

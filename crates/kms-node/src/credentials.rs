@@ -136,8 +136,8 @@ impl StateCredentials {
         })
     }
 
-    /// In a twin, whose users have no access keys and whose roles trust what is not here, each calls
-    /// with its `aws:userid`: `AIDA...`, `AROA...` or `AROA...:SESSION`.
+    /// In a twin, whose users have no access keys and whose roles trust what is not here, each
+    /// calls with its `aws:userid`: `AIDA...`, `AROA...` or `AROA...:SESSION`.
     fn of_twin(&self, id: &str) -> Option<Credential> {
         self.settings.twin.as_ref()?;
         let (unique_id, session) = id.split_once(':').unwrap_or((id, "session"));

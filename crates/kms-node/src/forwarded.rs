@@ -1,5 +1,6 @@
 //! The audit log as other nodes have to do with it: changes that they hand to this one are in it
-//! before they are proposed (G3, docs/adr/0032-membership-is-access.md), and records are found in it.
+//! before they are proposed (G3, docs/adr/0032-membership-is-access.md), and records are found in
+//! it.
 //!
 //! The node that verified a call records it as well, with everything that CloudTrail has. This
 //! record is of what arrived: a member whose files were stolen writes no record of its own.

@@ -1,6 +1,6 @@
-//! This node's way to custom key stores (docs/adr/0051). A call that needs one is decided on a thread
-//! that may wait, and each cluster and proxy has a number of such threads: one that hangs holds up
-//! its own calls and no others.
+//! This node's way to custom key stores (docs/adr/0051). A call that needs one is decided on a
+//! thread that may wait, and each cluster and proxy has a number of such threads: one that hangs
+//! holds up its own calls and no others.
 
 mod clusters;
 mod for_call;

@@ -2,10 +2,10 @@
 //!
 //! A node serves once its Region's calendar has moved since it started: before that it could
 //! neither date a signature nor know that a leader reaches it. It stops when it shuts down, its
-//! audit log fails (failure case 28), it leads without a quorum, or it follows a leader that it does not hear: cut
-//! off from the others, it could neither read nor write, and would not know that another leads. It
-//! pauses while its disk is nearly full, or its root key is sealed. It stops for good when it, or its Region, was removed or
-//! went back to an earlier state (invariant A5).
+//! audit log fails (failure case 28), it leads without a quorum, or it follows a leader that it
+//! does not hear: cut off from the others, it could neither read nor write, and would not know that
+//! another leads. It pauses while its disk is nearly full, or its root key is sealed. It stops for
+//! good when it, or its Region, was removed or went back to an earlier state (invariant A5).
 
 use kms_state::State;
 use kms_types::{Timestamp, limits::MOST_CLOCK_STEP_MS};
@@ -53,7 +53,8 @@ impl Readiness {
         self.space.is_low()
     }
 
-    /// Waits until the Region's calendar has moved since this node started, as long as a call waits.
+    /// Waits until the Region's calendar has moved since this node started, as long as a call
+    /// waits.
     pub(crate) async fn until_moved(&self) {
         let mut applied = self.group.watch_applied();
         let moved = applied.wait_for(|applied| self.has_moved(&applied.state));

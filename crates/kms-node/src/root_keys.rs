@@ -1,6 +1,6 @@
 //! The root keys and signing keys in this node's files (docs/adr/0038-the-root-of-trust.md). An
-//! operator puts a new one in front of the earlier ones; the node takes it up without a restart, and
-//! wraps the Region's domain keys for a root key. Files are written by operators alone.
+//! operator puts a new one in front of the earlier ones; the node takes it up without a restart,
+//! and wraps the Region's domain keys for a root key. Files are written by operators alone.
 
 use kms_crypto::RootKey;
 use kms_ops::KeyRing;
@@ -100,7 +100,8 @@ impl KeyFiles {
         Ok(())
     }
 
-    /// True while nobody but who has the nodes' files could open the Region, as far as is known here.
+    /// True while nobody but who has the nodes' files could open the Region, as far as is known
+    /// here.
     fn is_clear(&self) -> bool {
         self.file()
             .is_some_and(|file| file.is_sealed().is_ok_and(|is_sealed| !is_sealed))

@@ -1,5 +1,5 @@
-//! A root key file that PKCS#11 tokens open (docs/adr/0050): sealing it for them, and opening it, by
-//! an operator's command. A running node does the latter in `root_tokens/watch.rs`.
+//! A root key file that PKCS#11 tokens open (docs/adr/0050): sealing it for them, and opening it,
+//! by an operator's command. A running node does the latter in `root_tokens/watch.rs`.
 
 mod watch;
 
@@ -14,8 +14,8 @@ use crate::{config::RootTokenConfig, entropy::OsEntropy};
 
 const AAD: &[u8] = b"meridian/v1/root-key-token";
 
-/// Makes a new key in the token, and a secret under it: one recipient of a sealed file. Earlier keys
-/// stay there, for the files that were sealed before.
+/// Makes a new key in the token, and a secret under it: one recipient of a sealed file. Earlier
+/// keys stay there, for the files that were sealed before.
 pub async fn new_recipient(
     config: &RootTokenConfig,
 ) -> Result<(Zeroizing<Vec<u8>>, TokenSecret), RootKeyError> {

@@ -51,8 +51,8 @@ impl SigningKeys {
         self.all().iter().map(|key| key.verifying()).collect()
     }
 
-    /// The key that the other Regions know this one by: the directory says which. They change it all
-    /// at once, and so does this Region, at the same entry on every node.
+    /// The key that the other Regions know this one by: the directory says which. They change it
+    /// all at once, and so does this Region, at the same entry on every node.
     pub(crate) fn of(&self, state: &State) -> Arc<SigningKey> {
         let known = known_key(state);
         let mut keys = self.all().into_iter();

@@ -1,8 +1,8 @@
 //! Tokens of OpenID Connect providers: which issuers this node believes, and by which keys
 //! [OIDC:core] [RFC7519].
 //!
-//! The keys come from a file or a host that the configuration names. What a token says of its issuer
-//! chooses among those, and never makes the node ask anybody.
+//! The keys come from a file or a host that the configuration names. What a token says of its
+//! issuer chooses among those, and never makes the node ask anybody.
 
 use futures::future::join_all;
 use http::{Method, Request, header};

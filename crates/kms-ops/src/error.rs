@@ -276,7 +276,8 @@ pub enum Error {
         fault: ImportFault,
     },
     /// KMSInvalidStateException
-    /// `New key material (id: <id>) cannot be imported into KMS key <arn>, because another key material (id: <id>) is pending rotation.`
+    /// `New key material (id: <id>) cannot be imported into KMS key <arn>, because another key
+    /// material (id: <id>) is pending rotation.`
     #[error(
         "material `{pending}` of key `{arn}` is pending rotation, `{material}` cannot come yet"
     )]
@@ -348,7 +349,8 @@ pub enum Denial {
     Implicit(PolicySource),
     /// A statement denies, for example `with an explicit deny in a resource-based policy`.
     Explicit(PolicySource),
-    /// `on this resource because the resource does not exist in this Region, no resource-based policies allow access, or a resource-based policy explicitly denies access`.
+    /// `on this resource because the resource does not exist in this Region, no resource-based
+    /// policies allow access, or a resource-based policy explicitly denies access`.
     NotVisible,
     /// `because its policies take too many steps to evaluate`.
     Undecided,
@@ -433,7 +435,8 @@ pub enum Quota {
     /// Custom key stores: none is allowed while a node could go back to a release without them.
     #[error("no custom key store is allowed at this feature level")]
     KeyStoresBeforeUpgrade,
-    /// `The on-demand rotations limit has been reached for the given keyId. No more on-demand rotations can be performed for this key: <arn>`.
+    /// `The on-demand rotations limit has been reached for the given keyId. No more on-demand
+    /// rotations can be performed for this key: <arn>`.
     #[error("key `{arn}` has used all its on-demand rotations")]
     OnDemandRotations {
         /// The key.

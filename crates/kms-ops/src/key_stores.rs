@@ -123,8 +123,8 @@ pub fn open_secret(keyring: &dyn KeyRing, store: &KeyStore) -> Option<Zeroizing<
     domain.open_access_secret(&store.id, &store.secret)
 }
 
-/// What the leader proposes by itself: the end of DISCONNECTING, and secrets under the newest domain
-/// key.
+/// What the leader proposes by itself: the end of DISCONNECTING, and secrets under the newest
+/// domain key.
 pub(crate) fn due(view: &State, env: &mut Env<'_>) -> Vec<Command> {
     let next = view.key_stores().filter_map(|store| match store.state {
         ConnectionState::Disconnecting => Some(store.entering(ConnectionState::Disconnected)),

@@ -15,8 +15,8 @@ pub struct Settings {
     /// Whether this is a cluster for development and tests on one machine: calls may fix the id and
     /// the material of a new key, and the identity home checks IAM requests for any Region.
     pub is_local: bool,
-    /// Present in a local cluster that is the twin of an account at AWS, and takes what only AWS can
-    /// make: its ids, aliases and policies (docs/adr/0053). Holds what every call has there.
+    /// Present in a local cluster that is the twin of an account at AWS, and takes what only AWS
+    /// can make: its ids, aliases and policies (docs/adr/0053). Holds what every call has there.
     pub twin: Option<SuppliedConditions>,
 }
 

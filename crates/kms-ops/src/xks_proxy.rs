@@ -1,6 +1,6 @@
 //! Meridian as the external key store of another KMS [XKS] (docs/adr/0052): GetKeyMetadata, Encrypt
-//! and Decrypt of a proxy. Each is authorized as the call of our own API that it is like, so that key
-//! policies, grants and key states hold here as well.
+//! and Decrypt of a proxy. Each is authorized as the call of our own API that it is like, so that
+//! key policies, grants and key states hold here as well.
 
 use kms_crypto::xks::{XksCiphertext, XksKey};
 use kms_state::{MaterialStatus, State};

@@ -1,5 +1,5 @@
-//! PKCS#11 tokens [PKCS11], each behind a process of its own (docs/adr/0050): a vendor's library that
-//! hangs or crashes takes nothing with it, and never sees the memory of a node.
+//! PKCS#11 tokens [PKCS11], each behind a process of its own (docs/adr/0050): a vendor's library
+//! that hangs or crashes takes nothing with it, and never sees the memory of a node.
 //!
 //! ```text
 //!  Token ──frames over a socket pair──► `meridian pkcs11-module` ──cryptoki──► the vendor's library

@@ -1,5 +1,6 @@
 //! What a [`Token`](crate::Token) and its process say to each other: a length in four bytes, then
-//! the number of a request and the request or its reply. Both are one program, so there is no version.
+//! the number of a request and the request or its reply. Both are one program, so there is no
+//! version.
 
 use bincode::config::standard;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -73,7 +73,8 @@ fn read(mut socket: &UnixStream) -> io::Result<(u64, Request)> {
 
 struct Module {
     attached: OnceLock<(Pkcs11, Slot)>,
-    /// Never closed: a login is for all sessions of a process, and ends with the last [PKCS11 §5.6].
+    /// Never closed: a login is for all sessions of a process, and ends with the last
+    /// [PKCS11 §5.6].
     idle: Mutex<Vec<Keys>>,
 }
 

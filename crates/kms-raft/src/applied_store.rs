@@ -23,7 +23,8 @@ const RECORD_PREFIX: u8 = b'r';
 /// Many records are written in batches of so many: they are not in memory twice, and the pages that
 /// were read for a batch are still in sled's cache when it is written.
 const BATCH_RECORDS: usize = 1024;
-/// Changes up to this size are one batch all the same, so that a crash leaves a state to start from.
+/// Changes up to this size are one batch all the same, so that a crash leaves a state to start
+/// from.
 const ATOMIC_BYTES: usize = 32 << 20;
 /// What the smallest change counts as: sled keeps its page in memory until the batch ends.
 const LEAST_CHANGE_BYTES: usize = 1024;

@@ -1,6 +1,6 @@
 //! The feature level that a node's files need, in a file of its own that every release can read
-//! (docs/adr/0040-upgrades.md). An earlier release would take what it does not know for damaged, set
-//! it aside, and rebuild it from nothing: it reads this first, and touches no other file.
+//! (docs/adr/0040-upgrades.md). An earlier release would take what it does not know for damaged,
+//! set it aside, and rebuild it from nothing: it reads this first, and touches no other file.
 //!
 //! ```text
 //! <dir>/level      the number, in digits; absent for the first level

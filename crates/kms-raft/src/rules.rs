@@ -1,6 +1,6 @@
-//! The single steps and checks that durability and leases rest on. Each is a function of its own, so that the
-//! rule can be read by itself, and so that kms-sim can leave out one at a time and see that it
-//! notices.
+//! The single steps and checks that durability and leases rest on. Each is a function of its own,
+//! so that the rule can be read by itself, and so that kms-sim can leave out one at a time and see
+//! that it notices.
 
 use crate::disk::{Disk, DiskFile};
 use std::collections::BTreeMap;
@@ -80,8 +80,8 @@ pub(crate) fn lacks(acknowledged: u64, index: u64) -> bool {
     acknowledged < index
 }
 
-/// A new leader commits nothing for as long as a lease of its predecessors may last (B1). A majority
-/// confirmed each of those before it elected this one.
+/// A new leader commits nothing for as long as a lease of its predecessors may last (B1). A
+/// majority confirmed each of those before it elected this one.
 pub(crate) fn earlier_leases(end: Instant) -> Option<Instant> {
     Some(end)
 }

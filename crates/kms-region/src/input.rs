@@ -111,7 +111,7 @@ pub enum Force {
 pub enum Losses {
     /// Stop.
     Refused,
-    /// Go on. A removed Region's keys are lost with it, and given up; a renewed one leads them again,
-    /// as far as its backup and the other holders have them.
+    /// Go on. A removed Region's keys are lost with it, and given up; a renewed one leads them
+    /// again, as far as its backup and the other holders have them.
     Accepted,
 }

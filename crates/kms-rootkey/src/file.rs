@@ -80,8 +80,8 @@ impl FileProvider {
         })
     }
 
-    /// Seals the keys of the file for these recipients, and for no earlier ones. `keep` is given the
-    /// shares, for the people who keep them. Unless it succeeds, the file stays as it was.
+    /// Seals the keys of the file for these recipients, and for no earlier ones. `keep` is given
+    /// the shares, for the people who keep them. Unless it succeeds, the file stays as it was.
     pub fn seal<E: From<RootKeyError>>(
         &self,
         recipients: &Recipients,

@@ -515,8 +515,8 @@ pub enum Command {
     /// The next directory is in force, by the votes that this Region has counted for its own
     /// proposal.
     ConcludeDirectory(Box<ProposedDirectory>),
-    /// A node has got another root key, and opens the Region with it from now on. Earlier ones go on
-    /// opening it.
+    /// A node has got another root key, and opens the Region with it from now on. Earlier ones go
+    /// on opening it.
     EnrollRootKey {
         /// The node.
         node: NodeId,

@@ -211,8 +211,8 @@ impl Directory {
         self.before.contains(region) && self.renewed.as_ref() != Some(region)
     }
 
-    /// True when `regions` form a majority of the generation before. What a Region stood for then it
-    /// still does, also one that is renewed since.
+    /// True when `regions` form a majority of the generation before. What a Region stood for then
+    /// it still does, also one that is renewed since.
     pub fn is_majority_before<'a>(&self, regions: impl IntoIterator<Item = &'a Region>) -> bool {
         let voted = |region: &&Region| self.before.contains(*region);
         regions.into_iter().filter(voted).count() * 2 > self.before.len()

@@ -96,7 +96,8 @@ impl Key {
             match multi.members.get(region) {
                 // Rule 6: evicted, until ReplicateKey brings the key back.
                 None => return KeyState::Unavailable,
-                // A replica leaves Creating when its primary admits it: kms-region/src/replicate.rs.
+                // A replica leaves Creating when its primary admits it:
+                // kms-region/src/replicate.rs.
                 Some(Membership::Joining(_)) => return KeyState::Creating,
                 Some(Membership::Active) => {}
             }

@@ -87,7 +87,8 @@ impl Note {
         self.add(Role::Log, name, key, signature.bytes().to_vec());
     }
 
-    /// Adds the signature of a witness, which has seen the text at this time, in seconds since 1970.
+    /// Adds the signature of a witness, which has seen the text at this time, in seconds since
+    /// 1970.
     pub fn cosign(&mut self, name: &str, key: &SigningKey, seconds: u64) {
         let signature = key.sign_text(&witnessed(&self.text, seconds));
         let dated = [&seconds.to_be_bytes()[..], &signature.bytes()[..]].concat();

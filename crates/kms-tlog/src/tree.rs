@@ -100,8 +100,8 @@ impl Tree {
         self.before.size + self.leaves.len() as u64
     }
 
-    /// The hashes that lead from a leaf to the root of the tree of the first `size` leaves, from the
-    /// leaf upwards. None for a leaf that is not known.
+    /// The hashes that lead from a leaf to the root of the tree of the first `size` leaves, from
+    /// the leaf upwards. None for a leaf that is not known.
     pub fn path(&self, index: u64, size: u64) -> Option<Vec<Hash>> {
         let is_known = index >= self.before.size && index < size && size <= self.size();
         let mut path = Vec::new();
@@ -140,7 +140,8 @@ impl Tree {
         ))
     }
 
-    /// One of the complete subtrees before the known leaves. No other is on the way to a known leaf.
+    /// One of the complete subtrees before the known leaves. No other is on the way to a known
+    /// leaf.
     fn peak(&self, begin: u64, end: u64) -> Option<Hash> {
         let mut at = 0;
         for (bit, peak) in ones(self.before.size).zip(&self.before.peaks) {

@@ -1,4 +1,5 @@
-//! Doors for `tests/fuzz`: what nodes of a Region send to each other, from the bytes of a gRPC message.
+//! Doors for `tests/fuzz`: what nodes of a Region send to each other, from the bytes of a gRPC
+//! message.
 
 use prost::Message;
 

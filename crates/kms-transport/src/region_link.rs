@@ -123,8 +123,8 @@ impl TonicRegionLink {
         peer.ok_or_else(|| LinkError::UnknownRegion(region.clone()))
     }
 
-    /// Has a Region remember records of this node's audit log. Always the same of its nodes, so that
-    /// one has all of them.
+    /// Has a Region remember records of this node's audit log. Always the same of its nodes, so
+    /// that one has all of them.
     pub async fn remember(
         &self,
         to: &Region,

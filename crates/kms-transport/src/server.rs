@@ -209,8 +209,8 @@ fn note_failure(error: &io::Error, told: &mut Option<Instant>) {
         cause,
         Some(InvalidCertificate(Expired | ExpiredContext { .. }))
     );
-    // Somebody of the deployment, who would otherwise be missing without a reason. It tries again and
-    // again.
+    // Somebody of the deployment, who would otherwise be missing without a reason. It tries again
+    // and again.
     if has_ended && told.is_none_or(|at| at.elapsed() > TELL_OF_ENDED) {
         *told = Some(Instant::now());
         tracing::warn!(%error, "a caller's certificate has ended: renew it with `meridian cert renew`");

@@ -1,5 +1,5 @@
-//! Whose certificates are, and when they end. Reads the dates [RFC5280 §4.1.2.5] and judges nothing:
-//! what is wrong with a certificate TLS says.
+//! Whose certificates are, and when they end. Reads the dates [RFC5280 §4.1.2.5] and judges
+//! nothing: what is wrong with a certificate TLS says.
 
 use kms_state::OperatorKey;
 use kms_types::Timestamp;

@@ -111,7 +111,8 @@ impl XksClient {
             |answer: EncryptResponse| {
                 let sealed = XksCiphertext::from(answer.sealed);
                 let integrity = answer.ciphertext_data_integrity_value.unwrap_or_default();
-                // A ciphertext that is damaged now would be found out when its plaintext is long gone.
+                // A ciphertext that is damaged now would be found out when its plaintext is long
+                // gone.
                 let is_whole = has_form(&sealed)
                     && sealed.ciphertext.len() == plaintext.len()
                     && *integrity.0 == sealed.integrity_value(aad);
@@ -143,8 +144,8 @@ impl XksClient {
             .await
     }
 
-    /// Each server once, or the only one twice if it was late, as AWS does. A refusal of the request
-    /// itself is final: another Region's word must not get around it.
+    /// Each server once, or the only one twice if it was late, as AWS does. A refusal of the
+    /// request itself is final: another Region's word must not get around it.
     async fn call<A: DeserializeOwned, T>(
         &self,
         caller: &Caller<'_>,

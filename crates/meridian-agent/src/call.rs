@@ -28,8 +28,8 @@ pub(crate) enum Reach {
     Own,
     /// Every Region of the key.
     Anywhere,
-    /// Nobody here can read which key it is about. Another Region may be asked, and only its success
-    /// counts.
+    /// Nobody here can read which key it is about. Another Region may be asked, and only its
+    /// success counts.
     Perhaps,
 }
 

@@ -1,5 +1,5 @@
-//! Who may call: whoever signs with an access key that the agent has as well. So a page in a browser,
-//! or a program of somebody else, gets nothing that it could not get without the agent.
+//! Who may call: whoever signs with an access key that the agent has as well. So a page in a
+//! browser, or a program of somebody else, gets nothing that it could not get without the agent.
 
 use http::request::Parts;
 use kms_client::{AccessKeys, Credentials};

@@ -12,7 +12,8 @@
 //! ```
 //!
 //! A call keeps its caller: it is signed anew with the access key that it came with. Deliberately
-//! absent: retries of anything that changes something, and any answer of the agent's own about keys.
+//! absent: retries of anything that changes something, and any answer of the agent's own about
+//! keys.
 
 mod aliases;
 mod call;

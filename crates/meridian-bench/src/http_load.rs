@@ -144,7 +144,8 @@ async fn repeat(
     let mut failed = 0;
     while Instant::now() < end {
         let started = Instant::now();
-        // Some servers close after each answer. Connecting anew is a part of what a call costs there.
+        // Some servers close after each answer. Connecting anew is a part of what a call costs
+        // there.
         if sender.ready().await.is_err() {
             sender = connect(node).await?;
         }

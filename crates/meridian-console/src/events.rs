@@ -53,8 +53,8 @@ pub(crate) async fn of_key(
     find(caller, region, &attribute, |event| !event.is_look).await
 }
 
-/// The last calls that were denied. Each user is asked about as well: beside a busy application, and
-/// beside the heartbeat of this page, the last few hundred calls are a matter of seconds.
+/// The last calls that were denied. Each user is asked about as well: beside a busy application,
+/// and beside the heartbeat of this page, the last few hundred calls are a matter of seconds.
 pub(crate) async fn denied(caller: &Caller, region: &Region) -> Result<Vec<Event>, Refusal> {
     let mut found = find(caller, region, &Value::Null, Event::is_denied).await?;
     let users = caller.identities(region, "ListUsers").await;

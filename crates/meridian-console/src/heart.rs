@@ -1,5 +1,5 @@
-//! The heartbeat: what every Region encrypts, every Region is asked to decrypt, once a second, while
-//! somebody looks. Real calls under a key of its own, `alias/meridian-console`.
+//! The heartbeat: what every Region encrypts, every Region is asked to decrypt, once a second,
+//! while somebody looks. Real calls under a key of its own, `alias/meridian-console`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::future::join_all;

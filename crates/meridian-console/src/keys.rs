@@ -1,5 +1,5 @@
-//! The keys of all Regions, as their APIs list them. A Region that does not answer keeps what it was
-//! last seen with.
+//! The keys of all Regions, as their APIs list them. A Region that does not answer keeps what it
+//! was last seen with.
 
 use futures::{StreamExt, future::join_all, stream};
 use kms_types::Region;
@@ -76,8 +76,8 @@ pub(crate) struct Keys {
     pub(crate) unread: BTreeMap<Region, Refusal>,
 }
 
-/// Which keys are looked at. Each look is on the key's record, where people search for those who use
-/// it.
+/// Which keys are looked at. Each look is on the key's record, where people search for those who
+/// use it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
     All,

@@ -1,5 +1,5 @@
-//! Orders: what the page has done to a deployment is a command of this program, with the same words,
-//! checks and answers as in a terminal. Only the commands below are taken.
+//! Orders: what the page has done to a deployment is a command of this program, with the same
+//! words, checks and answers as in a terminal. Only the commands below are taken.
 
 use std::{fmt, process::Output, time::Duration};
 

@@ -1,5 +1,5 @@
-//! Policy documents as text that people edit: indented, with their members in the order in which they
-//! were written.
+//! Policy documents as text that people edit: indented, with their members in the order in which
+//! they were written.
 
 use serde_json::Value;
 

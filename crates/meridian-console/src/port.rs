@@ -1,5 +1,5 @@
-//! The port: bounded connections and bodies, headers that keep other pages out, and streams for pages
-//! that live.
+//! The port: bounded connections and bodies, headers that keep other pages out, and streams for
+//! pages that live.
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};

@@ -1,5 +1,5 @@
-//! What is there now: nodes, keys, heartbeat. Asked for only while somebody looks, so that a console
-//! that nobody has open costs nothing and writes no audit record.
+//! What is there now: nodes, keys, heartbeat. Asked for only while somebody looks, so that a
+//! console that nobody has open costs nothing and writes no audit record.
 
 use kms_types::Region;
 use std::{

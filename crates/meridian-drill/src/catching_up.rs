@@ -1,5 +1,5 @@
-//! Watches, from the end of the last fault on, until all Regions agree again. Beside the steps: when
-//! one of them asks must not change how long it took.
+//! Watches, from the end of the last fault on, until all Regions agree again. Beside the steps:
+//! when one of them asks must not change how long it took.
 
 use kms_types::Region;
 use std::time::{Duration, Instant};

@@ -20,8 +20,8 @@ pub struct Figures {
     pub crypto_rto_ms: Option<u64>,
     /// The same after a fault was mended.
     pub crypto_rto_at_return_ms: Option<u64>,
-    /// The longest time between two successes of the clients of each Region, from the first fault to
-    /// the end.
+    /// The longest time between two successes of the clients of each Region, from the first fault
+    /// to the end.
     pub longest_gap_ms: BTreeMap<String, u64>,
     /// From the command until a new primary led every key.
     pub promotion_ms: Option<u64>,

@@ -18,7 +18,8 @@ pub struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Refuses a definition that does not fit the deployment, or does more than its operator allows.
+    /// Refuses a definition that does not fit the deployment, or does more than its operator
+    /// allows.
     pub fn new(definition: &'a Definition, site: &'a Site) -> Result<Self, Error> {
         site.check(definition)?;
         let regions: Vec<Region> = site.clients().keys().cloned().collect();

@@ -21,7 +21,8 @@ const UNSIGNED: &str = "\
     a104cb1850f2ff6a6187ef8ca9b48c67f8673f9cb6eedb\
 ";
 const UNSIGNED_KEY: &str = "6e365ac08b528f9f7ea7dd73d17f0c6bb22d4acb916fd12c221c697ed8a11039";
-/// Opened by AWS's SDK for Python: suite 0578, frames of 8 bytes, `8 bytes!` and an empty last frame.
+/// Opened by AWS's SDK for Python: suite 0578, frames of 8 bytes, `8 bytes!` and an empty last
+/// frame.
 const SIGNED: &str = "\
     0205782222222222222222222222222222222222222222222222222222222222222222005f00010015617773\
     2d63727970746f2d7075626c69632d6b657900444135795168306a3670726f4441555a765a76537551784a65\

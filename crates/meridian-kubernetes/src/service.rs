@@ -25,8 +25,8 @@ use crate::{
 const VERSION: &str = "v2";
 /// Under which name the encryption context stays beside the data: a cluster may be renamed.
 const CLUSTER: &str = "cluster.meridian.internal";
-/// So long a look at KMS counts. Health probes ask more often than the API server itself, which does
-/// every minute.
+/// So long a look at KMS counts. Health probes ask more often than the API server itself, which
+/// does every minute.
 const LOOK_LASTS: Duration = Duration::from_secs(5);
 /// The API server waits three seconds.
 const LOOK_LIMIT: Duration = Duration::from_millis(2_500);

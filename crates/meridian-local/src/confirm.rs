@@ -1,5 +1,5 @@
-//! What cannot be undone asks first (invariant K5): it says what would be lost, and has a name typed
-//! to accept that. One place for every command that an operator gives.
+//! What cannot be undone asks first (invariant K5): it says what would be lost, and has a name
+//! typed to accept that. One place for every command that an operator gives.
 
 use clap::Args;
 use kms_transport::{

@@ -66,8 +66,8 @@ pub fn start(dir: &DataDir, cluster: &Cluster, place: Place) -> Result<Option<Se
     };
     let stop = CancellationToken::new();
     let stopped = stop.clone();
-    // A thread of its own, so that pages take no time from what passes between nodes, and with room:
-    // one whose stack is full ends the process, and the cluster with it.
+    // A thread of its own, so that pages take no time from what passes between nodes, and with
+    // room: one whose stack is full ends the process, and the cluster with it.
     let thread = thread::Builder::new()
         .name("console".into())
         .stack_size(STACK_BYTES)

@@ -1,5 +1,5 @@
-//! Where a cluster's console is, and what opens it, as `console.json` remembers both: an address that
-//! somebody has kept goes on working.
+//! Where a cluster's console is, and what opens it, as `console.json` remembers both: an address
+//! that somebody has kept goes on working.
 
 use serde::{Deserialize, Serialize};
 use std::{fs, io};

@@ -1,5 +1,5 @@
-//! The configuration files of nodes. Those of a local cluster are written anew at every `up`, so that
-//! its plan is the truth.
+//! The configuration files of nodes. Those of a local cluster are written anew at every `up`, so
+//! that its plan is the truth.
 
 use kms_types::NodeId;
 use serde::Serialize;

@@ -1,5 +1,5 @@
-//! `meridian cert`: the certificates of a deployment's nodes and operators. The authority's key lies
-//! on an operator's machine, and on no node; only `cert revoke` contacts anybody.
+//! `meridian cert`: the certificates of a deployment's nodes and operators. The authority's key
+//! lies on an operator's machine, and on no node; only `cert revoke` contacts anybody.
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
@@ -50,8 +50,8 @@ Name it in their configuration: [tls] issuer = \"issuer.pem\". `meridian init` d
     #[command(after_help = "Examples:
   meridian cert renew ./eu-west-1/node-4.pem --ca-dir ./pki     its key is node-4.key beside it")]
     Renew(RenewArgs),
-    /// End an operator's certificate in every Region, at once and for ever: its key was copied, or its
-    /// holder has left. A node is removed instead: `meridian node remove`.
+    /// End an operator's certificate in every Region, at once and for ever: its key was copied, or
+    /// its holder has left. A node is removed instead: `meridian node remove`.
     #[command(after_help = "Examples:
   meridian cert revoke ann.pem                               in every Region of the operators' folder, or local cluster
   meridian cert revoke ann.pem --admin 10.0.0.1:9101 ...     in the Region of that node

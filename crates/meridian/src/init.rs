@@ -1,5 +1,5 @@
-//! `meridian init`: from a short description of a deployment to a folder for each machine, which starts
-//! as it is. Contacts nobody.
+//! `meridian init`: from a short description of a deployment to a folder for each machine, which
+//! starts as it is. Contacts nobody.
 //!
 //! ```text
 //!   authority/           what certifies nodes and operators, and opens backups: belongs on no node
@@ -50,8 +50,8 @@ const CLUSTER_PORT: u16 = 9101;
 /// Flags of `init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// A Region with keys, and its machines by address or name; repeat for more. Identities begin in
-    /// the first.
+    /// A Region with keys, and its machines by address or name; repeat for more. Identities begin
+    /// in the first.
     #[arg(long = "region", value_name = "REGION=HOST,...", required = true, value_parser = site)]
     regions: Vec<Site>,
     /// A Region that votes between the others and holds no key material.

@@ -19,7 +19,8 @@ use crate::{failure::Failure, toml_file};
 /// How to open a root key file that is sealed.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OpenerArgs {
-    /// A file with the passphrase of the root key, where that is sealed for one [default: asked for].
+    /// A file with the passphrase of the root key, where that is sealed for one
+    /// [default: asked for].
     #[arg(long, value_name = "FILE", conflicts_with = "shares")]
     passphrase_file: Option<PathBuf>,
     /// A file with a share of the root key; repeat it for as many as are needed.

@@ -64,8 +64,8 @@ pub struct RestoreArgs {
     /// The configuration of the node that begins the Region anew, alone.
     #[arg(long, value_name = "FILE", env = "MERIDIAN_CONFIG")]
     config: PathBuf,
-    /// The configurations of the Region's other nodes, where they are at hand: with --confirm all of
-    /// them, and that of --config, get the Region's new identity. May be repeated.
+    /// The configurations of the Region's other nodes, where they are at hand: with --confirm all
+    /// of them, and that of --config, get the Region's new identity. May be repeated.
     #[arg(long, value_name = "FILE")]
     others: Vec<PathBuf>,
     /// Bring keys back disabled, until somebody has looked at what was revoked meanwhile.

@@ -2,7 +2,8 @@
 //! that is not signed by a Region of the deployment is refused; one that is arrives as it was
 //! written, or not at all (rule 13).
 //!
-//! An input is a message; a signed one is also made of it, and changed as its first three bytes say.
+//! An input is a message; a signed one is also made of it, and changed as its first three bytes
+//! say.
 
 use kms_crypto::{Signature, SigningKey};
 use kms_node::region_driver::fuzzing::{read, write};

@@ -1,5 +1,5 @@
-//! A path of the XKS proxy on one line, then a body: a refusal blames the request, in a text that the
-//! protocol allows (H1).
+//! A path of the XKS proxy on one line, then a body: a refusal blames the request, in a text that
+//! the protocol allows (H1).
 
 use kms_xks::{ErrorName, proxy::Route};
 

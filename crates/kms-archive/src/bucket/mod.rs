@@ -228,8 +228,8 @@ impl Bucket {
         read_text(answer).await.map_err(|e| self.unreachable(e))
     }
 
-    /// Repeats what may fare better. All calls can be repeated: an upload that has begun twice leaves
-    /// one without parts.
+    /// Repeats what may fare better. All calls can be repeated: an upload that has begun twice
+    /// leaves one without parts.
     async fn send(&self, call: &Call) -> Result<Response<Incoming>, ArchiveError> {
         let mut result = Err(self.unreachable(io::ErrorKind::TimedOut.into()));
         for pause in PAUSES {

@@ -119,8 +119,9 @@ impl From<&SignatureError> for ApiError {
             E::PayloadHash => invalid(
                 "The value of 'X-Amz-Content-SHA256' is not the SHA-256 of the request body.",
             ),
-            // IAM requests are signed for one Region wherever they go, and only the identity home can
-            // check that; or the home has not renewed the keys of this Region for months (ADR 0033).
+            // IAM requests are signed for one Region wherever they go, and only the identity home
+            // can check that; or the home has not renewed the keys of this Region for months
+            // (ADR 0033).
             E::NotCheckedHere => Self {
                 status: 503,
                 code: "ServiceUnavailableException",

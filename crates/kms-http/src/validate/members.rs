@@ -140,7 +140,8 @@ impl<'a> Members<'a> {
         Ok(None)
     }
 
-    /// A point in time: seconds since 1970, with a fraction or without. One before that reads as 1970.
+    /// A point in time: seconds since 1970, with a fraction or without. One before that reads as
+    /// 1970.
     pub(crate) fn time(&mut self, name: &str) -> Read<Option<Timestamp>> {
         let Some(value) = self.value(name) else {
             return Ok(None);

@@ -22,8 +22,8 @@ const MOST_REGISTERS: usize = 500;
 /// Keys in one answer about what they wait for.
 const MOST_WAITING: usize = 1_000;
 
-/// Regions hear each other every second. One that was lost when a question began has been silent for
-/// longer by the time it is given up.
+/// Regions hear each other every second. One that was lost when a question began has been silent
+/// for longer by the time it is given up.
 const STILL_HEARD_MS: u64 = 2_000;
 
 impl Admin {

@@ -1,5 +1,5 @@
-//! Reads the newest state that can be had from an archive: a whole one, and the changes that lead on
-//! from it (docs/adr/0039-backups-by-themselves.md).
+//! Reads the newest state that can be had from an archive: a whole one, and the changes that lead
+//! on from it (docs/adr/0039-backups-by-themselves.md).
 //!
 //! What does not open is left out, and named: a state that is a little older is worth more than
 //! none.

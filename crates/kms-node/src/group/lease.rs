@@ -57,7 +57,8 @@ impl GroupParts {
         }
     }
 
-    /// The read index of an answer to what was asked at `asked_at`. Keeps the lease that came with it.
+    /// The read index of an answer to what was asked at `asked_at`. Keeps the lease that came with
+    /// it.
     pub(super) fn take_answer(
         &self,
         answer: ReadIndexAnswer,

@@ -43,8 +43,8 @@ impl Group {
         while !(is_silent().await && is_silent().await) {}
     }
 
-    /// True while nobody leads this node's Region, as far as it can tell. One that waits to be added
-    /// has no Region yet, and one that was refused has said why.
+    /// True while nobody leads this node's Region, as far as it can tell. One that waits to be
+    /// added has no Region yet, and one that was refused has said why.
     fn lacks_majority(&self) -> bool {
         let has_region = !self.core.members().is_empty();
         let is_refused = matches!(self.admission_phase(), AdmissionPhase::Refused(_));

@@ -169,7 +169,8 @@ impl Group {
         self.core.key
     }
 
-    /// The newest state applied here. May be stale: calls are decided on [`Group::leased_view`] only.
+    /// The newest state applied here. May be stale: calls are decided on [`Group::leased_view`]
+    /// only.
     pub fn applied(&self) -> Arc<Applied> {
         self.core.applied.borrow().clone()
     }

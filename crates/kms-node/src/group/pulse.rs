@@ -1,8 +1,8 @@
 //! Keeps a group quiet while nothing is amiss.
 //!
 //! The consensus library's ticker compares clocks five times in a heartbeat, on every node, day and
-//! night. Here a leader is told when its heartbeats are due, and a follower's ticker runs only while
-//! the leader is silent. Elections begin when they would have begun anyway.
+//! night. Here a leader is told when its heartbeats are due, and a follower's ticker runs only
+//! while the leader is silent. Elections begin when they would have begun anyway.
 
 use super::Group;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use tokio::time::sleep;
 pub async fn run_pulse(group: Group) {
     let raft = group.raft();
     let heartbeat = Duration::from_millis(raft.config().heartbeat_interval);
-    // So long after a leader's last word nobody votes for another, and no ticker finds anything due.
+    // So long after a leader's last word nobody votes for another, and no ticker finds anything
+    // due.
     let lease = Duration::from_millis(raft.config().election_timeout_max);
     loop {
         let quiet = if group.is_leader() {

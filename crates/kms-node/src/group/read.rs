@@ -15,13 +15,13 @@
 //! (openraft's `max_quorum_ack_age` of zero), so no other leader had been elected when the index
 //! was taken. The view is taken once that index is applied here.
 //!
-//! No clock is part of this (one is of lease.rs). A leader that was paused (SIGSTOP, a suspended virtual machine) and
-//! resumes as if no time had passed has to collect those acknowledgements like any other: its
-//! followers have moved to a higher term and refuse, it steps down, and the call is repeated at the
-//! new leader. Acknowledgements that were collected before the pause serve only calls that had
-//! arrived before them, which are concurrent with whatever was written during the pause. A follower
-//! that is paused between confirmation and view serves a state at least as new as the confirmation,
-//! by the same argument.
+//! No clock is part of this (one is of lease.rs). A leader that was paused (SIGSTOP, a suspended
+//! virtual machine) and resumes as if no time had passed has to collect those acknowledgements like
+//! any other: its followers have moved to a higher term and refuse, it steps down, and the call is
+//! repeated at the new leader. Acknowledgements that were collected before the pause serve only
+//! calls that had arrived before them, which are concurrent with whatever was written during the
+//! pause. A follower that is paused between confirmation and view serves a state at least as new as
+//! the confirmation, by the same argument.
 
 use super::{Group, GroupParts, READ_DEADLINE, RETRY_PAUSE, leader::Leader, rules};
 use kms_raft::{Applied, Grantor};
@@ -101,7 +101,8 @@ impl Group {
     }
 
     /// What a change has made that this call has committed at `index`. No majority is asked again:
-    /// the view holds at a moment between the change and the answer, both of them the caller's (B1).
+    /// the view holds at a moment between the change and the answer, both of them the caller's
+    /// (B1).
     pub async fn view_from(&self, index: u64) -> Result<View, ReadError> {
         let limit = READ_DEADLINE;
         let applied = self.applied_within(index, limit).await;

@@ -1,5 +1,5 @@
-//! The HSM clusters of the configuration, each a PKCS#11 token. What this node cannot have done there
-//! it asks of the others; a caller sees a fault only when no node can.
+//! The HSM clusters of the configuration, each a PKCS#11 token. What this node cannot have done
+//! there it asks of the others; a caller sees a fault only when no node can.
 
 use bytes::Bytes;
 use kms_ops::key_stores::{StoreFault, open_secret};

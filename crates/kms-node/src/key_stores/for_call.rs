@@ -37,7 +37,8 @@ impl ForCall<'_> {
         outcome.unwrap_or(Err(StoreFault::Sealed))
     }
 
-    /// ReEncrypt goes on to a second store. If that hangs, it must not keep the threads of the first.
+    /// ReEncrypt goes on to a second store. If that hangs, it must not keep the threads of the
+    /// first.
     fn go_over_to(&self, store: &KeyStore) -> Result<(), StoreFault> {
         let backend = store.backend.name();
         if self.admitted.borrow().0 != backend {

@@ -1,4 +1,5 @@
-//! A known bug, for the feature `seeded-bugs` alone: this file is compiled in the place of rules.rs.
+//! A known bug, for the feature `seeded-bugs` alone: this file is compiled in the place of
+//! rules.rs.
 
 use kms_region::{Admitted, Attachments, Message, Notary};
 use kms_state::State;

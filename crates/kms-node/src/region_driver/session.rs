@@ -162,8 +162,8 @@ impl Session {
         }
     }
 
-    /// Runs until this node no longer leads, or has to begin anew. Open commands are answered as timed out when it is
-    /// dropped.
+    /// Runs until this node no longer leads, or has to begin anew. Open commands are answered as
+    /// timed out when it is dropped.
     pub(super) async fn run(
         mut self,
         inbox: &mut mpsc::Receiver<RegionInput>,

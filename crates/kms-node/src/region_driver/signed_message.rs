@@ -3,8 +3,9 @@
 //!
 //! It also tells what the clocks of its sender show (docs/adr/0037), how far its history has come,
 //! which position of the receiver the sender remembers, and which such position of its own, as the
-//! receiver remembers it, it has found in its history. Messages of a new leader that does not show the last of them are refused; one that
-//! cannot was set back to an earlier state (invariant A5, docs/adr/0019).
+//! receiver remembers it, it has found in its history. Messages of a new leader that does not show
+//! the last of them are refused; one that cannot was set back to an earlier state (invariant A5,
+//! docs/adr/0019).
 
 use kms_crypto::{Signature, SigningKey, VerifyingKey};
 use kms_region::{
@@ -256,8 +257,8 @@ impl Reader {
         let signed_with = check_signature(&view.state, &signed, &body)?;
         check_names(&view.state, &body)?;
         if signed_with == SignedWith::ReplacedKey {
-            // It has missed the change, or has stolen the key. It is told of the change, and nothing
-            // that it says counts.
+            // It has missed the change, or has stolen the key. It is told of the change, and
+            // nothing that it says counts.
             return Err(ReadError::SenderRefused(SenderRefused::WrongGeneration {
                 region: body.from,
                 theirs: body.generation,

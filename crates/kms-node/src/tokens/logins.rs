@@ -53,8 +53,8 @@ impl Pin {
 /// What is known of PINs that were refused.
 pub(crate) struct Logins {
     pub(crate) group: Group,
-    /// Has an empty file for each that this node has sent: a Region that is being founded has no log
-    /// yet, and one may be out of reach just then.
+    /// Has an empty file for each that this node has sent: a Region that is being founded has no
+    /// log yet, and one may be out of reach just then.
     pub(crate) refused_here: PathBuf,
 }
 

@@ -285,8 +285,8 @@ impl<'a> Denier<'a> {
     }
 
     fn because(self, arn: &KeyArn, reason: Denial) -> Error {
-        // A caller that only has a ciphertext has not shown that it knows the key (section 1.6). Who
-        // is denied by name hears of it all the same.
+        // A caller that only has a ciphertext has not shown that it knows the key (section 1.6).
+        // Who is denied by name hears of it all the same.
         let is_named =
             self.reached != Reached::ByCiphertext || matches!(reason, Denial::Explicit(_));
         let reason = match is_named && !self.is_foreign {

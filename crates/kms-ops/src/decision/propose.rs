@@ -43,7 +43,8 @@ pub(crate) fn propose_without_key(
     command: Command,
     respond: impl FnOnce(&State) -> Result<Response, RespondError> + Send + 'static,
 ) -> Decision {
-    // There is no key whose revision could be expected: `apply` checks ids, names and quotas instead.
+    // There is no key whose revision could be expected: `apply` checks ids, names and quotas
+    // instead.
     let proposal = proposal(context, env, None, command);
     once_applied(proposal, |view, _| respond(view))
 }

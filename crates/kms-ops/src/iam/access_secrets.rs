@@ -239,8 +239,8 @@ struct Fresh<'a> {
     view: &'a State,
     domain_version: Option<u32>,
     recovery: Option<RecipientId>,
-    /// The last days that keys may have. Later ones were derived by wrong clocks, for days that have
-    /// not come.
+    /// The last days that keys may have. Later ones were derived by wrong clocks, for days that
+    /// have not come.
     last_days: RangeInclusive<u32>,
 }
 

@@ -1,5 +1,5 @@
-//! Service-linked roles: those that only their service may assume, and that infrastructure code makes
-//! so that key policies can name them [IAM:service-linked].
+//! Service-linked roles: those that only their service may assume, and that infrastructure code
+//! makes so that key policies can name them [IAM:service-linked].
 
 use kms_policy::Bindings;
 use kms_state::{IdentityKey, TrustPolicy, iam::Role};

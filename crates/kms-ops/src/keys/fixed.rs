@@ -1,5 +1,5 @@
-//! Ids and materials that a test fixes, in the tags that LocalStack has for it. Only a local cluster
-//! looks at them: elsewhere they are tags like any other, as in AWS KMS.
+//! Ids and materials that a test fixes, in the tags that LocalStack has for it. Only a local
+//! cluster looks at them: elsewhere they are tags like any other, as in AWS KMS.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_crypto::KeyMaterial;

@@ -1,5 +1,5 @@
-//! UpdateCustomKeyStore changes the name of a store, or how it is reached [KMS:UpdateCustomKeyStore].
-//! A password is told, and not set: the token's PIN stays as it is.
+//! UpdateCustomKeyStore changes the name of a store, or how it is reached
+//! [KMS:UpdateCustomKeyStore]. A password is told, and not set: the token's PIN stays as it is.
 
 use kms_state::{Backend, KeyStore, KeyStoreChange, KeyStoreConflict};
 use kms_types::ConnectionState::{Connected, Disconnected};

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! One message, one key (E1): random nonces under the key itself would be used up after 2^32
-//! messages [SP800-38D §8.3], which is four weeks at AWS's rate. The zero bytes commit the ciphertext
-//! to its key, as GCM alone does not [ALBERTINI2022].
+//! messages [SP800-38D §8.3], which is four weeks at AWS's rate. The zero bytes commit the
+//! ciphertext to its key, as GCM alone does not [ALBERTINI2022].
 
 use cryptoki::{
     context::Function,
@@ -180,8 +180,8 @@ impl Keys {
     }
 }
 
-/// Each vendor has another code for a wrong tag. So it is the ciphertext's fault, unless the code is
-/// known to be the token's own.
+/// Each vendor has another code for a wrong tag. So it is the ciphertext's fault, unless the code
+/// is known to be the token's own.
 fn of_decryption(error: Error) -> TokenError {
     let is_own = matches!(
         error,

@@ -86,8 +86,8 @@ struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    /// True when the Region has signed with the key that it is known by; while what the voters before
-    /// have agreed on is being read, also with the one that it had then (rule 12).
+    /// True when the Region has signed with the key that it is known by; while what the voters
+    /// before have agreed on is being read, also with the one that it had then (rule 12).
     fn made(&self, region: &Region, digest: &Digest, endorsement: &Endorsement) -> bool {
         let is_made_with =
             |key: &VerifyingKey| is_genuine(self.deployment, key, digest, endorsement);

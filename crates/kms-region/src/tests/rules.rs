@@ -218,7 +218,8 @@ fn rule_7_all_keys_of_a_lost_region_in_one_command() {
     );
 }
 
-/// As many at a time as one message asks about. Without a majority nobody waits for each lot in turn.
+/// As many at a time as one message asks about. Without a majority nobody waits for each lot in
+/// turn.
 #[test]
 fn rule_7_takes_the_keys_of_a_lost_region_in_lots() {
     let mut world = World::replicated(&["a", "b", "w"]);

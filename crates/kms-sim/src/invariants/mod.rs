@@ -74,8 +74,8 @@ pub(crate) struct Newest {
 }
 
 impl Newest {
-    /// True when the others count on a Region for a material that it does not hold. One that goes on
-    /// from a backup may lack it for a while, or for ever if nobody else had it.
+    /// True when the others count on a Region for a material that it does not hold. One that goes
+    /// on from a backup may lack it for a while, or for ever if nobody else had it.
     fn lacks(&self, region: RegionNumber, key: &KeyId, material: &MaterialId) -> bool {
         let holds =
             |applied: &Arc<Applied>| invariants::holds_material(&applied.state, key, material);

@@ -26,7 +26,8 @@ const PAUSE_MS: u64 = 500;
 /// How long operators look on before they begin: least and most. Other faults may begin meanwhile.
 const HESITATION_MS: (u64, u64) = (200, 3_000);
 
-/// How often operators look for other primaries before they let a Region with a backup go on as one.
+/// How often operators look for other primaries before they let a Region with a backup go on as
+/// one.
 const MOST_PROMOTIONS: usize = 12;
 
 /// Why a Region is rebuilt.

@@ -1,6 +1,6 @@
-//! CreateCustomKeyStore and the other changes of custom key stores, CreateKey in one, and whose turn
-//! it is to send a PIN. Whatever is refused here was in order when it was decided, and is decided
-//! again.
+//! CreateCustomKeyStore and the other changes of custom key stores, CreateKey in one, and whose
+//! turn it is to send a PIN. Whatever is refused here was in order when it was decided, and is
+//! decided again.
 
 use kms_types::{ConnectionState, KeyId, KeyOrigin, NodeId};
 
@@ -77,8 +77,8 @@ fn create_key(
     Ok(())
 }
 
-/// The key is deleted. What it stood for in a token is to be destroyed there; an external key is its
-/// owner's, and stays [KMS:ScheduleKeyDeletion].
+/// The key is deleted. What it stood for in a token is to be destroyed there; an external key is
+/// its owner's, and stays [KMS:ScheduleKeyDeletion].
 pub(super) fn discard(state: &mut State, key: &Key) {
     if let Some(backing) = state.remove_backing_key(&key.id)
         && key.origin == KeyOrigin::AwsCloudHsm

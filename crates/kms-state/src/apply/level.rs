@@ -1,5 +1,5 @@
-//! The level that a Region goes by is raised by a log entry, so that all its nodes change their rules
-//! at the same one, and never lowered: what was written since needs it.
+//! The level that a Region goes by is raised by a log entry, so that all its nodes change their
+//! rules at the same one, and never lowered: what was written since needs it.
 
 use crate::{Level, Outcome, Refusal, State, state::Meta};
 

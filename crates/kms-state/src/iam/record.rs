@@ -315,8 +315,8 @@ pub struct AccessKey {
     pub account: AccountId,
     /// Whose it is.
     pub owner: AccessKeyOwner,
-    /// The secret under the identity key, which every Region has: written before ADR 0033, and empty
-    /// since the identity home has moved it to an [`AccessKeySecret`].
+    /// The secret under the identity key, which every Region has: written before ADR 0033, and
+    /// empty since the identity home has moved it to an [`AccessKeySecret`].
     pub sealed_secret: Vec<u8>,
     /// Whether it works.
     pub status: AccessKeyStatus,

@@ -1,8 +1,8 @@
 //! A Region that goes on from an earlier state of its own, as a new incarnation: from a backup, or
 //! from the disk of one of its nodes (docs/adr/0035-backups.md).
 //!
-//! No entry of a log: the result is the first snapshot of a new history. What came after the earlier
-//! state nobody here remembers, so nothing is destroyed on the word of that state alone.
+//! No entry of a log: the result is the first snapshot of a new history. What came after the
+//! earlier state nobody here remembers, so nothing is destroyed on the word of that state alone.
 
 use kms_crypto::WrappedDomainKey;
 use kms_types::{AccountId, CustomerKeyManager, Region, Timestamp};
@@ -91,8 +91,8 @@ impl State {
         self.tables.proven_directories = Default::default();
     }
 
-    /// Keys that only lost Regions held may come back with them, from backups of their own. Who knew
-    /// of such a key would see that nobody is left that holds it, and give it up.
+    /// Keys that only lost Regions held may come back with them, from backups of their own. Who
+    /// knew of such a key would see that nobody is left that holds it, and give it up.
     fn forget_keys_of_others(&mut self) {
         let Some(region) = self.region().cloned() else {
             return;

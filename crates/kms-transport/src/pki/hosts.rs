@@ -1,5 +1,5 @@
-//! The authority for the API ports of a new deployment, which its clients are told to trust. It vouches
-//! for the deployment's own hosts, once: nobody keeps its key.
+//! The authority for the API ports of a new deployment, which its clients are told to trust. It
+//! vouches for the deployment's own hosts, once: nobody keeps its key.
 
 use kms_types::Timestamp;
 use rcgen::{

@@ -1,5 +1,6 @@
-//! A Region's own issuer: it lies on the Region's nodes, which renew their certificates with it long
-//! before they end, while the deployment's authority stays offline (docs/adr/0041-certificates.md).
+//! A Region's own issuer: it lies on the Region's nodes, which renew their certificates with it
+//! long before they end, while the deployment's authority stays offline
+//! (docs/adr/0041-certificates.md).
 //!
 //! It can make nobody: it renews for a key that has a certificate already, and for names of its
 //! Region alone. What a thief of it makes is no member, because members are known by their keys.
@@ -61,9 +62,9 @@ impl RegionIssuer {
         })
     }
 
-    /// Another certificate for a node of the Region, and for the same key; none if it would not last
-    /// longer. It begins when the earlier one did, so that a node whose clock is ahead is not shut
-    /// out by it.
+    /// Another certificate for a node of the Region, and for the same key; none if it would not
+    /// last longer. It begins when the earlier one did, so that a node whose clock is ahead is not
+    /// shut out by it.
     pub fn renew(&self, earlier: &Issued, now: Timestamp) -> Result<Option<Issued>, PkiError> {
         let pem = earlier.certificate_pem.as_bytes();
         let certificate = CertificateDer::from_pem_slice(pem).map_err(|_| PkiError::Nobody)?;

@@ -25,9 +25,9 @@ const FOR_NAMES: &str = "api-ca.names";
 /// Those of the certificate: `api.pem`, `api.key`.
 const LEAF: &str = "api";
 
-/// Writes a new certificate for the API ports into `dir`, for the usual names and these; before, the
-/// authority that signs it, unless there is one that may. Clients trust the authority for as long as
-/// the cluster exists and is called by the same names.
+/// Writes a new certificate for the API ports into `dir`, for the usual names and these; before,
+/// the authority that signs it, unless there is one that may. Clients trust the authority for as
+/// long as the cluster exists and is called by the same names.
 pub fn renew(dir: &Path, more: &[String], now: Timestamp) -> Result<(), PkiError> {
     let known = fs::read_to_string(dir.join(FOR_NAMES)).unwrap_or_default();
     let wanted = more.join("\n");

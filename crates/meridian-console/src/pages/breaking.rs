@@ -1,5 +1,5 @@
-//! What can be done to a Region, a node, a link or the whole: every fault that `meridian local` knows,
-//! each with the command that does the same.
+//! What can be done to a Region, a node, a link or the whole: every fault that `meridian local`
+//! knows, each with the command that does the same.
 
 use maud::{Markup, html};
 

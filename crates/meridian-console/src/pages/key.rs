@@ -1,4 +1,5 @@
-//! One key: what it does and where, who used it, its materials, who may use it, and what can be done.
+//! One key: what it does and where, who used it, its materials, who may use it, and what can be
+//! done.
 
 use kms_types::{Region, Timestamp};
 use maud::{Markup, html};

@@ -1,5 +1,5 @@
-//! The map: what is true now, Regions with their nodes, links, the heartbeat between Regions, what is
-//! broken, and the keys that need a look.
+//! The map: what is true now, Regions with their nodes, links, the heartbeat between Regions, what
+//! is broken, and the keys that need a look.
 
 use kms_types::Region;
 use maud::{Markup, html};

@@ -88,8 +88,8 @@ pub enum Step {
     /// Remove a Region with all that it has, and let a new one in under its name, by the operators'
     /// commands.
     Rebuild(Rebuild),
-    /// Lose the disks of a Region, and restore it in its old place from a backup or from the one disk
-    /// that is left, by the operators' commands.
+    /// Lose the disks of a Region, and restore it in its old place from a backup or from the one
+    /// disk that is left, by the operators' commands.
     LoseAndRestore(LoseAndRestore),
     /// Replicate every key to a Region that holds none.
     Replicate(Replicate),

@@ -1,5 +1,6 @@
-//! `jump-clocks`: all clocks of a Region are wrong for a while. It refuses callers, whose signatures
-//! are of another time, and must end nothing that falls due by such clocks (K5, docs/adr/0037).
+//! `jump-clocks`: all clocks of a Region are wrong for a while. It refuses callers, whose
+//! signatures are of another time, and must end nothing that falls due by such clocks (K5,
+//! docs/adr/0037).
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use kms_http::ClientError;

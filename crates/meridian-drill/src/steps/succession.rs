@@ -1,5 +1,5 @@
-//! Who leads a Region after its leader was hurt. Watched from that moment on, so that the time until
-//! then does not depend on when a step asks.
+//! Who leads a Region after its leader was hurt. Watched from that moment on, so that the time
+//! until then does not depend on when a step asks.
 
 use kms_types::{NodeId, Region};
 use meridian_local::{

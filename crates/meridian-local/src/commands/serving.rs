@@ -24,12 +24,12 @@ pub(super) struct ServingArgs {
     /// `host.docker.internal`; repeat for more.
     #[arg(long = "name", value_name = "HOST", value_parser = host)]
     names: Vec<String>,
-    /// Answer to AWS's own names, `kms.eu-west-1.amazonaws.com` and so on, on port 443: for programs
-    /// that take no endpoint. `local hosts` prints what the machine has to know for it.
+    /// Answer to AWS's own names, `kms.eu-west-1.amazonaws.com` and so on, on port 443: for
+    /// programs that take no endpoint. `local hosts` prints what the machine has to know for it.
     #[arg(long)]
     aws_names: bool,
-    /// Take tokens of an OpenID Connect provider for AssumeRoleWithWebIdentity; FILE has its keys as
-    /// a JSON Web Key Set. Repeat for more.
+    /// Take tokens of an OpenID Connect provider for AssumeRoleWithWebIdentity; FILE has its keys
+    /// as a JSON Web Key Set. Repeat for more.
     #[arg(long = "oidc-issuer", value_name = "URL=FILE", value_parser = issuer)]
     oidc_issuers: Vec<OidcIssuer>,
 }
@@ -101,7 +101,8 @@ fn aws_names(cluster: &Cluster) -> Vec<String> {
     regional.chain(global).collect()
 }
 
-/// The lines that bring a cluster's names to it; none when it has none that only this machine knows.
+/// The lines that bring a cluster's names to it; none when it has none that only this machine
+/// knows.
 pub(super) fn hosts_lines(cluster: &Cluster) -> Vec<String> {
     let names = cluster.serving.names.iter();
     let of_aws = names.filter(|name| name.ends_with(".amazonaws.com"));

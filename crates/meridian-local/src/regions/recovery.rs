@@ -1,5 +1,5 @@
-//! A Region loses its disks, and goes on in its old place from what is left (docs/adr/0035-backups.md):
-//! by the commands that an operator would type.
+//! A Region loses its disks, and goes on in its old place from what is left
+//! (docs/adr/0035-backups.md): by the commands that an operator would type.
 
 use kms_crypto::RecoveryKey;
 use kms_transport::{AdminClient, admin_messages as messages};

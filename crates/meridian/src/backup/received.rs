@@ -1,5 +1,5 @@
-//! A backup on its way from a node to an archive. Nobody here can open it; what arrives has to be what
-//! was sent on.
+//! A backup on its way from a node to an archive. Nobody here can open it; what arrives has to be
+//! what was sent on.
 
 use futures::StreamExt;
 use kms_node::backup::{About, BackupError, BoxError, Content, SealedBackup};

@@ -299,7 +299,8 @@ pub(super) struct Asked {
     access: Access,
     nodes: Vec<(String, NodeId, String)>,
     unseen: Vec<Unseen>,
-    /// The latest time that a node shows, in seconds since 1970: clocks of local clusters are moved.
+    /// The latest time that a node shows, in seconds since 1970: clocks of local clusters are
+    /// moved.
     pub(super) now_s: u32,
     /// Only what is about these keys; about all if there are none.
     keys: Vec<String>,

@@ -1,4 +1,5 @@
-//! `meridian node add|replace|promote|remove|transfer-leader|compare|snapshot`: changes of one Region's Raft group.
+//! `meridian node add|replace|promote|remove|transfer-leader|compare|snapshot`: changes of one
+//! Region's Raft group.
 
 mod compare;
 

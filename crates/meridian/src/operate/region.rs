@@ -37,8 +37,8 @@ pub enum RegionCommand {
   meridian region promote --key mrk-0123... --in eu-west-1
   meridian region promote us-east-1 --unsafe             only when no majority of Regions can be reached")]
     Promote(PromoteArgs),
-    /// Make the key that opens the secrets of access keys when the identity home is lost. It lies on
-    /// no node: keep it where backups are kept.
+    /// Make the key that opens the secrets of access keys when the identity home is lost. It lies
+    /// on no node: keep it where backups are kept.
     #[command(after_help = recovery_key::EXAMPLES)]
     RecoveryKey(recovery_key::RecoveryKeyArgs),
     /// Remove a Region from keys' members, so that rotations no longer wait for it.
@@ -57,8 +57,8 @@ pub enum RegionCommand {
     /// Let a Region that was lost go on under a new identity, in its old place among the others.
     #[command(after_help = renew::EXAMPLES)]
     Renew(renew::RenewArgs),
-    /// Replace the signing key, root key and domain key of a Region after a theft, and list the keys
-    /// whose material should be rotated.
+    /// Replace the signing key, root key and domain key of a Region after a theft, and list the
+    /// keys whose material should be rotated.
     #[command(after_help = rekey::EXAMPLES)]
     Rekey(rekey::RekeyArgs),
     /// Tell all Regions where the nodes of one are reached.
@@ -69,12 +69,12 @@ pub enum RegionCommand {
     /// keys.
     #[command(after_help = change::REMOVE_EXAMPLES)]
     Remove(change::RemoveArgs),
-    /// End a change of the voting Regions that waits for some of them: an invitation, a removal or a
-    /// new address. What is in force already stays.
+    /// End a change of the voting Regions that waits for some of them: an invitation, a removal or
+    /// a new address. What is in force already stays.
     #[command(after_help = change::WITHDRAW_EXAMPLES)]
     Withdraw(change::WithdrawArgs),
-    /// Stop the messages between Regions; cryptography goes on. `--in` another Region also ends there
-    /// the sessions that the Region made.
+    /// Stop the messages between Regions; cryptography goes on. `--in` another Region also ends
+    /// there the sessions that the Region made.
     #[command(after_help = "Examples:
   meridian region isolate eu-west-1                    eu-west-1 speaks to no other Region
   meridian region isolate eu-west-1 --in us-east-1     us-east-1 does not speak to eu-west-1")]

@@ -151,8 +151,8 @@ pub struct RotateArgs {
 /// Flags of `root-key retire`.
 #[derive(Debug, Args)]
 pub struct RetireArgs {
-    /// Your copy of the root key file: its newest key stays, so that you have it whatever happens to
-    /// the nodes.
+    /// Your copy of the root key file: its newest key stays, so that you have it whatever happens
+    /// to the nodes.
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]

@@ -37,7 +37,8 @@ async fn call_for_ever(group: Group) {
     }
 }
 
-/// The holder's clock stands still here, so that it does not matter how long the others take to stop.
+/// The holder's clock stands still here, so that it does not matter how long the others take to
+/// stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_asks_nobody_until_its_lease_is_over() {
     for is_leader in [true, false] {

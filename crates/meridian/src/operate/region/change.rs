@@ -1,5 +1,5 @@
-//! `meridian region invite|link|remove|withdraw|isolate|return`: which Regions vote, where they are, and who
-//! is not spoken to.
+//! `meridian region invite|link|remove|withdraw|isolate|return`: which Regions vote, where they
+//! are, and who is not spoken to.
 
 use clap::Args;
 use kms_transport::admin_messages::{self as messages, cost_request::Command};

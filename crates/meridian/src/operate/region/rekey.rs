@@ -1,5 +1,5 @@
-//! `meridian region rekey`: after the theft of a machine, the keys of its Region are replaced, and the
-//! operator is told what the thief could open (docs/operations/root-keys.md).
+//! `meridian region rekey`: after the theft of a machine, the keys of its Region are replaced, and
+//! the operator is told what the thief could open (docs/operations/root-keys.md).
 //!
 //! Typed again it goes on where it stopped: what is done already is found in the files and at the
 //! nodes.
@@ -181,7 +181,8 @@ impl Files {
         }
         let entropy: &mut dyn Entropy = &mut OsEntropy;
         let fresh = Zeroizing::new(entropy.array::<32>());
-        // Sessions that other Regions have made are sealed to the present key, for a day and a half.
+        // Sessions that other Regions have made are sealed to the present key, for a day and a
+        // half.
         let text = [&fresh].into_iter().chain(seeds.first());
         let lines = text.map(|seed| format!("{}\n", hex::encode(seed.as_slice())));
         let text = Zeroizing::new(lines.collect::<String>());

@@ -35,8 +35,8 @@ pub struct RenewArgs {
     /// The name of the renewed Region, typed: what is left of it must never run again.
     #[arg(long, value_name = "REGION")]
     confirm: Option<String>,
-    /// Proceed although other Regions hold keys that it leads: it leads them again, as its backup and
-    /// the others have them. For keys that `region promote` finds no other primary for.
+    /// Proceed although other Regions hold keys that it leads: it leads them again, as its backup
+    /// and the others have them. For keys that `region promote` finds no other primary for.
     #[arg(long)]
     stays_primary: bool,
     /// Proceed without a majority of voting Regions.
