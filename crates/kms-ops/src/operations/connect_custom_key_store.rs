@@ -7,7 +7,7 @@ use kms_types::ConnectionState::{Connected, Connecting, Disconnected};
 use crate::{AuditFacts, Decision, Env, Error, decision::DecisionContext, key_stores};
 
 /// The request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {
     /// The custom key store.
     pub custom_key_store_id: String,

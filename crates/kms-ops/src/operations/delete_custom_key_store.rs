@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {
     /// The custom key store.
     pub custom_key_store_id: String,

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {
     /// Key id or key ARN.
     pub key_id: String,

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {
     /// Key id, key ARN, alias name or alias ARN.
     pub key_id: String,

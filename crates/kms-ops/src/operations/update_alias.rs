@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {
     /// The name, with `alias/`.
     pub alias_name: String,
