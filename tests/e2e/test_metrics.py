@@ -127,7 +127,7 @@ def test_alarms_of_a_rotation_held_up_and_of_a_region_behind(regions):
     assert scrape(regions, HOME).value("meridian_region_rotation_wait_seconds") == 0
 
 
-def test_letters_of_an_old_disk_are_refused_and_counted(regions, tmp_path):
+def test_messages_of_an_old_disk_are_refused_and_counted(regions, tmp_path):
     key = multi_region_key(regions, HOME, SECOND, THIRD)
     labels = dict(peer=THIRD, reason="removed")
     assert scrape(regions, HOME).value("meridian_region_peer_messages_refused_total", **labels) == 0
@@ -145,7 +145,7 @@ def test_letters_of_an_old_disk_are_refused_and_counted(regions, tmp_path):
         rebuilt.stop()
     regions.start(THIRD)
     counted = wait_until(
-        lambda: scrape(regions, HOME).value("meridian_region_peer_messages_refused_total", **labels), "its letters are refused"
+        lambda: scrape(regions, HOME).value("meridian_region_peer_messages_refused_total", **labels), "its messages are refused"
     )
     page = scrape(regions, HOME)
     assert page.value("meridian_region_messages_total", result="refused") >= counted >= 1

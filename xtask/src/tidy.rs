@@ -14,6 +14,7 @@ mod machine_paths;
 mod markdown;
 mod named_paths;
 mod operations_table;
+mod page;
 mod prose;
 mod width;
 mod words;
@@ -73,6 +74,10 @@ fn reports() -> Result<Vec<Report>, String> {
             operations_table::check(&repository),
         ),
         ("documents within 100 columns", width::check(&repository)),
+        (
+            "comments within 100 columns, one name to a `let`",
+            page::check(&repository),
+        ),
         ("links lead somewhere", links::check(&repository)),
         (
             "files that are named exist",

@@ -61,7 +61,7 @@ bugs! {
     acknowledge_unheld: AcknowledgeUnheld breaks C1 in "rotation" after 8,
     stale_acknowledgement: StaleAcknowledgement breaks C1 in "rejoin" after 16,
     count_every_acceptance: CountEveryAcceptance breaks Rule1 in "rotation" after 9,
-    tombstone_before_deadline: BuryBeforeDeadline breaks D1 in "deletion" after 9,
+    tombstone_before_deadline: DestroyBeforeDeadline breaks D1 in "deletion" after 9,
     destroy_with_replicas: DestroyWithReplicas breaks D2 in "deletion" after 3,
     evicted_keeps_material: EvictedKeepsMaterial breaks C8 in "members" after 8,
     drop_old_material: DropOldMaterial breaks D4 in "rotation" after 9,

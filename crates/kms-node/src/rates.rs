@@ -1,4 +1,5 @@
-//! Request-rate quotas [KMS:requests-per-second]: token buckets per account and request class.
+//! Request-rate quotas [KMS:requests-per-second]: token buckets per account and request class. A
+//! call that finds its bucket empty gets ThrottlingException.
 //!
 //! Each node counts for itself, so that a Region of three nodes lets through up to three times a
 //! quota when calls are spread. Nothing is replicated: a bucket is full again after a second, and

@@ -1,6 +1,6 @@
-//! One ballot of Paxos [CASPAXOS]: how this Region gets a value agreed on that others may propose,
-//! too. A promotion decides about a key's record (promote.rs), a change of the voters about the
-//! next directory (directory.rs).
+//! Rules 7 and 12: one ballot of Paxos [CASPAXOS], by which this Region gets a value agreed on that
+//! others may propose, too. A promotion decides about a key's record (promote.rs), a change of the
+//! voters about the next directory (directory.rs).
 //!
 //! ```text
 //!   Begin ──► OwnPromise ──► Promises ──majority──► Proposing ──► Accepting ──majority──► agreed on

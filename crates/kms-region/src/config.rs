@@ -1,3 +1,5 @@
+//! Rules 7, 8 and 10: the times that they name, and the other timers of the protocol.
+
 /// The machine's timers, in milliseconds of the driver's clock. None of them matters for
 /// correctness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

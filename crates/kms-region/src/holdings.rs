@@ -1,5 +1,5 @@
-//! What only one Region holds. An operator who removes it is told, and it alone can say so: no
-//! other Region knows its single-Region keys.
+//! Rule 12: what only one Region holds. An operator who removes it is told, and it alone can say
+//! so: no other Region knows its single-Region keys.
 //!
 //! Asked and answered by the drivers. No step of the protocol depends on it.
 

@@ -1,5 +1,5 @@
-//! Users, roles and policies of IAM: how their records reach the other data Regions
-//! (docs/adr/0013). They pull from the home, in the order of its changes.
+//! CreateUser, PutRolePolicy and every other change of IAM: how its record reaches the other data
+//! Regions (docs/adr/0013). They pull from the home, in the order of its changes.
 //!
 //! ```text
 //!   home       ── hint(position) ──►  others

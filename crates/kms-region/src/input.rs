@@ -1,3 +1,5 @@
+//! What sets rules 1 to 14 in motion: the own log, other Regions, operators, time.
+
 use kms_state::{DirectoryChange, InstallMaterial, Outcome, State};
 use kms_types::{KeyId, Region};
 use serde::{Deserialize, Serialize};

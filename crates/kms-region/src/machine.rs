@@ -1,6 +1,6 @@
-//! The machine: its concerns, and the order in which they act. Each keeps its own fields in its own
-//! file; what they share is in context.rs. Which of them takes which message is in route.rs beside
-//! this file.
+//! Rules 1 to 14 as one machine: its concerns, and the order in which they act. Each keeps its own
+//! fields in its own file; what they share is in context.rs. Which of them takes which message is
+//! in route.rs beside this file.
 
 mod memory;
 mod route;

@@ -1,6 +1,6 @@
-//! What Regions say to each other. One-way: an answer is a message in the other direction, and any
-//! of them may be lost, repeated or late (failure case 10). Who sent it is proven by the driver
-//! before the machine sees it (rule 13).
+//! Rule 13: what Regions say to each other. One-way: an answer is a message in the other direction,
+//! and any of them may be lost, repeated or late (failure case 10). Who sent it is proven by the
+//! driver before the machine sees it.
 
 use kms_crypto::{Commitment, Envelope, ReceiverPublic};
 use kms_state::{

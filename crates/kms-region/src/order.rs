@@ -1,5 +1,5 @@
-//! Operators' commands that other Regions have to believe: who leads keys whose primary is lost,
-//! who is no member any more, and which Regions vote (rules 6, 7, 9 and 12).
+//! Rules 6, 7, 9 and 12: operators' commands that other Regions have to believe. They say who leads
+//! keys whose primary is lost, who is no member any more, and which Regions vote.
 //!
 //! The Region that is commanded could claim anything. So the command is signed on the operator's
 //! machine, with a key that lies on no node, and is shown to the others together with what follows

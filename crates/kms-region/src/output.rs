@@ -1,3 +1,5 @@
+//! What rules 1 to 14 ask of the driver: messages, proposals, reports and alarms.
+
 use kms_state::{Command, DirectoryError, DirectoryHold};
 use kms_types::{Epoch, KeyId, MaterialId, RecordVersion, Region, Timestamp};
 use std::collections::BTreeMap;

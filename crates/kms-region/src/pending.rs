@@ -1,5 +1,5 @@
-//! What the machine's proposals were made for. The outcome of each goes back there
-//! (machine/route.rs).
+//! Rule 3, an answer leaves once the own log holds it: what the machine's proposals were made for.
+//! The outcome of each goes back there (machine/route.rs).
 
 use kms_state::ControlRecord;
 use kms_types::{Epoch, KeyId, RecordVersion, Region};

@@ -1,5 +1,5 @@
-//! What a primary does with a settled record: it proposes the next one, if anything asks for it.
-//! One record at a time (rule 2).
+//! Rule 2, one record at a time: a primary proposes the next one after a settled record, if
+//! anything asks for it.
 
 use kms_state::{Command, ControlRecord, Outcome};
 use kms_types::{KeyId, Timestamp};

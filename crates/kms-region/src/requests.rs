@@ -1,4 +1,5 @@
-//! Operators' commands span many keys; each is reported once, when its last key is settled.
+//! Rules 6 and 7: an eviction or promotion spans many keys, and is reported once, when its last key
+//! is settled.
 
 use kms_types::KeyId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! The few keys that need attention: something is to be installed, handed over or adopted.
+//! Rules 4, 5 and 8: the few keys that need attention, because something is to be installed, handed
+//! over or adopted.
 
 use kms_state::{ControlRecord, Phase};
 use kms_types::{KeyId, MaterialId, RecordVersion, Timestamp};

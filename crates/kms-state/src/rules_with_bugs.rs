@@ -41,7 +41,7 @@ pub(crate) fn gives_way(committed: &ControlRecord, record: &ControlRecord) -> bo
 }
 
 pub(crate) fn is_due(deletion: &Deletion, region_time: Timestamp) -> bool {
-    sound::is_due(deletion, region_time) || is(Bug::BuryBeforeDeadline)
+    sound::is_due(deletion, region_time) || is(Bug::DestroyBeforeDeadline)
 }
 
 pub(crate) fn is_last_member(members: usize) -> bool {

@@ -68,7 +68,7 @@ seeded_bugs! {
         /// Acceptances count for every version of the record (rule 2).
         CountEveryAcceptance,
         /// A voter accepts a tombstone before the deadline in its own Region time (D1).
-        BuryBeforeDeadline,
+        DestroyBeforeDeadline,
         /// A primary writes the tombstone while it still has replicas (D2).
         DestroyWithReplicas,
         /// An evicted Region keeps its material (C8).

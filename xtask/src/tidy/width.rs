@@ -15,7 +15,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<Problem> {
         .flat_map(|file| {
             let wide = outside_fences(&file.text)
                 .into_iter()
-                .filter(|(_, line)| line.chars().count() > WIDTH && can_be_wrapped(line));
+                .filter(|(_, line)| is_too_wide(line));
             let problem = |(at, line): (usize, &str)| {
                 let columns = line.chars().count();
                 Problem::at(
@@ -27,6 +27,11 @@ pub(crate) fn check(repository: &Repository) -> Vec<Problem> {
             wide.map(problem).collect::<Vec<_>>()
         })
         .collect()
+}
+
+/// True for a line that could be wrapped and is not.
+pub(super) fn is_too_wide(line: &str) -> bool {
+    line.chars().count() > WIDTH && can_be_wrapped(line)
 }
 
 fn can_be_wrapped(line: &str) -> bool {

@@ -17,9 +17,9 @@ use std::{
 
 /// The members' lists that other nodes answered with, by who did.
 #[derive(Debug, Default)]
-pub(super) struct HeardLists(Mutex<BTreeMap<NodeId, MembersOpinion>>);
+pub(super) struct ReportedMembers(Mutex<BTreeMap<NodeId, MembersOpinion>>);
 
-impl HeardLists {
+impl ReportedMembers {
     fn lists(&self) -> MutexGuard<'_, BTreeMap<NodeId, MembersOpinion>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -73,8 +73,8 @@ impl Group {
         let is_member = pins.iter().flatten().any(|pin| fits(pin, key));
         // The Region is being created, or this node waits to be added: it holds nothing, and takes
         // part only once a majority of the nodes that it was configured with agrees.
-        let is_blank = newest.nodes().next().is_none() && self.heard.lists().is_empty();
-        if is_member || is_blank || self.heard.vouch_for(node, key, *newest.log_id()) {
+        let is_blank = newest.nodes().next().is_none() && self.reported.lists().is_empty();
+        if is_member || is_blank || self.reported.vouch_for(node, key, *newest.log_id()) {
             return Ok(());
         }
         let is_known = pins.iter().flatten().next().is_some();
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_newer_list_of_another_lets_a_new_leader_in() {
-        let heard = HeardLists::default();
+        let heard = ReportedMembers::default();
         heard.note(1, &list(9, &[1, 2, 5]));
         assert!(heard.vouch_for(5, &key(5), at(3)));
         assert!(!heard.vouch_for(5, &key(6), at(3)), "another key");
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn nobody_vouches_for_itself_beside_others() {
-        let heard = HeardLists::default();
+        let heard = ReportedMembers::default();
         heard.note(2, &list(u64::MAX, &[2]));
         assert!(heard.vouch_for(2, &key(2), at(3)), "there is no other");
         heard.note(1, &list(9, &[1, 3]));

@@ -42,7 +42,7 @@ pub use records::Found;
 pub use wait::WaitTimedOut;
 
 use crate::clock::Clock;
-use access::HeardLists;
+use access::ReportedMembers;
 use bytes::Bytes;
 use kms_audit::{Answer, Question};
 use kms_raft::{Applied, KeyPin, Leases, NodePositions, Raft};
@@ -133,7 +133,7 @@ pub struct Group {
     core: Arc<GroupParts>,
     reads: ReadQueue,
     admission: Arc<watch::Sender<AdmissionPhase>>,
-    heard: Arc<HeardLists>,
+    reported: Arc<ReportedMembers>,
     /// Held for writing while something is done for the members as they were read.
     changes: Arc<RwLock<()>>,
     confirmed_time: Arc<clock::ConfirmedTime>,
@@ -153,7 +153,7 @@ impl Group {
             reads: ReadQueue::start(core.clone()),
             core,
             admission: Arc::new(watch::Sender::new(AdmissionPhase::begin())),
-            heard: Arc::default(),
+            reported: Arc::default(),
             changes: Arc::default(),
             confirmed_time: Arc::default(),
         }

@@ -1,4 +1,4 @@
-//! What operators see of the link to other Regions.
+//! `meridian region status`: what operators see of the link to other Regions.
 
 use kms_types::{KeyId, MaterialId, Region, Timestamp};
 use std::collections::BTreeMap;

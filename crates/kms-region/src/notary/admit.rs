@@ -1,4 +1,4 @@
-//! What is left of a message once everything is taken out of it that nothing proves.
+//! Invariant K1: what is left of a message once everything is taken out of it that nothing proves.
 
 use kms_state::{
     AcceptAnswer, ControlRecord, Directory, Endorsements, Evidence, Register, SignedOrder, State,

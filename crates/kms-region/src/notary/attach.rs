@@ -1,4 +1,4 @@
-//! What this Region adds to its words.
+//! Invariant K1: the signatures, records and orders by which this Region proves its messages.
 
 use kms_crypto::SigningKey;
 use kms_state::{ControlRecord, Endorsement, Evidence, State};

@@ -1,5 +1,5 @@
-//! Signatures under records and directories. Each names the deployment and the history of the
-//! Region that signs, so that it means nothing anywhere else.
+//! Invariant K1: signatures under records and directories. Each names the deployment and the
+//! history of the Region that signs, so that it means nothing anywhere else.
 
 use kms_crypto::{SigningKey, VerifyingKey};
 use kms_state::{Directory, Endorsement, Endorsements, State, encode};

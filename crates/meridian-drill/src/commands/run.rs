@@ -65,7 +65,7 @@ pub(super) struct RunFlags {
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     shape: Shape,
-    /// Which Region plays a part, in the place of what the definition says; may be repeated.
+    /// Which Region has a part, in the place of what the definition says; may be repeated.
     #[arg(long, value_name = "PART=REGION", value_parser = part)]
     part: Vec<(String, Region)>,
     /// How long the `hold` steps last together, in seconds [default: as the definition says].

@@ -193,7 +193,7 @@ impl Admission {
                 .client
                 .introduce(*node, peer, position, OPINION_TIMEOUT)
                 .await;
-            self.heard(*node, answer)
+            self.take_opinion(*node, answer)
         });
         // Everybody is waited for, not a majority alone: the one that remembers more may be the
         // last to answer.
@@ -217,7 +217,11 @@ impl Admission {
     }
 
     /// What a node answered, or refused to answer. A refusal says which members it goes by, too.
-    fn heard(&self, node: NodeId, answer: Result<Opinion, CallError>) -> Option<(NodeId, Opinion)> {
+    fn take_opinion(
+        &self,
+        node: NodeId,
+        answer: Result<Opinion, CallError>,
+    ) -> Option<(NodeId, Opinion)> {
         let opinion = match answer {
             Ok(opinion) => opinion,
             Err(CallError::NotAMember(members)) => Opinion {
@@ -226,7 +230,7 @@ impl Admission {
             },
             Err(_) => return None,
         };
-        self.group.heard.note(node, &opinion);
+        self.group.reported.note(node, &opinion);
         Some((node, opinion))
     }
 
@@ -302,7 +306,7 @@ impl Admission {
                 .client
                 .announce(*node, peer, position, ANNOUNCE_TIMEOUT)
                 .await;
-            self.heard(*node, answer)
+            self.take_opinion(*node, answer)
         });
         for (node, opinion) in join_all(sent).await.into_iter().flatten() {
             let at = Instant::now();
