@@ -103,7 +103,8 @@ fn voted(old: &Register, new: &Register, command: &Command) -> Option<Arc<Contro
     let votes = match command {
         Command::ProposeRecord { .. }
         | Command::ProposeImport { .. }
-        | Command::ProposePromotion { .. } => fresh,
+        | Command::ProposePromotion { .. }
+        | Command::ProposePromotions { .. } => fresh,
         // Asked about a record that it had read from another voter, it accepts it now.
         Command::AcceptRecords { records } => {
             let asked = records

@@ -291,6 +291,13 @@ impl Notary {
             Command::ProposeRecord { record, .. } | Command::ProposePromotion { record } => {
                 proofs.extend(self.own_proof(state, record));
             }
+            Command::ProposePromotions { records } => {
+                proofs.extend(
+                    records
+                        .iter()
+                        .filter_map(|record| self.own_proof(state, record)),
+                );
+            }
             Command::AcceptDirectory(proposed) => {
                 proofs.extend(self.directory_proofs(state, &proposed.directory));
             }

@@ -18,8 +18,8 @@ pub(crate) enum Pending {
     },
     /// Promise to this Region's own promotions.
     OwnPromise { asked: Vec<(KeyId, Epoch)> },
-    /// The adopted record of a promotion.
-    Promotion { record: Box<ControlRecord> },
+    /// The adopted records of promotions.
+    Promotions { records: Vec<ControlRecord> },
     /// A primary's next record.
     Record { key: KeyId },
     /// Records to learn.

@@ -131,6 +131,10 @@ impl Promotions {
 
     /// Begins what had to wait, as others end.
     fn begin_waiting(&mut self, cx: &mut Context) {
+        // In lots: a few keys at a time would each pay for messages and entries of their own.
+        if self.running.len() > MOST_RUNNING / 2 {
+            return;
+        }
         while self.has_room()
             && let Some((key, waiting)) = self.waiting.pop_first()
         {

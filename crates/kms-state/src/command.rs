@@ -556,6 +556,12 @@ pub enum Command {
     },
     /// A change of custom key stores, or a login to a token.
     KeyStore(Box<KeyStoreChange>),
+    /// [`Self::ProposePromotion`] for several keys, each with an outcome of its own. Needs
+    /// [`Level::SERVING_LEASES`].
+    ProposePromotions {
+        /// The adopted records, each in its new epoch.
+        records: Vec<ControlRecord>,
+    },
 }
 
 thread_local! {
@@ -637,6 +643,7 @@ impl Command {
             Self::RotateImported { .. } => "RotateImported",
             Self::ProposeRecord { .. } => "ProposeRecord",
             Self::ProposePromotion { .. } => "ProposePromotion",
+            Self::ProposePromotions { .. } => "ProposePromotions",
             Self::AcceptRecords { .. } => "AcceptRecords",
             Self::PromiseEpochs { .. } => "PromiseEpochs",
             Self::CommitRecords { .. } => "CommitRecords",

@@ -16,7 +16,8 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Custom key stores, and nodes that take turns to log in to tokens.
     pub const KEY_STORES: Self = Self(2);
-    /// Serving leases, which every new leader has to wait for.
+    /// Serving leases, which every new leader has to wait for. Also promotions of many keys in one
+    /// entry.
     pub const SERVING_LEASES: Self = Self(3);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come

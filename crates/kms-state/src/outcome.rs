@@ -33,6 +33,8 @@ pub enum Outcome {
     DirectoryAnswered(Box<DirectoryAnswer>),
     /// Nothing was changed, for this reason.
     Refused(Refusal),
+    /// For each record of ProposePromotions, in their order, why it was refused if it was.
+    PromotionsProposed(Vec<Result<(), Refusal>>),
 }
 
 /// A voter's answer to one record.

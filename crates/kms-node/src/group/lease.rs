@@ -28,7 +28,8 @@ impl Group {
         if read.is_to_renew {
             self.reads.confirm_soon();
         }
-        // An entry that is known here may wait for a lost holder, or never be committed; then the leader is asked.
+        // An entry that is known here may wait for a lost holder, or never be committed; then the
+        // leader is asked.
         let applied = self.applied_within(read.index, leases.length() / 4).await?;
         Leases::bind(&applied.membership).then(|| View::of(&applied))
     }

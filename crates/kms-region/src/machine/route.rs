@@ -141,9 +141,9 @@ impl Machine {
             Pending::OwnPromise { asked } => {
                 self.promotions.own_promise_concluded(cx, asked, outcome);
             }
-            Pending::Promotion { record } => {
+            Pending::Promotions { records } => {
                 self.promotions
-                    .record_concluded(cx, &mut self.learning, &record, outcome);
+                    .records_concluded(cx, &mut self.learning, &records, outcome);
             }
             Pending::Record { key } => self.primary.record_concluded(cx, key, outcome.as_ref()),
             Pending::Commit { records } if outcome.is_none() => self.learning.commit_lost(&records),

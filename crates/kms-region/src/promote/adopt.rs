@@ -2,54 +2,76 @@
 //! committed record was accepted by a majority, so one of the promises names it or a later one
 //! (C5).
 
-use kms_state::{Command, ControlRecord, Outcome, RecordError, Refusal};
+use kms_state::{Command, ControlRecord, Level, Outcome, RecordError, Refusal};
 use kms_types::KeyId;
 
 use super::{Promotions, Purpose};
 use crate::{
-    Alarm, Force, KeyResult, ballot::Phase, context::Context, learn::Learning, pending::Pending,
-    rules, unheld::newest_record,
+    Alarm, Force, KeyResult, ballot::Phase, context::Context, learn::Learning, message::batches,
+    pending::Pending, rules, unheld::newest_record,
 };
 
 impl Promotions {
-    /// Proposes the adopted record with this Region as the primary, or as the tombstone of a key
-    /// that nobody holds.
-    pub(super) fn adopt(&mut self, cx: &mut Context, key: &KeyId, how: Force) {
+    /// The record to propose: the highest one with this Region as the primary, or as the tombstone
+    /// of a key that nobody holds.
+    pub(super) fn adopt(
+        &mut self,
+        cx: &mut Context,
+        key: &KeyId,
+        how: Force,
+    ) -> Option<ControlRecord> {
         // The promises stay, and the next pass comes back here.
         if !cx.may_propose() {
-            return;
+            return None;
         }
-        let Some(promotion) = self.running.get_mut(key) else {
-            return;
-        };
-        let Some(promises) = promotion.ballot.promises() else {
-            return;
-        };
+        let promotion = self.running.get_mut(key)?;
+        let promises = promotion.ballot.promises()?;
         let Some(highest) = rules::record_to_adopt(&promises.given) else {
             // Nobody who has promised has accepted anything: there is no such key.
-            return self.finish(cx, key, KeyResult::NotFound);
+            self.finish(cx, key, KeyResult::NotFound);
+            return None;
         };
         promotion.unsafely = how == Force::Unsafe;
-        let Some(directory) = cx.state.directory() else {
-            return;
-        };
+        let directory = cx.state.directory()?;
         let epoch = promotion.ballot.number.clone();
         let record = match (promotion.purpose, how) {
             (Purpose::GiveUp, _) => highest.give_up(epoch, directory),
             (Purpose::Lead, Force::Safe) => highest.promote(epoch),
             (Purpose::Lead, Force::Unsafe) => highest.promote_unsafely(epoch),
         };
-        match record {
-            Ok(record) => self.propose(cx, record),
-            Err(RecordError::Destroyed(_)) => self.finish(cx, key, KeyResult::Destroyed),
-            Err(RecordError::NotActiveMember { .. }) => {
-                self.finish(cx, key, KeyResult::NotActiveMember);
-            }
-            Err(other) => self.finish(cx, key, KeyResult::Refused(other.to_string())),
+        let result = match record {
+            Ok(record) => return Some(record),
+            Err(RecordError::Destroyed(_)) => KeyResult::Destroyed,
+            Err(RecordError::NotActiveMember { .. }) => KeyResult::NotActiveMember,
+            Err(other) => KeyResult::Refused(other.to_string()),
+        };
+        self.finish(cx, key, result);
+        None
+    }
+
+    /// Records that share an entry share every message and signature of a message after it, too.
+    pub(super) fn propose(&mut self, cx: &mut Context, records: Vec<ControlRecord>) {
+        for record in &records {
+            self.note_proposed(cx, record);
+        }
+        let entries = match cx.state.level() >= Level::SERVING_LEASES {
+            true => batches(records),
+            false => records.into_iter().map(|record| vec![record]).collect(),
+        };
+        for records in entries {
+            let command = match records.as_slice() {
+                [record] => Command::ProposePromotion {
+                    record: Box::new(record.clone()),
+                },
+                _ => Command::ProposePromotions {
+                    records: records.clone(),
+                },
+            };
+            cx.propose(command, Pending::Promotions { records });
         }
     }
 
-    fn propose(&mut self, cx: &mut Context, record: ControlRecord) {
+    fn note_proposed(&mut self, cx: &mut Context, record: &ControlRecord) {
         let Some(promotion) = self.running.get_mut(&record.key) else {
             return;
         };
@@ -69,20 +91,33 @@ impl Promotions {
                 epoch: record.version.epoch.clone(),
             });
         }
-        let record = Box::new(record);
-        let pending = Pending::Promotion {
-            record: record.clone(),
-        };
-        cx.propose(Command::ProposePromotion { record }, pending);
     }
 
-    /// What became of the adopted record in the own log.
-    pub(crate) fn record_concluded(
+    /// What became of adopted records in the own log.
+    pub(crate) fn records_concluded(
+        &mut self,
+        cx: &mut Context,
+        learning: &mut Learning,
+        records: &[ControlRecord],
+        outcome: Option<Outcome>,
+    ) {
+        for (place, record) in records.iter().enumerate() {
+            let of_record = match &outcome {
+                Some(Outcome::PromotionsProposed(each)) => each.get(place).cloned(),
+                Some(Outcome::RecordProposed { .. }) => Some(Ok(())),
+                Some(Outcome::Refused(refusal)) => Some(Err(refusal.clone())),
+                _ => None,
+            };
+            self.record_concluded(cx, learning, record, of_record);
+        }
+    }
+
+    fn record_concluded(
         &mut self,
         cx: &mut Context,
         learning: &mut Learning,
         record: &ControlRecord,
-        outcome: Option<Outcome>,
+        outcome: Option<Result<(), Refusal>>,
     ) {
         let key = record.key;
         let Some(promotion) = self.running_in(&key, &record.version.epoch) else {
@@ -92,8 +127,7 @@ impl Promotions {
         // counts.
         let accepted = cx.register(&key).and_then(|r| r.accepted.as_deref());
         let written = accepted.filter(|accepted| accepted.version == record.version);
-        let proposed = matches!(outcome, Some(Outcome::RecordProposed { .. }));
-        if proposed || written.is_some() {
+        if outcome == Some(Ok(())) || written.is_some() {
             promotion.ballot.phase = Phase::Accepting(());
             if promotion.unsafely {
                 // Rule 9: no majority will confirm it; it takes effect here and now.
@@ -102,10 +136,10 @@ impl Promotions {
             return;
         }
         match outcome {
-            Some(Outcome::Refused(Refusal::WrongState { .. })) => {
+            Some(Err(Refusal::WrongState { .. })) => {
                 self.finish(cx, &key, KeyResult::PendingDeletion);
             }
-            Some(Outcome::Refused(Refusal::Record(reason))) => {
+            Some(Err(Refusal::Record(reason))) => {
                 self.finish(cx, &key, KeyResult::Refused(reason));
             }
             Some(_) => self.rest(cx, &key),

@@ -29,17 +29,18 @@ impl Promotions {
             .iter()
             .filter(|(_, p)| p.ballot.promises().is_some());
         let keys: Vec<KeyId> = asking.map(|(key, _)| *key).collect();
+        let mut adopted = Vec::new();
         for key in keys {
             let Some(promotion) = self.running.get(&key) else {
                 continue;
             };
             match promotion.judge(cx) {
                 // With a majority it is an ordinary promotion, forced or not (rule 9).
-                Verdict::Adopt => self.adopt(cx, &key, Force::Safe),
+                Verdict::Adopt => adopted.extend(self.adopt(cx, &key, Force::Safe)),
                 Verdict::Overtaken => self.rest(cx, &key),
                 Verdict::GiveUp if promotion.force == Force::Unsafe => {
                     self.note_unanswered(promotion.request);
-                    self.adopt(cx, &key, Force::Unsafe);
+                    adopted.extend(self.adopt(cx, &key, Force::Unsafe));
                 }
                 Verdict::GiveUp => {
                     let missing = promotion.missing(cx);
@@ -48,6 +49,7 @@ impl Promotions {
                 Verdict::Wait => {}
             }
         }
+        self.propose(cx, adopted);
     }
 
     /// Asks who has not answered, at growing intervals.

@@ -254,11 +254,14 @@ fn rule_7_takes_the_keys_of_a_lost_region_in_lots() {
         matches!(result, KeyResult::NoMajority { .. })
     });
     world.restart("w");
+    let before = world.site("b").index;
     promote(&mut world, Force::Safe, 2);
     world.settle(4_000);
     all(&world, 2, |result| {
         matches!(result, KeyResult::Promoted { .. })
     });
+    let entries = world.site("b").index - before;
+    assert!(entries < 20, "{entries} entries for two lots");
 }
 
 /// The operator has waited once for those that do not answer.

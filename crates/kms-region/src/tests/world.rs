@@ -67,7 +67,7 @@ fn receiver() -> ReceiverPublic {
 /// One Region: its log is applied at once; its leader may be away.
 pub(super) struct Site {
     pub(super) state: State,
-    index: u64,
+    pub(super) index: u64,
     pub(super) machine: Option<Machine>,
 }
 

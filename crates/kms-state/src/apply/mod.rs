@@ -200,6 +200,9 @@ impl State {
                 import,
             } => registers::propose_import(self, record, base, import),
             Command::ProposePromotion { record } => registers::propose_promotion(self, record),
+            Command::ProposePromotions { records } => {
+                Ok(registers::propose_promotions(self, records))
+            }
             Command::AcceptRecords { records } => Ok(registers::accept(self, records)),
             Command::PromiseEpochs { epochs } => Ok(registers::promise(self, epochs)),
             Command::CommitRecords { records } => registers::commit(self, index, records),

@@ -133,6 +133,17 @@ pub(in crate::apply) fn propose_promotion(
     Ok(accept_own(state, register, record))
 }
 
+/// Rule 7 for the keys of a lost Region: one that is refused holds up no other.
+pub(in crate::apply) fn propose_promotions(
+    state: &mut State,
+    records: &[ControlRecord],
+) -> Outcome {
+    let each = records
+        .iter()
+        .map(|record| propose_promotion(state, record).map(drop));
+    Outcome::PromotionsProposed(each.collect())
+}
+
 /// A Region that holds the key carries on the tombstone that it wrote; one that does not gives it
 /// up once nobody holds it.
 fn check_ending(state: &State, register: &Register, record: &ControlRecord) -> Result<(), Refusal> {

@@ -281,6 +281,24 @@ fn rule_7_promotion_needs_exactly_the_epoch_promised_here() {
 }
 
 #[test]
+fn rule_7_promotions_in_one_entry_are_judged_one_by_one() {
+    let (_, mut b) = replicated();
+    b.promises(epoch(3, "b"));
+    let records = [2, 3, 3].map(|counter| b.committed().promote(epoch(counter, "b")).unwrap());
+    let promised = records[1].version.clone();
+    let outcome = b.run(Command::ProposePromotions {
+        records: records.into(),
+    });
+    let refused = Err(Refusal::Superseded(key_id()));
+    assert_eq!(
+        outcome,
+        Outcome::PromotionsProposed(vec![refused.clone(), Ok(()), refused])
+    );
+    let accepted = &b.state.register(&key_id()).unwrap().accepted;
+    assert_eq!(accepted.as_ref().unwrap().version, promised);
+}
+
+#[test]
 fn rule_7_a_key_pending_deletion_is_not_promoted() {
     let (_, mut b) = replicated();
     b.change_key(|k| {
