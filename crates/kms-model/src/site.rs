@@ -41,6 +41,8 @@ fn config() -> Config {
         resend_ms: 10,
         resend_most_ms: 10,
         pull_ms: 500,
+        // No other order of events comes of a longer wait.
+        quiet_pull_ms: 0,
         install_ms: 10,
         staged_ms: 100_000,
         majority_ms: 100_000,

@@ -75,6 +75,7 @@ impl AccessKeys {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut settled = None;
         loop {
+            self.group.until_leader().await;
             ticks.tick().await;
             let state = self.group.applied().state.clone();
             let situation = Situation::of(&state);

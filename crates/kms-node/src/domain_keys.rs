@@ -26,6 +26,7 @@ impl Rewrapping {
     pub(crate) async fn run(self) {
         let mut not_before = Instant::now();
         loop {
+            self.group.until_leader().await;
             sleep(INTERVAL).await;
             let state = self.group.applied().state.clone();
             let versions = state.domain_versions();

@@ -24,7 +24,11 @@ pub(crate) async fn run(
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        if group.is_leader() {
+        if stop
+            .run_until_cancelled(group.until_leader())
+            .await
+            .is_some()
+        {
             propose_due(&group, &keyring, &settings).await;
         }
     }

@@ -13,8 +13,9 @@ use std::{
 
 use crate::{FatalHook, LogWriter, applied_store::AppliedStore, runtime::blocking};
 
-/// Between two batches. However small one is, sled writes to the disk twice for it.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Between two batches. However small one is, sled writes to the disk twice for it, and Region time
+/// moves every second.
+const PAUSE: Duration = Duration::from_secs(3);
 /// After a batch that took long, so many times as long: of the changes that a record goes through
 /// meanwhile only the last is written, and neighbours share the reading and writing of their page.
 const PAUSE_FACTOR: u32 = 20;

@@ -8,8 +8,10 @@ pub struct Config {
     pub resend_ms: u64,
     /// Longest interval between repeats.
     pub resend_most_ms: u64,
-    /// Interval between pulls from each voter when nothing happens.
+    /// Interval between pulls from each voter.
     pub pull_ms: u64,
+    /// The same after a voter has answered that nothing is new. It hints at what comes then.
+    pub quiet_pull_ms: u64,
     /// First repeat of a request for material; grows with every attempt.
     pub install_ms: u64,
     /// How long a primary looks for staged material that it does not hold, before it gives the
@@ -37,11 +39,12 @@ impl Default for Config {
             resend_ms: 250,
             resend_most_ms: 2_000,
             pull_ms: 500,
+            quiet_pull_ms: 1_250,
             install_ms: 500,
             // Rule 7 names this time, rule 8 `handoff_ms`, rule 10 `pull_ms`.
             staged_ms: 5_000,
             majority_ms: 10_000,
-            // Six pulls: a voter is not taken for dead because one of them was lost or late.
+            // Two to six pulls: a voter is not taken for dead because one of them was lost or late.
             silence_ms: 3_000,
             handoff_ms: 30_000,
             // As long as a candidate may collect promises, so that the primary does not compete

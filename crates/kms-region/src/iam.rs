@@ -17,7 +17,7 @@ use kms_state::{
 use kms_types::{Region, Timestamp};
 use std::collections::BTreeMap;
 
-use crate::{Message, context::Context, message::batches, pending::Pending};
+use crate::{Message, context::Context, message::batches, pending::Pending, pull::quiet_until};
 
 /// What the machine keeps about identity records; all of it is made anew by the next leader.
 #[derive(Debug, Clone, Default)]
@@ -212,6 +212,9 @@ impl IdentitySync {
         }
         self.newest = newest;
         let own = cx.state.identity().position();
+        if self.newest == *own {
+            self.next_pull = quiet_until(cx, self.next_pull);
+        }
         // An answer that came late has nothing new (C7).
         if entries.last().is_some_and(|last| last.position > *own) {
             self.propose(cx, Command::FollowIdentity { entries });

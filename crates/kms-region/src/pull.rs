@@ -166,6 +166,9 @@ impl Pulls {
         // Late answers count here as well: whatever the peer had committed then is known by now.
         if since <= pull.cursor && pull.cursor >= sequence {
             pull.level_at = cx.now;
+            if cursor == since && pull.acknowledged.is_empty() {
+                pull.next_at = quiet_until(cx, pull.next_at);
+            }
         }
     }
 
@@ -193,6 +196,16 @@ impl Pulls {
                 "{region}{cursor}{next_at:?}{acknowledged:?}{repeat_after:?}"
             )
         })
+    }
+}
+
+/// When to pull next from a peer that had nothing new. Pulls are a third of what an idle Region
+/// does.
+pub(crate) fn quiet_until(cx: &Context, next_at: Timestamp) -> Timestamp {
+    match next_at > cx.now {
+        true => next_at.max(cx.now.plus_millis(cx.config.quiet_pull_ms)),
+        // A hint has come meanwhile.
+        false => next_at,
     }
 }
 

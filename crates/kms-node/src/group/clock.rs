@@ -30,9 +30,20 @@ pub async fn run_region_clock(group: Group, mut entropy: impl Entropy + Send) {
     let mut ticks = interval(INTERVAL);
     // A node that stood still ticks once, and not for every second that it missed.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut applied = group.watch_applied();
     loop {
+        group.until_leader().await;
+        // A new Region serves from its first tick on.
+        if applied
+            .wait_for(|applied| applied.state.is_bootstrapped())
+            .await
+            .is_err()
+        {
+            // Consensus has ended, and the node ends with it.
+            return std::future::pending().await;
+        }
         ticks.tick().await;
-        if group.is_leader() && group.applied().state.is_bootstrapped() {
+        if group.is_leader() {
             tick(&group, &mut entropy).await;
         }
     }

@@ -264,7 +264,11 @@ impl Node {
     /// What every node runs and only the leader acts in, and what is noted for the leader.
     fn start_leader_tasks(&self, tasks: &mut Tasks) {
         let ending = tasks.ending.clone();
-        tasks.add_endless(run_region_clock(self.group.clone(), OsEntropy));
+        let group = self.group.clone();
+        tasks.add_endless(async {
+            until_first_round(&group).await;
+            run_region_clock(group, OsEntropy).await;
+        });
         tasks.add(timers::run(
             self.group.clone(),
             self.keyring.clone(),
@@ -383,6 +387,18 @@ impl Node {
             unidentified,
             calls,
             traces: self.traces.clone(),
+        }
+    }
+}
+
+/// A Region serves from its first tick on. That comes with the first round in which the tasks that
+/// look once a second find a Region to lead: they take up its root key and begin its backups.
+async fn until_first_round(group: &Group) {
+    let mut rounds = tokio::time::interval(Duration::from_secs(1));
+    loop {
+        rounds.tick().await;
+        if group.leader().is_some() && group.applied().state.is_bootstrapped() {
+            return;
         }
     }
 }

@@ -264,6 +264,30 @@ fn rule_7_takes_the_keys_of_a_lost_region_in_lots() {
     assert!(entries < 20, "{entries} entries for two lots");
 }
 
+#[test]
+fn rule_10_pulls_are_rarer_while_they_bring_nothing() {
+    let mut world = World::replicated(&["a", "b", "w"]);
+    let next_pull_ms = |world: &mut World| {
+        let machine = world.site("a").machine.as_ref().unwrap();
+        let at = machine.poll_timeout().unwrap();
+        at.millis_since(world.now)
+    };
+    let longest_wait_ms = |world: &mut World| {
+        let waits = (0..30).map(|_| {
+            world.settle(100);
+            next_pull_ms(world)
+        });
+        waits.max().unwrap()
+    };
+    assert!(longest_wait_ms(&mut world) > 500);
+    world.stop("b");
+    world.settle(2_000);
+    assert!(
+        longest_wait_ms(&mut world) <= 500,
+        "who does not answer is asked as often as ever"
+    );
+}
+
 /// The operator has waited once for those that do not answer.
 #[test]
 fn rule_9_waits_once_for_all_keys_of_a_lost_region() {

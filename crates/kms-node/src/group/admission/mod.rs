@@ -42,7 +42,8 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(1_000);
 /// known only to the leader that it promised it to.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(200);
 /// How often it does so although nothing has changed: it may learn that another start replaced it.
-const REPEAT_EVERY: Duration = Duration::from_millis(1_000);
+/// Longer than between two moves of Region time, each of which changes the position anyway.
+const REPEAT_EVERY: Duration = Duration::from_millis(1_500);
 /// Longest wait for an announcement to be stored.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
 

@@ -320,6 +320,7 @@ impl Deployment {
                 config: Config {
                     resend_ms: 20,
                     pull_ms: 50,
+                    quiet_pull_ms: 50,
                     install_ms: 50,
                     ..Config::default()
                 },
