@@ -188,11 +188,11 @@ bugs! {
     ignore_failed_write: "IgnoreFailedWrite", 1, FULL_DISKS;
     forget_vote: "ForgetVote", 1, TORN;
     skip_directory_sync: "SkipDirectorySync", 2, ORDINARY;
-    keep_torn_tail: "KeepTornTail", 1, TORN;
-    ignore_truncation: "IgnoreTruncation", 2, OVERTAKEN;
+    keep_torn_tail: "KeepTornTail", 2, TORN;
+    ignore_truncation: "IgnoreTruncation", 29, OVERTAKEN;
     trust_stored_state: "TrustStoredState", 2, ORDINARY;
-    purge_before_durable: "PurgeBeforeDurable", 12, POWER_CUTS;
-    restore_leader: "RestoreLeader", 3, TORN;
+    purge_before_durable: "PurgeBeforeDurable", 17, POWER_CUTS;
+    restore_leader: "RestoreLeader", 7, TORN;
     read_locally: "ReadLocally", 1, CROWDED;
     leader_reads_locally: "LeaderReadsLocally", 2, PAUSED;
     share_confirmation: "ShareConfirmation", 14, DELAYED;
@@ -205,10 +205,10 @@ bugs! {
     lease_by_calendar: "LeaseByCalendar", 2, JUMPING_HOLDERS;
     lease_from_answer: "LeaseFromAnswer", 8, LATE_LEASES;
     retry_as_new: "RetryAsNew", 6, CROWDED;
-    fastest_clock: "FastestClock", 1, CROWDED;
+    fastest_clock: "FastestClock", 2, CROWDED;
     activate_without_barrier: "ActivateWithoutBarrier", 1, CONTEST;
     use_before_commit: "UseBeforeCommit", 1, CONTEST;
-    adopt_own_record: "AdoptOwnRecord", 2, CONTEST;
+    adopt_own_record: "AdoptOwnRecord", 11, CONTEST;
     promote_without_majority: "PromoteWithoutMajority", 1, CONTEST;
     active_before_installed: "ActiveBeforeInstalled", 1, CONTEST;
     accept_lower_epoch: "AcceptLowerEpoch", 1, CONTEST;
