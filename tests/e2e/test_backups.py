@@ -126,6 +126,8 @@ def test_backups_are_kept_in_s3_and_read_from_there(cluster, restored, key, monk
         restored.start(1)
         restored.wait_ready(1)
         assert key_state(restored.client(), name) == "Enabled"
+        # The first one is whole, and would hold a change that came before it.
+        wait_saved(restored.status)
         restored.client().disable_key(KeyId=name)
         wait_saved(restored.status)
         assert any(stored.endswith(".changes") for stored in s3.names())
