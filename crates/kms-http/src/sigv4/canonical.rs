@@ -1,10 +1,6 @@
 use std::{borrow::Cow, fmt::Write};
 
-use super::{
-    ALGORITHM,
-    scope::{Scope, TERMINATOR},
-    sha256_hex,
-};
+use super::{ALGORITHM, scope::Scope, sha256_hex};
 
 /// How the canonical path is made from the path on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,14 +62,10 @@ pub(crate) fn string_to_sign(
     scope: &Scope,
     canonical_request: &[u8],
 ) -> String {
-    let Scope {
-        date,
-        region,
-        service,
-    } = scope;
-    let hash = sha256_hex(canonical_request);
-    let scope = [date, "/", region, "/", service, "/", TERMINATOR].concat();
-    [ALGORITHM, time_iso_basic, &scope, &hash].join("\n")
+    format!(
+        "{ALGORITHM}\n{time_iso_basic}\n{scope}\n{}",
+        sha256_hex(canonical_request)
+    )
 }
 
 /// Trims the value and turns each inner run of white space into one space.
