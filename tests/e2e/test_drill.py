@@ -246,6 +246,14 @@ def test_a_terminal_of_80_columns_and_24_rows_shows_all_of_it(cluster, tmp_path)
     assert [run["verdict"] for run in runs] == ["passed", "passed"] and runs[0]["started_ms"] < runs[1]["started_ms"]
 
 
+def test_a_drill_that_ends_before_its_clients_begin_waits_for_them(cluster, tmp_path):
+    """The first change that this seed draws is of a key that the Region has not, and so is none."""
+    file = definition(tmp_path / "ours.toml", '{ hold = "1ms" }', "[load]\nrate = 1\nchanges = 1\n")
+    run = ["--seed", 1928582832, "--use-running", "--data-dir", cluster.data_dir]
+    report = drill(tmp_path / "store", file, *run)
+    assert report["rpo"]["acknowledged"] > 0 and report["counts"]["cross_region_decrypts"] > 0
+
+
 def test_wrong_definition_is_refused_before_anything_starts(binary, tmp_path):
     file = definition(tmp_path / "ours.toml", '\n  { hold = "1s" },\n  { kill = "nobody" },\n')
     result = meridian("drill", "run", file, "--store", tmp_path / "store", check=False)

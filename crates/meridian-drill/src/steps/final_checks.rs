@@ -25,6 +25,10 @@ const NAME: &str = "in the end";
 const MEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// A call without an answer takes no longer.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
+/// For clients that have not been served yet when the steps end. At the lowest rate that is fifteen
+/// draws.
+const FIRST_OF_EACH: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(20);
 
 impl Context<'_> {
     /// Mends, waits, checks, judges.
@@ -39,6 +43,8 @@ impl Context<'_> {
             recovered.is_ok(),
             detail,
         );
+        // `judge` names what has not happened by then.
+        let _ = tokio::time::timeout(FIRST_OF_EACH, self.first_of_each()).await;
         // Before the last look at everything, so that nothing comes in behind it.
         let end_ms = self.observer.now_ms();
         traffic.stop().await;
@@ -57,6 +63,24 @@ impl Context<'_> {
         self.judge(targets);
         self.delete_snapshots();
         self.delete_keys().await;
+    }
+
+    /// Steps may end before the clients have begun: chance draws what they do, and not each draw is
+    /// a call. The verdict on a short drill must not depend on that.
+    async fn first_of_each(&self) {
+        let has_each = || {
+            let successes = self.observer.successes();
+            self.changes.ledger().count(Outcome::Acknowledged) > 0
+                && self.observer.counts().cross_region_decrypts > 0
+                && !successes.changes.is_empty()
+                && self.regions.iter().all(|home| {
+                    let calls = successes.calls.get(home);
+                    calls.is_some_and(|served| !served.is_empty())
+                })
+        };
+        while !has_each() {
+            tokio::time::sleep(POLL).await;
+        }
     }
 
     /// Others use a deployment as well: nothing of the drill stays there.
