@@ -188,7 +188,6 @@ pub async fn run(
     let file = args.root_key_passphrase_file.clone();
     set_passphrase(&mut config, args.root_key_passphrase.clone(), file)?;
     config.attestation_root = args.attestation_root.clone().or(config.attestation_root);
-    config.serving_leases = args.serving_leases.unwrap_or(config.serving_leases);
     override_audit(&mut config, &args);
     override_traces(&mut config, &args);
     config.listen.api = args.listen_api.unwrap_or(config.listen.api);
@@ -282,6 +281,7 @@ fn override_settings(
     config: &mut NodeConfig,
     args: &ServerArgs,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    config.serving_leases = args.serving_leases.unwrap_or(config.serving_leases);
     // A variable of the environment that is set to nothing arrives as one empty text.
     for quota in args.quota.iter().filter(|text| !text.is_empty()) {
         config.quotas.set(quota)?;
@@ -551,6 +551,14 @@ mod tests {
             (RateMode::Off, 30)
         );
         assert!(config.aws_managed_services.is_empty() && config.local.is_none());
+    }
+
+    #[test]
+    fn leases_are_on_until_a_flag_turns_them_off() {
+        let leases = |flags: &[&str]| overridden(flags).map(|config| config.serving_leases);
+        assert_eq!(leases(&[]), Ok(true));
+        assert_eq!(leases(&["--serving-leases=false"]), Ok(false));
+        assert!(leases(&["--serving-leases=perhaps"]).is_err());
     }
 
     #[test]
