@@ -13,8 +13,8 @@ use kms_state::{
     AccessKeyUsage, Backend, BackingKey, Command, ControlRecord, CreateGrant, CreateKey, Directory,
     GrantConstraints, GrantTerms, IdentityChange, IdentityCopy, IdentityRecord, KeyStore,
     KeyStoreChange, LastUsage, LeadershipId, NewMaterial, Origin, Outcome, PeerPosition, Position,
-    Proposal, RegionPosition, RegionRole, ReplicaSeed, Requested, State, UsedAccessKey, UsedKey,
-    UsedService, Voter, VpcService, XksProxy, decode, encode,
+    Proposal, Refusal, RegionPosition, RegionRole, ReplicaSeed, Requested, State, UsedAccessKey,
+    UsedKey, UsedService, Voter, VpcService, XksProxy, decode, encode,
     iam::{
         AccessKey, AccessKeyOwner, AccessKeySecret, AccessKeyStatus, RecoverableSecret, RegionKeys,
         Stored, User, identity_key_id,
@@ -444,6 +444,22 @@ fn the_secret_of_an_access_key_is_golden() {
     let bytes = encode(&record);
     insta::assert_snapshot!(hex::encode(&bytes));
     assert_eq!(decode::<IdentityRecord>(&bytes).unwrap(), record);
+}
+
+/// A log holds the command, and the table of proposals its outcome.
+#[test]
+fn a_lot_of_promotions_is_golden() {
+    let state = every_table();
+    let committed = state
+        .registers()
+        .filter_map(|(_, register)| register.committed.as_deref());
+    let records: Vec<ControlRecord> = committed.cloned().collect();
+    let refused = Refusal::Superseded(records.first().unwrap().key);
+    let outcome = Outcome::PromotionsProposed(vec![Ok(()), Err(refused)]);
+    let lot = (Command::ProposePromotions { records }, outcome);
+    let bytes = encode(&lot);
+    insta::assert_snapshot!(hex::encode(&bytes));
+    assert_eq!(decode::<(Command, Outcome)>(&bytes).unwrap(), lot);
 }
 
 #[test]
