@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{entropy::OsEntropy, group::Group};
+use crate::{entropy::OsEntropy, group::Group, rounds::next_round};
 
 /// Between two looks at what is full.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ impl AuditFiles {
     pub(crate) async fn run(self) {
         let mut done = Done::default();
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            next_round(INTERVAL).await;
             let audit = self.audit.clone();
             let Ok(Ok(files)) = blocking(move || audit.full_files()).await else {
                 continue;

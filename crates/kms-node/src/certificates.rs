@@ -17,12 +17,13 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     clock::Clock,
     config::{NodeConfig, TlsFiles},
     data_dir::private_file,
+    rounds::next_round,
 };
 
 /// How often the files are looked at, as those of the API are.
@@ -108,7 +109,7 @@ impl Certificates {
                     tracing::warn!("{alarm}");
                 }
             }
-            sleep(LOOK_EVERY).await;
+            next_round(LOOK_EVERY).await;
             let looking = self.clone();
             let error = match blocking(move || looking.renew()).await {
                 Ok(Ok(Renewed::Changed)) => {

@@ -19,7 +19,7 @@ use std::{
 };
 use tokio::time::Instant;
 
-use crate::{group::Group, signing_keys::SigningKeys};
+use crate::{group::Group, rounds::next_round, signing_keys::SigningKeys};
 
 /// How long the newest records are remembered by nobody.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ impl Countersigning {
     pub(crate) async fn run(self) {
         let mut remembered: BTreeMap<Region, Remembered> = BTreeMap::new();
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            next_round(INTERVAL).await;
             let state = self.group.applied().state.clone();
             let Some((own, directory)) = state.region().zip(state.directory()) else {
                 continue;
@@ -100,6 +100,10 @@ impl Countersigning {
 
     /// Hands a Region the records that it lacks; what it remembers then.
     async fn tell(&self, state: &State, to: &Region, known: Remembered) -> Option<Remembered> {
+        // Once without new records, too: as many as are remembered may be others.
+        if known.is_agreed && known.records == self.audit.tree().size() {
+            return None;
+        }
         let audit = self.audit.clone();
         let growth = blocking(move || audit.growth(known.records, MOST))
             .await
@@ -110,10 +114,6 @@ impl Countersigning {
             tracing::error!(%to, size, known, "this audit log lacks records that the Region remembers");
             return None;
         };
-        // Once without new records, too: as many as are remembered may be others.
-        if growth.leaves.is_empty() && known.is_agreed {
-            return None;
-        }
         let mut tree = growth.before.clone();
         tree.extend(growth.leaves.iter().copied());
         let log = self.audit.id().to_owned();

@@ -6,7 +6,7 @@ use kms_state::{Command, Outcome, State};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
-use crate::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing};
+use crate::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing, rounds::next_round};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Between two entries, so that callers' writes are never behind many of them.
@@ -27,7 +27,7 @@ impl Rewrapping {
         let mut not_before = Instant::now();
         loop {
             self.group.until_leader().await;
-            sleep(INTERVAL).await;
+            next_round(INTERVAL).await;
             let state = self.group.applied().state.clone();
             let versions = state.domain_versions();
             let (Some(oldest), Some(newest)) = (versions.first(), versions.last()) else {

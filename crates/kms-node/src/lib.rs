@@ -37,6 +37,7 @@ mod regions;
 pub mod restore;
 mod root_keys;
 pub mod root_tokens;
+mod rounds;
 #[cfg(feature = "seeded-bugs")]
 pub mod seeded;
 mod service;

@@ -13,7 +13,6 @@ use std::{
     sync::{Arc, PoisonError, RwLock},
     time::Duration,
 };
-use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 use crate::{
@@ -22,6 +21,7 @@ use crate::{
     group::Group,
     keyring::RegionKeyRing,
     node::read_signing_keys,
+    rounds::next_round,
 };
 
 /// How soon a new key is noticed.
@@ -127,7 +127,7 @@ impl KeyFiles {
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut refused = None;
         loop {
-            sleep(LOOK_EVERY).await;
+            next_round(LOOK_EVERY).await;
             let why = match self.read().await {
                 Ok(()) => self.enroll().await.err(),
                 Err(why) => Some(why),

@@ -20,7 +20,7 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::data_dir::private_file;
+use crate::{data_dir::private_file, rounds::next_round};
 
 /// The reserve of a large disk.
 const MOST_RESERVE_BYTES: u64 = 256 << 20;
@@ -73,7 +73,7 @@ impl Space {
     pub(crate) async fn run(&self) {
         loop {
             let has_plenty = self.free_bytes() > PLENTY_BYTES;
-            sleep(if has_plenty { PAUSE_WITH_PLENTY } else { PAUSE }).await;
+            next_round(if has_plenty { PAUSE_WITH_PLENTY } else { PAUSE }).await;
             // A disk that cannot be asked will say more when it is written to.
             if let Ok((_, free_bytes)) = measure(&self.dir) {
                 self.note(free_bytes);

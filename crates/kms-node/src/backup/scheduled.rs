@@ -9,7 +9,7 @@ use kms_archive::{Archive, ArchiveError, BackupName, BoxError, Kept, Retention, 
 use kms_crypto::RecoveryPublic;
 use kms_raft::Applied;
 use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{
     BackupWatch, LastBackup, NoDomainKey, Source, about,
@@ -22,6 +22,7 @@ use crate::{
     config::{NodeConfig, Role},
     group::{Group, ReadError},
     keyring::RegionKeyRing,
+    rounds::next_round,
 };
 
 /// Between two looks at what has changed.
@@ -151,7 +152,7 @@ impl ScheduledBackups {
     pub(crate) async fn run(self) {
         let mut series = None;
         loop {
-            sleep(LOOK_EVERY).await;
+            next_round(LOOK_EVERY).await;
             if !self.group.is_leader() {
                 if series.take().is_some() {
                     self.plan.watch.end();

@@ -2,6 +2,7 @@
 //! which page helps. Changes nothing.
 
 use super::{AdmissionPhase, Group};
+use crate::rounds::next_round;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -18,7 +19,7 @@ pub async fn run_majority_watch(group: Group) {
     let mut alone_since = None;
     let mut told_at: Option<Instant> = None;
     loop {
-        sleep(LOOK_EVERY).await;
+        next_round(LOOK_EVERY).await;
         if !group.lacks_majority() {
             alone_since = None;
             told_at = None;

@@ -2,9 +2,9 @@
 //! where the consensus library has one for every message that fails; its own lines are off.
 
 use super::Group;
+use crate::rounds::next_round;
 use kms_types::NodeId;
 use std::{collections::BTreeSet, fmt, time::Duration};
-use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,7 @@ pub async fn run_group_news(group: Group) {
     let mut before = Seen::default();
     let mut suspects = BTreeSet::new();
     loop {
-        sleep(INTERVAL).await;
+        next_round(INTERVAL).await;
         let silent = group.silent_members();
         let now = Seen {
             leader: group.leader(),

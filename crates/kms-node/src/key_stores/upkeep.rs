@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::CustomKeyStores;
-use crate::entropy::OsEntropy;
+use crate::{entropy::OsEntropy, rounds::next_round};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Between two health checks, and after a key could not be destroyed.
@@ -25,7 +25,7 @@ impl CustomKeyStores {
         // By the store's id and revision: what was begun for an earlier one is given up.
         let mut tasks: BTreeMap<(String, u64), AbortOnDropHandle<()>> = BTreeMap::new();
         loop {
-            sleep(INTERVAL).await;
+            next_round(INTERVAL).await;
             self.clusters.close_unused();
             let mut before = std::mem::take(&mut tasks);
             if !self.group.is_leader() {

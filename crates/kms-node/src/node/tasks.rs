@@ -34,6 +34,7 @@ use crate::{
     rates::Rates,
     region_driver::{self, RegionHandle},
     regions::DirectoryWatch,
+    rounds::next_round,
     service::Service,
     service_events::AuditWriter,
     timers,
@@ -394,9 +395,8 @@ impl Node {
 /// A Region serves from its first tick on. That comes with the first round in which the tasks that
 /// look once a second find a Region to lead: they take up its root key and begin its backups.
 async fn until_first_round(group: &Group) {
-    let mut rounds = tokio::time::interval(Duration::from_secs(1));
     loop {
-        rounds.tick().await;
+        next_round(Duration::from_secs(1)).await;
         if group.leader().is_some() && group.applied().state.is_bootstrapped() {
             return;
         }

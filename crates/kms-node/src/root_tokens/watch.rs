@@ -9,12 +9,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::time::sleep;
 
 use super::{opening, secret_for};
 use crate::{
     config::{NodeConfig, RootTokenConfig},
     root_keys::KeyFiles,
+    rounds::next_round,
     tokens::{Logins, Pin, Session},
 };
 
@@ -94,7 +94,7 @@ impl RootTokens {
                     tracing::warn!(token = token.label, %error, "does not open the root key")
                 }
             }
-            sleep(LOOK_EVERY).await;
+            next_round(LOOK_EVERY).await;
         }
     }
 
