@@ -9,7 +9,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from harness import clients
 from harness.cluster import Cluster, wait_until
 
-PAUSE_S = 0.02
+PAUSE_S = 0.05
 ANSWER_S = 3
 """Whoever takes longer is not waited for."""
 AT_ONCE = 4
