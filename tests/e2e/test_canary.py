@@ -1,8 +1,7 @@
 """Secret bytes are in no file: not in logs, consensus entries, state, snapshots or audit records (invariant F1).
 
 Plaintexts that pass through the API are known to any caller. The key material itself is not: the example
-`reveal_material` of the crate `kms-sim` opens a stopped node's data with the Region's root key and prints it. It is
-compiled with a feature of kms-crypto that no program which ships enables.
+`reveal_material` of the crate `kms-sim` opens a stopped node's data with the Region's root key and prints it.
 """
 
 import os

@@ -7,7 +7,7 @@ import tomllib
 
 from harness import settings
 
-FOR_TESTS = {"reveal-material", "seeded-bugs", "simulation"}
+FOR_TESTS = {"seeded-bugs", "simulation"}
 # Built apart from the server.
 APART = {"kms-sim"}
 

@@ -124,14 +124,6 @@ impl KeyMaterial {
     pub(crate) fn expose(&self) -> &[u8] {
         &self.bytes
     }
-
-    /// The plaintext bytes, for the test that looks for them on disks, in logs and in traffic (F1).
-    ///
-    /// Exists only under the feature `reveal-material`, which no crate of this workspace enables.
-    #[cfg(feature = "reveal-material")]
-    pub fn reveal_for_test(&self) -> &[u8] {
-        self.expose()
-    }
 }
 
 impl fmt::Debug for KeyMaterial {

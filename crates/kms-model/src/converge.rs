@@ -5,7 +5,7 @@ use kms_state::{Command, ControlRecord, MaterialStatus};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::{Pause, SentMessage, Site, Step, names};
+use crate::{Pause, SentMessage, Site, Step, names, seeded::Bent};
 
 /// Enough for every timer to end several times.
 const ROUNDS: usize = 24;
@@ -152,7 +152,7 @@ fn are_settled(sites: &[Site]) -> bool {
     let primary = sites.iter().any(|site| site.region == record.primary);
     let left = directory.is_some_and(|directory| {
         !directory.voters.contains_key(&record.primary)
-            && record.holders(directory).next().is_none()
+            && record.holders(directory, &Bent).next().is_none()
     });
     if majority && left && !record.is_destroyed() {
         return false;

@@ -1,7 +1,7 @@
 //! What an observer of the whole deployment remembers: every vote, every record that any Region
 //! went by.
 
-use kms_state::{ControlRecord, Directory, Voter, encode, invariants};
+use kms_state::{ControlRecord, Directory, Sound, Voter, encode, invariants};
 use kms_types::{RecordVersion, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -331,7 +331,7 @@ impl History {
         let promoted = |v: &Votes| {
             let given_up = v
                 .record
-                .give_up(epoch.clone(), &nobody)
+                .give_up(epoch.clone(), &nobody, &Sound)
                 .is_ok_and(|r| r == *record);
             given_up || v.record.promote(epoch.clone()).is_ok_and(|r| r == *record)
         };

@@ -36,7 +36,7 @@ mod protocol;
 mod rule;
 mod run;
 mod scenario;
-mod seeded;
+pub mod seeded;
 mod sent_message;
 mod site;
 mod trace;

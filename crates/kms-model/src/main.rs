@@ -33,7 +33,7 @@ struct Arguments {
     /// Threads that explore; a counterexample is surely the shortest with one only.
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// Build a known bug in; needs the feature `seeded-bugs`. See `--list`.
+    /// Build a known bug in; see `--list`.
     #[arg(long, value_parser = bug)]
     bug: Option<Bug>,
     /// List the scenarios and the bugs, and end.
@@ -112,22 +112,13 @@ fn list() {
     for scenario in scenarios(1) {
         println!("  {:<12} {}", scenario.name, scenario.about);
     }
-    #[cfg(feature = "seeded-bugs")]
     println!("Bugs: {:?}", Bug::ALL);
-    #[cfg(not(feature = "seeded-bugs"))]
-    println!("Bugs: only with `--features seeded-bugs`");
 }
 
-#[cfg(feature = "seeded-bugs")]
 fn bug(name: &str) -> Result<Bug, String> {
     let found = Bug::ALL
         .iter()
         .copied()
         .find(|bug| format!("{bug:?}") == name);
     found.ok_or_else(|| "no such bug; `--list` has them".to_owned())
-}
-
-#[cfg(not(feature = "seeded-bugs"))]
-fn bug(_: &str) -> Result<Bug, String> {
-    Err("compile with `--features seeded-bugs`".to_owned())
 }

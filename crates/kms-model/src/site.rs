@@ -24,6 +24,7 @@ use crate::{
     event::{self, Event},
     fingerprint::Fingerprint,
     names,
+    seeded::Bent,
     sent_message::{self, Stamp},
 };
 
@@ -170,9 +171,11 @@ impl Site {
     /// A Region whose state is empty.
     pub fn new(region: Region, kind: Log) -> Self {
         let machine = Machine::new(region.clone(), START, config());
+        let mut state = State::new();
+        state.follow(&Bent);
         Self {
             region,
-            state: State::new(),
+            state,
             machine,
             notary: None,
             log: VecDeque::new(),
@@ -214,7 +217,8 @@ impl Site {
     }
 
     /// The same Region as a new incarnation, which goes on from what it was here (ADR 0035).
-    pub(crate) fn renewed(&self, state: State) -> Self {
+    pub(crate) fn renewed(&self, mut state: State) -> Self {
+        state.follow(&Bent);
         Self {
             state,
             ..self.restarted()

@@ -56,11 +56,11 @@ mod usage;
 mod web_identity;
 mod xks_proxy;
 
-// The bugs that kms-model and kms-sim look for must not be in what serves: features of a workspace
+// The bugs that kms-sim looks for must not be in what serves: features of a workspace
 // add up in one build.
 const _: () = assert!(
-    !kms_state::SEEDED_BUGS || cfg!(feature = "simulation"),
-    "build without the feature `seeded-bugs`: it is for kms-model and kms-sim alone"
+    !kms_raft::SEEDED_BUGS || cfg!(feature = "simulation"),
+    "build without the feature `seeded-bugs`: it is for kms-sim alone"
 );
 
 pub use config::{ConfigError, NodeConfig};

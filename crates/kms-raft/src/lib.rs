@@ -64,3 +64,6 @@ pub use types::{
     AppendRequest, AppendResponse, Entry, LeaderId, LogId, Peer, Raft, SnapshotMeta,
     StoredMembership, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
+
+/// True when known bugs are compiled in for kms-sim. Nothing that ships may be built so.
+pub const SEEDED_BUGS: bool = cfg!(feature = "seeded-bugs");

@@ -194,7 +194,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // Until then the store keeps the old state in memory.
         self.or_fatal(self.writer.write_next().await)?;
         self.last_snapshot = received.index;
+        let rules = self.applied.state.rules();
         self.applied = received;
+        self.applied.state.follow(rules);
         self.publish();
         Ok(())
     }

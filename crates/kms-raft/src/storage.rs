@@ -17,7 +17,7 @@ use crate::snapshot_store::SnapshotStore;
 use crate::state_engine::{Sled, StateEngine};
 use crate::state_writer::StateWriter;
 use crate::{FatalHook, LogStore, SnapshotInbox, StateMachine, fatal};
-use kms_state::Level;
+use kms_state::{Level, Rules, Sound};
 use kms_types::NodeId;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,6 +62,8 @@ pub struct StorageOptions {
     pub snapshot_records_per_entry: u64,
     /// The newest feature level that this node knows.
     pub knows: Level,
+    /// What the state goes by. Only the simulation has others than the sound ones.
+    pub rules: &'static dyn Rules,
 }
 
 impl Default for StorageOptions {
@@ -77,6 +79,7 @@ impl Default for StorageOptions {
             // The log reaches back over two snapshots, so that it stays half as large as the state.
             snapshot_records_per_entry: 4,
             knows: Level::NEWEST,
+            rules: &Sound,
         }
     }
 }
@@ -154,6 +157,7 @@ impl Storage {
             cache_bytes,
             snapshot_records_per_entry,
             knows,
+            rules,
         } = options;
         disk.create_dir(&log_dir).map_err(at(&log_dir))?;
         // Before anything is read: another process may be writing.
@@ -181,8 +185,9 @@ impl Storage {
         };
         let log = SegmentLog::open(&log_dir, node, options, coverage)?;
         let state_dir = dir.join("state");
-        let (store, applied) = open_state(&*engine, &state_dir, &log, &snapshots, &mut covered)
+        let (store, mut applied) = open_state(&*engine, &state_dir, &log, &snapshots, &mut covered)
             .map_err(at(&state_dir))?;
+        applied.state.follow(rules);
         // After the newest state is chosen: a snapshot may bridge what the stored state lacks.
         bridge_gap(&log, &applied);
         check_gap(&log, &applied)?;

@@ -5,7 +5,7 @@ use kms_state::{ControlRecord, MaterialInfo};
 use kms_types::{KeyId, MaterialId, RecordVersion, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Ack, context::Context, rules, watch::Watched};
+use crate::{Ack, context::Context, watch::Watched};
 
 /// What members have said to this Region as their primary. Nothing of it is stored: a new leader or
 /// primary is sent it anew (rule 7).
@@ -32,7 +32,7 @@ impl Acks {
         let Some(record) = cx.committed_as_primary(&ack.key) else {
             return;
         };
-        if record.is_member(from) && rules::acknowledges(&ack.version, &record) {
+        if record.is_member(from) && cx.state.rules().acknowledges(&ack.version, &record) {
             let installed = Installed {
                 version: ack.version.clone(),
                 materials: ack.materials.iter().copied().collect(),
@@ -58,7 +58,7 @@ impl Acks {
         }
         let installed = self.of(record, region);
         installed.is_some_and(|installed| {
-            rules::acknowledges(&installed.version, record)
+            cx.state.rules().acknowledges(&installed.version, record)
                 && materials.all(|m| installed.materials.contains(&m.id))
         })
     }
@@ -106,7 +106,7 @@ fn acknowledge(cx: &Context, record: &ControlRecord) -> Option<Ack> {
         version: record.version.clone(),
         materials: record
             .required_materials()
-            .filter(|m| rules::may_acknowledge(holds(m)))
+            .filter(|m| cx.state.rules().may_acknowledge(holds(m)))
             .map(|m| m.id)
             .collect(),
         displaced,

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Message, context::Context, evict::Removals, message::batches, next::Next, pending::Pending,
-    rules,
 };
 
 #[derive(Debug, Clone, Default)]
@@ -110,7 +109,10 @@ pub(crate) fn due_deletion(cx: &Context, key: &KeyId) -> Option<Deletion> {
 /// The tombstone, when the primary is alone and its own window has ended.
 pub(crate) fn next_record(cx: &Context, record: &ControlRecord) -> Next {
     let deletion = due_deletion(cx, &record.key)?;
-    rules::may_destroy(record).then(|| record.destroy(deletion))
+    let rules = cx.state.rules();
+    rules
+        .may_destroy(record)
+        .then(|| record.destroy(deletion, rules))
 }
 
 /// A replica whose window has ended asks to be removed. That counts for exactly the record that it

@@ -19,7 +19,6 @@ use crate::{
     ballot::{self, Acceptances, Ballot, Overtaken, Phase},
     context::Context,
     pending::Pending,
-    rules,
 };
 
 #[derive(Debug, Clone, Default)]
@@ -308,7 +307,7 @@ impl DirectoryChanges {
             return;
         };
         let Acceptances { by, question } = &mut next.acceptances;
-        if rules::is_agreed_on(present, &next.directory, by) && cx.may_propose() {
+        if cx.state.rules().is_agreed_on(present, &next.directory, by) && cx.may_propose() {
             let next = (*next.directory).clone();
             let counted = ProposedDirectory {
                 ballot: number,

@@ -46,5 +46,9 @@ fn is_held_here_only(state: &State, key: &Arc<Key>) -> bool {
         return false;
     };
     let record = state.committed(&key.id);
-    record.is_none_or(|record| record.other_holder(directory, region).is_none())
+    record.is_none_or(|record| {
+        record
+            .other_holder(directory, region, state.rules())
+            .is_none()
+    })
 }

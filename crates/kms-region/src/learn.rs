@@ -5,7 +5,7 @@ use kms_state::{Command, ControlRecord};
 use kms_types::{KeyId, RecordVersion, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Message, context::Context, message::batches, pending::Pending, rounds::Rounds, rules};
+use crate::{Message, context::Context, message::batches, pending::Pending, rounds::Rounds};
 
 /// Most records that wait for the own log before pulling pauses.
 const MOST_LEARNED: usize = 1024;
@@ -122,7 +122,7 @@ fn is_news(cx: &Context, record: &ControlRecord) -> bool {
     };
     match &register.committed {
         None => true,
-        Some(committed) if rules::is_last(committed) => false,
+        Some(committed) if cx.state.rules().is_last(committed) => false,
         Some(committed) if record.is_destroyed() || record.version > committed.version => true,
         Some(committed) => committed
             .displaced_from(&record.materials)

@@ -16,7 +16,7 @@
 //! | what ReplicateKey, UpdatePrimaryRegion, rotation and deletion lead to | replicate.rs, update_primary.rs, rotate.rs, delete.rs |
 //! | how a Region becomes a primary, and how the voters change | promote.rs, directory.rs; both by ballot.rs |
 //! | how a record is agreed on | rounds.rs asks, voter.rs answers, learn.rs lets it take effect |
-//! | one condition that everything hangs on | rules.rs |
+//! | one condition that everything hangs on | [`kms_state::LeaderRules`] |
 //! | what is lost with a Region that is removed | holdings.rs |
 //! | why a hostile Region cannot do more than its own duties | notary.rs |
 
@@ -48,12 +48,8 @@ mod replicate;
 mod requests;
 mod rotate;
 mod rounds;
-#[cfg_attr(feature = "seeded-bugs", path = "rules_with_bugs.rs")]
-mod rules;
 mod sender;
 mod survey;
-#[cfg(test)]
-mod tests;
 mod unfinished;
 mod unheld;
 mod update_primary;

@@ -9,7 +9,7 @@
 
 use kms_state::{ControlRecord, Membership};
 
-use crate::{acks::Acks, context::Context, next::Next, rules};
+use crate::{acks::Acks, context::Context, next::Next};
 
 /// The record with one more active member, if one has installed everything that it gets from other
 /// members. One of an imported key gets nothing: it shows `PendingImport` until its own caller
@@ -19,7 +19,9 @@ pub(crate) fn next_record(cx: &Context, acks: &Acks, record: &ControlRecord) -> 
     let mut joining = members.filter(|(_, m)| matches!(m, Membership::Joining(_)));
     let (region, _) = joining.find(|(region, _)| {
         let materials = record.transferable_materials();
-        rules::may_admit(acks.has_installed(cx, record, region, materials))
+        cx.state
+            .rules()
+            .may_admit(acks.has_installed(cx, record, region, materials))
     })?;
     Some(record.admit(region))
 }

@@ -10,7 +10,7 @@ use kms_state::ControlRecord;
 use kms_types::{MaterialId, Region};
 use std::iter::once;
 
-use crate::{Alarm, acks::Acks, context::Context, import, next::Next, rules, watch::Watched};
+use crate::{Alarm, acks::Acks, context::Context, import, next::Next, watch::Watched};
 
 pub(crate) fn next_record(
     cx: &mut Context,
@@ -23,7 +23,7 @@ pub(crate) fn next_record(
     }
     let staged = record.staged()?;
     let installed = |region: &Region| acks.has_installed(cx, record, region, once(staged));
-    if rules::may_activate(record, installed) {
+    if cx.state.rules().may_activate(record, &installed) {
         return Some(record.activate(&staged.id, cx.state.calendar_time()));
     }
     // After a promotion the new primary may have to get the material from another member first.

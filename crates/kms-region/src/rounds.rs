@@ -7,7 +7,7 @@ use kms_types::{Epoch, KeyId, Region};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::{KeyResult, Message, ballot::Acceptances, context::Context, message::batches, rules};
+use crate::{KeyResult, Message, ballot::Acceptances, context::Context, message::batches};
 
 /// One round for each outstanding record of this Region.
 #[derive(Debug, Clone, Default)]
@@ -75,12 +75,12 @@ impl Rounds {
         }
     }
 
-    pub(crate) fn on_accepted(&mut self, from: &Region, answers: &[AcceptAnswer]) {
+    pub(crate) fn on_accepted(&mut self, cx: &Context, from: &Region, answers: &[AcceptAnswer]) {
         for answer in answers {
             let Some(round) = self.0.get_mut(&answer.key) else {
                 continue;
             };
-            if !rules::accepts(answer, &round.record) {
+            if !cx.state.rules().accepts(answer, &round.record) {
                 continue;
             }
             if answer.accepted {
@@ -98,8 +98,11 @@ impl Rounds {
         &'a self,
         cx: &'a Context,
     ) -> impl Iterator<Item = &'a ControlRecord> {
-        let accepted =
-            |round: &&Round| rules::is_committed(&cx.state, &round.record, &round.acceptances.by);
+        let accepted = |round: &&Round| {
+            cx.state
+                .rules()
+                .is_committed(&cx.state, &round.record, &round.acceptances.by)
+        };
         let rounds = self.0.values().filter(accepted);
         rounds.map(|round| &*round.record)
     }

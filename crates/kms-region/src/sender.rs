@@ -8,7 +8,7 @@
 use kms_state::{Directory, State, Voter};
 use kms_types::{Incarnation, Region};
 
-use crate::{Message, rules};
+use crate::Message;
 
 /// What a proven message says of its sender.
 #[derive(Debug, Clone, Copy)]
@@ -80,7 +80,7 @@ pub fn check_sender(
     }
     // Before its name is looked up, which may belong to the next incarnation by now. The driver has
     // the directory sent to it, so that it learns that it was removed.
-    if rules::was_removed(directory, incarnation) {
+    if state.rules().was_removed(directory, incarnation) {
         return Err(SenderRefused::Removed {
             region: region.clone(),
             incarnation,
@@ -88,7 +88,7 @@ pub fn check_sender(
     }
     let voter = voter(state, directory, region, message)
         .ok_or_else(|| SenderRefused::Unknown(region.clone()))?;
-    if !rules::speaks_as(voter, incarnation) {
+    if !state.rules().speaks_as(voter, incarnation) {
         return Err(SenderRefused::WrongIncarnation {
             region: region.clone(),
             incarnation,
@@ -96,7 +96,7 @@ pub fn check_sender(
     }
     // Messages about directories are accepted whatever directory the sender goes by: that is how
     // the two come to go by the same one.
-    if !message.is_of_any_generation() && !rules::is_of_generation(directory, generation) {
+    if !message.is_of_any_generation() && !state.rules().is_of_generation(directory, generation) {
         return Err(SenderRefused::WrongGeneration {
             region: region.clone(),
             theirs: generation,

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Alarm, Message, context::Context, learn, message::batches, promote::Promotions, rounds::Rounds,
-    rules, voter::Voter,
+    voter::Voter,
 };
 
 /// Promises above the committed record; noticed anew by the next leader.
@@ -93,7 +93,7 @@ impl Unfinished {
     fn tell_primaries(&mut self, cx: &mut Context) {
         let mut batch: BTreeMap<Region, Vec<(KeyId, Epoch)>> = BTreeMap::new();
         for (key, held) in &mut self.held {
-            if rules::is_to_be_reported(held.next_report, cx.now) {
+            if cx.state.rules().is_to_be_reported(held.next_report, cx.now) {
                 held.next_report = cx.now.plus_millis(cx.config.resend_most_ms);
                 let epochs = batch.entry(held.primary.clone()).or_default();
                 epochs.push((*key, held.epoch.clone()));
@@ -121,7 +121,7 @@ impl Unfinished {
             let first = cx.now.plus_millis(cx.config.reclaim_ms);
             let (version, mut next) = same.unwrap_or_else(|| (record.version.clone(), first));
             // One that is silent asks again by itself when it is back, if it still knows.
-            if rules::is_to_be_reported(next, cx.now) && cx.is_heard(&record.primary) {
+            if cx.state.rules().is_to_be_reported(next, cx.now) && cx.is_heard(&record.primary) {
                 next = cx.now.plus_millis(cx.config.resend_most_ms);
                 let records = due.entry(record.primary.clone()).or_default();
                 records.push(record.clone());

@@ -76,7 +76,7 @@ pub(crate) fn is_unheld(cx: &Context, key: &KeyId) -> bool {
     let named_wrongly = record.primary == cx.region && cx.state.key(key).is_none();
     let led = directory.voters.contains_key(&record.primary) && !named_wrongly;
     !led && record
-        .holders(directory)
+        .holders(directory, cx.state.rules())
         .all(|region| named_wrongly && *region == cx.region)
 }
 

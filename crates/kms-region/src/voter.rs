@@ -11,7 +11,6 @@ use crate::{
     learn,
     message::batches,
     pending::{DirectoryQuestion, Pending},
-    rules,
 };
 
 /// Questions that are in the own log already; their repeats wait for the same answer.
@@ -111,7 +110,10 @@ fn known_answer(cx: &Context, record: &ControlRecord) -> Option<AcceptAnswer> {
     let holds = register.promised.as_ref() == Some(epoch);
     // A tombstone is, too: it is judged by Region time (D1).
     let accepted = same && holds && cx.state.has_vote() && !record.is_destroyed();
-    let refused = rules::is_overtaken(epoch, register.promised.as_ref());
+    let refused = cx
+        .state
+        .rules()
+        .is_overtaken(epoch, register.promised.as_ref());
     (accepted || refused).then(|| AcceptAnswer {
         key: record.key,
         version: record.version.clone(),

@@ -12,7 +12,7 @@ use std::fmt;
 pub enum Bug {
     /// Of the Region protocol.
     #[cfg(feature = "seeded-bugs")]
-    Region(kms_state::seeded::Bug),
+    Region(kms_model::seeded::Bug),
     /// Of storage and consensus.
     #[cfg(feature = "seeded-bugs")]
     Storage(kms_raft::seeded::Bug),
@@ -46,7 +46,7 @@ impl Bug {
         storage
             .chain(node)
             .chain(
-                kms_state::seeded::Bug::ALL
+                kms_model::seeded::Bug::ALL
                     .iter()
                     .copied()
                     .map(Self::Region),
@@ -57,7 +57,7 @@ impl Bug {
     /// Runs `work` on this thread with a bug, or without any.
     pub(crate) fn with<T>(bug: Option<Self>, work: impl FnOnce() -> T) -> T {
         match bug {
-            Some(Self::Region(bug)) => kms_state::seeded::with(Some(bug), work),
+            Some(Self::Region(bug)) => kms_model::seeded::with(Some(bug), work),
             Some(Self::Storage(bug)) => kms_raft::seeded::with(Some(bug), work),
             Some(Self::Node(bug)) => kms_node::seeded::with(Some(bug), work),
             None => work(),

@@ -221,6 +221,7 @@ impl Host {
             writer: LogWriter::Task {
                 delay: Arc::new(move || disk.delay()),
             },
+            rules: &kms_model::seeded::Bent,
             segment_bytes: SEGMENT_BYTES,
             cache_bytes: CACHE_BYTES,
             // Snapshots come more often than on a real disk.

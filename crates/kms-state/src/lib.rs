@@ -27,11 +27,8 @@ mod record_import;
 mod region_clock;
 mod register;
 mod resource_policy;
-// Known bugs bend the rules in a module of the same name, so that the rules themselves stay plain.
-#[cfg_attr(feature = "seeded-bugs", path = "rules_with_bugs.rs")]
 mod rules;
-#[cfg(feature = "seeded-bugs")]
-pub mod seeded;
+mod seeded;
 mod service_event;
 mod state;
 mod usage;
@@ -73,9 +70,7 @@ pub use record::{ControlRecord, Deletion, Membership, Phase, RecordError, Replic
 pub use region_clock::RegionClock;
 pub use register::Register;
 pub use resource_policy::{KeyPolicy, OnKey, OnRole, PolicyHolder, ResourcePolicy, TrustPolicy};
+pub use rules::{Applying, LeaderRules, Rules, Sound, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use state::{InStore, Restoration, RestoredKeys, RestoredPlace, State, named_grant_id};
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};
-
-/// True when known bugs are compiled in for kms-model. Nothing that ships may be built so.
-pub const SEEDED_BUGS: bool = cfg!(feature = "seeded-bugs");

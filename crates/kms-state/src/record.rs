@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::{
-    Automatic, Directory, KeyPolicy, MaterialInfo, MaterialStatus, Requested, Rotation, rules,
+    Automatic, Directory, KeyPolicy, MaterialInfo, MaterialStatus, Requested, Rotation, Rules,
 };
 
 /// The shared properties of one multi-Region key.
@@ -215,9 +215,13 @@ impl ControlRecord {
     }
 
     /// The active members that are Regions of the deployment.
-    pub fn holders<'a>(&'a self, directory: &'a Directory) -> impl Iterator<Item = &'a Region> {
+    pub fn holders<'a>(
+        &'a self,
+        directory: &'a Directory,
+        rules: &'a dyn Rules,
+    ) -> impl Iterator<Item = &'a Region> {
         self.active_members()
-            .filter(|region| rules::may_hold(directory, region))
+            .filter(|region| rules.may_hold(directory, region))
     }
 
     /// One of them that is not `region`.
@@ -225,8 +229,10 @@ impl ControlRecord {
         &'a self,
         directory: &'a Directory,
         region: &Region,
+        rules: &'a dyn Rules,
     ) -> Option<&'a Region> {
-        self.holders(directory).find(|holder| *holder != region)
+        self.holders(directory, rules)
+            .find(|holder| *holder != region)
     }
 
     /// True when `region` is a member in any form.
@@ -466,9 +472,14 @@ impl ControlRecord {
     /// that held it, so that nobody waits for it and its id is never usable again. A tombstone that
     /// was begun is carried on. The Region of the epoch holds nothing, although it may be named as
     /// what another history of it was.
-    pub fn give_up(&self, epoch: Epoch, directory: &Directory) -> Result<Self, RecordError> {
+    pub fn give_up(
+        &self,
+        epoch: Epoch,
+        directory: &Directory,
+        rules: &dyn Rules,
+    ) -> Result<Self, RecordError> {
         let primary = epoch.region.clone();
-        if let Some(region) = self.other_holder(directory, &primary) {
+        if let Some(region) = self.other_holder(directory, &primary, rules) {
             return Err(RecordError::Held {
                 key: self.key,
                 region: region.clone(),
@@ -564,9 +575,9 @@ impl ControlRecord {
     }
 
     /// Rule 11: the tombstone, when the primary is the only member left (invariant D2).
-    pub fn destroy(&self, deletion: Deletion) -> Result<Self, RecordError> {
+    pub fn destroy(&self, deletion: Deletion, rules: &dyn Rules) -> Result<Self, RecordError> {
         let mut next = self.next_version_even_updating()?;
-        if !rules::is_last_member(self.members.len()) {
+        if !rules.is_last_member(self.members.len()) {
             return Err(RecordError::MembersLeft(self.key));
         }
         // Whoever still has material is no member from now on, and drops it (C8).

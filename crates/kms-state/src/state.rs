@@ -35,7 +35,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{Change, DecodeError, Identity};
+use crate::{Change, DecodeError, Identity, Rules, Sound};
 
 /// Tables that change although nobody asks for anything: the clock and the positions of histories,
 /// what is remembered for a while, and when keys were last used.
@@ -52,11 +52,23 @@ const BOOKKEEPING: [u8; 9] = [
 ];
 
 /// One Region's replicated state. `clone` is O(1).
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct State {
     tables: Version,
     /// Log index of the entry that is applied at the moment.
     applying: u64,
+    /// No part of what is stored or hashed.
+    rules: &'static dyn Rules,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self {
+            tables: Version::default(),
+            applying: 0,
+            rules: &Sound,
+        }
+    }
 }
 
 table::tables! {
@@ -110,6 +122,17 @@ impl State {
     /// The empty state, before the Region is bootstrapped.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// The rules that this state, and the leader who reads it, go by.
+    pub fn rules(&self) -> &'static dyn Rules {
+        self.rules
+    }
+
+    /// Goes by other rules from now on. For the checkers: every node of a deployment has to follow
+    /// the same, and a state that is made or restored follows [`Sound`].
+    pub fn follow(&mut self, rules: &'static dyn Rules) {
+        self.rules = rules;
     }
 
     /// Entries from here on have this log index.

@@ -194,7 +194,9 @@ fn known_alone(state: &State, region: &Region) -> String {
     let mut alone = committed.filter(|record| {
         record.primary == *region
             && !record.is_destroyed()
-            && record.other_holder(directory, region).is_none()
+            && record
+                .other_holder(directory, region, state.rules())
+                .is_none()
     });
     let Some(example) = alone.next().map(|record| record.key) else {
         return String::new();

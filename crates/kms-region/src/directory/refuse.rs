@@ -74,8 +74,11 @@ fn refused_removal(
         .registers()
         .filter_map(|(_, register)| register.committed.as_ref());
     let led = committed.filter(|record| record.primary == *region && !record.is_destroyed());
-    let has_successor =
-        |record: &&Arc<ControlRecord>| record.other_holder(directory, region).is_some();
+    let has_successor = |record: &&Arc<ControlRecord>| {
+        record
+            .other_holder(directory, region, cx.state.rules())
+            .is_some()
+    };
     let (held, lost): (Vec<_>, Vec<_>) = led.partition(has_successor);
     if !held.is_empty() {
         return Some(DirectoryResult::StillPrimary {

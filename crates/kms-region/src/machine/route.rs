@@ -62,7 +62,7 @@ impl Machine {
             }
             Message::Accept { records } => self.voter.on_accept(cx, from, records),
             Message::Accepted { answers } => {
-                self.rounds.on_accepted(&from, &answers);
+                self.rounds.on_accepted(cx, &from, &answers);
                 self.unfinished.on_accepted(cx, &answers);
             }
             Message::Pull { cursor, acks } => {

@@ -56,7 +56,10 @@ impl Grounds<'_> {
         };
         let is_left = |record: &ControlRecord| {
             !directory.voters.contains_key(&record.primary)
-                && record.holders(directory).next().is_none()
+                && record
+                    .holders(directory, self.state.rules())
+                    .next()
+                    .is_none()
         };
         records.any(is_left)
     }

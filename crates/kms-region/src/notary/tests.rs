@@ -5,11 +5,11 @@ use kms_crypto::{Commitment, SigningKey, WrappedMaterial};
 use kms_state::{
     Command, ControlRecord, CreateKey, Deletion, Directory, DirectoryChange, Evidence, NewMaterial,
     OperatorKey, Origin, PeerPositions, PromiseAnswer, Proposal, ProposedDirectory, RegionClock,
-    RegionRole, Register, ReplicaSeed, SignedOrder, State, Voter, multi_region_key_id,
+    RegionRole, Register, ReplicaSeed, Requested, SignedOrder, State, Voter, multi_region_key_id,
 };
 use kms_types::{
-    DeploymentId, Epoch, Incarnation, KeyId, MaterialId, ProposalId, RecordVersion, Region,
-    Timestamp,
+    DeploymentId, Epoch, Incarnation, KeyId, MaterialId, Principal, ProposalId, RecordVersion,
+    Region, RequestId, Timestamp,
 };
 use std::{collections::BTreeMap, sync::Arc};
 use zeroize::Zeroizing;
@@ -284,7 +284,12 @@ fn seed() -> ReplicaSeed {
         policy: "{}".into(),
         description: String::new(),
         tags: BTreeMap::new(),
-        requested: crate::tests::world::requested(),
+        requested: Requested {
+            principal: Principal::Root {
+                account: "000000000000".parse().unwrap(),
+            },
+            request: RequestId::from_random([9; 16]),
+        },
     }
 }
 

@@ -8,7 +8,7 @@ use kms_types::KeyId;
 use super::{Promotions, Purpose};
 use crate::{
     Alarm, Force, KeyResult, ballot::Phase, context::Context, learn::Learning, message::batches,
-    pending::Pending, rules, unheld::newest_record,
+    pending::Pending, unheld::newest_record,
 };
 
 impl Promotions {
@@ -26,7 +26,7 @@ impl Promotions {
         }
         let promotion = self.running.get_mut(key)?;
         let promises = promotion.ballot.promises()?;
-        let Some(highest) = rules::record_to_adopt(&promises.given) else {
+        let Some(highest) = cx.state.rules().record_to_adopt(&promises.given) else {
             // Nobody who has promised has accepted anything: there is no such key.
             self.finish(cx, key, KeyResult::NotFound);
             return None;
@@ -35,7 +35,7 @@ impl Promotions {
         let directory = cx.state.directory()?;
         let epoch = promotion.ballot.number.clone();
         let record = match (promotion.purpose, how) {
-            (Purpose::GiveUp, _) => highest.give_up(epoch, directory),
+            (Purpose::GiveUp, _) => highest.give_up(epoch, directory, cx.state.rules()),
             (Purpose::Lead, Force::Safe) => highest.promote(epoch),
             (Purpose::Lead, Force::Unsafe) => highest.promote_unsafely(epoch),
         };

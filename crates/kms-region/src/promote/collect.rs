@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::{Promotion, Promotions};
 use crate::{
     Force, KeyResult, Message, ballot::Promises, context::Context, learn::Learning,
-    message::batches, rules,
+    message::batches,
 };
 
 /// What follows from the answers so far.
@@ -115,7 +115,8 @@ impl Promotion {
             return Verdict::Wait;
         };
         let directory = cx.state.directory();
-        if directory.is_some_and(|directory| rules::may_adopt(directory, &promises.given)) {
+        if directory.is_some_and(|directory| cx.state.rules().may_adopt(directory, &promises.given))
+        {
             return Verdict::Adopt;
         }
         // Whoever has promised more to somebody else does not promise this epoch any more.

@@ -11,7 +11,7 @@ use kms_types::{Epoch, KeyId};
 use super::registers;
 use crate::{
     Directory, DirectoryAnswer, DirectoryChange, DirectoryError, DirectoryHold, Outcome,
-    ProposedDirectory, Refusal, Register, State, rules, state::Meta,
+    ProposedDirectory, Refusal, Register, State, state::Meta,
 };
 
 /// Asked by a Region that wants to change the directory.
@@ -72,7 +72,7 @@ fn check_step(state: &State, meta: &Meta, next: &Directory) -> Result<(), Direct
             // Each voter looks at its own registers: the proposer may not have heard of the key.
             let member = state
                 .registers()
-                .find(|(_, register)| rules::is_listed(register, &region));
+                .find(|(_, register)| state.rules().is_listed(register, &region));
             match member {
                 Some((key, _)) => Err(DirectoryHold::Step(DirectoryError::StillMember {
                     region,
@@ -140,7 +140,7 @@ pub(super) fn commit(state: &mut State, directory: &Directory) -> Result<Outcome
     // The agreement on this generation is over, and the one on the next generation begins empty.
     let moved = Meta {
         // Who has no vote yet goes on reading, from the voters of now.
-        survey_open: rules::must_survey(&meta.directory, directory) || !meta.votes,
+        survey_open: state.rules().must_survey(&meta.directory, directory) || !meta.votes,
         next: Default::default(),
         directory: directory.clone(),
         ..meta.clone()

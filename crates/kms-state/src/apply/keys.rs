@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::{aliases, key_stores, registers};
 use crate::{
     Automatic, CreateKey, Enablement, Key, KeyPolicy, Lifecycle, LifecycleEvent, MaterialStatus,
-    Membership, MultiRegion, Outcome, Phase, Refusal, Rotation, ServiceAct, State, rules,
+    Membership, MultiRegion, Outcome, Phase, Refusal, Rotation, ServiceAct, State,
 };
 
 pub(super) fn create(
@@ -167,7 +167,7 @@ pub(super) fn schedule_deletion(
 /// True for a primary with another member, whatever that member's own state is (invariant D2).
 fn has_replicas(state: &State, key: &Key) -> bool {
     key.multi_region.as_ref().is_some_and(|multi| {
-        Some(&multi.primary) == state.region() && !rules::is_last_member(multi.members.len())
+        Some(&multi.primary) == state.region() && !state.rules().is_last_member(multi.members.len())
     })
 }
 
@@ -178,7 +178,7 @@ pub(super) fn cancel_deletion(state: &mut State, key: &KeyId) -> Result<Outcome,
     if let Some(multi) = &key.multi_region {
         // Failure case 19: who missed the deletion shows its window and cannot cancel it.
         let is_destroyed = multi.phase == Phase::Destroyed;
-        if is_destroyed || !rules::may_call_back(&key, state.region_time()) {
+        if is_destroyed || !state.rules().may_call_back(&key, state.region_time()) {
             return Err(wrong_state(state, &key));
         }
     }

@@ -29,8 +29,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{
-    AcceptAnswer, ControlRecord, Key, Membership, Outcome, Phase, PromiseAnswer, Register, State,
-    rules,
+    AcceptAnswer, Applying, ControlRecord, Key, Membership, Outcome, Phase, PromiseAnswer,
+    Register, State,
 };
 
 /// The register of a multi-Region key that was created here just now.
@@ -136,7 +136,7 @@ fn may_accept(state: &State, register: &Register, record: &ControlRecord) -> boo
         // Nobody asks in another Region's epoch, so no two Regions write the same version (C2).
         && record.primary == epoch.region
         && !register.is_destroyed()
-        && promised.is_none_or(|promised| rules::may_follow(epoch, promised))
+        && promised.is_none_or(|promised| state.rules().may_follow(epoch, promised))
         && accepted.is_none_or(|accepted| record.version > accepted.version)
         && may_write_tombstone(state, register, record)
 }
@@ -145,7 +145,7 @@ fn may_accept(state: &State, register: &Register, record: &ControlRecord) -> boo
 /// or when as far as it knows the material has left the deployment. Any other record passes.
 fn may_write_tombstone(state: &State, register: &Register, record: &ControlRecord) -> bool {
     match (record.is_destroyed(), &record.deletion) {
-        (true, Some(deletion)) => rules::is_due(deletion, state.region_time()),
+        (true, Some(deletion)) => state.rules().is_due(deletion, state.region_time()),
         // Only a candidate gives a key up, with the first record of its epoch; a primary has the
         // key, and needs a deadline.
         (true, None) if record.version.n == 1 && record.version.epoch.counter > 1 => {
@@ -168,7 +168,7 @@ fn is_unheld(state: &State, register: &Register, proposer: &Region) -> bool {
     };
     let before = (known.primary == *proposer).then_some(proposer);
     known
-        .holders(directory)
+        .holders(directory, state.rules())
         .all(|region| Some(region) == before)
 }
 
@@ -185,7 +185,9 @@ fn promise_one(state: &mut State, key: &KeyId, epoch: &Epoch) -> PromiseAnswer {
     let eligible = state.has_vote() && may_propose(state, key, epoch) && !register.is_destroyed();
     if eligible && register.promised.as_ref() < Some(epoch) {
         register.promised = Some(epoch.clone());
-        rules::keep_promise(state, *key, register.clone());
+        state
+            .rules()
+            .keep_promise(Applying(state), *key, register.clone());
     }
     // An epoch names its candidate, so an equal epoch is the same candidate asking again after a
     // lost reply.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::register_or_default;
-use crate::{ControlRecord, MaterialInfo, Outcome, Refusal, Register, State, rules};
+use crate::{ControlRecord, MaterialInfo, Outcome, Refusal, Register, State};
 
 /// Learns committed records; older and known ones change nothing (C7).
 pub(in crate::apply) fn commit(
@@ -15,7 +15,7 @@ pub(in crate::apply) fn commit(
     for record in records.iter().filter(|r| r.key.is_multi_region()) {
         let register = register_or_default(state, &record.key);
         let committed = register.committed.as_deref();
-        if committed.is_none_or(|committed| rules::gives_way(committed, record)) {
+        if committed.is_none_or(|committed| state.rules().gives_way(committed, record)) {
             adopt(state, index, register, record);
         } else {
             remember_displaced(state, index, register, record);

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::{
     ControlRecord, Key, Lifecycle, LifecycleEvent, Membership, MultiRegion, Register, ReplicaSeed,
-    State,
+    Rules, State,
     apply::{events, keys},
-    rules,
 };
 
 impl State {
@@ -23,7 +22,14 @@ impl State {
         match (&before, record.members.get(&region)) {
             (Some(key), _) if record.is_destroyed() => follow_tombstone(self, key, record, now),
             (Some(key), _) => {
-                let mut key = updated((**key).clone(), register, record, &region, now);
+                let mut key = updated(
+                    (**key).clone(),
+                    register,
+                    record,
+                    &region,
+                    now,
+                    self.rules(),
+                );
                 // Before a renewed Region has read everything, a newer record may still come.
                 if let Some(shared) = key.multi_region.as_mut().filter(|_| !self.has_vote()) {
                     shared.members.remove(&region);
@@ -73,6 +79,7 @@ fn updated(
     record: &ControlRecord,
     region: &Region,
     now: Timestamp,
+    rules: &dyn Rules,
 ) -> Key {
     let waiting = key.awaits_import();
     key.materials = record.materials.clone();
@@ -80,7 +87,7 @@ fn updated(
     key.rotation = record.rotation.clone();
     key.multi_region = Some(shared(record));
     key.lifecycle = lifecycle(key.lifecycle, record, region, now);
-    drop_unwanted(&mut key, register, record, region);
+    drop_unwanted(&mut key, register, record, region, rules);
     // The first import of a multi-Region key is complete only now, when its record is committed.
     key.enable_after_import(waiting);
     key.revision += 1;
@@ -121,8 +128,14 @@ fn lifecycle(
 }
 
 /// Rules 6 and 10: drops what a Region may not keep any more, or what no record wants.
-fn drop_unwanted(key: &mut Key, register: &Register, record: &ControlRecord, region: &Region) {
-    let may_keep = |material: &MaterialId| rules::may_keep(material, register, record, region);
+fn drop_unwanted(
+    key: &mut Key,
+    register: &Register,
+    record: &ControlRecord,
+    region: &Region,
+    rules: &dyn Rules,
+) {
+    let may_keep = |material: &MaterialId| rules.may_keep(material, register, record, region);
     key.held.retain(|material, _| may_keep(material));
     key.imports.retain(|material, _| may_keep(material));
 }

@@ -1,7 +1,7 @@
 //! Rule 14: materials that arrived in envelopes and were checked against their commitments before
 //! they were proposed.
 
-use crate::{InstallMaterial, Key, Outcome, Refusal, State, rules};
+use crate::{InstallMaterial, Key, Outcome, Refusal, State};
 
 /// Installs what the committed records want here. A batch may span keys that have moved on since it
 /// was made: what is no longer wanted is left out, and the batch is refused only when nothing of it
@@ -51,7 +51,7 @@ fn wanting_key(state: &State, install: &InstallMaterial) -> Option<Key> {
     let arrived = &install.material;
     let matches = committed.transferable_materials().any(|m| {
         m.id == arrived.id
-            && rules::is_committed_to(m, arrived)
+            && state.rules().is_committed_to(m, arrived)
             && m.public_key == arrived.public_key
     });
     // C8: an envelope may arrive after this Region was evicted. A version that is not committed

@@ -5,7 +5,7 @@ use kms_types::Timestamp;
 use proptest::prelude::*;
 
 use super::fixture::{TestRegion, epoch, info, key_id, material_id, new_material, region, seed};
-use crate::{Command, ControlRecord, Deletion, InstallMaterial, MaterialStatus, State};
+use crate::{Command, ControlRecord, Deletion, InstallMaterial, MaterialStatus, Sound, State};
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
@@ -28,10 +28,13 @@ fn history(destroyed: bool) -> Vec<ControlRecord> {
     then(&|r| r.remove(&region("a")).unwrap());
     if destroyed {
         then(&|r| {
-            r.destroy(Deletion {
-                delete_at: NOW,
-                window_days: 7,
-            })
+            r.destroy(
+                Deletion {
+                    delete_at: NOW,
+                    window_days: 7,
+                },
+                &Sound,
+            )
             .unwrap()
         });
     }

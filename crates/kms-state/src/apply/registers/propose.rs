@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::is_unheld;
 use crate::apply::import as imported;
 use crate::{
-    ControlRecord, ImportMaterial, Key, Lifecycle, MaterialInfo, MaterialStatus, NewMaterial,
-    Outcome, RecordError, Refusal, Register, State, rules,
+    Applying, ControlRecord, ImportMaterial, Key, Lifecycle, MaterialInfo, MaterialStatus,
+    NewMaterial, Outcome, RecordError, Refusal, Register, State,
 };
 
 /// Rule 2: the primary accepts its own next record.
@@ -60,7 +60,7 @@ fn next_record(
     // D3: nothing follows a tombstone.
     let (register, committed) = living(state, &record.key)?;
     check_primary(&region, &register, &committed)?;
-    if !rules::may_propose_next(&register) {
+    if !state.rules().may_propose_next(&register) {
         return Err(Refusal::Outstanding(record.key));
     }
     // The record was made from an older one: whoever proposed it decides again.
@@ -193,7 +193,9 @@ fn check_fit(state: &State, region: &Region, committed: &ControlRecord) -> Resul
 fn accept_own(state: &mut State, mut register: Register, record: &ControlRecord) -> Outcome {
     register.promised = register.promised.max(Some(record.version.epoch.clone()));
     register.accepted = Some(Arc::new(record.clone()));
-    rules::keep_proposed(state, record, register);
+    state
+        .rules()
+        .keep_proposed(Applying(state), record, register);
     Outcome::RecordProposed {
         key: record.key,
         version: record.version.clone(),
@@ -270,7 +272,7 @@ fn check_tombstone(state: &State, record: &ControlRecord) -> Result<(), Refusal>
         window_days: d.window_days,
     });
     let shared = key.multi_region.as_ref();
-    if !shared.is_some_and(|shared| rules::is_last_member(shared.members.len())) {
+    if !shared.is_some_and(|shared| state.rules().is_last_member(shared.members.len())) {
         return Err(RecordError::MembersLeft(record.key).into());
     }
     // Voters judge the deadline that the record names: it is the one that ScheduleKeyDeletion set.

@@ -7,7 +7,7 @@ use super::fixture::{
 };
 use crate::{
     AcceptAnswer, Automatic, Command, ControlRecord, Deletion, InstallMaterial, Lifecycle,
-    MaterialStatus, Membership, NewMaterial, Outcome, Phase, Refusal,
+    MaterialStatus, Membership, NewMaterial, Outcome, Phase, Refusal, Sound,
 };
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
@@ -557,7 +557,7 @@ fn d2_the_tombstone_waits_until_the_primary_is_alone_and_due() {
         window_days: 7,
     };
     a.change_key(|k| k.lifecycle = Lifecycle::PendingReplicaDeletion { window_days: 7 });
-    assert!(a.committed().destroy(deletion).is_err());
+    assert!(a.committed().destroy(deletion, &Sound).is_err());
     b.commit(&a.change(&a.committed().remove(&region("b")).unwrap(), None));
     assert_eq!(
         a.key().lifecycle,
@@ -566,7 +566,7 @@ fn d2_the_tombstone_waits_until_the_primary_is_alone_and_due() {
             window_days: 7
         }
     );
-    let tombstone = a.committed().destroy(deletion).unwrap();
+    let tombstone = a.committed().destroy(deletion, &Sound).unwrap();
     assert_eq!(
         a.propose(&tombstone, None),
         Outcome::Refused(Refusal::NotDue(key_id()))
@@ -574,10 +574,13 @@ fn d2_the_tombstone_waits_until_the_primary_is_alone_and_due() {
     a.run(Command::Tick { now: delete_at });
     let early = a
         .committed()
-        .destroy(Deletion {
-            delete_at: NOW,
-            window_days: 7,
-        })
+        .destroy(
+            Deletion {
+                delete_at: NOW,
+                window_days: 7,
+            },
+            &Sound,
+        )
         .unwrap();
     assert_eq!(
         a.propose(&early, None),
@@ -592,10 +595,13 @@ fn d1_a_voter_agrees_to_a_tombstone_only_in_its_own_region_time() {
     let delete_at = NOW.plus_days(7);
     let tombstone = TestRegion::with_key()
         .committed()
-        .destroy(Deletion {
-            delete_at,
-            window_days: 7,
-        })
+        .destroy(
+            Deletion {
+                delete_at,
+                window_days: 7,
+            },
+            &Sound,
+        )
         .unwrap();
     let mut c = TestRegion::new("c");
     assert!(!c.accepts(&tombstone));
@@ -614,7 +620,7 @@ fn d1_nobody_gives_up_what_a_region_of_the_deployment_holds() {
     let (mut a, mut b) = replicated();
     let committed = a.committed();
     let nobody = crate::Directory::default();
-    let given_up = committed.give_up(epoch(5, "c"), &nobody).unwrap();
+    let given_up = committed.give_up(epoch(5, "c"), &nobody, &Sound).unwrap();
     assert!(given_up.is_given_up() && given_up.materials == committed.materials);
     assert!(
         !a.accepts(&given_up) && !b.accepts(&given_up),
@@ -622,14 +628,14 @@ fn d1_nobody_gives_up_what_a_region_of_the_deployment_holds() {
     );
     let directory = a.state.directory().unwrap().clone();
     assert!(matches!(
-        committed.give_up(epoch(5, "c"), &directory),
+        committed.give_up(epoch(5, "c"), &directory, &Sound),
         Err(crate::RecordError::Held { .. })
     ));
     // Its own primary does not give it up either: it holds it.
     a.run(Command::PromiseEpochs {
         epochs: vec![(key_id(), epoch(6, "a"))],
     });
-    let own = committed.give_up(epoch(6, "a"), &nobody).unwrap();
+    let own = committed.give_up(epoch(6, "a"), &nobody, &Sound).unwrap();
     let refused = a.run(Command::ProposePromotion {
         record: Box::new(own),
     });
@@ -644,10 +650,13 @@ fn d3_a_tombstone_outranks_every_epoch_and_ends_the_register() {
         ..a.committed()
     };
     let tombstone = lone
-        .destroy(Deletion {
-            delete_at: NOW,
-            window_days: 7,
-        })
+        .destroy(
+            Deletion {
+                delete_at: NOW,
+                window_days: 7,
+            },
+            &Sound,
+        )
         .unwrap();
     let higher = b.committed().promote(epoch(8, "b")).unwrap();
     b.commit(&higher);
@@ -677,10 +686,13 @@ fn failure_case_19_a_region_that_missed_the_deletion_shows_its_full_window() {
         ..a.committed()
     };
     let tombstone = lone
-        .destroy(Deletion {
-            delete_at: NOW,
-            window_days: 9,
-        })
+        .destroy(
+            Deletion {
+                delete_at: NOW,
+                window_days: 9,
+            },
+            &Sound,
+        )
         .unwrap();
     b.commit(&tombstone);
     let key = b.key();

@@ -8,7 +8,7 @@ use kms_state::{
 use kms_types::{Incarnation, KeyState};
 
 use super::world::{World, key_id, material_id, region};
-use crate::{DirectoryResult, Force, KeyResult, Losses};
+use kms_region::{DirectoryResult, Force, KeyResult, Losses};
 
 const ALL: [&str; 4] = ["a", "b", "c", "w"];
 

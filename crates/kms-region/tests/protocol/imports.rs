@@ -9,7 +9,7 @@ use kms_state::{
 use kms_types::{ImportType, KeyOrigin, KeyState, Timestamp};
 
 use super::world::{World, key_id, material_id, new_material, region};
-use crate::{Alarm, Force, Input, Message, Offer, Output, Want};
+use kms_region::{Alarm, Force, Input, Message, Offer, Output, Want};
 
 const ALL: [&str; 4] = ["a", "b", "c", "w"];
 

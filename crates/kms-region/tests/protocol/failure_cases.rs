@@ -4,7 +4,7 @@ use kms_state::{Command, Lifecycle, MaterialStatus, Membership, Outcome, Phase, 
 use kms_types::KeyState;
 
 use super::world::{World, key_id, material_id, region};
-use crate::{Alarm, Force, KeyResult};
+use kms_region::{Alarm, Force, KeyResult};
 
 const ALL: [&str; 4] = ["a", "b", "c", "w"];
 
@@ -82,7 +82,7 @@ fn case_3_and_4_active_accepted_by_a_minority_has_no_effect_and_may_be_activated
     // Everything but the acceptance of the second record gets through.
     for _ in 0..200 {
         for parcel in std::mem::take(&mut world.net) {
-            let activation = matches!(&parcel.2, crate::Message::Accept { records } if records[0].staged().is_none());
+            let activation = matches!(&parcel.2, kms_region::Message::Accept { records } if records[0].staged().is_none());
             if !activation {
                 world.deliver(parcel);
             }
@@ -110,9 +110,9 @@ fn case_5_a_candidate_learns_an_activation_that_it_missed() {
     for _ in 0..200 {
         for parcel in std::mem::take(&mut world.net) {
             let news = match &parcel.2 {
-                crate::Message::Accept { records }
-                | crate::Message::Records { records, .. }
-                | crate::Message::Learn { records } => {
+                kms_region::Message::Accept { records }
+                | kms_region::Message::Records { records, .. }
+                | kms_region::Message::Learn { records } => {
                     records.iter().any(|r| r.current == Some(material_id(n)))
                 }
                 _ => false,
@@ -283,7 +283,7 @@ fn case_11_a_successor_that_crashes_halfway_leaves_exactly_one_primary() {
         // b may ask for promises and is never heard again.
         for parcel in std::mem::take(&mut world.net) {
             let later =
-                parcel.0 == region("b") && !matches!(parcel.2, crate::Message::Prepare { .. });
+                parcel.0 == region("b") && !matches!(parcel.2, kms_region::Message::Prepare { .. });
             if !(later && world.committed("b").phase != Phase::Stable) {
                 world.deliver(parcel);
             }
@@ -317,7 +317,7 @@ fn case_12_the_next_leader_of_every_region_continues() {
     // The record is in b's register; its next leader brings it to the others.
     world
         .net
-        .retain(|(_, _, m, _)| !matches!(m, crate::Message::Accept { .. }));
+        .retain(|(_, _, m, _)| !matches!(m, kms_region::Message::Accept { .. }));
     world.settle(100);
     world.restart("b");
     world.settle(5_000);

@@ -15,7 +15,7 @@ use kms_types::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
+use kms_region::{
     Alarm, CarryOut, Config, Delivery, DirectoryResult, EvictScope, Force, Input, KeyResult,
     Losses, Machine, Message, Offer, Output, PromoteScope, SealedMaterial, Sender, SenderRefused,
     Want, check_sender,

@@ -8,7 +8,7 @@ use kms_types::{AccountId, DeploymentId, Timestamp, limits};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::world::{World, region};
-use crate::{Force, Input, PromoteScope};
+use kms_region::{Force, Input, PromoteScope};
 
 fn account() -> AccountId {
     "111122223333".parse().unwrap()

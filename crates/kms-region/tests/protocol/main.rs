@@ -1,5 +1,13 @@
 //! Whole deployments in memory: real machines, real states, a network that the test controls.
 
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "helpers of tests"
+)]
+
 mod delivery;
 mod directory;
 mod failure_cases;
@@ -9,4 +17,4 @@ mod renewal;
 mod rules;
 mod unfinished;
 mod unheld;
-pub(crate) mod world;
+mod world;

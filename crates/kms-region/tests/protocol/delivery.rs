@@ -5,7 +5,7 @@
 use proptest::prelude::*;
 
 use super::world::{World, material_id, region};
-use crate::Force;
+use kms_region::Force;
 
 const DEPLOYMENTS: [&[&str]; 3] = [&["a", "b", "c", "w"], &["a", "b", "c"], &["a", "b", "w"]];
 

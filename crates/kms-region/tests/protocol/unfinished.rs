@@ -5,7 +5,7 @@ use kms_state::{Command, DirectoryChange, Phase};
 use kms_types::Epoch;
 
 use super::world::{World, key_id, region};
-use crate::{Alarm, Force, KeyResult, Message};
+use kms_region::{Alarm, Force, KeyResult, Message};
 
 const ALL: [&str; 4] = ["a", "b", "c", "w"];
 /// The patience of the voters, that of the primary, and what both take.

@@ -5,7 +5,7 @@ use kms_state::{Command, DirectoryChange, DirectoryError, Lifecycle, RegionRole,
 use kms_types::Incarnation;
 
 use super::world::{World, key_id, region};
-use crate::{Alarm, Config, DirectoryResult, Force, KeyResult, Message};
+use kms_region::{Alarm, Config, DirectoryResult, Force, KeyResult, Message};
 
 const ALL: [&str; 4] = ["a", "b", "c", "w"];
 

@@ -5,7 +5,7 @@ use kms_state::{Command, Lifecycle, MaterialStatus, Membership, Outcome, Phase, 
 use kms_types::{KeyState, Timestamp};
 
 use super::world::{World, key_id, material_id, region};
-use crate::{Alarm, Force, Input, KeyResult, Message, Offer, Output, Want};
+use kms_region::{Alarm, Force, Input, KeyResult, Message, Offer, Output, Want};
 
 const ALL: [&str; 4] = ["a", "b", "c", "w"];
 
@@ -192,7 +192,7 @@ fn rule_7_promotion_moves_the_primary_with_the_next_epoch() {
 fn rule_7_all_keys_of_a_lost_region_in_one_command() {
     let mut world = World::replicated(&["a", "b", "w"]);
     world.stop("a");
-    let scope = crate::PromoteScope::AllOf(region("a"));
+    let scope = kms_region::PromoteScope::AllOf(region("a"));
     world.input(
         &region("b"),
         Some(Input::Promote {
@@ -203,7 +203,7 @@ fn rule_7_all_keys_of_a_lost_region_in_one_command() {
     );
     world.settle(1_000);
     assert!(matches!(world.result(1), KeyResult::Promoted { .. }));
-    let scope = crate::PromoteScope::AllOf(region("c"));
+    let scope = kms_region::PromoteScope::AllOf(region("c"));
     world.input(
         &region("b"),
         Some(Input::Promote {
@@ -226,7 +226,7 @@ fn rule_7_takes_the_keys_of_a_lost_region_in_lots() {
     world.add_keys(300);
     world.stop("a");
     let promote = |world: &mut World, force, request| {
-        let scope = crate::PromoteScope::AllOf(region("a"));
+        let scope = kms_region::PromoteScope::AllOf(region("a"));
         let input = Input::Promote {
             scope,
             force,
@@ -237,10 +237,10 @@ fn rule_7_takes_the_keys_of_a_lost_region_in_lots() {
             .net
             .iter()
             .filter_map(|(_, _, message, _)| match message {
-                crate::Message::Prepare { epochs } => Some(epochs.len()),
+                kms_region::Message::Prepare { epochs } => Some(epochs.len()),
                 _ => None,
             });
-        assert!(asked.sum::<usize>() <= 2 * crate::MAX_ITEMS);
+        assert!(asked.sum::<usize>() <= 2 * kms_region::MAX_ITEMS);
     };
     world.stop("w");
     promote(&mut world, Force::Safe, 1);
@@ -297,7 +297,7 @@ fn rule_9_waits_once_for_all_keys_of_a_lost_region() {
     world.stop("a");
     world.stop("w");
     let input = Input::Promote {
-        scope: crate::PromoteScope::AllOf(region("a")),
+        scope: kms_region::PromoteScope::AllOf(region("a")),
         force: Force::Unsafe,
         request: 1,
     };

@@ -6,7 +6,7 @@ use kms_state::{DirectoryChange, DirectoryError, RegionRole, Voter};
 use kms_types::{Incarnation, KeyState, Region};
 
 use super::world::{World, key_id, material_id, region};
-use crate::{Alarm, DirectoryResult, Force, KeyResult, Message};
+use kms_region::{Alarm, DirectoryResult, Force, KeyResult, Message};
 
 const ALL: [&str; 4] = ["a", "b", "c", "w"];
 
