@@ -56,8 +56,8 @@ mod usage;
 mod web_identity;
 mod xks_proxy;
 
-// The bugs that kms-sim looks for must not be in what serves: features of a workspace
-// add up in one build.
+// The bugs that kms-sim looks for must not be in what serves: features of a workspace add up in
+// one build.
 const _: () = assert!(
     !kms_raft::SEEDED_BUGS || cfg!(feature = "simulation"),
     "build without the feature `seeded-bugs`: it is for kms-sim alone"
