@@ -247,11 +247,26 @@ def test_a_terminal_of_80_columns_and_24_rows_shows_all_of_it(cluster, tmp_path)
 
 
 def test_a_drill_that_ends_before_its_clients_begin_waits_for_them(cluster, tmp_path):
-    """The first change that this seed draws is of a key that the Region has not, and so is none."""
+    """With this seed no change was acknowledged before the steps had ended."""
     file = definition(tmp_path / "ours.toml", '{ hold = "1ms" }', "[load]\nrate = 1\nchanges = 1\n")
     run = ["--seed", 1928582832, "--use-running", "--data-dir", cluster.data_dir]
     report = drill(tmp_path / "store", file, *run)
     assert report["rpo"]["acknowledged"] > 0 and report["counts"]["cross_region_decrypts"] > 0
+
+
+def test_a_step_finds_a_key_to_rotate_whatever_the_stream_of_changes_began_before_a_fault(cluster, tmp_path):
+    """Material is slow and changes are many: the partition meets a rotation of the stream, if that may begin any."""
+    steps = """
+      { slow-replication = { between = ["home", "far"], by = "2s" } },
+      { hold = "1s" },
+      { partition = { between = ["home", "far"] } },
+      { rotate = { in = "home", within = "5s" } },
+      { rotate = { in = "far", within = "5s" } },
+    """
+    rest = "[parts]\nhome = 1\nfar = 2\n[load]\nrate = 5\nkeys = 1\nchanges = 100\n"
+    file = definition(tmp_path / "ours.toml", steps, rest)
+    report = drill(tmp_path / "store", file, "--seed", 4, "--use-running", "--data-dir", cluster.data_dir)
+    assert held(report, "rotations are acknowledged")
 
 
 def test_wrong_definition_is_refused_before_anything_starts(binary, tmp_path):

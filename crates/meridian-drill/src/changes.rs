@@ -174,10 +174,13 @@ impl Changes {
         // Only the primary accepts shared changes.
         let shared = key.multi_region && live.contains(&key.primary);
         let is_probed = self.keys.probed().is_some_and(|probed| probed.id == key.id);
+        // A rotation that a fault meets lasts as long as the fault, and a key has one at a time. A
+        // step that rotates meanwhile needs a key that chance has left alone.
+        let may_rotate = shared && self.everyone_is_there() && !self.keys.is_kept_for_steps(key);
         match rng.random_range(0..10) {
             // Of that key the period changes all the time, and nobody writes down to what.
             0..4 if shared && !is_probed => self.rotation_period(key).await,
-            4 if shared && self.everyone_is_there() => self.rotate(key).await,
+            4 if may_rotate => self.rotate(key).await,
             5 => self.alias(region, key).await,
             6 => self.policy(region, key).await,
             7 => self.tag(region, key).await,

@@ -57,6 +57,12 @@ impl Keys {
         self.all().into_iter().find(|key| key.multi_region)
     }
 
+    /// True for the last key of each primary, which only steps rotate.
+    pub fn is_kept_for_steps(&self, key: &DrillKey) -> bool {
+        let led = self.led_by(&key.primary);
+        led.last().is_some_and(|last| last.id == key.id)
+    }
+
     /// `to` is the primary of this key.
     pub fn led(&self, id: &str, to: &Region) {
         let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);

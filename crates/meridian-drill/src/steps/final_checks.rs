@@ -43,8 +43,10 @@ impl Context<'_> {
             recovered.is_ok(),
             detail,
         );
-        // `judge` names what has not happened by then.
-        let _ = tokio::time::timeout(FIRST_OF_EACH, self.first_of_each()).await;
+        if recovered.is_ok() {
+            // `judge` names what has not happened by then.
+            let _ = tokio::time::timeout(FIRST_OF_EACH, self.first_of_each()).await;
+        }
         // Before the last look at everything, so that nothing comes in behind it.
         let end_ms = self.observer.now_ms();
         traffic.stop().await;

@@ -17,8 +17,8 @@ impl Context<'_> {
     /// Asks for rotations a moment before the next step, so that it meets them at every point
     /// (failure cases 1 to 5).
     pub(super) async fn begin_rotations(&mut self, begin: &BeginRotations) -> Result<(), Error> {
-        // A key has one rotation at a time: one that the stream of changes has begun on the other
-        // keys would leave the next step nothing to rotate.
+        // A key has one rotation at a time: one that the stream of changes has begun would have
+        // these refused.
         let _kept_back = self.changes.keep_back().await;
         let region = self.region(&begin.region)?;
         let keys = self.keys.led_by(&region);
@@ -61,7 +61,7 @@ impl Context<'_> {
             if rotated > 0 || is_over {
                 break;
             }
-            // The stream of changes may have begun one of each other key. It ends soon.
+            // An earlier step has begun one of each key.
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let took = format!("in {} ms", begin.elapsed().as_millis());
