@@ -110,8 +110,9 @@ pub(crate) fn due_deletion(cx: &Context, key: &KeyId) -> Option<Deletion> {
 pub(crate) fn next_record(cx: &Context, record: &ControlRecord) -> Next {
     let deletion = due_deletion(cx, &record.key)?;
     let rules = cx.state.rules();
+    // Rule 11 and D2.
     rules
-        .may_destroy(record)
+        .is_last_member(record.members.len())
         .then(|| record.destroy(deletion, rules))
 }
 

@@ -79,10 +79,6 @@ impl LeaderRules for Bent {
         Sound.is_to_be_reported(next_report, now) && !is(Bug::SilentCandidate)
     }
 
-    fn may_destroy(&self, record: &ControlRecord) -> bool {
-        Sound.may_destroy(record) || is(Bug::DestroyWithReplicas)
-    }
-
     fn is_agreed_on(
         &self,
         present: &Directory,

@@ -89,11 +89,6 @@ pub trait LeaderRules {
         next_report <= now
     }
 
-    /// Rule 11 and D2: the tombstone is written when the primary is the only member left.
-    fn may_destroy(&self, record: &ControlRecord) -> bool {
-        record.members.len() == 1
-    }
-
     /// Rule 12: the next directory needs a majority of the present voters and one of its own.
     fn is_agreed_on(
         &self,
