@@ -9,7 +9,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 from harness import clients
 from harness.cluster import Cluster, wait_until
 
-PAUSE_S = 0.05
+EVERY_S = {"encrypt": 0.05, "change": 0.1}
+"""So often a call of each kind begins: at a rate, and not as fast as the machine can, which has the drill to run."""
 ANSWER_S = 3
 """Whoever takes longer is not waited for."""
 AT_ONCE = 4
@@ -30,6 +31,7 @@ class Outsider:
         self.calls: list[float] = []
         self.changes: list[float] = []
         self.ended = threading.Event()
+        self.turns = {kind: threading.Lock() for kind in EVERY_S}
         periods = itertools.cycle(range(90, 2_500))
 
         def encrypt(kms):
@@ -65,6 +67,8 @@ class Outsider:
             return at if time.time() - at < avoid_s else 0
 
         while not self.ended.is_set():
+            with self.turns[call.__name__]:
+                time.sleep(EVERY_S[call.__name__])
             for region in sorted(self.regions, key=last_failure):
                 try:
                     call(self.clients[region])
@@ -74,7 +78,6 @@ class Outsider:
                 served.append(time.time())
                 failed_at.pop(region, None)
                 break
-            time.sleep(PAUSE_S)
 
     def _stay_home(self, call, failed_at: dict[str, float]):
         """Some calls have nowhere else to go, as under single-Region keys. Their failures keep the others away."""
