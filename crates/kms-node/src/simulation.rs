@@ -27,7 +27,8 @@ use crate::{
     disturbance::Disturbance,
     entropy::OsEntropy,
     group::{
-        AuditRecords, Group, GroupParts, run_admission, run_pinning, run_pulse, run_region_clock,
+        AuditRecords, Group, GroupParts, Rest, run_admission, run_pinning, run_pulse,
+        run_region_clock,
     },
     keyring::RegionKeyRing,
     region_driver::{self, DriverError, KeyResults, RegionHandle, RegionLink, UnsignedOrders},
@@ -164,6 +165,7 @@ impl SimulatedNode {
             applied: parts.applied,
             client: parts.client,
             clock: parts.clock.clone(),
+            rest: Rest::default(),
             region_inbox,
             records: Arc::new(Unrecorded),
         });

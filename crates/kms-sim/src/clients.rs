@@ -55,11 +55,19 @@ pub enum Clients {
     Deleting,
     /// They rotate, replicate and move multi-Region keys most of the time.
     Sharing,
+    /// Ordinary ones that all fall silent again and again, for so long that Regions rest.
+    Seldom,
 }
 
 impl Clients {
     /// Every manner.
-    pub const ALL: [Self; 4] = [Self::Ordinary, Self::Crowded, Self::Deleting, Self::Sharing];
+    pub const ALL: [Self; 5] = [
+        Self::Ordinary,
+        Self::Crowded,
+        Self::Deleting,
+        Self::Sharing,
+        Self::Seldom,
+    ];
 
     /// Most runs are ordinary.
     pub(crate) fn drawn(draw: &mut Draw) -> Self {
@@ -74,7 +82,7 @@ impl Clients {
     /// Clients of each data Region.
     pub(crate) fn per_region(self) -> u64 {
         match self {
-            Self::Ordinary | Self::Deleting | Self::Sharing => 4,
+            Self::Ordinary | Self::Deleting | Self::Sharing | Self::Seldom => 4,
             Self::Crowded => 9,
         }
     }
@@ -82,16 +90,21 @@ impl Clients {
     /// Between two calls of a client: least and most.
     pub(crate) fn pause_ms(self) -> (u64, u64) {
         match self {
-            Self::Ordinary | Self::Deleting => (5, 160),
+            Self::Ordinary | Self::Deleting | Self::Seldom => (5, 160),
             Self::Sharing => (5, 60),
             Self::Crowded => (1, 40),
         }
     }
 
+    /// False while all of them are silent.
+    pub(crate) fn call_at(self, now_ms: u64) -> bool {
+        self != Self::Seldom || now_ms % 10_000 < 2_000
+    }
+
     /// Keys that a Region's clients want before they use any.
     pub(crate) fn keys_at_least(self) -> usize {
         match self {
-            Self::Ordinary | Self::Deleting | Self::Sharing => 2,
+            Self::Ordinary | Self::Deleting | Self::Sharing | Self::Seldom => 2,
             Self::Crowded => 1,
         }
     }
@@ -99,7 +112,7 @@ impl Clients {
     /// Keys that are kept at a time, in all Regions.
     pub(crate) fn keys_at_most(self) -> usize {
         match self {
-            Self::Ordinary | Self::Deleting | Self::Sharing => 12,
+            Self::Ordinary | Self::Deleting | Self::Sharing | Self::Seldom => 12,
             Self::Crowded => 3,
         }
     }
@@ -107,7 +120,7 @@ impl Clients {
     /// How many of a thousand new keys are multi-Region keys, where there are several Regions.
     pub(crate) fn multi_region_permille(self) -> u64 {
         match self {
-            Self::Ordinary | Self::Crowded => 500,
+            Self::Ordinary | Self::Crowded | Self::Seldom => 500,
             Self::Deleting => 800,
             Self::Sharing => 1_000,
         }
@@ -116,7 +129,7 @@ impl Clients {
     /// How often each call is drawn, in the order of [`Operation::ALL`].
     pub(crate) fn weights(self) -> [u64; Operation::ALL.len()] {
         match self {
-            Self::Ordinary => [30, 22, 12, 6, 8, 6, 2, 3, 6, 5, 5, 3, 3, 2],
+            Self::Ordinary | Self::Seldom => [30, 22, 12, 6, 8, 6, 2, 3, 6, 5, 5, 3, 3, 2],
             Self::Crowded => [20, 6, 24, 12, 12, 16, 4, 10, 6, 8, 8, 2, 1, 1],
             Self::Deleting => [20, 16, 8, 2, 4, 2, 12, 7, 2, 2, 1, 3, 9, 3],
             Self::Sharing => [16, 6, 2, 1, 3, 1, 0, 1, 1, 1, 1, 24, 14, 5],

@@ -98,6 +98,22 @@ fn no_holder_of_a_long_lease_serves_a_stale_view() {
     assert!(judged > 1_000, "{judged}");
 }
 
+/// Faults meet Regions at rest, and calls those that wake.
+#[test]
+fn a_region_that_rests_between_calls_keeps_its_promises() {
+    let summary = good_runs(
+        6,
+        Options {
+            shape: Shape::ONE_REGION,
+            clients: Some(Clients::Seldom),
+            chaos_ms: 42_000,
+            ..Options::of_seed(0)
+        },
+    );
+    let succeeded = summary.calls.succeeded;
+    assert!(succeeded > 200, "{succeeded}");
+}
+
 /// A5: whoever is set back takes no part, nobody else is refused, and nothing is lost.
 #[test]
 fn nodes_that_are_set_back_take_no_part() {

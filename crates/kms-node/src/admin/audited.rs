@@ -44,6 +44,7 @@ impl Admin {
         parameters: Value,
         work: impl Future<Output = Reply<T>>,
     ) -> Reply<T> {
+        self.group.refresh_time().await;
         self.record(command, parameters.clone(), None).await?;
         let reply = work.await;
         // An answer may hold a refusal as well: two of ten keys, for instance, were not promoted.

@@ -9,16 +9,27 @@
 //! Regions, or an operator who has seen what falls due (K5, docs/adr/0037).
 
 use super::{Group, GroupParts, leader::Leader, rules};
+use futures::{StreamExt, stream::FuturesUnordered};
+use kms_raft::Applied;
 use kms_state::{Command, Origin, Proposal, RegionClock, State};
 use kms_types::{Entropy, NodeId, ProposalId, Timestamp, limits::MOST_CLOCK_STEP_MS};
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tokio::time::{MissedTickBehavior, interval};
 
 /// How often Region time moves.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// After so many ticks without a call the Region rests (rest.rs).
+const TICKS_BEFORE_REST: u64 = 3;
+/// Then every tenth is made, by which deadlines go on.
+const RESTING_TICK_EVERY: u64 = 10;
+/// Clocks that differ by no more agree.
+const AGREEING_MS: u64 = 100;
 /// Longest wait for one clock: an answer is older by up to this than it says.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(300);
 /// A tick that is not committed by then is old anyway.
@@ -31,20 +42,42 @@ pub async fn run_region_clock(group: Group, mut entropy: impl Entropy + Send) {
     // A node that stood still ticks once, and not for every second that it missed.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut applied = group.watch_applied();
+    // A new Region serves from its first tick on.
+    let is_bootstrapped = |applied: &Arc<Applied>| applied.state.is_bootstrapped();
+    if applied.wait_for(is_bootstrapped).await.is_err() {
+        // Consensus has ended, and the node ends with it.
+        return std::future::pending().await;
+    }
+    let rest = &group.core.rest;
+    let mut quiet_ticks = 0;
     loop {
-        group.until_leader().await;
-        // A new Region serves from its first tick on.
-        if applied
-            .wait_for(|applied| applied.state.is_bootstrapped())
-            .await
-            .is_err()
-        {
-            // Consensus has ended, and the node ends with it.
-            return std::future::pending().await;
+        if !group.is_leader() {
+            rest.begin();
+            group.until_leader().await;
+            rest.disturb();
         }
-        ticks.tick().await;
-        if group.is_leader() {
+        tokio::select! {
+            biased;
+            () = rest.until_disturbed() => ticks.reset(),
+            _ = ticks.tick() => {}
+        }
+        quiet_ticks = if rest.take_calls() {
+            0
+        } else {
+            quiet_ticks + 1
+        };
+        if !group.is_leader() {
+            continue;
+        }
+        if quiet_ticks < TICKS_BEFORE_REST {
             tick(&group, &mut entropy).await;
+            // Also if it failed: time stands still then, as it does for a Region that never rested.
+            rest.end();
+        } else {
+            rest.begin();
+            if quiet_ticks % RESTING_TICK_EVERY == 0 {
+                tick(&group, &mut entropy).await;
+            }
         }
     }
 }
@@ -123,9 +156,20 @@ impl GroupParts {
     /// None unless a majority of the voters answers.
     pub(super) async fn median_clock(&self) -> Option<Timestamp> {
         let voters: Vec<NodeId> = self.raft.voter_ids().collect();
-        let samples =
-            futures::future::join_all(voters.iter().map(|voter| self.sample(*voter))).await;
-        median(samples.into_iter().flatten().collect(), voters.len())
+        let asked = voters.iter().map(|voter| self.sample(*voter));
+        let mut answers: FuturesUnordered<_> = asked.collect();
+        let mut samples = Vec::new();
+        while let Some(answer) = answers.next().await {
+            samples.extend(answer);
+            // Calls may wait for this tick, and the voter that is still silent may be the leader
+            // that was lost.
+            if self.rest.is_resting()
+                && let Some(time) = agreed(&mut samples, voters.len())
+            {
+                return Some(time);
+            }
+        }
+        median(samples, voters.len())
     }
 
     async fn sample(&self, voter: NodeId) -> Option<Timestamp> {
@@ -135,6 +179,16 @@ impl GroupParts {
             Leader::There(id, peer) => self.client.clock(id, &peer, SAMPLE_TIMEOUT).await.ok(),
         }
     }
+}
+
+/// The earliest time of a majority that agrees: whatever the others show, the median of all lies
+/// among these.
+fn agreed(samples: &mut [Timestamp], voters: usize) -> Option<Timestamp> {
+    samples.sort_unstable();
+    samples.windows(voters / 2 + 1).find_map(|majority| {
+        let earliest = *majority.first()?;
+        (majority.last()?.millis_since(earliest) <= AGREEING_MS).then_some(earliest)
+    })
 }
 
 /// The lower median, if a majority of the voters answered.
@@ -214,6 +268,23 @@ mod tests {
     fn one_wrong_clock_moves_nothing() {
         assert_eq!(median_of(&[10, 11, u64::MAX], 3), Some(11));
         assert_eq!(median_of(&[0, 10, 11], 3), Some(10));
+    }
+
+    #[test]
+    fn only_a_majority_that_agrees_need_not_wait_for_the_others() {
+        let agreed_of = |samples: &[u64], voters| {
+            let mut samples: Vec<_> = samples
+                .iter()
+                .copied()
+                .map(Timestamp::from_millis)
+                .collect();
+            agreed(&mut samples, voters).map(Timestamp::as_millis)
+        };
+        assert_eq!(agreed_of(&[1_050, 1_000], 3), Some(1_000));
+        assert_eq!(agreed_of(&[5, 1_000, 1_020, 1_010], 5), Some(1_000));
+        assert_eq!(agreed_of(&[5, 1_000], 3), None);
+        assert_eq!(agreed_of(&[1_000], 3), None);
+        assert_eq!(agreed_of(&[1_000, 1_000], 4), None);
     }
 
     #[test]

@@ -32,6 +32,10 @@ impl NodeHandler for Group {
         if !self.core.is_leader() {
             return ForwardAnswer::NotLeader(self.core.leader_id());
         }
+        // Its record is dated, too.
+        if !self.core.wake().await {
+            return ForwardAnswer::NotLeader(None);
+        }
         // Before it is proposed: whoever has the files of a member could hand in a change that no
         // other record knows of (G3, K4).
         if !self.core.records.record(from, &proposal).await {
@@ -83,6 +87,8 @@ impl NodeHandler for Group {
     }
 
     async fn introduced(&self, node: NodeId, position: NodePosition) -> Opinion {
+        // A node that has started serves once the Region's time has moved (readiness.rs).
+        self.core.rest.disturb();
         self.core.opinion_with_address(node, position.boot).await
     }
 

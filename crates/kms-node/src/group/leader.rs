@@ -75,6 +75,11 @@ impl Group {
         !self.is_leader() && silent
     }
 
+    /// True while somebody leads, and this node is not cut off.
+    pub fn hears_its_region(&self) -> bool {
+        self.leader().is_some() && !self.has_lost_its_quorum() && !self.has_lost_its_leader()
+    }
+
     /// Completes when this node leads.
     pub async fn until_leader(&self) {
         let node = self.core.node;

@@ -47,6 +47,9 @@ impl GroupParts {
         node: NodeId,
         question: ReadIndexQuestion,
     ) -> ReadIndexAnswer {
+        if !self.wake().await {
+            return ReadIndexAnswer::Unconfirmed;
+        }
         // Before the confirmation: no entry gets past the holder between the two. The leader itself
         // knows of all that is committed.
         let is_leased = question == ReadIndexQuestion::IndexAndLease

@@ -49,9 +49,7 @@ impl Group {
     fn lacks_majority(&self) -> bool {
         let has_region = !self.core.members().is_empty();
         let is_refused = matches!(self.admission_phase(), AdmissionPhase::Refused(_));
-        has_region
-            && !is_refused
-            && (self.leader().is_none() || self.has_lost_its_quorum() || self.has_lost_its_leader())
+        has_region && !is_refused && !self.hears_its_region()
     }
 
     fn tell_of_missing_majority(&self) {

@@ -19,6 +19,7 @@ mod propose;
 mod pulse;
 mod read;
 mod records;
+mod rest;
 #[cfg_attr(feature = "seeded-bugs", path = "rules_with_bugs.rs")]
 mod rules;
 mod status;
@@ -39,6 +40,7 @@ pub use propose::{Committed, ProposeError};
 pub use pulse::run_pulse;
 pub use read::{ReadError, View};
 pub use records::Found;
+pub use rest::Rest;
 pub use wait::WaitTimedOut;
 
 use crate::clock::Clock;
@@ -115,6 +117,8 @@ pub struct GroupParts {
     pub client: Arc<dyn NodeCalls>,
     /// This node's clock.
     pub clock: Arc<dyn Clock>,
+    /// Whether it keeps the Region's time up to date.
+    pub rest: Rest,
     /// Where messages of other Regions, and questions to them, go while this node leads.
     pub region_inbox: mpsc::Sender<RegionInput>,
     /// Where changes of other nodes are recorded before they are proposed here, and records found.

@@ -145,6 +145,14 @@ impl GroupParts {
 
     /// Writes as the leader. Gives up waiting, not the entry, when this node loses its leadership.
     pub(super) async fn write_here(&self, proposal: Proposal, limit: Duration) -> ForwardAnswer {
+        // Applying dates a change by the last tick before it.
+        let is_tick = matches!(
+            proposal.command,
+            Command::Tick { .. } | Command::ShowClocks { .. }
+        );
+        if !is_tick && !self.wake().await {
+            return ForwardAnswer::NotLeader(None);
+        }
         let write = timeout(limit, self.raft.client_write(proposal));
         // Biased: an answer that is there counts, even if the leadership has just ended.
         let answer = tokio::select! {

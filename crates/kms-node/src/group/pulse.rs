@@ -15,11 +15,16 @@ pub async fn run_pulse(group: Group) {
     // So long after a leader's last word nobody votes for another, and no ticker finds anything
     // due.
     let lease = Duration::from_millis(raft.config().election_timeout_max);
+    // Still well within that. A loss is noticed no later: followers count from the last heartbeat.
+    let resting_heartbeat = heartbeat.max(lease * 2 / 3);
     loop {
         let quiet = if group.is_leader() {
             // Refused only when consensus has ended, which ends the node as well.
             let _ = raft.trigger().heartbeat().await;
-            Some(heartbeat)
+            match group.core.rest.is_resting() {
+                true => Some(resting_heartbeat),
+                false => Some(heartbeat),
+            }
         } else {
             let ago = group.positions().followed_ago();
             ago.and_then(|ago| lease.checked_sub(ago))

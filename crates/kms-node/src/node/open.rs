@@ -33,7 +33,7 @@ use crate::{
     disturbance::Disturbances,
     entropy::OsEntropy,
     forwarded::ForwardedChanges,
-    group::{Group, GroupParts, RegionInput},
+    group::{Group, GroupParts, RegionInput, Rest},
     invitation::Invitation,
     key_stores::CustomKeyStores,
     keyring::RegionKeyRing,
@@ -246,6 +246,7 @@ async fn join_group(
         applied: storage.applied,
         client: Arc::new(NodeClient::new(links)),
         clock,
+        rest: Rest::default(),
         region_inbox,
         records: Arc::new(recorder),
     }))

@@ -248,7 +248,7 @@ impl Workload {
                 continue;
             }
             // Cancellations go on: a Region that is being rebuilt waits for them.
-            let is_due = is_calling && client.next_ms <= now_ms;
+            let is_due = is_calling && client.next_ms <= now_ms && self.manner.call_at(now_ms);
             if is_due || self.cancels.iter().any(|place| place.0 == region) {
                 client.busy = self.begin(region, deployment, step);
             }

@@ -44,6 +44,10 @@ const ANNOUNCE_EVERY: Duration = Duration::from_millis(200);
 /// How often it does so although nothing has changed: it may learn that another start replaced it.
 /// Longer than between two moves of Region time, each of which changes the position anyway.
 const REPEAT_EVERY: Duration = Duration::from_millis(1_500);
+/// Both in a Region at rest, whose time moves every ten seconds. A node that was replaced would not
+/// hear its Region.
+const RESTING_ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
+const RESTING_REPEAT_EVERY: Duration = Duration::from_secs(15);
 /// Longest wait for an announcement to be stored.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -272,21 +276,44 @@ impl Admission {
     async fn announce(&self) {
         let core = &self.group.core;
         let mut announced = BTreeMap::new();
+        let mut applied = self.group.watch_applied();
+        let mut role = core.raft.server_metrics();
+        let mut moved_at = Instant::now();
         loop {
-            if let Some(refusal) = self.announce_once(&mut announced).await {
+            if applied.has_changed().unwrap_or(true) {
+                applied.mark_unchanged();
+                moved_at = Instant::now();
+            }
+            let is_resting = moved_at.elapsed() >= REPEAT_EVERY && self.group.hears_its_region();
+            let repeat_every = match is_resting {
+                true => RESTING_REPEAT_EVERY,
+                false => REPEAT_EVERY,
+            };
+            if let Some(refusal) = self.announce_once(&mut announced, repeat_every).await {
                 // First of all it answers no vote and no entry any more; the rest may take a while.
                 core.positions.dismiss();
                 self.refuse(refusal);
                 self.group.shutdown().await;
                 return;
             }
-            sleep(ANNOUNCE_EVERY).await;
+            if is_resting {
+                // An entry or a vote is announced as soon as ever.
+                tokio::select! {
+                    biased;
+                    _ = applied.changed() => moved_at = Instant::now(),
+                    _ = role.changed() => moved_at = Instant::now(),
+                    () = sleep(RESTING_ANNOUNCE_EVERY) => {}
+                }
+            } else {
+                sleep(ANNOUNCE_EVERY).await;
+            }
         }
     }
 
     async fn announce_once(
         &self,
         announced: &mut BTreeMap<NodeId, Announcement>,
+        repeat_every: Duration,
     ) -> Option<Refusal> {
         let core = &self.group.core;
         let mut members = core.members();
@@ -296,7 +323,7 @@ impl Admission {
         let fresh = |node: &NodeId| {
             announced
                 .get(node)
-                .is_some_and(|last| last.position == position && last.at.elapsed() < REPEAT_EVERY)
+                .is_some_and(|last| last.position == position && last.at.elapsed() < repeat_every)
         };
         let due: Vec<(NodeId, Peer)> = members
             .into_iter()

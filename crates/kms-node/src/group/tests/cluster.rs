@@ -4,7 +4,9 @@
 use crate::{
     clock::Clock,
     entropy::OsEntropy,
-    group::{AuditRecords, Group, GroupParts, RegionInput, run_admission, run_pinning, run_pulse},
+    group::{
+        AuditRecords, Group, GroupParts, RegionInput, Rest, run_admission, run_pinning, run_pulse,
+    },
 };
 use kms_audit::{Answer, Question};
 use kms_raft::{FatalHook, Peer, Storage, Tuning, exit_process, raft_config};
@@ -386,6 +388,7 @@ async fn start_node(
         applied,
         client,
         clock: clock.clone(),
+        rest: Rest::default(),
         region_inbox,
     };
     let group = Group::new(parts);

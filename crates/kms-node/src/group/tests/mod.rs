@@ -6,4 +6,5 @@ mod leases;
 mod membership;
 mod reads;
 mod removed;
+mod rest;
 mod writes;
