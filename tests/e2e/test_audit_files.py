@@ -1,5 +1,6 @@
 """What becomes of full audit files: copies on a second node and where the operator wants them, and an end that shows."""
 
+import contextlib
 import json
 
 import pytest
@@ -43,6 +44,16 @@ def full_files(directory) -> list:
     return sorted(path.name for path in directory.glob("audit-1-*.jsonl"))
 
 
+def recorded_deletions(directory) -> set[str]:
+    """The files whose deletion is on record in this folder."""
+    lines = []
+    for path in directory.glob("*audit-1*.jsonl"):
+        # It is in the archive by then.
+        with contextlib.suppress(FileNotFoundError):
+            lines += path.read_text().splitlines()
+    return {json.loads(line)["requestParameters"]["file"] for line in lines if "DeleteAuditRecords" in line}
+
+
 def audit(cluster, *words, **options) -> dict:
     return json.loads(meridian("audit", *words, "--data-dir", cluster.data_dir, "--json", **options).stdout)
 
@@ -59,7 +70,10 @@ def test_old_files_are_deleted_once_they_are_archived_and_the_rest_verifies(clus
     said = verified(cluster)
     assert said["problems"] == [] and said["deletedUntil"] > 300
     deleted = meridian("audit", "tail", "--event", "DeleteAuditRecords", "--data-dir", cluster.data_dir).stdout
-    assert deleted.count("DeleteAuditRecords") >= 3
+    assert "DeleteAuditRecords" in deleted
+    # How many of these records the node still has depends on how fast its files were filled.
+    gone = {name for name in archived - set(full_files(own)) if name.endswith(".jsonl")}
+    assert len(gone) >= 3 and gone <= recorded_deletions(own) | recorded_deletions(archive)
 
 
 def test_a_record_is_proven_to_somebody_who_sees_nothing_else(cluster, key, tmp_path):
