@@ -112,7 +112,9 @@ mod tests {
     #[test]
     fn other_warnings_count_and_sums_do_not() {
         assert!(warning(&line("rustdoc::bare_urls", "this URL is not a hyperlink")).is_some());
-        let sum = serde_json::json!({ "message": { "code": null, "message": "2 warnings emitted", "spans": [] } });
+        let sum = serde_json::json!({
+            "message": { "code": null, "message": "2 warnings emitted", "spans": [] },
+        });
         assert_eq!(warning(&sum.to_string()), None);
         assert_eq!(
             warning(r#"{"reason":"build-finished","success":true}"#),

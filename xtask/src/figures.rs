@@ -234,8 +234,15 @@ fn list_of_circles(crates: &BTreeMap<String, Crate>) -> String {
 mod tests {
     use super::*;
 
-    const LIB: &str = "mod a;\nmod b;\n#[cfg(test)]\nmod fixture;\n\nfn f() {\n    // why\n    g();\n}\n\n\
-                       #[cfg(test)]\nmod tests {\n    fn t() {}\n}\n";
+    const LIB: &str = "mod a;\n\
+                       mod b;\n\
+                       #[cfg(test)]\n\
+                       mod fixture;\n\n\
+                       fn f() {\n    // why\n    g();\n\
+                       }\n\n\
+                       #[cfg(test)]\n\
+                       mod tests {\n    fn t() {}\n\
+                       }\n";
 
     fn tree() -> BTreeMap<String, Crate> {
         crates(&Repository::of(&[

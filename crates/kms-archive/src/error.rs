@@ -19,7 +19,11 @@ pub enum ArchiveError {
         source: io::Error,
     },
     /// What is left on the disk belongs to others, the node's log among them.
-    #[error("the disk of `{}` is nearly full: its last {} MiB are not for backups", path.display(), reserve_bytes >> 20)]
+    #[error(
+        "the disk of `{}` is nearly full: its last {} MiB are not for backups",
+        path.display(),
+        reserve_bytes >> 20
+    )]
     NoRoom {
         /// The folder.
         path: PathBuf,

@@ -282,7 +282,11 @@ fn recover(directory: &Path, path: &Path, file: &mut File) -> io::Result<Scan> {
         set_aside(path, file, scan.whole_bytes)?;
     }
     if scan.damaged_lines > 0 {
-        tracing::warn!(path = %path.display(), lines = scan.damaged_lines, "audit log holds damaged lines before its last record");
+        tracing::warn!(
+            path = %path.display(),
+            lines = scan.damaged_lines,
+            "audit log holds damaged lines before its last record"
+        );
     }
     file.sync_all()?;
     sync_directory(directory)?;
@@ -310,7 +314,12 @@ fn set_aside(path: &Path, file: &mut File, offset: u64) -> io::Result<()> {
     copy.sync_all()?;
     sync_directory(side.parent().unwrap_or(Path::new(".")))?;
     file.set_len(offset)?;
-    tracing::warn!(path = %path.display(), side = %side.display(), bytes, "cut a torn end off the audit log");
+    tracing::warn!(
+        path = %path.display(),
+        side = %side.display(),
+        bytes,
+        "cut a torn end off the audit log"
+    );
     Ok(())
 }
 

@@ -101,9 +101,16 @@ mod tests {
     #[test]
     fn names_are_lowered_and_secrets_withheld_at_every_depth() {
         let made = shown(json!({
-            "KeyId": "k", "Plaintext": "c2VjcmV0", "CiphertextBlob": "AQ==", "GrantTokens": ["t"], "DryRun": true,
+            "KeyId": "k",
+            "Plaintext": "c2VjcmV0",
+            "CiphertextBlob": "AQ==",
+            "GrantTokens": ["t"],
+            "DryRun": true,
             "Tags": [{"TagKey": "Team", "TagValue": "Blue"}],
-            "Recipient": {"AttestationDocument": "AA==", "KeyEncryptionAlgorithm": "RSAES_OAEP_SHA_256"},
+            "Recipient": {
+                "AttestationDocument": "AA==",
+                "KeyEncryptionAlgorithm": "RSAES_OAEP_SHA_256",
+            },
         }));
         let answer = json!({
             "keyId": "k", "dryRun": true, "tags": [{"tagKey": "Team", "tagValue": "Blue"}],
@@ -133,7 +140,9 @@ mod tests {
     fn key_metadata_has_awss_spelling_and_dates() {
         let made =
             shown(json!({"KeyMetadata": {"AWSAccountId": "1", "CreationDate": 1_605_662_958.25}}));
-        let answer = json!({"keyMetadata": {"aWSAccountId": "1", "creationDate": "Nov 18, 2020, 1:29:18 AM"}});
+        let answer = json!({
+            "keyMetadata": {"aWSAccountId": "1", "creationDate": "Nov 18, 2020, 1:29:18 AM"},
+        });
         assert_eq!(made, answer);
     }
 }

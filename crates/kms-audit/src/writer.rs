@@ -28,7 +28,11 @@ pub(crate) fn run(mut file: ActiveFile, mut entries: Receiver<Entry>, shared: &S
         shared.last_batch.store(batch.len(), Ordering::Relaxed);
         let written = write(&mut file, &batch);
         if let Err(error) = finish(batch, written, shared) {
-            tracing::error!(error = %error, path = %file.path().display(), "audit log cannot be written, node refuses calls");
+            tracing::error!(
+                error = %error,
+                path = %file.path().display(),
+                "audit log cannot be written, node refuses calls"
+            );
             // Drops the receiver: every later `append` fails at once (failure case 28).
             return;
         }

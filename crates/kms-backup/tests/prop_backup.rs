@@ -141,7 +141,11 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_is_refused_wherever_it_is(content in content(), at: prop::sample::Index, bit in 0..8_u8) {
+    fn a_flipped_bit_is_refused_wherever_it_is(
+        content in content(),
+        at: prop::sample::Index,
+        bit in 0..8_u8,
+    ) {
         let (mut file, _) = backup_of(&content);
         let at = at.index(file.len());
         file[at] ^= 1 << bit;
@@ -149,7 +153,10 @@ proptest! {
     }
 
     #[test]
-    fn a_file_that_is_cut_short_or_longer_is_refused(content in content(), at: prop::sample::Index) {
+    fn a_file_that_is_cut_short_or_longer_is_refused(
+        content in content(),
+        at: prop::sample::Index,
+    ) {
         let (mut file, _) = backup_of(&content);
         let cut = &file[..at.index(file.len())];
         prop_assert!(read(cut).is_err(), "cut to {} of {}", cut.len(), file.len());

@@ -117,7 +117,8 @@ impl Credentials {
         };
         fetched.map_err(|error| {
             ClientError::Credentials(format!(
-                "none in the environment or in the file of profiles, and none from this container or machine ({error})"
+                "none in the environment or in the file of profiles, and none from this container \
+                 or machine ({error})"
             ))
         })
     }

@@ -117,7 +117,10 @@ proptest! {
         let stranger = material(spec, seed ^ 1);
         let tag = mac::generate(&key, algorithm, &message).unwrap();
         prop_assert_eq!(mac::verify(&key, algorithm, &message, &tag), Ok(()));
-        prop_assert_eq!(mac::verify(&stranger, algorithm, &message, &tag), Err(CryptoError::InvalidMac));
+        prop_assert_eq!(
+            mac::verify(&stranger, algorithm, &message, &tag),
+            Err(CryptoError::InvalidMac)
+        );
         let bit = flip.index(message.len() * 8);
         message[bit / 8] ^= 1 << (bit % 8);
         prop_assert_eq!(mac::verify(&key, algorithm, &message, &tag), Err(CryptoError::InvalidMac));
@@ -150,7 +153,10 @@ proptest! {
         let holder = KeyMaterial::import(spec, &pair.private_key).unwrap();
         let algorithm = EncapsulationAlgorithm::MlKem;
         let made = kem::encapsulate(spec, &pair.public_key, algorithm, &mut Seeded::new(seed)).unwrap();
-        prop_assert_eq!(kem::decapsulate(&holder, algorithm, &made.ciphertext).unwrap(), made.shared_secret);
+        prop_assert_eq!(
+            kem::decapsulate(&holder, algorithm, &made.ciphertext).unwrap(),
+            made.shared_secret
+        );
     }
 }
 
@@ -170,12 +176,16 @@ proptest! {
             let message = Message { message_type: algorithm.message_types()[0], bytes: &more };
             prop_assert!(signature::verify(spec, &bytes, algorithm, message, &more).is_err());
         }
-        prop_assert!(rsa_oaep::encrypt(spec, &bytes, EncryptionAlgorithm::RsaesOaepSha256, &more).is_err());
+        prop_assert!(
+            rsa_oaep::encrypt(spec, &bytes, EncryptionAlgorithm::RsaesOaepSha256, &more).is_err()
+        );
         prop_assert!(
             kem::encapsulate(spec, &bytes, EncapsulationAlgorithm::MlKem, &mut Seeded::new(1)).is_err()
         );
         let p256 = material(KeySpec::EccNistP256, 1);
-        prop_assert!(agreement::derive_shared_secret(&p256, KeyAgreementAlgorithm::Ecdh, &bytes).is_err());
+        prop_assert!(
+            agreement::derive_shared_secret(&p256, KeyAgreementAlgorithm::Ecdh, &bytes).is_err()
+        );
         let ml_kem = material(KeySpec::MlKem512, 1);
         prop_assert!(kem::decapsulate(&ml_kem, EncapsulationAlgorithm::MlKem, &bytes).is_err());
         prop_assert!(cms::envelop(&bytes, &more, &mut Seeded::new(1)).is_err());
@@ -192,6 +202,8 @@ proptest! {
         prop_assert!(WrappingKey::from_token(&domain, &bytes).is_err());
         let version = token_domain_version(&bytes);
         prop_assert!(version.is_none() || bytes[0] == 1);
-        prop_assert!(AttestationDocument::verify(&bytes, b"root", Timestamp::from_millis(0)).is_err());
+        prop_assert!(
+            AttestationDocument::verify(&bytes, b"root", Timestamp::from_millis(0)).is_err()
+        );
     }
 }

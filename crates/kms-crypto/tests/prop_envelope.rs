@@ -69,9 +69,15 @@ proptest! {
 
     #[test]
     fn arbitrary_envelopes_and_public_keys_never_panic(
-        encapsulated in prop_oneof![prop::collection::vec(any::<u8>(), 0..64), prop::collection::vec(any::<u8>(), 1120)],
+        encapsulated in prop_oneof![
+            prop::collection::vec(any::<u8>(), 0..64),
+            prop::collection::vec(any::<u8>(), 1120)
+        ],
         sealed in prop::collection::vec(any::<u8>(), 0..64),
-        public in prop_oneof![prop::collection::vec(any::<u8>(), 0..64), prop::collection::vec(any::<u8>(), 1216)],
+        public in prop_oneof![
+            prop::collection::vec(any::<u8>(), 0..64),
+            prop::collection::vec(any::<u8>(), 1216)
+        ],
         (_, binding) in frame(),
     ) {
         let entropy = &mut Seeded::new(1);
@@ -79,7 +85,9 @@ proptest! {
         prop_assert!(ReceiverKey::generate(entropy).open(&binding, &garbage).is_err());
         if let Ok(public) = ReceiverPublic::try_from(public) {
             let material = symmetric(entropy);
-            prop_assert!(seal_envelope(&public, &naming(&binding, &material), &material, entropy).is_ok());
+            prop_assert!(
+                seal_envelope(&public, &naming(&binding, &material), &material, entropy).is_ok()
+            );
         }
     }
 }

@@ -14,7 +14,12 @@ fn same(key: &KeyId, a: &KeyMaterial, b: &KeyMaterial) -> bool {
 
 proptest! {
     #[test]
-    fn material_survives_the_whole_hierarchy(seed: u64, version in 1..u32::MAX, key in key_id(), spec in shared_secret_spec()) {
+    fn material_survives_the_whole_hierarchy(
+        seed: u64,
+        version in 1..u32::MAX,
+        key in key_id(),
+        spec in shared_secret_spec(),
+    ) {
         let entropy = &mut Seeded::new(seed);
         let root = RootKey::generate(entropy);
         let domain = DomainKey::generate(version, entropy);
@@ -28,7 +33,11 @@ proptest! {
     }
 
     #[test]
-    fn wrapped_material_opens_under_its_own_key_only(seed: u64, keys in (key_id(), key_id()), spec in shared_secret_spec()) {
+    fn wrapped_material_opens_under_its_own_key_only(
+        seed: u64,
+        keys in (key_id(), key_id()),
+        spec in shared_secret_spec(),
+    ) {
         prop_assume!(keys.0 != keys.1);
         let entropy = &mut Seeded::new(seed);
         let domain = DomainKey::generate(1, entropy);

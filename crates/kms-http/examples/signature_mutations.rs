@@ -18,7 +18,8 @@ fn main() -> ExitCode {
     match mutation::run(count, &mut mutation::Seeded(seed)) {
         Ok(tally) => {
             println!(
-                "seed {seed}: {} changed requests, {} no HTTP request, {} accepted with the signed meaning, 0 wrong accepts",
+                "seed {seed}: {} changed requests, {} no HTTP request, {} accepted with the signed \
+                 meaning, 0 wrong accepts",
                 tally.tried, tally.unbuildable, tally.same_meaning
             );
             ExitCode::SUCCESS

@@ -16,7 +16,8 @@
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,
-    reason = "a model that stops at a broken assumption is what is wanted; nothing of this crate ships"
+    reason = "a model that stops at a broken assumption is what is wanted; nothing of this crate \
+              ships"
 )]
 
 mod action;

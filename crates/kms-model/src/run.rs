@@ -197,7 +197,8 @@ impl fmt::Display for Report {
         };
         writeln!(
             f,
-            "{}: {} states ({extent}), {} with repeats, depth {}, {seconds:.1} s, {rate:.0} states/s",
+            "{}: {} states ({extent}), {} with repeats, depth {}, {seconds:.1} s, {rate:.0} \
+             states/s",
             self.scenario, self.unique, self.states, self.depth
         )?;
         let [sites, messages, histories, steps] = self.sizes;

@@ -181,7 +181,8 @@ fn loss(bound: u8) -> Scenario {
 fn abort(bound: u8) -> Scenario {
     Scenario {
         name: "abort",
-        about: "The primary is lost with staged material that nobody else has; a new one waits long enough and gives it up.",
+        about: "The primary is lost with staged material that nobody else has; a new one waits \
+                long enough and gives it up.",
         budget: Budget::of(&[
             (Cost::Rotate, bound),
             (Cost::Promote, 1),
@@ -252,7 +253,8 @@ fn contest(bound: u8) -> Scenario {
 fn deserted(bound: u8) -> Scenario {
     Scenario {
         name: "deserted",
-        about: "A promotion stops midway, its leader dead or its Region lost; the others find the end of it (ADR 0024).",
+        about: "A promotion stops midway, its leader dead or its Region lost; the others find the \
+                end of it (ADR 0024).",
         budget: Budget::of(&[
             (Cost::Promote, 1),
             (Cost::Crash, 1),
@@ -303,7 +305,8 @@ fn members(bound: u8) -> Scenario {
 fn rejoin(bound: u8) -> Scenario {
     Scenario {
         name: "rejoin",
-        about: "A rotation waits for a member that is lost, while another is evicted and becomes one again.",
+        about: "A rotation waits for a member that is lost, while another is evicted and becomes \
+                one again.",
         voters: &["a", "b", "c"],
         members: &["a", "b", "c"],
         budget: Budget::of(&[
@@ -346,7 +349,8 @@ fn join(bound: u8) -> Scenario {
 fn handoff(bound: u8) -> Scenario {
     Scenario {
         name: "handoff",
-        about: "UpdatePrimaryRegion, while the leaders of both sides die and the old primary may wait long enough.",
+        about: "UpdatePrimaryRegion, while the leaders of both sides die and the old primary may \
+                wait long enough.",
         budget: Budget::of(&[
             (Cost::Handoff, 1),
             (Cost::Crash, bound),
@@ -365,7 +369,8 @@ fn handoff(bound: u8) -> Scenario {
 fn deletion(bound: u8) -> Scenario {
     Scenario {
         name: "deletion",
-        about: "Primary and replica are scheduled for deletion in any order and their windows end, or they are cancelled.",
+        about: "Primary and replica are scheduled for deletion in any order and their windows end, \
+                or they are cancelled.",
         budget: Budget::of(&[
             (Cost::Schedule, 2),
             (Cost::Window, 2 + bound),
@@ -381,7 +386,8 @@ fn deletion(bound: u8) -> Scenario {
 fn late(bound: u8) -> Scenario {
     Scenario {
         name: "late",
-        about: "The key is destroyed, and a member that missed its own eviction hears of it months later.",
+        about: "The key is destroyed, and a member that missed its own eviction hears of it months \
+                later.",
         budget: Budget::of(&[
             (Cost::Schedule, 1),
             // The deadline passes in the primary and in another voter (D1), then the window of b.
@@ -406,7 +412,8 @@ fn late(bound: u8) -> Scenario {
 fn destroyed(bound: u8) -> Scenario {
     Scenario {
         name: "destroyed",
-        about: "A member that does not know that it was evicted is promoted unsafely, while the key is destroyed.",
+        about: "A member that does not know that it was evicted is promoted unsafely, while the \
+                key is destroyed.",
         budget: Budget::of(&[
             (Cost::Schedule, 1),
             // The deadline passes in the primary and in another voter (D1).
@@ -428,7 +435,8 @@ fn destroyed(bound: u8) -> Scenario {
 fn restore(bound: u8) -> Scenario {
     Scenario {
         name: "restore",
-        about: "A Region is restored to an earlier state. Its incarnation is new, so nobody listens to it: it does not vote.",
+        about: "A Region is restored to an earlier state. Its incarnation is new, so nobody \
+                listens to it: it does not vote.",
         voters: &["a", "b", "c"],
         members: &["a", "b", "c"],
         budget: Budget::of(&[
@@ -450,7 +458,8 @@ fn restore(bound: u8) -> Scenario {
 fn reunion(bound: u8) -> Scenario {
     Scenario {
         name: "reunion",
-        about: "Regions restored to different points hear each other (failure case 18): tombstones win, registers meet again.",
+        about: "Regions restored to different points hear each other (failure case 18): tombstones \
+                win, registers meet again.",
         budget: Budget::of(&[
             (Cost::Schedule, 1),
             (Cost::Window, 2),
@@ -484,7 +493,8 @@ fn reunion(bound: u8) -> Scenario {
 fn force(bound: u8) -> Scenario {
     Scenario {
         name: "force",
-        about: "A Region that reaches nobody is promoted unsafely; the others evict it and rotate; then both sides meet.",
+        about: "A Region that reaches nobody is promoted unsafely; the others evict it and rotate; \
+                then both sides meet.",
         budget: Budget::of(&[
             (Cost::Force, 1),
             (Cost::Long, 1),
@@ -505,7 +515,8 @@ fn force(bound: u8) -> Scenario {
 fn slow_log(bound: u8) -> Scenario {
     Scenario {
         name: "slow-log",
-        about: "As `loss`, with a log in which entries wait, and leaders that die between proposal and outcome.",
+        about: "As `loss`, with a log in which entries wait, and leaders that die between proposal \
+                and outcome.",
         log: Log::Slow,
         budget: Budget::of(&[
             (Cost::Rotate, 1),
@@ -524,7 +535,8 @@ fn slow_log(bound: u8) -> Scenario {
 fn tamper(bound: u8) -> Scenario {
     Scenario {
         name: "tamper",
-        about: "Envelopes with other bytes than the record's commitment reach the register (failure case 22).",
+        about: "Envelopes with other bytes than the record's commitment reach the register \
+                (failure case 22).",
         budget: Budget::of(&[(Cost::Rotate, bound), (Cost::Corrupt, 1), (Cost::Short, 1)]),
         waiting: &["b"],
         goals: &[goal::ROTATED],
@@ -582,7 +594,8 @@ fn pair(bound: u8) -> Scenario {
 fn replace(bound: u8) -> Scenario {
     Scenario {
         name: "replace",
-        about: "The witness is lost and comes back with an empty disk during rotation and promotion; the primary is lost, too.",
+        about: "The witness is lost and comes back with an empty disk during rotation and \
+                promotion; the primary is lost, too.",
         budget: Budget::of(&[
             (Cost::Rotate, 1),
             (Cost::Promote, 1),
@@ -607,7 +620,8 @@ fn replace(bound: u8) -> Scenario {
 fn comeback(bound: u8) -> Scenario {
     Scenario {
         name: "comeback",
-        about: "A member is lost, comes back with an empty disk, and gets the key again (failure case 17).",
+        about: "A member is lost, comes back with an empty disk, and gets the key again (failure \
+                case 17).",
         voters: &["a", "b", "c"],
         members: &["a", "b", "c"],
         budget: Budget::of(&[
@@ -634,7 +648,8 @@ fn comeback(bound: u8) -> Scenario {
 fn estranged(bound: u8) -> Scenario {
     Scenario {
         name: "estranged",
-        about: "A member is removed and would come back with an empty disk before the primary hears of the removal.",
+        about: "A member is removed and would come back with an empty disk before the primary \
+                hears of the removal.",
         voters: &["a", "b", "c", "w"],
         members: &["a", "b", "c"],
         budget: Budget::of(&[
@@ -660,7 +675,8 @@ fn estranged(bound: u8) -> Scenario {
 fn unheld(bound: u8) -> Scenario {
     Scenario {
         name: "unheld",
-        about: "The only holder of a key is lost while it replicates it, is removed by who may not know of the replica, and comes back with an empty disk.",
+        about: "The only holder of a key is lost while it replicates it, is removed by who may not \
+                know of the replica, and comes back with an empty disk.",
         voters: &["a", "b", "c"],
         members: &["a"],
         budget: Budget::of(&[
@@ -689,7 +705,8 @@ fn unheld(bound: u8) -> Scenario {
 fn successor(bound: u8) -> Scenario {
     Scenario {
         name: "successor",
-        about: "The primary is lost during a rotation; it is removed, and a member promoted, in any order.",
+        about: "The primary is lost during a rotation; it is removed, and a member promoted, in \
+                any order.",
         voters: &["a", "b", "c"],
         members: &["a", "c"],
         budget: Budget::of(&[
@@ -715,7 +732,8 @@ fn successor(bound: u8) -> Scenario {
 fn imports(bound: u8) -> Scenario {
     Scenario {
         name: "imports",
-        about: "A key with imported material gets another one in every Region, and is rotated to it.",
+        about: "A key with imported material gets another one in every Region, and is rotated to \
+                it.",
         budget: Budget::of(&[
             (Cost::Import, 2),
             (Cost::Rotate, 1),
@@ -741,7 +759,8 @@ fn imports(bound: u8) -> Scenario {
 fn renewal(bound: u8) -> Scenario {
     Scenario {
         name: "renewal",
-        about: "A member is lost and goes on from its backup, while the key is rotated and taken from it (ADR 0035).",
+        about: "A member is lost and goes on from its backup, while the key is rotated and taken \
+                from it (ADR 0035).",
         voters: &["a", "b", "c"],
         members: &["a", "b", "c"],
         budget: Budget::of(&[
@@ -772,7 +791,8 @@ fn renewal(bound: u8) -> Scenario {
 fn regained(bound: u8) -> Scenario {
     Scenario {
         name: "regained",
-        about: "The only holder of a key is lost during a rotation, goes on from its backup, and leads the key again in a higher epoch.",
+        about: "The only holder of a key is lost during a rotation, goes on from its backup, and \
+                leads the key again in a higher epoch.",
         members: &["a"],
         budget: Budget::of(&[
             (Cost::Loss, 1),

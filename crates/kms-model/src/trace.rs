@@ -107,7 +107,8 @@ fn changes(protocol: &Protocol, before: &World, after: &World) -> Vec<String> {
         let state = lifecycle(&new).map_or("no key".to_owned(), |l| format!("{l:?}"));
         (!same).then(|| {
             format!(
-                "{name}: committed {committed}{outstanding}, promised {promised}, holds {:?}, {state}",
+                "{name}: committed {committed}{outstanding}, promised {promised}, holds {:?}, \
+                 {state}",
                 held(&new)
             )
         })

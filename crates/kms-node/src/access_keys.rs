@@ -186,7 +186,8 @@ impl AccessKeys {
         match iam::unrecovered_access_keys(&state) {
             0 => "access keys are renewed here from now on".into(),
             left => format!(
-                "{left} access keys work until {}: promote again with --recovery-key FILE before then",
+                "{left} access keys work until {}: promote again with --recovery-key FILE before \
+                 then",
                 last_day(&state)
             ),
         }
@@ -204,7 +205,8 @@ pub(crate) fn alarm(state: &State) -> Option<String> {
     let left = state.access_key_days_left()?;
     (left < ALARM_DAYS).then(|| {
         format!(
-            "access keys can be checked here until {}, {left} days: the identity home does not renew them",
+            "access keys can be checked here until {}, {left} days: the identity home does not \
+             renew them",
             last_day(state)
         )
     })

@@ -59,7 +59,11 @@ impl AuditFiles {
             if let Some(archive) = &self.archive
                 && let Err(error) = self.keep_all(archive, &files, &mut done).await
             {
-                tracing::warn!(%error, to = %archive.location(), "full audit files are not archived yet");
+                tracing::warn!(
+                    %error,
+                    to = %archive.location(),
+                    "full audit files are not archived yet"
+                );
             }
             if let Err(error) = self.delete_outdated(files, &done).await {
                 tracing::warn!(%error, "old audit files stay");
@@ -78,7 +82,11 @@ impl AuditFiles {
             // A Region of one node has no other place for it.
             Ok(None) => {}
             Err(error) => {
-                tracing::debug!(%error, file = file.name(), "no other node has a copy of an audit file yet");
+                tracing::debug!(
+                    %error,
+                    file = file.name(),
+                    "no other node has a copy of an audit file yet"
+                );
             }
         }
     }

@@ -113,7 +113,10 @@ impl Certificates {
             let looking = self.clone();
             let error = match blocking(move || looking.renew()).await {
                 Ok(Ok(Renewed::Changed)) => {
-                    tracing::info!(cert = %self.files.cert.display(), "new certificate of this node");
+                    tracing::info!(
+                        cert = %self.files.cert.display(),
+                        "new certificate of this node"
+                    );
                     told = None;
                     None
                 }

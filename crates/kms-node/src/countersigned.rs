@@ -111,7 +111,12 @@ impl Countersigning {
         let Some(growth) = growth.ok()? else {
             let size = self.audit.tree().size();
             let known = known.records;
-            tracing::error!(%to, size, known, "this audit log lacks records that the Region remembers");
+            tracing::error!(
+                %to,
+                size,
+                known,
+                "this audit log lacks records that the Region remembers"
+            );
             return None;
         };
         let mut tree = growth.before.clone();
@@ -186,7 +191,12 @@ impl RememberedLogs {
             Ok(()) => Answer::Countersigned(note.to_string()),
             Err(MemoryError::Behind { size }) => Answer::Remembered(size),
             Err(error) => {
-                tracing::error!(%region, node, %error, "the audit log of another Region's node is not countersigned");
+                tracing::error!(
+                    %region,
+                    node,
+                    %error,
+                    "the audit log of another Region's node is not countersigned"
+                );
                 Answer::Refused(error.to_string())
             }
         }

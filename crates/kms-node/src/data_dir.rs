@@ -80,7 +80,11 @@ pub(crate) fn make_private(dir: &Path) -> Result<(), DataDirError> {
     private_dir(dir)?;
     let mended = close(dir)?;
     if mended > 0 {
-        tracing::warn!(dir = %dir.display(), files = mended, "others could read these files; now only their owner can");
+        tracing::warn!(
+            dir = %dir.display(),
+            files = mended,
+            "others could read these files; now only their owner can"
+        );
     }
     Ok(())
 }

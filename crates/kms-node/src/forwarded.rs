@@ -47,7 +47,11 @@ impl AuditRecords for ForwardedChanges {
         match self.audit.append(record.build()).await {
             Ok(()) => true,
             Err(error) => {
-                tracing::warn!(%error, from, "a change of another node is refused: it cannot be recorded");
+                tracing::warn!(
+                    %error,
+                    from,
+                    "a change of another node is refused: it cannot be recorded"
+                );
                 false
             }
         }

@@ -76,7 +76,8 @@ impl Metrics {
         );
         page.gauge(
             "meridian_node_admitted",
-            "1 while the node takes part in its Region; 0 for long when it went back to an earlier state of its disk.",
+            "1 while the node takes part in its Region; 0 for long when it went back to an earlier \
+             state of its disk.",
             flag(self.group.is_admitted()),
         );
         page.gauge(
@@ -86,7 +87,8 @@ impl Metrics {
         );
         page.gauge(
             "meridian_node_members_unpinned",
-            "Members of the Region whose keys are not pinned yet: any certificate of their number counts.",
+            "Members of the Region whose keys are not pinned yet: any certificate of their number \
+             counts.",
             whole(self.group.unpinned_members() as u64),
         );
         page.gauge(
@@ -165,7 +167,8 @@ impl Metrics {
         }
         page.gauge(
             "meridian_region_time_held_back_seconds",
-            "How far the Region's clocks are ahead of the time by which keys are deleted and rotated; over 3600 when a jump waits for somebody to confirm it.",
+            "How far the Region's clocks are ahead of the time by which keys are deleted and \
+             rotated; over 3600 when a jump waits for somebody to confirm it.",
             whole(state.held_back_ms()) / 1e3,
         );
         page.gauge(
@@ -268,7 +271,8 @@ fn directory(page: &mut Page, state: &State) {
     );
     page.gauge(
         "meridian_region_isolated_peers",
-        "Regions with which an operator has stopped the messages; the Region itself stands for all.",
+        "Regions with which an operator has stopped the messages; the Region itself stands for \
+         all.",
         whole(state.isolated().count() as u64),
     );
 }
@@ -337,7 +341,8 @@ fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
     };
     page.gauge(
         "meridian_backup_overdue",
-        "1 when no backup has what was changed in the last minutes, or no whole one was made for long.",
+        "1 when no backup has what was changed in the last minutes, or no whole one was made for \
+         long.",
         flag(is_overdue),
     );
     let Some(last) = watch.last() else {

@@ -122,7 +122,11 @@ pub enum NodeError {
     #[error("raft: {0}")]
     Raft(String),
     /// The data directory is of a Region with another kind of clock.
-    #[error("the Region was created with {} clock, and this node is configured for {}", kind(*has), kind(*asked))]
+    #[error(
+        "the Region was created with {} clock, and this node is configured for {}",
+        kind(*has),
+        kind(*asked)
+    )]
     Clock {
         /// The Region's.
         has: RegionClock,
@@ -182,7 +186,11 @@ pub fn run_node(
         let opened = Node::open(config, disturbances).await;
         if let Err(NodeError::Storage(error @ StorageError::Gap { .. })) = &opened {
             // Starting again brings nothing back: only another node has what is missing.
-            tracing::error!(%error, "this node cannot rebuild its state: remove it from its Region, empty its data directory, and add it again");
+            tracing::error!(
+                %error,
+                "this node cannot rebuild its state: remove it from its Region, empty its data \
+                 directory, and add it again"
+            );
             stop.await;
             return opened.map(drop);
         }
@@ -246,7 +254,13 @@ struct Inlets {
 impl Node {
     async fn run(self, inlets: Inlets, stop: BoxFuture<'static, ()>) -> Result<(), NodeError> {
         let config = &self.config;
-        tracing::info!(region = %config.region, node = config.node, api = %config.listen.api, cluster = %config.listen.cluster, "node opened");
+        tracing::info!(
+            region = %config.region,
+            node = config.node,
+            api = %config.listen.api,
+            cluster = %config.listen.cluster,
+            "node opened"
+        );
         let ending = Ending::default();
         let mut tasks = self.start(inlets, &ending);
         let ended = tokio::select! {

@@ -106,7 +106,8 @@ pub enum RestoreError {
     },
     /// The configuration is for another Region.
     #[error(
-        "this is `{found}` of deployment {found_deployment}, the configuration is for `{region}` of {deployment}"
+        "this is `{found}` of deployment {found_deployment}, the configuration is for `{region}` \
+         of {deployment}"
     )]
     OtherRegion {
         /// What was found.
@@ -126,7 +127,8 @@ pub enum RestoreError {
     NotAMember,
     /// The configuration still has the identity of what was lost.
     #[error(
-        "the Region goes on under a new identity, and the configuration has the one that was lost, {0}"
+        "the Region goes on under a new identity, and the configuration has the one that was lost, \
+         {0}"
     )]
     SameIncarnation(Incarnation),
     /// The new identity was used before, or is not that of the invitation.

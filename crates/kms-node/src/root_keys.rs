@@ -115,8 +115,8 @@ impl KeyFiles {
             (self.root_key.is_some() && is_lost_with_the_nodes()).then(|| {
                 format!(
                     "NOBODY OUTSIDE ITS NODES CAN OPEN `{}`: what their disks lose is lost. Name \
-                     `backup_recipients` and take backups, or seal the root key for a passphrase or for \
-                     shares (`meridian root-key seal`)",
+                     `backup_recipients` and take backups, or seal the root key for a passphrase \
+                     or for shares (`meridian root-key seal`)",
                     config.region
                 )
             })
@@ -248,7 +248,8 @@ fn closed_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     // A witness has no domain keys.
     if keyring.root_keys().is_none() && !state.domain_versions().is_empty() {
         return Some(
-            "the root key of this node is sealed, so that calls fail here: `meridian root-key unlock`"
+            "the root key of this node is sealed, so that calls fail here: `meridian root-key \
+             unlock`"
                 .to_owned(),
         );
     }

@@ -87,7 +87,10 @@ impl AuditWriter {
             // The event waits in the state until there is room, here or on another leader.
             Err(AuditError::Full { .. }) => false,
             Err(error) => {
-                tracing::error!(%error, "audit record of a service event not written; another node is to lead");
+                tracing::error!(
+                    %error,
+                    "audit record of a service event not written; another node is to lead"
+                );
                 self.readiness.refuse();
                 if let Err(error) = self.group.transfer_leader(None).await {
                     tracing::warn!(%error, "cannot hand over the lead");

@@ -130,7 +130,8 @@ impl Space {
         };
         let left_mib = free_bytes.saturating_sub(self.reserve_bytes) >> 20;
         Some(format!(
-            "the disk of `{}` has {left_mib} MiB left beside what is reserved for the log: {consequence}",
+            "the disk of `{}` has {left_mib} MiB left beside what is reserved for the log: \
+             {consequence}",
             self.dir.display()
         ))
     }
@@ -156,7 +157,8 @@ pub(crate) async fn until_room(dir: &Path) -> io::Result<()> {
         if said.is_none_or(|at| at.elapsed() >= REMIND_EVERY) {
             said = Some(Instant::now());
             tracing::error!(dir = %dir.display(), free_kib = free_bytes >> 10, needed_kib = needed_bytes >> 10, %error,
-                "the disk is full: the node waits for room and then starts; audit files that were copied elsewhere may go");
+                "the disk is full: the node waits for room and then starts; audit files that were \
+                 copied elsewhere may go");
         }
         sleep(PAUSE).await;
     }

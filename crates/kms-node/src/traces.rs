@@ -176,7 +176,12 @@ impl Exporter {
                 && is_due
             {
                 reminded = Some(Instant::now());
-                tracing::warn!(%error, to = self.endpoint.authority(), calls = calls.len(), "traces of calls are lost");
+                tracing::warn!(
+                    %error,
+                    to = self.endpoint.authority(),
+                    calls = calls.len(),
+                    "traces of calls are lost"
+                );
             }
         }
     }

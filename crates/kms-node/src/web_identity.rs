@@ -115,7 +115,8 @@ impl OidcIssuers {
         let invalid = |text: &str| IamError::InvalidIdentityToken(text.to_owned());
         let no_token = || {
             invalid(
-                "The ID Token provided is not a valid JWT. (You may see this error if you sent an Access Token)",
+                "The ID Token provided is not a valid JWT. (You may see this error if you sent an \
+                 Access Token)",
             )
         };
         if token.len() > MOST_TOKEN_BYTES {
@@ -125,8 +126,8 @@ impl OidcIssuers {
         let issuer = self.0.get(without_scheme(&claimed.iss)).ok_or_else(|| {
             let shown: String = claimed.iss.chars().take(255).collect();
             IamError::InvalidIdentityToken(format!(
-                "Couldn't retrieve verification key from your identity provider: {shown} is no [[oidc_issuer]] of this \
-                 deployment"
+                "Couldn't retrieve verification key from your identity provider: {shown} is no \
+                 [[oidc_issuer]] of this deployment"
             ))
         })?;
         let header = decode_header(token).map_err(|_| no_token())?;
@@ -219,7 +220,11 @@ impl Issuer {
             };
             // Once for each reason: a file that is missing is missed every few seconds.
             if let Some(error) = failure.as_ref().filter(|_| failure != told) {
-                tracing::warn!(issuer = %self.url, %error, "the keys of an identity provider cannot be read");
+                tracing::warn!(
+                    issuer = %self.url,
+                    %error,
+                    "the keys of an identity provider cannot be read"
+                );
             }
             told = failure;
             match self.source {

@@ -116,8 +116,8 @@ pub(crate) fn blob<'a>(
     // so in the words of a constraint (section 1.5).
     blob.map(Blob::Given).ok_or_else(|| {
         Error::Validation(
-            "1 validation error detected: Value null at 'ciphertextBlob' failed to satisfy constraint: \
-             Member must not be null"
+            "1 validation error detected: Value null at 'ciphertextBlob' failed to satisfy \
+             constraint: Member must not be null"
                 .into(),
         )
     })

@@ -160,7 +160,11 @@ impl AppliedStore {
             Err(AppliedStoreError::Engine(error)) if is_full(&error) => Err(error),
             Err(reason) => {
                 let aside = engine.set_aside(dir)?;
-                tracing::warn!(%reason, aside = %aside.display(), "stored state set aside, rebuilding it");
+                tracing::warn!(
+                    %reason,
+                    aside = %aside.display(),
+                    "stored state set aside, rebuilding it"
+                );
                 // When an empty store does not open either, the disk fails and not what was on it.
                 Self::open_existing(engine, dir).map_err(io::Error::other)
             }

@@ -15,7 +15,10 @@ pub const FATAL_EXIT_CODE: i32 = 70;
 /// The hook of real nodes: one error line, then the process ends.
 pub fn exit_process() -> FatalHook {
     Arc::new(|error| {
-        tracing::error!(%error, "storage failed; the process ends so that nothing unwritten is answered");
+        tracing::error!(
+            %error,
+            "storage failed; the process ends so that nothing unwritten is answered"
+        );
         std::process::exit(FATAL_EXIT_CODE);
     })
 }

@@ -20,8 +20,8 @@ const MOST_BYTES: u64 = 16;
 /// Files that a later release has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the Region is at feature level {needs}, and this release knows levels up to {knows}: start the \
-     release that it was raised for, or a later one"
+    "the Region is at feature level {needs}, and this release knows levels up to {knows}: start \
+     the release that it was raised for, or a later one"
 )]
 pub struct TooOld {
     /// What they need.

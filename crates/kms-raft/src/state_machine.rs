@@ -176,7 +176,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if meta.last_log_id <= self.applied.log_id {
             // Everything it holds is here already, and going back would restore an older membership
             // (A6).
-            tracing::warn!(snapshot = %meta, applied = self.applied.index, "older snapshot not installed");
+            tracing::warn!(
+                snapshot = %meta,
+                applied = self.applied.index,
+                "older snapshot not installed"
+            );
             return Ok(());
         }
         // Verified whole before anything of the present state is replaced (A6). A refused snapshot

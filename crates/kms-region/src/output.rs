@@ -117,7 +117,8 @@ pub enum DirectoryResult {
     },
     /// Another change was under way and has been finished; this one was not made.
     #[error(
-        "another change was under way and was finished first, directory {generation} is in force: ask again"
+        "another change was under way and was finished first, directory {generation} is in force: \
+         ask again"
     )]
     OtherFirst {
         /// The generation.
@@ -136,8 +137,8 @@ pub enum DirectoryResult {
     },
     /// The Region that is to go is the last one that holds keys.
     #[error(
-        "no other Region holds {keys} keys of which `{region}` is the primary, `{example}` among them: replicate them \
-         first, or have them lost with it (--confirm {region})"
+        "no other Region holds {keys} keys of which `{region}` is the primary, `{example}` among \
+         them: replicate them first, or have them lost with it (--confirm {region})"
     )]
     LastHolder {
         /// The Region.
@@ -155,7 +156,8 @@ pub enum DirectoryResult {
     OnlyRemovalIsForced,
     /// This Region does not vote: it was removed, or has not read what the others agreed on.
     #[error(
-        "this Region does not vote: it was removed, went back to an earlier state, or is still reading what the others have agreed on"
+        "this Region does not vote: it was removed, went back to an earlier state, or is still \
+         reading what the others have agreed on"
     )]
     NotVoter,
     /// A change is under way here.
@@ -166,7 +168,8 @@ pub enum DirectoryResult {
     Withdrawn,
     /// Whoever has put a change to the vote may know it to be agreed on, and does not say.
     #[error(
-        "nothing is withdrawn: {} has put a change to the vote and does not answer, so that it may be in force there",
+        "nothing is withdrawn: {} has put a change to the vote and does not answer, so that it may \
+         be in force there",
         names(by)
     )]
     ProposerSilent {
@@ -238,7 +241,8 @@ pub enum KeyResult {
     NotActiveMember,
     /// This Region has no vote.
     #[error(
-        "this Region does not vote: it was removed, went back to an earlier state, or is still reading what the others have agreed on"
+        "this Region does not vote: it was removed, went back to an earlier state, or is still \
+         reading what the others have agreed on"
     )]
     NotVoter,
     /// The key is scheduled for deletion here.
@@ -366,8 +370,9 @@ pub enum Alarm {
     /// This Region has promised keys to candidates that did not finish, and their primary has not
     /// taken them back.
     #[error(
-        "{keys} keys, `{example}` among them, are promised to a candidate that has not finished since {}, and \
-         their primary `{primary}` does not take them back: if it is lost, promote another Region",
+        "{keys} keys, `{example}` among them, are promised to a candidate that has not finished \
+         since {}, and their primary `{primary}` does not take them back: if it is lost, promote \
+         another Region",
         since.to_rfc3339()
     )]
     PromotionUnfinished {
@@ -382,7 +387,8 @@ pub enum Alarm {
     },
     /// The last Region that held a key has left the deployment.
     #[error(
-        "key `{key}` is lost: its primary `{primary}` has left, and no Region holds it; it is given up"
+        "key `{key}` is lost: its primary `{primary}` has left, and no Region holds it; it is \
+         given up"
     )]
     KeyLost {
         /// The key.

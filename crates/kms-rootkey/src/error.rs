@@ -18,7 +18,8 @@ pub enum RootKeyError {
     },
     /// Others than the owner have permissions on the file.
     #[error(
-        "root key file `{}` has mode {mode:04o}, so others than its owner may use it; run `chmod 600 {}`",
+        "root key file `{}` has mode {mode:04o}, so others than its owner may use it; run `chmod \
+         600 {}`",
         path.display(), path.display()
     )]
     OpenToOthers {
@@ -28,7 +29,10 @@ pub enum RootKeyError {
         mode: u32,
     },
     /// A symbolic link leads to a file of somebody else than the link's owner.
-    #[error("root key file `{}` is a link of user {link_owner} to a file of user {file_owner}", path.display())]
+    #[error(
+        "root key file `{}` is a link of user {link_owner} to a file of user {file_owner}",
+        path.display()
+    )]
     ForeignLink {
         /// The link.
         path: PathBuf,
@@ -44,7 +48,10 @@ pub enum RootKeyError {
         path: PathBuf,
     },
     /// The file is sealed, and nobody has opened it.
-    #[error("root key file `{}` is sealed: a passphrase, shares or a token open it", path.display())]
+    #[error(
+        "root key file `{}` is sealed: a passphrase, shares or a token open it",
+        path.display()
+    )]
     Sealed {
         /// The file.
         path: PathBuf,
@@ -56,7 +63,11 @@ pub enum RootKeyError {
         path: PathBuf,
     },
     /// For nobody, or for a number of shares that makes no sense.
-    #[error("root key file `{}` cannot be sealed so: name a passphrase, shares like 3/5, or up to 16 tokens", path.display())]
+    #[error(
+        "root key file `{}` cannot be sealed so: name a passphrase, shares like 3/5, or up to 16 \
+         tokens",
+        path.display()
+    )]
     NoRecipient {
         /// The file.
         path: PathBuf,
@@ -68,13 +79,19 @@ pub enum RootKeyError {
     #[error("{0}")]
     Tokens(String),
     /// The file has as many keys as it may.
-    #[error("root key file `{}` has several root keys: retire the earlier ones first", path.display())]
+    #[error(
+        "root key file `{}` has several root keys: retire the earlier ones first",
+        path.display()
+    )]
     Full {
         /// The file.
         path: PathBuf,
     },
     /// The content is not a root key.
-    #[error("root key file `{}` is not a line `{header}` and a line of 64 hex digits for each key", path.display())]
+    #[error(
+        "root key file `{}` is not a line `{header}` and a line of 64 hex digits for each key",
+        path.display()
+    )]
     Malformed {
         /// The file.
         path: PathBuf,

@@ -400,7 +400,8 @@ key = "/none"
     for (number, of) in secrets.iter().enumerate() {
         let key = hex::encode(of.signing.verifying().0);
         text += &format!(
-            "[[voter]]\nname = \"{}\"\nrole = \"{}\"\nincarnation = \"{}\"\nverifying_key = \"{key}\"\n",
+            "[[voter]]\nname = \"{}\"\nrole = \"{}\"\nincarnation = \"{}\"\nverifying_key = \
+             \"{key}\"\n",
             region_name(number),
             role(of),
             of.incarnation

@@ -122,7 +122,8 @@ impl Arguments {
             .map(|region| format!(" --hostile {region}"))
             .unwrap_or_default();
         format!(
-            "cargo run -p kms-sim --release{features} -- --seed {seed} --chaos-seconds {} --regions {} --lease-ms {}{favour}{clients}{hostile}{bug} --trace",
+            "cargo run -p kms-sim --release{features} -- --seed {seed} --chaos-seconds {} \
+             --regions {} --lease-ms {}{favour}{clients}{hostile}{bug} --trace",
             self.chaos_seconds, self.regions, self.lease_ms
         )
     }

@@ -27,7 +27,8 @@ fn good_runs(seeds: u64, options: Options) -> Summary {
         let seed = report.seed;
         let recent = report.recent.join("\n");
         panic!(
-            "seed {seed}: {violation}\n{recent}\ncargo run -p kms-sim --release -- --seed {seed} --trace"
+            "seed {seed}: {violation}\n{recent}\ncargo run -p kms-sim --release -- --seed {seed} \
+             --trace"
         );
     }
     assert_eq!(summary.seeds, seeds.seeds);

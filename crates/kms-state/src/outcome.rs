@@ -222,7 +222,10 @@ pub enum Refusal {
     #[error("Region `{0}` is not part of this deployment")]
     UnknownRegion(Region),
     /// Identity records are changed in another Region, or in none while their home changes.
-    #[error("identity records are changed in {}", .0.as_ref().map_or("no Region at present", |home| home.as_str()))]
+    #[error(
+        "identity records are changed in {}",
+        .0.as_ref().map_or("no Region at present", |home| home.as_str())
+    )]
     NotIdentityHome(Option<Region>),
     /// An identity record changed since the call was decided; decide again.
     #[error("an identity record changed while the call was decided")]

@@ -278,7 +278,10 @@ proptest! {
     }
 
     #[test]
-    fn b4_a_repeated_proposal_has_one_effect(proposals in proposals(), repeats in prop::collection::vec(any::<prop::sample::Index>(), 1..8)) {
+    fn b4_a_repeated_proposal_has_one_effect(
+        proposals in proposals(),
+        repeats in prop::collection::vec(any::<prop::sample::Index>(), 1..8),
+    ) {
         let mut once = State::new();
         let outcomes = apply_all(&mut once, &proposals);
         let hash = once.hash();
@@ -299,7 +302,10 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_and_the_tail_equal_the_replay(proposals in proposals(), cut in any::<prop::sample::Index>()) {
+    fn a_snapshot_and_the_tail_equal_the_replay(
+        proposals in proposals(),
+        cut in any::<prop::sample::Index>(),
+    ) {
         let cut = cut.index(proposals.len());
         let mut whole = State::new();
         apply_all(&mut whole, &proposals);
@@ -335,7 +341,10 @@ proptest! {
 
     /// As a chain of backups is: every link says what changed since the one before.
     #[test]
-    fn changes_lead_from_any_earlier_state_to_a_later_one(proposals in proposals(), cuts in prop::collection::vec(any::<prop::sample::Index>(), 2)) {
+    fn changes_lead_from_any_earlier_state_to_a_later_one(
+        proposals in proposals(),
+        cuts in prop::collection::vec(any::<prop::sample::Index>(), 2),
+    ) {
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(proposals.len())).collect();
         cuts.sort_unstable();
         let mut state = State::new();
@@ -368,7 +377,9 @@ proptest! {
             for old in before.keys() {
                 match state.key(&old.id) {
                     Some(new) => {
-                        prop_assert!(new.revision == old.revision || new.revision == old.revision + 1);
+                        prop_assert!(
+                            new.revision == old.revision || new.revision == old.revision + 1
+                        );
                         prop_assert!(new.revision > old.revision || new == old);
                         let active = old.materials.iter().filter(|m| m.status == MaterialStatus::Active);
                         let kept = |id, commitment| {
@@ -406,8 +417,12 @@ proptest! {
                 let complete = key.current.is_some() && active().all(|m| key.held.contains_key(&m.id));
                 prop_assert_eq!(key.awaits_import(), !complete);
                 let pending = key.materials.iter().filter(|m| m.status.is_pending_import()).count();
-                prop_assert!(pending <= 1 && key.current.is_none_or(|id| active().any(|m| m.id == id)));
-                prop_assert!(key.held.keys().all(|id| key.material(id).is_some() && key.imports.contains_key(id)));
+                prop_assert!(
+                    pending <= 1 && key.current.is_none_or(|id| active().any(|m| m.id == id))
+                );
+                prop_assert!(
+                    key.held.keys().all(|id| key.material(id).is_some() && key.imports.contains_key(id))
+                );
                 if matches!((&proposal.command, &outcome), (Command::ExpireMaterials { key: k }, Outcome::Applied) if *k == key.id) {
                     prop_assert!(key.expiries().all(|at| at > now));
                 }

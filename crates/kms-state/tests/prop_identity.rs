@@ -230,7 +230,10 @@ proptest! {
 
     /// Batches may repeat, overlap and come late; none may leave a gap.
     #[test]
-    fn followers_end_where_the_home_is(steps in steps(), cuts in prop::collection::vec((0usize..40, 0usize..40), 0..30)) {
+    fn followers_end_where_the_home_is(
+        steps in steps(),
+        cuts in prop::collection::vec((0usize..40, 0usize..40), 0..30),
+    ) {
         let mut home = Site::new(true);
         let mut follower = Site::new(false);
         for step in &steps {
@@ -247,7 +250,10 @@ proptest! {
         follower.run(Command::FollowIdentity { entries });
         prop_assert_eq!(follower.state.identity().position(), home.state.identity().position());
         prop_assert_eq!(follower.content(), home.content());
-        prop_assert_eq!(State::restore(follower.state.records()).unwrap().hash(), follower.state.hash());
+        prop_assert_eq!(
+            State::restore(follower.state.records()).unwrap().hash(),
+            follower.state.hash()
+        );
     }
 
     #[test]
@@ -278,7 +284,10 @@ proptest! {
             prop_assert_eq!(outcome, Outcome::Applied);
             let reached = before.with_changes(follower.state.changes_since(&before)).unwrap();
             prop_assert_eq!(reached.hash(), follower.state.hash());
-            prop_assert_eq!(State::restore(follower.state.records()).unwrap().hash(), follower.state.hash());
+            prop_assert_eq!(
+                State::restore(follower.state.records()).unwrap().hash(),
+                follower.state.hash()
+            );
         }
         prop_assert_eq!(follower.content(), home.content());
         prop_assert_eq!(follower.state.identity().position(), &position);

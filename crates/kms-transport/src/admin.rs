@@ -337,7 +337,8 @@ calls! {
         confirm_clock(ConfirmClockRequest) -> ClockReply, "Lets Region time follow a jump of its clocks.";
         trigger_snapshot(TriggerSnapshotRequest) -> ChangeReply, "Takes a snapshot now.";
         revoke_operator(RevokeOperatorRequest) -> ChangeReply, "Ends an operator's certificate in the node's Region.";
-        upgrade(UpgradeRequest) -> UpgradeReply, "Which releases the Region's nodes run, and raising its feature level.";
+        upgrade(UpgradeRequest) -> UpgradeReply, "Which releases the Region's nodes run, and \
+                                                  raising its feature level.";
         explain(ExplainRequest) -> ExplainReply, "Why a caller may or may not do something.";
         add_domain_key(AddDomainKeyRequest) -> ChangeReply, "Puts new material under another domain key.";
         retire_root_keys(RetireRootKeysRequest) -> ChangeReply, "Ends that earlier root keys open the Region.";

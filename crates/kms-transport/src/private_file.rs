@@ -21,7 +21,8 @@ pub enum PrivateFileError {
     },
     /// Others can read it.
     #[error(
-        "`{}` holds a secret and has mode {mode:04o}, so that others can read it; run `chmod {wanted:o} {}`",
+        "`{}` holds a secret and has mode {mode:04o}, so that others can read it; run `chmod \
+         {wanted:o} {}`",
         path.display(), path.display()
     )]
     OpenToOthers {

@@ -213,7 +213,10 @@ fn note_failure(error: &io::Error, told: &mut Option<Instant>) {
     // and again.
     if has_ended && told.is_none_or(|at| at.elapsed() > TELL_OF_ENDED) {
         *told = Some(Instant::now());
-        tracing::warn!(%error, "a caller's certificate has ended: renew it with `meridian cert renew`");
+        tracing::warn!(
+            %error,
+            "a caller's certificate has ended: renew it with `meridian cert renew`"
+        );
     } else {
         tracing::debug!(%error, "a connection to the cluster port failed");
     }

@@ -53,7 +53,8 @@ pub enum TlsError {
     },
     /// The certificate was made for a new key.
     #[error(
-        "the new certificate has another key, and the Region knows its nodes by their keys: renew it for the same one"
+        "the new certificate has another key, and the Region knows its nodes by their keys: renew \
+         it for the same one"
     )]
     OtherKey,
 }

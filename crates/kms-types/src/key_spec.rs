@@ -245,8 +245,9 @@ mod tests {
             .iter()
             .flat_map(|s| s.usages().iter().map(|u| line(*s, *u)))
             .collect();
-        let rsa_sign = "RSASSA_PKCS1_V1_5_SHA_256 RSASSA_PKCS1_V1_5_SHA_384 RSASSA_PKCS1_V1_5_SHA_512 \
-                        RSASSA_PSS_SHA_256 RSASSA_PSS_SHA_384 RSASSA_PSS_SHA_512";
+        let rsa_sign = "RSASSA_PKCS1_V1_5_SHA_256 RSASSA_PKCS1_V1_5_SHA_384 \
+                        RSASSA_PKCS1_V1_5_SHA_512 RSASSA_PSS_SHA_256 RSASSA_PSS_SHA_384 \
+                        RSASSA_PSS_SHA_512";
         let rsa = |bits: u32| {
             [
                 format!("RSA_{bits} ENCRYPT_DECRYPT: RSAES_OAEP_SHA_1 RSAES_OAEP_SHA_256"),

@@ -38,7 +38,10 @@ impl Default for Quotas {
 
 /// A quota that does not exist, or a value that is none.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no quota: write NAME=NUMBER with a name of [{names}]", names = Quotas::NAMES.join(", "))]
+#[error(
+    "`{0}` is no quota: write NAME=NUMBER with a name of [{names}]",
+    names = Quotas::NAMES.join(", ")
+)]
 pub struct QuotaError(pub String);
 
 impl Quotas {

@@ -6,7 +6,8 @@ use std::{io, net::SocketAddr};
 pub enum Error {
     /// Nobody else may hear what programs send to it.
     #[error(
-        "`{0}` can be reached by other machines, and the agent speaks plain HTTP: name a loopback address"
+        "`{0}` can be reached by other machines, and the agent speaks plain HTTP: name a loopback \
+         address"
     )]
     NotLoopback(SocketAddr),
     /// The port is somebody else's.

@@ -87,7 +87,10 @@ impl Place {
 
     pub(crate) fn fails(&self) {
         if self.avoided().replace(Instant::now() + PAUSE).is_none() {
-            tracing::warn!(region = %self.region, "does not answer; calls that can go elsewhere do");
+            tracing::warn!(
+                region = %self.region,
+                "does not answer; calls that can go elsewhere do"
+            );
         }
     }
 

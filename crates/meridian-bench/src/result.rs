@@ -125,7 +125,8 @@ fn table(text: &mut String, title: &str, lines: &[Line]) {
         } = line;
         let _ = writeln!(
             text,
-            "  {name:<24} {connections:>11} {per_second:>11.1} {p50_ms:>9.3} {p99_ms:>9.3} {ratio:>8.3}"
+            "  {name:<24} {connections:>11} {per_second:>11.1} {p50_ms:>9.3} {p99_ms:>9.3} \
+             {ratio:>8.3}"
         );
     }
 }

@@ -240,10 +240,12 @@ impl Answers {
         let trouble = match (&denial, said) {
             (_, "") => None,
             (None, _) => Some(
-                "There is no refusal in that text: it says `User: … is not authorized to perform: …`.",
+                "There is no refusal in that text: it says `User: … is not authorized to perform: \
+                 …`.",
             ),
             (Some(denial), _) if denial.key.is_none() && query.get("key").is_none() => Some(
-                "The refusal names no key, so that strangers do not learn which there are. Which one was it?",
+                "The refusal names no key, so that strangers do not learn which there are. Which \
+                 one was it?",
             ),
             _ => None,
         };

@@ -41,7 +41,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// What happens together is shown together.
 const TOGETHER: Duration = Duration::from_millis(120);
 /// Only what this port serves, and no page around it.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+                      connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors \
+                      'none'";
 /// A report has its style in itself, and nothing else that does anything.
 const REPORT_POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'; sandbox";
@@ -167,7 +169,8 @@ impl Port {
             Ok(cookie) => cookie,
             Err(stranger) => return refuse(stranger),
         };
-        let page = "<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0;url=/\"><title>Meridian</title><a href=\"/\">The console</a>";
+        let page = "<!DOCTYPE html><meta http-equiv=\"refresh\" \
+                    content=\"0;url=/\"><title>Meridian</title><a href=\"/\">The console</a>";
         let mut response = html(page.to_owned(), POLICY);
         if let Ok(cookie) = HeaderValue::from_str(&cookie) {
             response.headers_mut().insert(header::SET_COOKIE, cookie);

@@ -202,9 +202,11 @@ mod tests {
 
     #[test]
     fn the_sentence_is_found_in_a_log() {
-        let log = "2026-02-03 ERROR app: An error occurred (AccessDeniedException) when calling the Decrypt operation: \
-            User: arn:aws:iam::000000000000:user/ann is not authorized to perform: kms:Decrypt on resource: \
-            arn:aws:kms:eu-west-1:000000000000:key/mrk-1 because no identity-based policy allows the kms:Decrypt action";
+        let log = "2026-02-03 ERROR app: An error occurred (AccessDeniedException) when calling \
+                   the Decrypt operation: User: arn:aws:iam::000000000000:user/ann is not \
+                   authorized to perform: kms:Decrypt on resource: \
+                   arn:aws:kms:eu-west-1:000000000000:key/mrk-1 because no identity-based policy \
+                   allows the kms:Decrypt action";
         let denial = Denial::read(log).unwrap();
         assert_eq!(denial.who, "arn:aws:iam::000000000000:user/ann");
         assert_eq!(denial.action, "kms:Decrypt");

@@ -164,7 +164,8 @@ fn all_serve(now: &Now, all: &[&RegionView]) -> Story {
     let mut cost: Vec<String> = tries(now).into_iter().collect();
     if let Some(link) = cut {
         cost.push(
-            "Encrypting and decrypting need no other Region. What Regions agree on, such as a rotation, waits for a majority of them."
+            "Encrypting and decrypting need no other Region. What Regions agree on, such as a \
+             rotation, waits for a majority of them."
                 .into(),
         );
         let next = Some(Step {
@@ -212,7 +213,8 @@ fn tries(now: &Now) -> Option<String> {
             "What one encrypts, the others open: {all} of {all} tries in the last minute."
         )),
         (all, failed) => Some(format!(
-            "What one encrypts, the others open: {} of {all} tries in the last minute; {failed} failed.",
+            "What one encrypts, the others open: {} of {all} tries in the last minute; {failed} \
+             failed.",
             all - failed
         )),
     }

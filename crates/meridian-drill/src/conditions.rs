@@ -152,7 +152,8 @@ impl Load {
             pace => format!(", `hold` times x {pace}"),
         };
         format!(
-            "{rate} calls per second in each Region, {changes} changes per second, {keys} keys{pace}"
+            "{rate} calls per second in each Region, {changes} changes per second, {keys} \
+             keys{pace}"
         )
     }
 }

@@ -208,7 +208,8 @@ impl Definition {
             // A part with the name of a Region would leave open which of the two a step means.
             if !is_name(name) || name.parse::<Region>().is_ok() {
                 return Err(DefinitionError::Whole(format!(
-                    "`{name}` is no name for a part: write lower-case words joined by `-`, and no Region"
+                    "`{name}` is no name for a part: write lower-case words joined by `-`, and no \
+                     Region"
                 )));
             }
             if *part == Part::Number(0) {

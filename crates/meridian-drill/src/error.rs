@@ -89,7 +89,8 @@ pub enum SetupError {
     },
     /// A drill begins with everything well.
     #[error(
-        "the drill stopped: the running cluster does not serve as a whole; `meridian local status` or `region status` shows why"
+        "the drill stopped: the running cluster does not serve as a whole; `meridian local status` \
+         or `region status` shows why"
     )]
     NotServing,
     /// There are only witnesses.

@@ -8,15 +8,22 @@ pub const GLOSSARY: &[(&str, &str)] = &[
     ),
     (
         "crypto RTO",
-        "The longest time in which the clients of a Region were served nowhere, after a fault: from the fault until all clients are served. A client whose Region does not answer goes to the next one. Clients call at intervals, so that some milliseconds are there even if nothing stood still. A wait that begins more than 2 s after the fault counts if it lasts 1 s or longer.",
+        "The longest time in which the clients of a Region were served nowhere, after a fault: \
+         from the fault until all clients are served. A client whose Region does not answer goes \
+         to the next one. Clients call at intervals, so that some milliseconds are there even if \
+         nothing stood still. A wait that begins more than 2 s after the fault counts if it lasts \
+         1 s or longer.",
     ),
     (
         "control RTO",
-        "The longest time in which no shared change was acknowledged, after a fault: one is asked for all the time. If the Region that leads a key is lost, this includes the time until somebody promotes another one.",
+        "The longest time in which no shared change was acknowledged, after a fault: one is asked \
+         for all the time. If the Region that leads a key is lost, this includes the time until \
+         somebody promotes another one.",
     ),
     (
         "at the return",
-        "The same, counted from the moment at which a fault was mended: what comes back may disturb, too.",
+        "The same, counted from the moment at which a fault was mended: what comes back may \
+         disturb, too.",
     ),
     (
         "detection",
@@ -36,7 +43,8 @@ pub const GLOSSARY: &[(&str, &str)] = &[
     ),
     (
         "p50, p99 of calls",
-        "Half of all calls took no longer, and 99 of 100: what clients waited, going to another Region included.",
+        "Half of all calls took no longer, and 99 of 100: what clients waited, going to another \
+         Region included.",
     ),
     (
         "failed calls",
@@ -45,7 +53,8 @@ pub const GLOSSARY: &[(&str, &str)] = &[
     ("RPO", "How many changes were acknowledged and are gone."),
     (
         "shared change",
-        "A change of what the Regions of a key have in common, such as its rotation. Only the Region that leads the key, its primary, can make it.",
+        "A change of what the Regions of a key have in common, such as its rotation. Only the \
+         Region that leads the key, its primary, can make it.",
     ),
     (
         "target",

@@ -39,10 +39,21 @@ pub fn page(report: &Report, runs: &[Past]) -> String {
     events(&mut body, report);
     let title = format!("Drill {}: {}", report.drill, report.verdict.word());
     format!(
-        "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+        "<!DOCTYPE html>\n\
+         <html lang=\"en\">\n\
+         <head>\n\
+         <meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
          <meta name=\"color-scheme\" content=\"light dark\">\n\
-         <title>{}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n{body}</main>\n</body>\n</html>\n",
+         <title>{}</title>\n\
+         <style>\n\
+         {STYLE}</style>\n\
+         </head>\n\
+         <body>\n\
+         <main>\n\
+         {body}</main>\n\
+         </body>\n\
+         </html>\n",
         escaped(&title)
     )
 }
@@ -104,7 +115,8 @@ fn verdict_box(out: &mut String, report: &Report, class: &str) {
     let counts = &report.counts;
     let _ = writeln!(
         out,
-        "<div class=\"verdict {class}\">{} {} ciphertexts, {} undecryptable; {} changes acknowledged, {} missing.",
+        "<div class=\"verdict {class}\">{} {} ciphertexts, {} undecryptable; {} changes \
+         acknowledged, {} missing.",
         escaped(&report.headline()),
         counts.encrypts,
         report
@@ -168,7 +180,8 @@ fn card(out: &mut String, measure: &Measure) {
     });
     let _ = writeln!(
         out,
-        "<div class=\"card\" title=\"{}\"><b>{}</b><strong>{}</strong><span>{}</span><em class=\"{class}\">{}</em></div>",
+        "<div class=\"card\" title=\"{}\"><b>{}</b><strong>{}</strong><span>{}</span><em \
+         class=\"{class}\">{}</em></div>",
         escaped(&format!("{from}{}", measure.counted())),
         escaped(&measure.in_words(measure.value)),
         escaped(measure.name),
@@ -187,7 +200,8 @@ fn trend(out: &mut String, runs: &[Past]) {
     }
     let _ = writeln!(
         out,
-        "<section>\n<h2>Runs until now</h2>\n<div class=\"wide\"><table class=\"trend\">\n<thead><tr><th>Started</th><th>Verdict</th>"
+        "<section>\n<h2>Runs until now</h2>\n<div class=\"wide\"><table class=\"trend\">\n\
+         <thead><tr><th>Started</th><th>Verdict</th>"
     );
     for head in history::heads() {
         let _ = write!(out, "<th>{}</th>", escaped(head));
@@ -214,7 +228,8 @@ fn trend(out: &mut String, runs: &[Past]) {
     }
     let _ = writeln!(
         out,
-        "</tbody>\n</table></div>\n<p class=\"legend\">times in milliseconds; compare runs under the same conditions only</p>\n</section>"
+        "</tbody>\n</table></div>\n<p class=\"legend\">times in milliseconds; compare runs under \
+         the same conditions only</p>\n</section>"
     );
 }
 
@@ -257,7 +272,8 @@ fn checks(out: &mut String, report: &Report) {
             let name = check.name.strip_prefix("target: ").unwrap_or(&check.name);
             let _ = writeln!(
                 out,
-                "<tr><td class=\"mark {class}\">{word}</td><td class=\"name\">{}</td><td class=\"detail\">{}</td></tr>",
+                "<tr><td class=\"mark {class}\">{word}</td><td class=\"name\">{}</td><td \
+                 class=\"detail\">{}</td></tr>",
                 escaped(name),
                 escaped(&check.detail)
             );

@@ -13,7 +13,8 @@ pub fn xml(reports: &[Report]) -> String {
     let errors: usize = reports.iter().map(errors).sum();
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
-         <testsuites name=\"meridian drill\" tests=\"{tests}\" failures=\"{failures}\" errors=\"{errors}\">\n\
+         <testsuites name=\"meridian drill\" tests=\"{tests}\" failures=\"{failures}\" \
+         errors=\"{errors}\">\n\
          {suites}</testsuites>\n"
     )
 }
@@ -34,7 +35,8 @@ fn suite(out: &mut String, report: &Report) {
     let seconds = |ms: u64| format!("{:.3}", ms as f64 / 1_000.0);
     let _ = writeln!(
         out,
-        "<testsuite name=\"{}\" tests=\"{}\" failures=\"{}\" errors=\"{}\" skipped=\"0\" time=\"{}\" timestamp=\"{}\">",
+        "<testsuite name=\"{}\" tests=\"{}\" failures=\"{}\" errors=\"{}\" skipped=\"0\" \
+         time=\"{}\" timestamp=\"{}\">",
         escaped(&report.drill),
         report.checks.len(),
         failures(report),

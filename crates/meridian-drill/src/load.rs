@@ -185,7 +185,11 @@ impl HomeClient {
 
     async fn encrypt_in(&self, region: &Region, draw: &Draw) -> Result<Arc<Sealed>, ClientError> {
         let plaintext = BASE64_STANDARD.encode(&draw.plaintext);
-        let body = json!({ "KeyId": draw.key.id, "Plaintext": plaintext, "EncryptionContext": draw.context });
+        let body = json!({
+            "KeyId": draw.key.id,
+            "Plaintext": plaintext,
+            "EncryptionContext": draw.context,
+        });
         let answer = self.callers.once(region, "Encrypt", body).await?;
         // At once: a ciphertext that is not written down is never checked.
         Ok(self.callers.observer.sealed(Sealed {

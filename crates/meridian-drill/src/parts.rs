@@ -100,7 +100,8 @@ mod tests {
 
     fn definition(parts: &str) -> Definition {
         let text = format!(
-            "version = 1\nname = \"x\"\ndescription = \"\"\nsteps = [{{ hold = \"1s\" }}]\n[parts]\n{parts}"
+            "version = 1\nname = \"x\"\ndescription = \"\"\nsteps = [{{ hold = \"1s\" }}]\n\
+             [parts]\n{parts}"
         );
         Definition::parse(&text).unwrap()
     }

@@ -192,8 +192,8 @@ impl Series {
         } = summary;
         let _ = writeln!(
             text,
-            "\n  {ciphertexts} ciphertexts, {decrypts} decrypts in the checks, {undecryptable} undecryptable\n  \
-             {acknowledged} acknowledged changes, {missing} missing"
+            "\n  {ciphertexts} ciphertexts, {decrypts} decrypts in the checks, {undecryptable} \
+             undecryptable\n  {acknowledged} acknowledged changes, {missing} missing"
         );
         for seed in &summary.failed_seeds {
             let _ = writeln!(text, "  FAILED with seed {seed}");

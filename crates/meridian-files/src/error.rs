@@ -78,7 +78,8 @@ pub enum MessageError {
     Base64,
     /// A message of a format that commits to no key.
     #[error(
-        "it was written without key commitment, by a client before version 2: open it with that client"
+        "it was written without key commitment, by a client before version 2: open it with that \
+         client"
     )]
     Uncommitted,
     /// What this reader does not know.

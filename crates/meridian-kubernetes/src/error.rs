@@ -18,7 +18,8 @@ pub enum Error {
     InUse(PathBuf),
     /// Keys that cannot stand in for each other.
     #[error(
-        "`{0}` is not the ARN of the same key in another Region. Name the ARNs of one multi-Region key, or of a single key"
+        "`{0}` is not the ARN of the same key in another Region. Name the ARNs of one multi-Region \
+         key, or of a single key"
     )]
     Key(String),
     /// KMS cannot be asked.

@@ -132,7 +132,13 @@ impl Plugin {
 
     async fn seal(&self, plaintext: &[u8]) -> Result<Vec<u8>, CallError> {
         let text = Zeroizing::new(STANDARD.encode(plaintext));
-        let question = |arn: &str| json!({ "KeyId": arn, "Plaintext": *text, "EncryptionContext": context(&self.0.cluster) });
+        let question = |arn: &str| {
+            json!({
+                "KeyId": arn,
+                "Plaintext": *text,
+                "EncryptionContext": context(&self.0.cluster),
+            })
+        };
         let sealed: Encrypted = self.0.regions.call("Encrypt", question).await?;
         Ok(STANDARD.decode(sealed.ciphertext_blob).unwrap_or_default())
     }

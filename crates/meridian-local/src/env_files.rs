@@ -73,8 +73,14 @@ fn section(
 ) {
     let _ = write!(
         text,
-        "[{head}]\nregion = {region}\nservices = {services}\n\n[services {services}]\nkms =\n  endpoint_url = {endpoint}\n\
-         sts =\n  endpoint_url = {endpoint}\ncloudtrail =\n  endpoint_url = {endpoint}\niam =\n  endpoint_url = {gateway}\n\n"
+        "[{head}]\n\
+         region = {region}\n\
+         services = {services}\n\n\
+         [services {services}]\n\
+         kms =\n  endpoint_url = {endpoint}\n\
+         sts =\n  endpoint_url = {endpoint}\n\
+         cloudtrail =\n  endpoint_url = {endpoint}\n\
+         iam =\n  endpoint_url = {gateway}\n\n"
     );
 }
 

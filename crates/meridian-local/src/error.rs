@@ -148,8 +148,9 @@ pub enum SpecError {
     },
     /// A port that only root may listen on.
     #[error(
-        "port {port} ({what}) is for privileged programs: `sudo sysctl net.ipv4.ip_unprivileged_port_start={port}` \
-         lets others have it, or name another with --gateway-port PORT"
+        "port {port} ({what}) is for privileged programs: `sudo sysctl \
+         net.ipv4.ip_unprivileged_port_start={port}` lets others have it, or name another with \
+         --gateway-port PORT"
     )]
     PortForbidden {
         /// The port.
@@ -167,7 +168,11 @@ pub enum SpecError {
     #[error("no {0} free ports in a row: name a base with --port")]
     NoFreePorts(u16),
     /// An existing cluster was asked to be another one.
-    #[error("the cluster in `{}` has {has}, not {asked}: leave the flag out, use another --data-dir, or `meridian local down --wipe` first", dir.display())]
+    #[error(
+        "the cluster in `{}` has {has}, not {asked}: leave the flag out, use another --data-dir, \
+         or `meridian local down --wipe` first",
+        dir.display()
+    )]
     Differs {
         /// The data directory.
         dir: PathBuf,
@@ -182,22 +187,39 @@ pub enum SpecError {
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// The directory is in use for something else.
-    #[error("`{}` is not empty and holds no cluster: choose another --data-dir or empty it", .0.display())]
+    #[error(
+        "`{}` is not empty and holds no cluster: choose another --data-dir or empty it",
+        .0.display()
+    )]
     NotACluster(PathBuf),
     /// A new cluster was to be made where one is.
     #[error("`{}` already holds a cluster: choose another --data-dir", .0.display())]
     HoldsCluster(PathBuf),
     /// There is no cluster in the directory.
-    #[error("no local cluster in `{}`: run `meridian local up` there, or name its directory with --data-dir", .0.display())]
+    #[error(
+        "no local cluster in `{}`: run `meridian local up` there, or name its directory with \
+         --data-dir",
+        .0.display()
+    )]
     NoCluster(PathBuf),
     /// The cluster's supervisor does not run.
-    #[error("the local cluster in `{}` is not running: start it with `meridian local up`", .0.display())]
+    #[error(
+        "the local cluster in `{}` is not running: start it with `meridian local up`",
+        .0.display()
+    )]
     NotRunning(PathBuf),
     /// Another supervisor owns the directory.
-    #[error("the local cluster in `{}` is already running: `meridian local status` shows it, `meridian local down` stops it", .0.display())]
+    #[error(
+        "the local cluster in `{}` is already running: `meridian local status` shows it, `meridian \
+         local down` stops it",
+        .0.display()
+    )]
     AlreadyRunning(PathBuf),
     /// A node ended before it served.
-    #[error("node {id} of `{region}` failed to start ({exit}); end of its log, `{}`:\n{tail}", log.display())]
+    #[error(
+        "node {id} of `{region}` failed to start ({exit}); end of its log, `{}`:\n{tail}",
+        log.display()
+    )]
     NodeFailed {
         /// Its Region.
         region: Region,
@@ -211,7 +233,10 @@ pub enum ClusterError {
         tail: String,
     },
     /// Some nodes did not serve in time.
-    #[error("not serving after {seconds} s: {nodes}; their logs are under `{}` (`meridian local logs`)", dir.display())]
+    #[error(
+        "not serving after {seconds} s: {nodes}; their logs are under `{}` (`meridian local logs`)",
+        dir.display()
+    )]
     NotServing {
         /// How long was waited.
         seconds: u64,
@@ -336,10 +361,16 @@ pub enum RegionError {
     #[error("a local cluster has at most {0} Regions")]
     TooMany(usize),
     /// Something of an earlier Region is in its directory.
-    #[error("`{}` is there already, and a Region that comes in begins without a past", .0.display())]
+    #[error(
+        "`{}` is there already, and a Region that comes in begins without a past",
+        .0.display()
+    )]
     HasPast(PathBuf),
     /// Its keys are made, and the others have not let it in.
-    #[error("{}\n`{region}` is prepared and not let in: the same command takes it up again", cause.explain())]
+    #[error(
+        "{}\n`{region}` is prepared and not let in: the same command takes it up again",
+        cause.explain()
+    )]
     NotLetIn {
         /// The Region.
         region: Region,
@@ -451,7 +482,8 @@ pub enum OperatorError {
     },
     /// The time of the Regions was moved, and what fell due takes longer.
     #[error(
-        "the clocks have moved, but not everything that fell due has happened within {seconds} s:\n{regions}"
+        "the clocks have moved, but not everything that fell due has happened within {seconds} s:\n\
+         {regions}"
     )]
     NotSettled {
         /// How long was waited.

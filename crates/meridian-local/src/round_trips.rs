@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn a_file_is_read_with_comments_and_words() {
-        let text = "# round trips\n\nus-east-1 to eu-west-1 80 ms # cable\nus-east-1 ap-southeast-2 0.2s\n";
+        let text = "# round trips\n\nus-east-1 to eu-west-1 80 ms # cable\nus-east-1 \
+                    ap-southeast-2 0.2s\n";
         let Matrix(pairs) = Matrix::parse(text).unwrap();
         let times: Vec<u64> = pairs.iter().map(|(_, _, time)| time.us).collect();
         assert_eq!(times, [80_000, 200_000]);

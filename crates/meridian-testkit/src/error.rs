@@ -10,8 +10,9 @@ use crate::source_tree::source_tree;
 pub enum Error {
     /// There is no `meridian` program to run.
     #[error(
-        "no `meridian` program: run `cargo build --release -p meridian` in Meridian's source tree{}, name one with the \
-         environment variable MERIDIAN_BINARY, or put one on PATH; looked at: {}",
+        "no `meridian` program: run `cargo build --release -p meridian` in Meridian's source \
+         tree{}, name one with the environment variable MERIDIAN_BINARY, or put one on PATH; \
+         looked at: {}",
         source_tree().map_or_else(String::new, |tree| format!(" (`{}`)", tree.display())),
         list(looked_at)
     )]
@@ -44,7 +45,8 @@ pub enum Error {
     },
     /// A command printed something else than was expected: another version of `meridian`.
     #[error(
-        "`meridian {arguments}` printed what this testkit does not understand ({why}): is it another version?"
+        "`meridian {arguments}` printed what this testkit does not understand ({why}): is it \
+         another version?"
     )]
     Unreadable {
         /// The command line.

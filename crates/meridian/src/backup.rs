@@ -159,8 +159,8 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
             json!({ "recipient": id.to_string(), "key": args.file, "public": public })
         ),
         false => say!(
-            "recipient {id}: keep `{}` offline. Backups make themselves once `{}` is on each node, and this in \
-             its configuration; restart one node after the other:\n\
+            "recipient {id}: keep `{}` offline. Backups make themselves once `{}` is on each node, \
+             and this in its configuration; restart one node after the other:\n\
              [backup]\n\
              to = \"/backups\"\n\
              recipients = [\"{}\"]\n\

@@ -198,7 +198,8 @@ fn authority(args: &AuthorityArgs) -> Result<(), Failure> {
     let views = View::all(&[args.output.join("ca.pem")])?;
     say::answer(args.json, &views, || {
         say!(
-            "the authority is in `{}`: `ca.pem` goes to every node and operator, `ca.key` stays here",
+            "the authority is in `{}`: `ca.pem` goes to every node and operator, `ca.key` stays \
+             here",
             args.output.display()
         );
     });

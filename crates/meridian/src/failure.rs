@@ -101,9 +101,9 @@ pub enum Failure {
     NoSigningKey(std::path::PathBuf),
     /// Nodes do not have the next keys yet, or do not answer.
     #[error(
-        "nothing is replaced yet: the next keys are in your files, and these nodes do not say to have them: \
-         {nodes}. Put root.key and signing.key in their places there, and type the command again. A node that \
-         was stolen or is gone has to be removed: meridian node remove"
+        "nothing is replaced yet: the next keys are in your files, and these nodes do not say to \
+         have them: {nodes}. Put root.key and signing.key in their places there, and type the \
+         command again. A node that was stolen or is gone has to be removed: meridian node remove"
     )]
     KeysNotOnNodes {
         /// Their numbers.
@@ -148,15 +148,20 @@ pub enum Failure {
     NotCompared,
     /// The worst that a state machine can do.
     #[error(
-        "the nodes of `{0}` have different states: keep their data directories, and report it as a fault of the program"
+        "the nodes of `{0}` have different states: keep their data directories, and report it as a \
+         fault of the program"
     )]
     StatesDiffer(String),
     /// A file with another certificate, or none.
-    #[error("`{}` holds no certificate of an operator; a node is ended with `meridian node remove`", .0.display())]
+    #[error(
+        "`{}` holds no certificate of an operator; a node is ended with `meridian node remove`",
+        .0.display()
+    )]
     NoOperator(std::path::PathBuf),
     /// It would lock out who types the command.
     #[error(
-        "this is your own certificate: revoke it with that of another operator (`meridian cert operator`)"
+        "this is your own certificate: revoke it with that of another operator (`meridian cert \
+         operator`)"
     )]
     OwnCertificate,
     /// Some Region has not heard of it.
@@ -164,7 +169,8 @@ pub enum Failure {
     NotRevoked,
     /// Nobody could open the backup.
     #[error(
-        "a backup needs a --recipient: `meridian backup key backup.key` makes one, and keeps its private half off the nodes"
+        "a backup needs a --recipient: `meridian backup key backup.key` makes one, and keeps its \
+         private half off the nodes"
     )]
     NoRecipient,
     /// A file that `backup key` has not written.

@@ -152,8 +152,9 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
     let age = now().millis_since(about.region_time) / 1000 * 1000;
     let mut text = format!(
         "{}; all {materials} key materials open.\n\
-         Nobody remembers what was acknowledged after that, {} ago: keys that were made are missing, and \
-         deletions and revocations are undone. `--disabled` brings keys back disabled.\n\
+         Nobody remembers what was acknowledged after that, {} ago: keys that were made are \
+         missing, and deletions and revocations are undone. `--disabled` brings keys back \
+         disabled.\n\
          Other nodes of the earlier `{}` must never run again.",
         text(about),
         Span::from_ms(age),
@@ -178,7 +179,8 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
     let others: Vec<String> = others.map(|region| format!("`{region}`")).collect();
     if !others.is_empty() {
         text.push_str(&format!(
-            "\nIt will be the only Region of its deployment. Go on only if {} will never come back.",
+            "\nIt will be the only Region of its deployment. Go on only if {} will never come \
+             back.",
             others.join(" and ")
         ));
     }
@@ -187,7 +189,8 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
 
 fn done(config: &NodeConfig, restored: &Restored) -> String {
     let mut text = format!(
-        "`{}` is restored in `{}`: start node {}, then add the others with empty data directories (`meridian node add`)",
+        "`{}` is restored in `{}`: start node {}, then add the others with empty data directories \
+         (`meridian node add`)",
         config.region,
         config.data_dir.display(),
         config.node

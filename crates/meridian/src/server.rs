@@ -490,7 +490,8 @@ fn reload(config: &Path, levels: &LogLevels) {
     let read = read_config(config).map_err(Failure::Server);
     match read.and_then(|config| levels.configure(config.log.as_deref())) {
         Ok(changed) => tracing::info!(
-            "SIGHUP: {changed}; renewed certificates are taken up within seconds, anything else at the next start"
+            "SIGHUP: {changed}; renewed certificates are taken up within seconds, anything else at \
+             the next start"
         ),
         Err(failure) => tracing::warn!("SIGHUP: nothing is changed: {}", failure.explain()),
     }

@@ -81,14 +81,18 @@ mod tests {
 
     #[test]
     fn functions_reach_from_their_name_to_their_last_brace() {
-        let code = "trait A {\n  fn a(&self);\n  fn b(x: [u8; 3]) -> fn(u8) {\n    if x {}\n  }\n}\n\
-                    fn c() where T: X {\n  fn d() {}\n}\nmacro { fn $e() {} }";
+        let code = "trait A {\n  fn a(&self);\n  fn b(x: [u8; 3]) -> fn(u8) {\n    if x {}\n  }\n\
+                    }\n\
+                    fn c() where T: X {\n  fn d() {}\n\
+                    }\n\
+                    macro { fn $e() {} }";
         assert_eq!(functions(code), [2..=4, 6..=8, 7..=7]);
     }
 
     #[test]
     fn what_only_tests_have_is_told_apart() {
-        let code = "fn a() {}\n#[cfg(test)]\nmod tests;\n#[cfg(test)]\nimpl B {\n  fn c() {}\n}\nfn d() {}";
+        let code = "fn a() {}\n#[cfg(test)]\nmod tests;\n#[cfg(test)]\nimpl B {\n  fn c() {}\n}\n\
+                    fn d() {}";
         assert_eq!(test_items(code), [1..=2, 3..=6]);
     }
 }

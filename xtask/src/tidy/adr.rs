@@ -93,7 +93,8 @@ fn doubles(records: &[&SourceFile]) -> Vec<Problem> {
 mod tests {
     use super::*;
 
-    const GOOD: &str = "# 0001: Logs\n\nStatus: accepted\n\n## Context\n\n## Decision\n\n## Consequences\n\n## Alternatives\n";
+    const GOOD: &str = "# 0001: Logs\n\nStatus: accepted\n\n## Context\n\n## Decision\n\n## \
+                        Consequences\n\n## Alternatives\n";
 
     #[test]
     fn a_complete_record_passes() {

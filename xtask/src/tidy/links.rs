@@ -77,8 +77,13 @@ mod tests {
 
     #[test]
     fn files_folders_headings_and_other_places_may_be_linked() {
-        let good = "# Own\n[a](b.md) [b](../README.md#read-me) [c](#own) [d](https://x.y/z) [e](../docs/)\n\
-                    [f](b.md#two-words-here)\n```text\n[g](none.md)\n```\n";
+        let good = "# Own\n\
+                    [a](b.md) [b](../README.md#read-me) [c](#own) [d](https://x.y/z) \
+                    [e](../docs/)\n\
+                    [f](b.md#two-words-here)\n\
+                    ```text\n\
+                    [g](none.md)\n\
+                    ```\n";
         assert_eq!(problems(good), [""; 0]);
     }
 

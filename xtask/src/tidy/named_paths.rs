@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn files_and_folders_may_be_named_by_their_end() {
-        let good = "`kms-state/src/apply/keys.rs`, `apply/keys.rs`, `keys.rs`, `kms-state/src/apply`\n\
+        let good = "`kms-state/src/apply/keys.rs`, `apply/keys.rs`, `keys.rs`, \
+                    `kms-state/src/apply`\n\
                     `cargo test x.rs`, `/var/a.rs`, `<name>.rs`, `data/log`, `kms-state`\n";
         assert_eq!(problems("docs/a.md", good), [""; 0]);
         assert_eq!(problems("a.rs", "// see docs/a.txt and docs/\n"), [""; 0]);

@@ -59,8 +59,9 @@ fn names(source: &str) -> Vec<&str> {
 mod tests {
     use super::*;
 
-    const SOURCE: &str = "\nmacro_rules! for_each_operation { ($c:ident) => { $c! {\n    // Keys\n    \
-        Encrypt encrypt (All);\n    CreateKey create_key\n        (Own);\n} } }\n";
+    const SOURCE: &str = "\nmacro_rules! for_each_operation { ($c:ident) => { $c! {\n    // \
+                          Keys\n    Encrypt encrypt (All);\n    CreateKey create_key\n        \
+                          (Own);\n} } }\n";
 
     fn found(table: &str) -> Vec<String> {
         let repository = Repository::of(&[(TABLE, table), (OPERATIONS, SOURCE)]);

@@ -188,7 +188,11 @@ impl<'a> Upload<'a> {
             ..self.call(Method::DELETE)
         };
         if let Err(error) = self.bucket.text(&call).await {
-            tracing::warn!(name = self.name, %error, "parts of a backup that broke off are still in S3");
+            tracing::warn!(
+                name = self.name,
+                %error,
+                "parts of a backup that broke off are still in S3"
+            );
         }
     }
 }

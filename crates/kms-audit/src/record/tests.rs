@@ -37,7 +37,9 @@ fn decrypt_by_root() {
         .client("198.51.100.24", "aws-sdk-rust/1.x")
         .request_id(RequestId::from_random([7; 16]))
         .request_parameters(json!({
-            "EncryptionAlgorithm": "SYMMETRIC_DEFAULT", "KeyId": key().to_string(), "CiphertextBlob": "AQE=",
+            "EncryptionAlgorithm": "SYMMETRIC_DEFAULT",
+            "KeyId": key().to_string(),
+            "CiphertextBlob": "AQE=",
             "EncryptionContext": {"tenant": "blue"},
         }))
         .key_material_id(&MaterialId::from_bytes([0x0b; 32]))

@@ -59,7 +59,8 @@ fn line(call: Call) -> Vec<u8> {
         true => record.error(
             "AccessDeniedException",
             &format!(
-                "User: arn:aws:iam::111122223333:user/{who} is not authorized to perform: kms:{operation} on resource: {}",
+                "User: arn:aws:iam::111122223333:user/{who} is not authorized to perform: \
+                 kms:{operation} on resource: {}",
                 key(number)
             ),
         ),

@@ -35,7 +35,8 @@ impl From<&Error> for ApiError {
             ),
             Error::IncorrectKey => Self::client(
                 "IncorrectKeyException",
-                "The key ID in the request does not identify a CMK that can perform this operation.",
+                "The key ID in the request does not identify a CMK that can perform this \
+                 operation.",
             ),
             // Without a text, so that nothing tells one cause from another (E3, section 10.3).
             Error::InvalidCiphertext => Self::silent("InvalidCiphertextException"),
@@ -138,8 +139,8 @@ impl From<&Error> for ApiError {
             } => Self::client(
                 "KMSInvalidStateException",
                 format!(
-                    "New key material (id: {material}) cannot be imported into KMS key {arn}, because another key \
-                     material (id: {pending}) is pending rotation."
+                    "New key material (id: {material}) cannot be imported into KMS key {arn}, \
+                     because another key material (id: {pending}) is pending rotation."
                 ),
             ),
             Error::NoPendingMaterial { arn } => Self::client(
@@ -149,7 +150,8 @@ impl From<&Error> for ApiError {
             Error::MaterialRotating { arn, material } => Self::client(
                 "KMSInvalidStateException",
                 format!(
-                    "Key material (id: {material}) of KMS key {arn} is being rotated in. Try again later."
+                    "Key material (id: {material}) of KMS key {arn} is being rotated in. Try again \
+                     later."
                 ),
             ),
             Error::MaterialNotFound { arn, material } => not_found(format!(
@@ -166,13 +168,15 @@ impl From<&Error> for ApiError {
             Error::Conflict { arn } => Self::client(
                 "ConflictException",
                 format!(
-                    "A key material rotation of {arn} is in progress or about to begin. Try again later."
+                    "A key material rotation of {arn} is in progress or about to begin. Try again \
+                     later."
                 ),
             ),
             Error::DependencyTimeout { arn, version: None } => Self::server(
                 "DependencyTimeoutException",
                 format!(
-                    "The other Regions of {arn} did not answer in time and nothing was changed. You can retry the request."
+                    "The other Regions of {arn} did not answer in time and nothing was changed. \
+                     You can retry the request."
                 ),
             ),
             // B4: an unknown outcome is reported as unknown.
@@ -182,7 +186,8 @@ impl From<&Error> for ApiError {
             } => Self::server(
                 "DependencyTimeoutException",
                 format!(
-                    "The other Regions of {arn} have not agreed to change {version} in time; whether it takes effect is not known yet."
+                    "The other Regions of {arn} have not agreed to change {version} in time; \
+                     whether it takes effect is not known yet."
                 ),
             ),
             // Not KMSInternalException, which tells a client to repeat the call at the same place.
@@ -194,7 +199,8 @@ impl From<&Error> for ApiError {
             // The reason is for the operator's log.
             Error::Internal(_) => Self::server(
                 "KMSInternalException",
-                "The request was rejected because an internal exception occurred. The request can be retried.",
+                "The request was rejected because an internal exception occurred. The request can \
+                 be retried.",
             ),
         }
     }
@@ -253,8 +259,9 @@ pub(super) fn denial(caller: &str, action: &str, resource: Option<&str>, reason:
         Denial::Unexplained => format!("{start}{on}"),
         // Never names the key: a foreign key that is absent and one that is closed read the same.
         Denial::NotVisible => format!(
-            "{start} on this resource because the resource does not exist in this Region, no resource-based policies \
-             allow access, or a resource-based policy explicitly denies access"
+            "{start} on this resource because the resource does not exist in this Region, no \
+             resource-based policies allow access, or a resource-based policy explicitly denies \
+             access"
         ),
     }
 }
@@ -272,9 +279,9 @@ fn malformed(fault: &MalformedPolicy) -> String {
                 "encryption context"
             };
             format!(
-                "OverlyPermissiveCondition: Using the ForAllValues set operator with a single-valued condition key \
-                 matches requests without the specified {what} or with an unspecified {what}. To fix, remove \
-                 ForAllValues."
+                "OverlyPermissiveCondition: Using the ForAllValues set operator with a \
+                 single-valued condition key matches requests without the specified {what} or with \
+                 an unspecified {what}. To fix, remove ForAllValues."
             )
         }
         MalformedPolicy::TooLong { .. }
@@ -326,17 +333,20 @@ fn quota_text(quota: &Quota) -> String {
     match quota {
         Quota::Keys { used, limit } => {
             format!(
-                "Key quota for this account in this region is {limit} but the current usage is {used}."
+                "Key quota for this account in this region is {limit} but the current usage is \
+                 {used}."
             )
         }
         Quota::Aliases { used, limit } => {
             format!(
-                "Aliases per key quota for this account in this region is {limit}, current usage is {used}."
+                "Aliases per key quota for this account in this region is {limit}, current usage \
+                 is {used}."
             )
         }
         Quota::Grants { used, limit } => {
             format!(
-                "Grants per key quota for this account in this region is {limit}, current usage is {used}."
+                "Grants per key quota for this account in this region is {limit}, current usage is \
+                 {used}."
             )
         }
         Quota::Policy {
@@ -344,7 +354,8 @@ fn quota_text(quota: &Quota) -> String {
             most_bytes,
         } => {
             format!(
-                "The key policy has {length_bytes} bytes, which is more than the limit of {most_bytes} bytes."
+                "The key policy has {length_bytes} bytes, which is more than the limit of \
+                 {most_bytes} bytes."
             )
         }
         // CreateCustomKeyStore has no error for "not supported". A limit of 0 is as true, and
@@ -353,8 +364,8 @@ fn quota_text(quota: &Quota) -> String {
             "Custom key stores quota in this region is 0 until `meridian region upgrade`.".into()
         }
         Quota::OnDemandRotations { arn } => format!(
-            "The on-demand rotations limit has been reached for the given keyId. No more on-demand rotations can be \
-             performed for this key: {arn}"
+            "The on-demand rotations limit has been reached for the given keyId. No more on-demand \
+             rotations can be performed for this key: {arn}"
         ),
     }
 }

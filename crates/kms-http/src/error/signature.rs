@@ -20,7 +20,8 @@ impl From<&SignatureError> for ApiError {
                 "AWS query-string parameter '{name}' must occur at most once and be known."
             )),
             E::MissingQueryParameter { name } => incomplete(format!(
-                "AWS query-string parameters must include '{name}'. Re-examine the query-string parameters."
+                "AWS query-string parameters must include '{name}'. Re-examine the query-string \
+                 parameters."
             )),
             E::ExpiresRange => {
                 incomplete("X-Amz-Expires must be a whole number between 1 and 604800.")
@@ -41,10 +42,12 @@ impl From<&SignatureError> for ApiError {
                 "Credentials are given both in the Authorization header and in the query string.",
             ),
             E::Algorithm => incomplete(
-                "Unsupported AWS 'algorithm' in Authorization header: only AWS4-HMAC-SHA256 is supported.",
+                "Unsupported AWS 'algorithm' in Authorization header: only AWS4-HMAC-SHA256 is \
+                 supported.",
             ),
             E::Malformed { header_sha256 } => {
-                let reason = "Authorization header is not a list of key=value pairs (missing or unexpected key).";
+                let reason = "Authorization header is not a list of key=value pairs (missing or \
+                              unexpected key).";
                 incomplete(format!("{reason} {}", hashed(header_sha256)))
             }
             E::Incomplete {
@@ -61,13 +64,15 @@ impl From<&SignatureError> for ApiError {
                 ))
             }
             E::MissingDate => incomplete(
-                "Authorization header requires existence of either a 'X-Amz-Date' or a 'Date' header.",
+                "Authorization header requires existence of either a 'X-Amz-Date' or a 'Date' \
+                 header.",
             ),
             E::InvalidDate { value } => incomplete(format!(
                 "Date must be in ISO-8601 'basic format'. Got '{value}'."
             )),
             E::CredentialForm => incomplete(
-                "Credential must have exactly 5 slash-delimited elements, e.g. keyid/date/region/service/term.",
+                "Credential must have exactly 5 slash-delimited elements, e.g. \
+                 keyid/date/region/service/term.",
             ),
             E::SignedHeaderOrder => {
                 incomplete("'SignedHeaders' must be lower case, sorted and without repetition.")
@@ -87,8 +92,8 @@ impl From<&SignatureError> for ApiError {
             E::ScopeDate { scope, request } => {
                 let day: String = request.chars().take(8).collect();
                 invalid(format!(
-                    "Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP: \
-                     '{scope}' != '{day}', from '{request}'."
+                    "Date in Credential scope does not match YYYYMMDD from ISO-8601 version of \
+                     date from HTTP: '{scope}' != '{day}', from '{request}'."
                 ))
             }
             E::Expired { request, now } => {
@@ -126,13 +131,15 @@ impl From<&SignatureError> for ApiError {
                 status: 503,
                 code: "ServiceUnavailableException",
                 message: Some(
-                    "This Region has no key to check the signature with. Send IAM requests to the identity home."
+                    "This Region has no key to check the signature with. Send IAM requests to the \
+                     identity home."
                         .into(),
                 ),
             },
             E::Mismatch => invalid(
-                "The request signature we calculated does not match the signature you provided. Check your AWS Secret \
-                 Access Key and signing method. Consult the service documentation for details.",
+                "The request signature we calculated does not match the signature you provided. \
+                 Check your AWS Secret Access Key and signing method. Consult the service \
+                 documentation for details.",
             ),
         }
     }

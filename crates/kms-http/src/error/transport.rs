@@ -37,17 +37,23 @@ impl From<&TransportError> for ApiError {
             message: Some(message.into()),
         };
         match error {
-            TransportError::NoSuchResource => {
-                Self { status: 404, ..Self::silent("UnknownOperationException") }
-            }
+            TransportError::NoSuchResource => Self {
+                status: 404,
+                ..Self::silent("UnknownOperationException")
+            },
             // SDKs do not retry a 413, and read `__type` whatever the status is.
             TransportError::TooLarge { most_bytes } => {
-                let message = format!("The request body must not be longer than {most_bytes} bytes.");
+                let message = format!(
+                    "The request body must not be longer than {most_bytes} \
+                                       bytes."
+                );
                 of(413, "RequestEntityTooLargeException", message)
             }
-            TransportError::TooSlow => {
-                of(408, "RequestTimeoutException", "The request body did not arrive in time.".into())
-            }
+            TransportError::TooSlow => of(
+                408,
+                "RequestTimeoutException",
+                "The request body did not arrive in time.".into(),
+            ),
             TransportError::TransferEncoding => of(
                 400,
                 "SerializationException",
@@ -56,7 +62,8 @@ impl From<&TransportError> for ApiError {
             TransportError::Throttled => of(
                 400,
                 "ThrottlingException",
-                "You have exceeded the rate at which you may call KMS. Reduce the frequency of your calls."
+                "You have exceeded the rate at which you may call KMS. Reduce the frequency of \
+                 your calls."
                     .into(),
             ),
             // SDKs retry a 503, and other nodes still serve (failure case 28).

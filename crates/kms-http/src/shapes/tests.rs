@@ -57,35 +57,54 @@ fn full_body(operation: Operation) -> Value {
     };
     match operation {
         Operation::CreateKey => json!({
-            "Policy": "{}", "Description": "d", "KeyUsage": "SIGN_VERIFY", "CustomerMasterKeySpec": "RSA_2048",
+            "Policy": "{}",
+            "Description": "d",
+            "KeyUsage": "SIGN_VERIFY",
+            "CustomerMasterKeySpec": "RSA_2048",
             "KeySpec": "ML_DSA_44", "Origin": "EXTERNAL", "CustomKeyStoreId": "cks-1",
-            "BypassPolicyLockoutSafetyCheck": true, "Tags": tags, "MultiRegion": true, "XksKeyId": "x",
+            "BypassPolicyLockoutSafetyCheck": true,
+            "Tags": tags,
+            "MultiRegion": true,
+            "XksKeyId": "x",
         }),
         Operation::DescribeKey => json!({"KeyId": "alias/a", "GrantTokens": ["t"]}),
         Operation::ListKeys => page(json!({"ResourceOwners": ["SELF"]})),
         Operation::UpdateKeyDescription => json!({"KeyId": "k", "Description": ""}),
         Operation::ScheduleKeyDeletion => json!({"KeyId": "k", "PendingWindowInDays": 7}),
         Operation::Encrypt => json!({
-            "KeyId": "k", "Plaintext": "YQ==", "EncryptionContext": {"a": "b"}, "GrantTokens": ["t"],
+            "KeyId": "k",
+            "Plaintext": "YQ==",
+            "EncryptionContext": {"a": "b"},
+            "GrantTokens": ["t"],
             "EncryptionAlgorithm": "RSAES_OAEP_SHA_1", "DryRun": true,
         }),
         Operation::Decrypt => json!({
-            "CiphertextBlob": "YQ==", "EncryptionContext": {"a": "b"}, "GrantTokens": ["t"], "KeyId": "k",
+            "CiphertextBlob": "YQ==",
+            "EncryptionContext": {"a": "b"},
+            "GrantTokens": ["t"],
+            "KeyId": "k",
             "EncryptionAlgorithm": "SYMMETRIC_DEFAULT", "Recipient": recipient, "DryRun": true,
             "DryRunModifiers": ["IGNORE_CIPHERTEXT"],
         }),
         Operation::ReEncrypt => json!({
             "CiphertextBlob": "YQ==", "SourceEncryptionContext": {"a": "b"}, "SourceKeyId": "s",
             "DestinationKeyId": "d", "DestinationEncryptionContext": {"c": "d"},
-            "SourceEncryptionAlgorithm": "SYMMETRIC_DEFAULT", "DestinationEncryptionAlgorithm": "RSAES_OAEP_SHA_256",
+            "SourceEncryptionAlgorithm": "SYMMETRIC_DEFAULT",
+            "DestinationEncryptionAlgorithm": "RSAES_OAEP_SHA_256",
             "GrantTokens": ["t"], "DryRun": false, "DryRunModifiers": [],
         }),
         Operation::GenerateDataKey => json!({
-            "KeyId": "k", "EncryptionContext": {"a": "b"}, "NumberOfBytes": 64, "KeySpec": "AES_256",
+            "KeyId": "k",
+            "EncryptionContext": {"a": "b"},
+            "NumberOfBytes": 64,
+            "KeySpec": "AES_256",
             "GrantTokens": ["t"], "Recipient": recipient, "DryRun": false,
         }),
         Operation::GenerateDataKeyWithoutPlaintext => json!({
-            "KeyId": "k", "EncryptionContext": {"a": "b"}, "NumberOfBytes": 64, "KeySpec": "AES_128",
+            "KeyId": "k",
+            "EncryptionContext": {"a": "b"},
+            "NumberOfBytes": 64,
+            "KeySpec": "AES_128",
             "GrantTokens": ["t"], "DryRun": false,
         }),
         Operation::GenerateRandom => {
@@ -96,14 +115,21 @@ fn full_body(operation: Operation) -> Value {
         }
         Operation::CreateGrant => json!({
             "KeyId": "k", "GranteePrincipal": GRANTEE, "GranteeServicePrincipal": "a.b.c",
-            "RetiringPrincipal": GRANTEE, "RetiringServicePrincipal": "d.e.f", "Operations": ["Decrypt", "Sign"],
+            "RetiringPrincipal": GRANTEE,
+            "RetiringServicePrincipal": "d.e.f",
+            "Operations": ["Decrypt", "Sign"],
             "Constraints": {
-                "EncryptionContextSubset": {"a": "b"}, "EncryptionContextEquals": {"c": "d"}, "SourceArn": SOURCE,
+                "EncryptionContextSubset": {
+                    "a": "b",
+                }, "EncryptionContextEquals": {"c": "d"}, "SourceArn": SOURCE,
             },
             "GrantTokens": ["t"], "Name": "n", "DryRun": true,
         }),
         Operation::ListGrants => page(json!({
-            "KeyId": "k", "GrantId": "g", "GranteePrincipal": GRANTEE, "GranteeServicePrincipal": "a.b.c",
+            "KeyId": "k",
+            "GrantId": "g",
+            "GranteePrincipal": GRANTEE,
+            "GranteeServicePrincipal": "a.b.c",
         })),
         Operation::ListRetirableGrants => {
             page(json!({"RetiringPrincipal": GRANTEE, "RetiringServicePrincipal": "d.e.f"}))
@@ -120,14 +146,22 @@ fn full_body(operation: Operation) -> Value {
         Operation::UntagResource => json!({"KeyId": "k", "TagKeys": ["team"]}),
         Operation::GetKeyPolicy => json!({"KeyId": "k", "PolicyName": "default"}),
         Operation::PutKeyPolicy => {
-            json!({"KeyId": "k", "PolicyName": "default", "Policy": "{}", "BypassPolicyLockoutSafetyCheck": true})
+            json!({
+                "KeyId": "k",
+                "PolicyName": "default",
+                "Policy": "{}",
+                "BypassPolicyLockoutSafetyCheck": true,
+            })
         }
         Operation::EnableKeyRotation => json!({"KeyId": "k", "RotationPeriodInDays": 90}),
         Operation::ListKeyRotations => {
             page(json!({"KeyId": "k", "IncludeKeyMaterial": "ALL_KEY_MATERIAL"}))
         }
         Operation::ReplicateKey => json!({
-            "KeyId": "k", "ReplicaRegion": "eu-west-1", "Policy": "{}", "BypassPolicyLockoutSafetyCheck": true,
+            "KeyId": "k",
+            "ReplicaRegion": "eu-west-1",
+            "Policy": "{}",
+            "BypassPolicyLockoutSafetyCheck": true,
             "Description": "d", "Tags": tags,
         }),
         Operation::DescribeCustomKeyStores => {
@@ -135,8 +169,11 @@ fn full_body(operation: Operation) -> Value {
         }
         Operation::CreateCustomKeyStore => json!({
             "CustomKeyStoreName": "n", "CloudHsmClusterId": "cluster-2a23b4cdefg",
-            "TrustAnchorCertificate": "c", "KeyStorePassword": "password", "CustomKeyStoreType": "AWS_CLOUDHSM",
-            "XksProxyUriEndpoint": "https://xks.example.com", "XksProxyUriPath": "/example/kms/xks/v1",
+            "TrustAnchorCertificate": "c",
+            "KeyStorePassword": "password",
+            "CustomKeyStoreType": "AWS_CLOUDHSM",
+            "XksProxyUriEndpoint": "https://xks.example.com",
+            "XksProxyUriPath": "/example/kms/xks/v1",
             "XksProxyVpcEndpointServiceName": "com.amazonaws.vpce.us-east-1.vpce-svc-0a1b2c",
             "XksProxyVpcEndpointServiceOwner": "123456789012",
             "XksProxyAuthenticationCredential": {
@@ -145,7 +182,9 @@ fn full_body(operation: Operation) -> Value {
             "XksProxyConnectivity": "PUBLIC_ENDPOINT",
         }),
         Operation::UpdateCustomKeyStore => json!({
-            "CustomKeyStoreId": "cks-1", "NewCustomKeyStoreName": "n", "KeyStorePassword": "password",
+            "CustomKeyStoreId": "cks-1",
+            "NewCustomKeyStoreName": "n",
+            "KeyStorePassword": "password",
             "XksProxyConnectivity": "VPC_ENDPOINT_SERVICE",
         }),
         Operation::ConnectCustomKeyStore
@@ -154,10 +193,17 @@ fn full_body(operation: Operation) -> Value {
             json!({"CustomKeyStoreId": "cks-1"})
         }
         Operation::GetParametersForImport => {
-            json!({"KeyId": "k", "WrappingAlgorithm": "RSAES_OAEP_SHA_256", "WrappingKeySpec": "RSA_4096"})
+            json!({
+                "KeyId": "k",
+                "WrappingAlgorithm": "RSAES_OAEP_SHA_256",
+                "WrappingKeySpec": "RSA_4096",
+            })
         }
         Operation::ImportKeyMaterial => json!({
-            "KeyId": "k", "ImportToken": "YQ==", "EncryptedKeyMaterial": "Yg==", "ValidTo": 1_770_106_449.5,
+            "KeyId": "k",
+            "ImportToken": "YQ==",
+            "EncryptedKeyMaterial": "Yg==",
+            "ValidTo": 1_770_106_449.5,
             "ExpirationModel": "KEY_MATERIAL_EXPIRES", "ImportType": "EXISTING_KEY_MATERIAL",
             "KeyMaterialDescription": "a b", "KeyMaterialId": "ab".repeat(32),
         }),

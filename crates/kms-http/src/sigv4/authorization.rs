@@ -255,7 +255,8 @@ mod tests {
     fn refuses_other_forms() {
         let with = |credential: &str, headers: &str, extra: &str| {
             let text = format!(
-                "AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={headers}, Signature={SIGNATURE}{extra}"
+                "AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={headers}, \
+                 Signature={SIGNATURE}{extra}"
             );
             Authorization::parse(&text).map(|_| ()).unwrap_err()
         };

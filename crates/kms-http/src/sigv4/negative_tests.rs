@@ -479,7 +479,8 @@ fn time_rows() -> Vec<Row> {
         set(signed(), "date", "Tue, 03 Feb 2026 08:14:09 GMT"),
     ));
     let full = format!(
-        "AWS4-HMAC-SHA256 Credential={GOOD_SCOPE}, SignedHeaders=content-type;host;x-amz-target, Signature={}",
+        "AWS4-HMAC-SHA256 Credential={GOOD_SCOPE}, SignedHeaders=content-type;host;x-amz-target, \
+         Signature={}",
         "0".repeat(64)
     );
     rows.push((

@@ -142,7 +142,8 @@ pub(crate) fn authorization(
     let signature = hex::encode(request_key(secret, &scope).sign(&text));
     let signed_headers = names.join(";");
     format!(
-        "{ALGORITHM} Credential={access_key_id}/{scope}, SignedHeaders={signed_headers}, Signature={signature}"
+        "{ALGORITHM} Credential={access_key_id}/{scope}, SignedHeaders={signed_headers}, \
+         Signature={signature}"
     )
 }
 

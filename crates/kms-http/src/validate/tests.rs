@@ -19,8 +19,9 @@ fn all_violations_are_collected_in_one_text() {
     });
     assert_eq!(
         text,
-        "2 validation errors detected: Value null at 'keyId' failed to satisfy constraint: Member must not be null; \
-         Value '0' at 'numberOfBytes' failed to satisfy constraint: Member must have value greater than or equal to 1"
+        "2 validation errors detected: Value null at 'keyId' failed to satisfy constraint: Member \
+         must not be null; Value '0' at 'numberOfBytes' failed to satisfy constraint: Member must \
+         have value greater than or equal to 1"
     );
 }
 
@@ -62,7 +63,10 @@ fn enumerations_and_patterns_name_what_they_allow() {
             .unwrap();
         m.text("PolicyName", &Text::POLICY_NAME).unwrap();
     });
-    assert!(text.contains("Value 'X' at 'keySpec' failed to satisfy constraint: Member must satisfy enum value set: [RSA_2048, SM2]"));
+    assert!(text.contains(
+        "Value 'X' at 'keySpec' failed to satisfy constraint: Member must \
+                           satisfy enum value set: [RSA_2048, SM2]"
+    ));
     assert!(text.contains(r"Value 'a b' at 'policyName' failed to satisfy constraint: Member must satisfy regular expression pattern: [\w]+"));
 }
 
@@ -73,14 +77,21 @@ fn a_list_names_what_its_elements_may_be() {
         m.choices("Specs", Length::ANY, &[KeySpec::Rsa2048, KeySpec::Sm2])
             .unwrap();
     });
-    let said = "Value '[RSA_2048, X]' at 'specs' failed to satisfy constraint: Member must satisfy constraint: \
-                [Member must satisfy enum value set: [RSA_2048, SM2]]";
+    let said = "Value '[RSA_2048, X]' at 'specs' failed to satisfy constraint: Member must satisfy \
+                constraint: [Member must satisfy enum value set: [RSA_2048, SM2]]";
     assert!(text.contains(said), "{text}");
 }
 
 #[test]
 fn wrong_types_end_the_reading() {
-    let body = json!({"KeyId": 1, "DryRun": "true", "Limit": 1.5, "Plaintext": "%%", "Tags": {}, "Big": 5_000_000_000_i64});
+    let body = json!({
+        "KeyId": 1,
+        "DryRun": "true",
+        "Limit": 1.5,
+        "Plaintext": "%%",
+        "Tags": {},
+        "Big": 5_000_000_000_i64,
+    });
     let mut m = Members::new(body.as_object().unwrap());
     let error = m.text("KeyId", &Text::KEY_ID).unwrap_err();
     assert_eq!(
@@ -96,7 +107,13 @@ fn wrong_types_end_the_reading() {
 
 #[test]
 fn parameters_hold_what_may_be_shown() {
-    let body = json!({"KeyId": "k", "Plaintext": "YQ==", "GrantTokens": ["t"], "Description": null, "Other": 1});
+    let body = json!({
+        "KeyId": "k",
+        "Plaintext": "YQ==",
+        "GrantTokens": ["t"],
+        "Description": null,
+        "Other": 1,
+    });
     let mut m = Members::new(body.as_object().unwrap());
     m.text("KeyId", &Text::KEY_ID).unwrap();
     m.blob("Plaintext", Length::ANY).unwrap();
@@ -150,7 +167,9 @@ fn only_one_plain_object_is_a_body() {
 proptest::proptest! {
     /// H1: no body panics.
     #[test]
-    fn arbitrary_bodies_never_panic(body in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..300)) {
+    fn arbitrary_bodies_never_panic(
+        body in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..300),
+    ) {
         let _ = parse_object(&body);
     }
 }

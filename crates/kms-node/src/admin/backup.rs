@@ -75,8 +75,9 @@ impl Admin {
                 return Ok(key);
             }
             Err(AdminError::Refused(format!(
-                "the nodes of `{}` do not know recipient {id}: put `backup_recipients = [\"{id}\"]` at the \
-                 beginning of each node's configuration, and restart one node after the other",
+                "the nodes of `{}` do not know recipient {id}: put `backup_recipients = \
+                 [\"{id}\"]` at the beginning of each node's configuration, and restart one node \
+                 after the other",
                 self.config.region
             )))
         });

@@ -61,8 +61,9 @@ pub(super) fn alarm(state: &State) -> Option<String> {
     is_held(state).then(|| {
         let hours = state.held_back_ms() / 3_600_000;
         format!(
-            "the clocks of this Region jumped {hours} hours ahead of Region time, and neither other Regions nor an \
-             operator have confirmed it: no deletion, rotation or expiry falls due by them. See `meridian region clock`"
+            "the clocks of this Region jumped {hours} hours ahead of Region time, and neither \
+             other Regions nor an operator have confirmed it: no deletion, rotation or expiry \
+             falls due by them. See `meridian region clock`"
         )
     })
 }

@@ -68,7 +68,8 @@ impl Admin {
         let left = self.group.voters_without(node).await.map_err(changed)?;
         let loss = (!left.can_agree()).then(|| {
             format!(
-                "without node {node} `{}` stops: of the {} nodes that would vote {}, and {} have to",
+                "without node {node} `{}` stops: of the {} nodes that would vote {}, and {} have \
+                 to",
                 self.config.region,
                 left.count(),
                 answering(&left.live),
@@ -158,7 +159,8 @@ impl Admin {
     pub(super) fn cost_of_rekey(&self, request: &pb::RegionRekeyRequest) -> Cost {
         let region = &request.region;
         let loss = format!(
-            "sessions that `{region}` has made end at once, everywhere: whoever uses one has to get another"
+            "sessions that `{region}` has made end at once, everywhere: whoever uses one has to \
+             get another"
         );
         Cost::new(region, Some(loss))
     }

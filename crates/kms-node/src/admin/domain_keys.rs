@@ -27,8 +27,8 @@ impl Admin {
         let wrapped = state.root_keys().into_iter().map(|recipient| {
             let root = keyring.root_key(recipient).ok_or_else(|| {
                 AdminError::Refused(format!(
-                    "the Region also opens with root key {recipient}, which this node does not have: end \
-                     that first with `meridian root-key retire`"
+                    "the Region also opens with root key {recipient}, which this node does not \
+                     have: end that first with `meridian root-key retire`"
                 ))
             })?;
             Ok(root.wrap_domain_key(&next, &mut OsEntropy))
@@ -37,8 +37,8 @@ impl Admin {
         self.change(Command::AddDomainKey { wrapped }).await?;
         let waiting = earlier_materials(&self.group.applied().state);
         done(format!(
-            "domain key {version} is in use; {waiting} materials are moved under it: `meridian region \
-             status` shows how far that is"
+            "domain key {version} is in use; {waiting} materials are moved under it: `meridian \
+             region status` shows how far that is"
         ))
     }
 
@@ -56,7 +56,8 @@ impl Admin {
         }
         if !enrolled.contains(&keep) {
             return Err(AdminError::Unavailable(format!(
-                "`{}` does not open with root key {keep} yet: put the file that has it on its nodes",
+                "`{}` does not open with root key {keep} yet: put the file that has it on its \
+                 nodes",
                 self.config.region
             )));
         }
@@ -71,7 +72,8 @@ impl Admin {
         let without: Vec<String> = without.map(|member| member.node.to_string()).collect();
         if !without.is_empty() {
             return Err(AdminError::Unavailable(format!(
-                "root key {keep} is not the newest in the files of these nodes, as far as they have said: {}",
+                "root key {keep} is not the newest in the files of these nodes, as far as they \
+                 have said: {}",
                 without.join(", ")
             )));
         }

@@ -57,7 +57,8 @@ impl Admin {
             true => format!("`{region}` is let in: start its nodes with the invitation"),
             false => {
                 format!(
-                    "{result}; `{region}` is let in once it answers: start its nodes with the invitation"
+                    "{result}; `{region}` is let in once it answers: start its nodes with the \
+                     invitation"
                 )
             }
         };
@@ -82,8 +83,9 @@ impl Admin {
             None => "was not heard by this node's Region since it has its present leader".into(),
         };
         Err(AdminError::Invalid(format!(
-            "`{name}` {heard}. If it lives, what runs there is shut out for good, and what only it has comes \
-             back from a backup or its disks alone. Confirm by typing its name: --confirm {name}"
+            "`{name}` {heard}. If it lives, what runs there is shut out for good, and what only it \
+             has comes back from a backup or its disks alone. Confirm by typing its name: \
+             --confirm {name}"
         )))
     }
 
@@ -145,7 +147,8 @@ impl Admin {
         let state = self.group.applied().state.clone();
         match result {
             DirectoryResult::Changed { generation } => done(format!(
-                "`{region}` is removed, directory {generation} is in force; primaries drop it from their keys. {}",
+                "`{region}` is removed, directory {generation} is in force; primaries drop it from \
+                 their keys. {}",
                 majority_left(&state)
             )),
             DirectoryResult::Unconfirmed { .. } => Err(AdminError::Unavailable(format!(
@@ -163,7 +166,8 @@ impl Admin {
     ) -> Reply<pb::ChangeReply> {
         match self.change_directory(request).await?.1 {
             DirectoryResult::Changed { generation } => done(format!(
-                "no change of the voting Regions is under way any more: directory {generation} has those of the one before"
+                "no change of the voting Regions is under way any more: directory {generation} has \
+                 those of the one before"
             )),
             DirectoryResult::OtherFirst { generation } => Err(AdminError::Refused(format!(
                 "too late: the change was agreed on, and directory {generation} is in force"
@@ -180,7 +184,8 @@ impl Admin {
         let region = &request.region;
         match self.change_directory(request).await?.1 {
             DirectoryResult::Changed { generation } => done(format!(
-                "`{region}` signs with another key, directory {generation}: the earlier one speaks for nobody"
+                "`{region}` signs with another key, directory {generation}: the earlier one speaks \
+                 for nobody"
             )),
             result => Err(self.refused(&result, &self.group.applied().state)),
         }
@@ -219,7 +224,8 @@ impl Admin {
         };
         match request.isolated {
             true => done(format!(
-                "no messages are exchanged with {with} until `meridian region return`; cryptography goes on{}",
+                "no messages are exchanged with {with} until `meridian region return`; \
+                 cryptography goes on{}",
                 if own {
                     ""
                 } else {
@@ -497,14 +503,15 @@ fn advice(state: &State, missing: &[Region], alive: &[Region], command: &str) ->
     let silent: Vec<String> = silent.map(Region::to_string).collect();
     let silent = silent.join(", ");
     let mut advice = format!(
-        "{needed} of the {voters} voting Regions must answer; it becomes possible when one of those that are silent is \
-         reachable again"
+        "{needed} of the {voters} voting Regions must answer; it becomes possible when one of \
+         those that are silent is reachable again"
     );
     // Failure case 16: each of the two needs the other's vote.
     if voters == 2 && !has_witness {
         advice.push_str(
-            ". Two Regions without a witness cannot tell a lost Region from a cut link: a witness, let in while both \
-             live (`meridian region prepare NAME --witness`, then `region invite`), makes the next loss safe",
+            ". Two Regions without a witness cannot tell a lost Region from a cut link: a witness, \
+             let in while both live (`meridian region prepare NAME --witness`, then `region \
+             invite`), makes the next loss safe",
         );
     }
     format!(

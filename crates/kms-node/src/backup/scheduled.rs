@@ -224,7 +224,11 @@ impl ScheduledBackups {
     fn failed(&self, error: &NoBackup) {
         let why = causes(error);
         if self.plan.watch.failed(&why) {
-            tracing::warn!(place = self.plan.watch.place(), %why, "no backup was made; it is tried again");
+            tracing::warn!(
+                place = self.plan.watch.place(),
+                %why,
+                "no backup was made; it is tried again"
+            );
         }
     }
 
@@ -261,7 +265,12 @@ impl ScheduledBackups {
         for name in names {
             if let Err(error) = self.plan.archive.remove(&name.to_string()).await {
                 let why = causes(&error);
-                tracing::warn!(%name, place = self.plan.watch.place(), %why, "cannot remove an outdated backup");
+                tracing::warn!(
+                    %name,
+                    place = self.plan.watch.place(),
+                    %why,
+                    "cannot remove an outdated backup"
+                );
             }
         }
     }

@@ -43,7 +43,8 @@ pub enum ConfigError {
     PolicyQuota(usize),
     /// A rate of no class.
     #[error(
-        "[request_rates] per_second: `{0}` is no request class with a rate of its own, or its rate is no number from 0 on"
+        "[request_rates] per_second: `{0}` is no request class with a rate of its own, or its rate \
+         is no number from 0 on"
     )]
     RequestRate(String),
     /// A service name that cannot be part of an alias.
@@ -60,7 +61,8 @@ pub enum ConfigError {
     AuditFile(u64),
     /// Backups that nobody could open.
     #[error(
-        "[backup] needs recipients: `meridian backup key backup.key` makes one, name its `backup.key.pub`"
+        "[backup] needs recipients: `meridian backup key backup.key` makes one, name its \
+         `backup.key.pub`"
     )]
     BackupRecipient,
     /// Whole backups would never, or always, be made.

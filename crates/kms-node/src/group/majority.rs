@@ -61,9 +61,9 @@ impl Group {
         tracing::error!(
             node = self.core.node,
             "no majority of the Region's {} nodes is heard, and nothing is served. Looked for: {}. \
-             If they run, check these addresses and what lies between. If most of them are lost, or all \
-             have other addresses now, `meridian restore --from-disk` goes on with this one: \
-             docs/operations/backup.md",
+             If they run, check these addresses and what lies between. If most of them are lost, \
+             or all have other addresses now, `meridian restore --from-disk` goes on with this \
+             one: docs/operations/backup.md",
             members.len(),
             others.join(", ")
         );

@@ -162,7 +162,11 @@ pub(super) fn seal(
         match seal_envelope(&receiver, &binding, &material, entropy) {
             Ok(envelope) => materials.push(SealedMaterial { want, envelope }),
             Err(error) => {
-                tracing::error!(key = %want.key, %error, "material cannot be sealed for another Region")
+                tracing::error!(
+                    key = %want.key,
+                    %error,
+                    "material cannot be sealed for another Region"
+                )
             }
         }
     }

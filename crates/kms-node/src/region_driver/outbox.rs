@@ -112,11 +112,20 @@ impl Outbox {
         };
         // Repeating it would not help: no peer reads a message of this size.
         if bytes.len() > MAX_REGION_MESSAGE_BYTES {
-            tracing::error!(%to, message = message.name(), size_bytes = bytes.len(), "message too large for the link");
+            tracing::error!(
+                %to,
+                message = message.name(),
+                size_bytes = bytes.len(),
+                "message too large for the link"
+            );
             return;
         }
         if self.queue(to).try_send(bytes).is_err() {
-            tracing::debug!(%to, message = message.name(), "the queue to the Region is full, message dropped");
+            tracing::debug!(
+                %to,
+                message = message.name(),
+                "the queue to the Region is full, message dropped"
+            );
         }
     }
 

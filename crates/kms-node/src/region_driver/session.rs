@@ -505,7 +505,10 @@ impl Session {
         self.tasks.spawn(async move {
             // Found out again with the next message if it is lost.
             if own.propose(proposal).await == Some(Outcome::Applied) {
-                tracing::error!(%peer, "a peer remembers what this Region does not: it went back to an earlier state");
+                tracing::error!(
+                    %peer,
+                    "a peer remembers what this Region does not: it went back to an earlier state"
+                );
             }
             noting.store(false, Ordering::Relaxed);
             None

@@ -86,9 +86,9 @@ fn detailed(
             match state.key(&event.key) {
                 Some(key) => record
                     .request_parameters(replica_parameters(key))
-                    .response_elements(
-                        json!({ "keyMetadata": kms_ops::key_metadata_elements(state, key, region) }),
-                    ),
+                    .response_elements(json!({
+                        "keyMetadata": kms_ops::key_metadata_elements(state, key, region),
+                    })),
                 // The replica is gone already: the record says what the event knows by itself.
                 None => record,
             }
@@ -224,7 +224,9 @@ mod tests {
         assert_eq!(
             shown["serviceEventDetails"],
             json!({
-                "rotationType": "ON_DEMAND", "keyOrigin": "AWS_KMS", "keyId": "mrk-07070707070707070707070707070707",
+                "rotationType": "ON_DEMAND",
+                "keyOrigin": "AWS_KMS",
+                "keyId": "mrk-07070707070707070707070707070707",
                 "previousKeyMaterialId": old.to_string(), "currentKeyMaterialId": new.to_string(),
             })
         );

@@ -36,8 +36,8 @@ pub(crate) fn random_length(length: u32) -> Result<usize, Error> {
     match usize::try_from(length) {
         Ok(bytes) if (1..=limits::MAX_RANDOM_BYTES).contains(&length) => Ok(bytes),
         _ => Err(Error::Validation(format!(
-            "1 validation error detected: Value '{length}' at 'numberOfBytes' failed to satisfy constraint: \
-             Member must have value between 1 and {}",
+            "1 validation error detected: Value '{length}' at 'numberOfBytes' failed to satisfy \
+             constraint: Member must have value between 1 and {}",
             limits::MAX_RANDOM_BYTES
         ))),
     }

@@ -40,7 +40,8 @@ pub(crate) fn seal<P>(
     let most = algorithm.max_plaintext_bytes(spec).unwrap_or_default();
     if plaintext.len() > most {
         return Err(Error::Validation(format!(
-            "Algorithm {algorithm} and key spec {spec} cannot encrypt data larger than {most} bytes."
+            "Algorithm {algorithm} and key spec {spec} cannot encrypt data larger than {most} \
+             bytes."
         )));
     }
     let public_key = material::public_key(key)?;

@@ -27,7 +27,8 @@ pub(crate) fn attested(
     };
     let root = env.settings.attestation_root.as_deref().ok_or_else(|| {
         let text =
-            "Recipient is not supported: this service has no root certificate of attestation documents.";
+            "Recipient is not supported: this service has no root certificate of attestation \
+             documents.";
         Error::Unsupported(text.into())
     })?;
     let (Some(_), Some(document)) = (

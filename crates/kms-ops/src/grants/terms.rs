@@ -50,8 +50,8 @@ fn principals(
                 .as_ref()
                 .and_then(|c| c.source_arn.as_ref());
             if source_arn.is_none() || retiring.is_none() {
-                let text = "GranteeServicePrincipal requires a SourceArn constraint, and RetiringPrincipal or \
-                            RetiringServicePrincipal.";
+                let text = "GranteeServicePrincipal requires a SourceArn constraint, and \
+                            RetiringPrincipal or RetiringServicePrincipal.";
                 return Err(Error::Validation(text.into()));
             }
             principal::service(name)?
@@ -107,7 +107,8 @@ fn bounded(pairs: &EncryptionContext) -> Result<EncryptionContext, Error> {
     match pairs.pairs().len() <= most_pairs && chars <= most_chars {
         true => Ok(pairs.clone()),
         false => Err(Error::Validation(format!(
-            "An encryption context constraint has at most {most_pairs} pairs and {most_chars} characters."
+            "An encryption context constraint has at most {most_pairs} pairs and {most_chars} \
+             characters."
         ))),
     }
 }

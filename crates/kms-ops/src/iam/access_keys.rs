@@ -159,8 +159,8 @@ pub(super) fn update(context: &IamContext<'_>) -> Result<Decided, IamError> {
         Some("Inactive") => AccessKeyStatus::Inactive,
         _ => {
             return Err(IamError::Validation(
-                "1 validation error detected: Value at 'status' failed to satisfy constraint: Member must satisfy enum \
-                 value set: [Active, Inactive, Expired]"
+                "1 validation error detected: Value at 'status' failed to satisfy constraint: \
+                 Member must satisfy enum value set: [Active, Inactive, Expired]"
                     .into(),
             ));
         }

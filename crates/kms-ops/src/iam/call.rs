@@ -149,7 +149,8 @@ fn require_own_session(credential: &CredentialRef, region: &Region) -> Result<()
     match session.vouchers.keys().find(|voucher| *voucher != region) {
         None => Ok(()),
         Some(other) => Err(IamError::Forbidden(format!(
-            "IAM takes sessions that were made in Region {region}, and this one rests on {other}. Call STS in {region}."
+            "IAM takes sessions that were made in Region {region}, and this one rests on {other}. \
+             Call STS in {region}."
         ))),
     }
 }

@@ -71,7 +71,10 @@ pub enum IamError {
     #[error("sessions of a user or root do not call IAM without a second factor")]
     SessionWithoutFactor,
     /// ServiceUnavailable, 503: identity records are changed in another Region.
-    #[error("identity records are changed in {}", .home.as_ref().map_or("no Region at present", |home| home.as_str()))]
+    #[error(
+        "identity records are changed in {}",
+        .home.as_ref().map_or("no Region at present", |home| home.as_str())
+    )]
     NotHome {
         /// The home, when there is one.
         home: Option<Region>,

@@ -214,8 +214,8 @@ pub(super) fn delete(context: &IamContext<'_>) -> Result<Decided, IamError> {
     }
     if policy.versions.len() > 1 {
         return Err(IamError::DeleteConflict(
-            "This policy has more than one version. Before you delete a policy, you must delete the policy's versions. \
-             The default version is deleted with the policy."
+            "This policy has more than one version. Before you delete a policy, you must delete \
+             the policy's versions. The default version is deleted with the policy."
                 .into(),
         ));
     }

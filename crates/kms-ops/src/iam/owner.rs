@@ -237,7 +237,8 @@ pub(super) fn all(view: &State, account: kms_types::AccountId) -> impl Iterator<
 pub(super) fn check_modifiable(path: &str, name: &str) -> Result<(), IamError> {
     match path.starts_with(SERVICE_LINKED_PATH) {
         true => Err(IamError::UnmodifiableEntity(format!(
-            "Cannot perform the operation on the protected role '{name}' - this role is only modifiable by AWS"
+            "Cannot perform the operation on the protected role '{name}' - this role is only \
+             modifiable by AWS"
         ))),
         false => Ok(()),
     }

@@ -155,8 +155,8 @@ impl Params {
         match inner && framed && !path.contains("//") {
             true => Ok(Some(path)),
             false => Err(IamError::Validation(format!(
-                "The specified value for {} is invalid. It must begin and end with / and contain only alphanumeric \
-                 characters and/or / characters.",
+                "The specified value for {} is invalid. It must begin and end with / and contain \
+                 only alphanumeric characters and/or / characters.",
                 lower_camel(name)
             ))),
         }

@@ -81,8 +81,8 @@ pub(super) fn create(context: &IamContext<'_>) -> Result<Decided, IamError> {
     let becomes_default = context.params().flag("SetAsDefault")?;
     if policy.versions.len() >= MOST_VERSIONS {
         return Err(IamError::LimitExceeded(
-            "A managed policy can have up to 5 versions. Before you create a new version, you must delete an existing \
-             version."
+            "A managed policy can have up to 5 versions. Before you create a new version, you must \
+             delete an existing version."
                 .into(),
         ));
     }

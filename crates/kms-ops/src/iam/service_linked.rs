@@ -126,7 +126,8 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
     )?;
     if context.view.identity().role(account, &name).is_some() {
         return Err(IamError::InvalidInput(format!(
-            "Service role name {name} has been taken in this account, please try a different suffix."
+            "Service role name {name} has been taken in this account, please try a different \
+             suffix."
         )));
     }
     let description = params.optional("Description", &DESCRIPTION)?;

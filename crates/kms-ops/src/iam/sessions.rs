@@ -179,8 +179,8 @@ impl Chain {
             for key in &session.transitive_tags {
                 if tags.keys().any(|new| is_same_key(new, key)) {
                     return Err(IamError::InvalidInput(
-                        "One of the specified transitive tag keys can't be set because it conflicts with a transitive \
-                         tag key from the calling session."
+                        "One of the specified transitive tag keys can't be set because it \
+                         conflicts with a transitive tag key from the calling session."
                             .into(),
                     ));
                 }

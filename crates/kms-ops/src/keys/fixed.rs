@@ -61,8 +61,8 @@ fn id(context: &DecisionContext<'_>, text: &str, is_multi_region: bool) -> Resul
     // Other Regions would not believe that this one made the key; those of a twin do.
     if is_multi_region && context.settings.twin.is_none() && !is_made_by(&id, context.region) {
         return refused(format!(
-            "a multi-Region id says by its last 12 digits which Region made the key, and this one is none of \
-             {}. Take an id that CreateKey has given in this Region.",
+            "a multi-Region id says by its last 12 digits which Region made the key, and this one \
+             is none of {}. Take an id that CreateKey has given in this Region.",
             context.region
         ));
     }

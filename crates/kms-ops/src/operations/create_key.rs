@@ -221,7 +221,8 @@ fn check_usage(spec: KeySpec, requested: Option<KeyUsage>) -> Result<KeyUsage, E
         (Some(usage), _) => usage,
         (None, KeySpec::SymmetricDefault) => KeyUsage::EncryptDecrypt,
         (None, _) => {
-            let text = "You must specify a KeyUsage value for all KMS keys except for symmetric encryption keys.";
+            let text = "You must specify a KeyUsage value for all KMS keys except for symmetric \
+                        encryption keys.";
             return Err(Error::Validation(text.into()));
         }
     };

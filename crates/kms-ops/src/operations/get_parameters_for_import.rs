@@ -106,7 +106,8 @@ fn check_wrapping(spec: KeySpec, request: &Request) -> Result<(), Error> {
             "WrappingKeySpec {wrapping_key} is not supported."
         ))),
         () if direct && too_long => Err(Error::Unsupported(format!(
-            "Key material of KeySpec {spec} cannot be wrapped with {algorithm} under a {wrapping_key} wrapping key."
+            "Key material of KeySpec {spec} cannot be wrapped with {algorithm} under a \
+             {wrapping_key} wrapping key."
         ))),
         () => Ok(()),
     }

@@ -246,7 +246,8 @@ fn rsa_keys_encrypt_within_their_limits_and_without_a_context() {
             (most, None)
         );
         let text = format!(
-            "Algorithm {algorithm} and key spec RSA_2048 cannot encrypt data larger than {most} bytes."
+            "Algorithm {algorithm} and key spec RSA_2048 cannot encrypt data larger than {most} \
+             bytes."
         );
         assert_eq!(
             f.call(encrypting(most + 1)).unwrap_err(),

@@ -239,6 +239,7 @@ fn fifty_thousand_grants_on_one_key() {
         );
     }
     println!(
-        "{most} entries {filled:.2?}, clone {cloned:.2?}, a page {page:.2?}, destruction {destroyed:.2?}"
+        "{most} entries {filled:.2?}, clone {cloned:.2?}, a page {page:.2?}, destruction \
+         {destroyed:.2?}"
     );
 }

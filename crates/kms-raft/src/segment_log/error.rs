@@ -36,7 +36,10 @@ pub enum LogError {
         found: u64,
     },
     /// Written by a later version.
-    #[error("log file `{}` has format version {version}, which this build does not know", path.display())]
+    #[error(
+        "log file `{}` has format version {version}, which this build does not know",
+        path.display()
+    )]
     UnknownVersion {
         /// The file.
         path: PathBuf,

@@ -334,7 +334,11 @@ fn settle_tail(dir: &Path, replayed: &replay::Replayed, disk: &dyn Disk) -> Resu
     let mut file = disk.open(&path).map_err(LogError::io("open", &path))?;
     if replayed.valid_bytes < replayed.found_bytes {
         let cut_bytes = replayed.found_bytes - replayed.valid_bytes;
-        tracing::warn!(path = %path.display(), cut_bytes, "cut off a batch that was never acknowledged");
+        tracing::warn!(
+            path = %path.display(),
+            cut_bytes,
+            "cut off a batch that was never acknowledged"
+        );
         rules::cut_torn_tail(&mut *file, replayed.valid_bytes)
             .map_err(LogError::io("cut", &path))?;
     }

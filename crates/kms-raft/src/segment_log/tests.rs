@@ -490,7 +490,10 @@ proptest! {
     }
 
     #[test]
-    fn h1_no_bytes_break_the_scanner(bytes in prop::collection::vec(any::<u8>(), 0..2000), batch in 1u64..3) {
+    fn h1_no_bytes_break_the_scanner(
+        bytes in prop::collection::vec(any::<u8>(), 0..2000),
+        batch in 1u64..3,
+    ) {
         let path = Path::new("log");
         let _ = segment::Header::parse(path, &bytes);
         let mut framed = vec![0; SECTOR_BYTES];

@@ -82,7 +82,10 @@ fn replayed(commands: &[Command]) -> State {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
     #[test]
-    fn a3_snapshot_and_tail_equal_replay(mut commands in prop::collection::vec(command(), 1..60), cut in any::<prop::sample::Index>()) {
+    fn a3_snapshot_and_tail_equal_replay(
+        mut commands in prop::collection::vec(command(), 1..60),
+        cut in any::<prop::sample::Index>(),
+    ) {
         commands.insert(0, bootstrap());
         let cut = cut.index(commands.len() - 1) + 1;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -113,7 +113,8 @@ fn agreed_on(directory: &Directory, newest: &Newest) -> Result<(), Violation> {
         false => broken(
             "rule 12",
             format!(
-                "directory {generation} is in force, and {before} of {voters} voters before it agreed"
+                "directory {generation} is in force, and {before} of {voters} voters before it \
+                 agreed"
             ),
         ),
     }

@@ -187,7 +187,10 @@ proptest! {
     /// grants and over pairs made to be passed on.
     #[test]
     fn a_child_is_never_wider_than_its_parent(
-        (parent, child) in prop_oneof![(some_terms(), some_terms()).boxed(), some_terms().prop_flat_map(narrowed).boxed()],
+        (parent, child) in prop_oneof![
+            (some_terms(), some_terms()).boxed(),
+            some_terms().prop_flat_map(narrowed).boxed()
+        ],
         operation in prop::sample::select(GrantOperation::ALL),
         request in some_context(),
         source in prop::option::of(prop::sample::select(vec!["s", "t"])),
@@ -198,7 +201,10 @@ proptest! {
         for context in [Some(request), own].into_iter().flatten() {
             let context = ComparedContext::of(&context);
             let asked = GrantUse { operation, context: &context, source_arn: source };
-            prop_assert!(!passed_on || !child.allow(&asked) || parent.allow(&asked), "{parent:?}\n{child:?}\n{asked:?}");
+            prop_assert!(
+                !passed_on || !child.allow(&asked) || parent.allow(&asked),
+                "{parent:?}\n{child:?}\n{asked:?}"
+            );
         }
     }
 

@@ -71,7 +71,10 @@ async fn body(work: Work, key: &str, server: &mut Server) -> Result<Value, Error
         Work::Encrypt(bytes) => json!({ "KeyId": key, "Plaintext": blob(&vec![7; bytes]) }),
         Work::Decrypt(bytes) => json!({ "CiphertextBlob": sealed(server, key, bytes).await? }),
         Work::ReEncrypt => {
-            json!({ "CiphertextBlob": sealed(server, key, MESSAGE.len()).await?, "DestinationKeyId": key })
+            json!({
+                "CiphertextBlob": sealed(server, key, MESSAGE.len()).await?,
+                "DestinationKeyId": key,
+            })
         }
         Work::GenerateDataKey | Work::GenerateDataKeyWithoutPlaintext => {
             json!({ "KeyId": key, "KeySpec": "AES_256" })
@@ -131,7 +134,12 @@ async fn sealed(server: &Server, key: &str, bytes: usize) -> Result<String, Erro
 
 fn signing(key: &str, algorithm: SigningAlgorithm) -> Value {
     let message = blob(&MESSAGE);
-    json!({ "KeyId": key, "Message": message, "MessageType": "RAW", "SigningAlgorithm": algorithm.as_str() })
+    json!({
+        "KeyId": key,
+        "Message": message,
+        "MessageType": "RAW",
+        "SigningAlgorithm": algorithm.as_str(),
+    })
 }
 
 fn authenticating(key: &str, algorithm: MacAlgorithm) -> Value {

@@ -45,7 +45,8 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
             Some(answer) => (verdict(answer)),
             None => header.story { div {
                 h1 { "Why was it denied?" }
-                p { "Paste what the log of the application says. The answer is the statement that did it." }
+                p { "Paste what the log of the application says. The answer is the statement that \
+                     did it." }
             } },
         }
         @if let Some(trouble) = shown.trouble { p.trouble { (trouble) } }

@@ -129,7 +129,8 @@ fn whole(view: &View) -> Markup {
         .map(|region| region.name.as_str())
         .collect();
     html! {
-        p { "A Region, a node or a link is broken where it is drawn on the map. This is about all of them." }
+        p { "A Region, a node or a link is broken where it is drawn on the map. This is about all \
+             of them." }
         h2 { "Calls of applications" }
         ul.acts { li { form method="post" action="/" {
             input type="hidden" name="word" value="local fail-calls";

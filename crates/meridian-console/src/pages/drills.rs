@@ -34,7 +34,8 @@ pub(crate) fn page(
             Some(run) => (running(now, run)),
             None => header.story { div {
                 h1 { "Rehearse a failure" }
-                p { "A drill breaks this cluster under load, mends it, and checks every promise: that nothing acknowledged is lost, and that everything opens." }
+                p { "A drill breaks this cluster under load, mends it, and checks every promise: \
+                     that nothing acknowledged is lost, and that everything opens." }
             } },
         }
         @if let Some(run) = run.filter(|run| run.end.is_some()) { (ended(run)) }

@@ -152,7 +152,8 @@ fn regions(now: &Now, key: &Key) -> Markup {
                         button { "Replicate" }
                     }
                 }
-                @if !is_shared { p.hint { "It was made for one Region, and cannot be replicated." } }
+                @if !is_shared { p.hint { "It was made for one Region, and cannot be \
+                                           replicated." } }
             }
         }
     }

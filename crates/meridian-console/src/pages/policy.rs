@@ -31,7 +31,8 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
     let main = html! {
         header.story { div {
             h1 { "Who may use " a href={ "/keys/" (key.id) "?in=" (region) } { (key.name()) } " in " (region) }
-            p { "Change the policy, and see beside it what that does. Nothing is changed before you put it." }
+            p { "Change the policy, and see beside it what that does. Nothing is changed before \
+                 you put it." }
         } }
         section.columns #policy {
             form.card.form method="post" action=(own) data-try="#effects" {

@@ -207,7 +207,9 @@ mod tests {
     #[test]
     fn rotations_by_schedule_are_not_counted() {
         let rotation = |kind| json!({ "RotationType": kind });
-        let answer = json!({ "Rotations": [rotation("ON_DEMAND"), rotation("AUTOMATIC"), rotation("ON_DEMAND")] });
+        let answer = json!({
+            "Rotations": [rotation("ON_DEMAND"), rotation("AUTOMATIC"), rotation("ON_DEMAND")],
+        });
         assert_eq!((on_demand(&answer), on_demand(&json!({}))), (2, 0));
     }
 
@@ -220,7 +222,9 @@ mod tests {
 
     #[test]
     fn tag_is_found_among_others() {
-        let tags = json!({ "Tags": [{ "TagKey": "a", "TagValue": "b" }, { "TagKey": "drill", "TagValue": "3" }] });
+        let tags = json!({
+            "Tags": [{ "TagKey": "a", "TagValue": "b" }, { "TagKey": "drill", "TagValue": "3" }],
+        });
         assert_eq!(tag_value(&tags), "3");
     }
 }

@@ -126,7 +126,8 @@ fn draw(out: &mut String, report: &Report, series: &Series, scale: Scale, decade
         let at = bucket.from_ms + series.bucket_ms / 2;
         let _ = writeln!(
             out,
-            "<circle class=\"failed\" cx=\"{:.1}\" cy=\"{:.1}\" r=\"3\"><title>{} served by no Region</title></circle>",
+            "<circle class=\"failed\" cx=\"{:.1}\" cy=\"{:.1}\" r=\"3\"><title>{} served by no \
+             Region</title></circle>",
             scale.x(at),
             TOP + 4.0,
             bucket.failed

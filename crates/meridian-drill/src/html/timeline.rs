@@ -70,7 +70,8 @@ pub(super) fn section(out: &mut String, report: &Report) {
         let x = scale.x(moment.at_ms);
         let _ = writeln!(
             out,
-            "<line class=\"event\" x1=\"{x:.1}\" y1=\"{TOP}\" x2=\"{x:.1}\" y2=\"{bottom:.1}\"><title>{}</title></line>",
+            "<line class=\"event\" x1=\"{x:.1}\" y1=\"{TOP}\" x2=\"{x:.1}\" \
+             y2=\"{bottom:.1}\"><title>{}</title></line>",
             escaped(&format!(
                 "{:?}: {}, at {}",
                 moment.kind,
@@ -83,7 +84,8 @@ pub(super) fn section(out: &mut String, report: &Report) {
         let x = scale.x(checkpoint.at_ms);
         let _ = writeln!(
             out,
-            "<line class=\"mark\" x1=\"{x:.1}\" y1=\"{TOP}\" x2=\"{x:.1}\" y2=\"{bottom:.1}\"><title>{}</title></line>",
+            "<line class=\"mark\" x1=\"{x:.1}\" y1=\"{TOP}\" x2=\"{x:.1}\" \
+             y2=\"{bottom:.1}\"><title>{}</title></line>",
             escaped(&format!(
                 "everything checked {}, at {}",
                 checkpoint.name,
@@ -93,10 +95,12 @@ pub(super) fn section(out: &mut String, report: &Report) {
     }
     let _ = writeln!(
         out,
-        "</svg>\n</div>\n<p class=\"legend\"><span><i style=\"background:var(--step)\"></i>steps, by number</span>\
-         <span><i style=\"background:var(--fault)\"></i>faults</span>\
-         <span><i style=\"background:var(--gap)\"></i>nobody there is served, or no shared change acknowledged, after what the dashed lines mark</span>\
-         <span><i style=\"background:var(--mark)\"></i>every ciphertext and every change is checked</span></p>\n</section>"
+        "</svg>\n</div>\n<p class=\"legend\"><span><i style=\"background:var(--step)\"></i>steps, \
+         by number</span><span><i style=\"background:var(--fault)\"></i>faults</span><span><i \
+         style=\"background:var(--gap)\"></i>nobody there is served, or no shared change \
+         acknowledged, after what the dashed lines mark</span><span><i \
+         style=\"background:var(--mark)\"></i>every ciphertext and every change is \
+         checked</span></p>\n</section>"
     );
 }
 
@@ -233,7 +237,8 @@ fn draw(out: &mut String, scale: Scale, bar: &Bar, room: Room, y: f64) {
     let width = scale.width(bar.from_ms, bar.to_ms);
     let _ = writeln!(
         out,
-        "<rect class=\"{}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{BAR}\" rx=\"2\"><title>{}</title></rect>",
+        "<rect class=\"{}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{BAR}\" \
+         rx=\"2\"><title>{}</title></rect>",
         bar.class,
         escaped(&bar.title)
     );

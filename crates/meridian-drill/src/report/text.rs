@@ -146,7 +146,8 @@ impl Report {
         let _ = writeln!(text, "\nCounts");
         let _ = writeln!(
             text,
-            "  {} encrypts, {} cross-Region decrypts, {} served by another Region than the client's, {} retries",
+            "  {} encrypts, {} cross-Region decrypts, {} served by another Region than the \
+             client's, {} retries",
             counts.encrypts, counts.cross_region_decrypts, counts.failovers, counts.retries
         );
         let _ = writeln!(

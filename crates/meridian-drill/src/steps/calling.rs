@@ -122,7 +122,10 @@ impl Context<'_> {
                 let able = |sealed: &Arc<Sealed>| sealed.multi_region || sealed.region == *region;
                 let newest = self.observer.every_sealed().into_iter().rfind(able);
                 let newest = newest.ok_or(StepError::NoCiphertext)?;
-                let body = json!({ "CiphertextBlob": newest.ciphertext, "EncryptionContext": newest.context });
+                let body = json!({
+                    "CiphertextBlob": newest.ciphertext,
+                    "EncryptionContext": newest.context,
+                });
                 ("Decrypt", body)
             }
         })

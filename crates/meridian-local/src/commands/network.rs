@@ -194,7 +194,12 @@ pub(super) async fn list(args: &ListArgs) -> Result<(), Error> {
         .filter(|(_, node)| !node.faults().is_empty())
         .map(|(region, node)| {
             let name = format!("{}/{}", region.name, node.id);
-            json!({ "node": name, "process": node.process, "disk_full": node.disk_full, "skew_ms": node.skew_ms })
+            json!({
+                "node": name,
+                "process": node.process,
+                "disk_full": node.disk_full,
+                "skew_ms": node.skew_ms,
+            })
         })
         .collect();
     let text = if lines.is_empty() {

@@ -113,7 +113,8 @@ pub(super) async fn down(args: &DownArgs) -> Result<(), Error> {
         // Otherwise real work would fail, or end up under the keys of the next cluster.
         if !serving::hosts_lines(&cluster).is_empty() {
             say!(
-                "if /etc/hosts brings AWS's names to it, take them out: sudo sed -i '/# meridian local$/d' /etc/hosts"
+                "if /etc/hosts brings AWS's names to it, take them out: sudo sed -i '/# meridian \
+                 local$/d' /etc/hosts"
             );
         }
     }

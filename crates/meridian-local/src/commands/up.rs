@@ -346,7 +346,12 @@ fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {
     if as_json {
         say!(
             "{}",
-            json!({ "data_dir": dir.root(), "endpoint": cluster.endpoint(), "console": console_address::address(dir), "cluster": cluster })
+            json!({
+                "data_dir": dir.root(),
+                "endpoint": cluster.endpoint(),
+                "console": console_address::address(dir),
+                "cluster": cluster,
+            })
         );
         return;
     }

@@ -25,8 +25,8 @@ pub(super) enum Refusal {
     BodyTooLong,
     /// A secret that everybody knows, from another machine.
     #[error(
-        "the access key `{0}` is good on the machine of the cluster only; `meridian local env` there prints one for \
-         others"
+        "the access key `{0}` is good on the machine of the cluster only; `meridian local env` \
+         there prints one for others"
     )]
     PublicSecret(String),
     /// The cluster has no data Region.

@@ -11,7 +11,8 @@ use kms_types::Region;
 pub(super) enum Unroutable {
     /// Neither an Authorization header nor a signed query.
     #[error(
-        "this endpoint serves all Regions by the Region in the SigV4 credential scope, and the request is not signed"
+        "this endpoint serves all Regions by the Region in the SigV4 credential scope, and the \
+         request is not signed"
     )]
     NotSigned,
     /// A signature in no known form.
@@ -130,7 +131,8 @@ mod tests {
     #[test]
     fn region_is_the_third_part_of_the_scope() {
         for header in [
-            "AWS4-HMAC-SHA256 Credential=test/20260203/eu-west-1/kms/aws4_request, SignedHeaders=host, Signature=00",
+            "AWS4-HMAC-SHA256 Credential=test/20260203/eu-west-1/kms/aws4_request, \
+             SignedHeaders=host, Signature=00",
             "AWS4-HMAC-SHA256 SignedHeaders=host,Credential=test/20260203/eu-west-1/kms/aws4_request,Signature=00",
             "AWS4-HMAC-SHA256 Credential=te/st/20260203/eu-west-1/kms/aws4_request, Signature=00",
         ] {

@@ -17,7 +17,8 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::layout::{self, Came, NodePlan, VERSION};
 
-const SCOPE: &str = "AWS4-HMAC-SHA256 Credential=test/20260203/eu-west-1/kms/aws4_request, SignedHeaders=host, Signature=00";
+const SCOPE: &str = "AWS4-HMAC-SHA256 Credential=test/20260203/eu-west-1/kms/aws4_request, \
+                     SignedHeaders=host, Signature=00";
 
 fn region(name: &str, ports: &[u16]) -> RegionPlan {
     let nodes = (1..)

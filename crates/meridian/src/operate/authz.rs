@@ -147,7 +147,14 @@ fn print(reply: &messages::ExplainReply) {
 }
 
 fn as_json(reply: &messages::ExplainReply) -> Value {
-    let statement = |s: &messages::StatementTrace| json!({ "sid": s.sid, "effect": s.effect, "applies": s.missed.is_none(), "missed": s.missed });
+    let statement = |s: &messages::StatementTrace| {
+        json!({
+            "sid": s.sid,
+            "effect": s.effect,
+            "applies": s.missed.is_none(),
+            "missed": s.missed,
+        })
+    };
     let policy = |p: &messages::PolicyTrace| {
         let statements: Vec<Value> = p.statements.iter().map(statement).collect();
         json!({ "source": p.source, "name": p.name, "statements": statements })

@@ -211,7 +211,8 @@ fn prepare(path: &Path, file: &FileProvider, as_json: bool) -> Result<(), Failur
     }
     say!("`{path}` begins with root key {name}, and has the earlier one behind it.");
     say!(
-        "Put it in the place of the root key file of every node of the Region, in any order: nodes take it up"
+        "Put it in the place of the root key file of every node of the Region, in any order: nodes \
+         take it up"
     );
     say!(
         "within a second, and may restart at any time. Keep a copy off the nodes. When all have it:"
@@ -313,7 +314,8 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
         say!("Copies from before open the Region until `meridian root-key rotate` and `retire`.");
         if let (Some(count), Some(output)) = (args.new_shares, &args.output) {
             say!(
-                "Give each person one of the {} shares in `{}`, and delete them here: any {} open it.",
+                "Give each person one of the {} shares in `{}`, and delete them here: any {} open \
+                 it.",
                 count.made,
                 output.display(),
                 count.needed

@@ -78,10 +78,21 @@ fn regions(args: &StatusArgs, access: &Access) -> Vec<Option<Region>> {
 type Answer = (String, Result<messages::RotationStatusReply, Failure>);
 
 fn as_json((region, reply): &Answer) -> Value {
-    let waiting = |w: &messages::Waiting| json!({ "key": w.key, "what": w.what, "material": w.material, "waiting_for": w.regions, "waiting_ms": w.waiting_ms });
+    let waiting = |w: &messages::Waiting| {
+        json!({
+            "key": w.key,
+            "what": w.what,
+            "material": w.material,
+            "waiting_for": w.regions,
+            "waiting_ms": w.waiting_ms,
+        })
+    };
     match reply {
         Ok(reply) => {
-            json!({ "region": region, "waiting": reply.waiting.iter().map(waiting).collect::<Vec<_>>() })
+            json!({
+                "region": region,
+                "waiting": reply.waiting.iter().map(waiting).collect::<Vec<_>>(),
+            })
         }
         Err(error) => json!({ "region": region, "error": error.explain() }),
     }

@@ -77,7 +77,8 @@ async fn bad_signatures_are_refused_recorded_and_never_reach_the_service() {
         .await;
     assert_eq!(
         old_date.unwrap_err().message,
-        "Signature expired: 20260203T080908Z is now earlier than 20260203T080909Z (20260203T081409Z - 5 min.)"
+        "Signature expired: 20260203T080908Z is now earlier than 20260203T080909Z \
+         (20260203T081409Z - 5 min.)"
     );
     assert!(server.calls().is_empty());
     let recorded = server.refusals();
@@ -121,7 +122,8 @@ async fn bodies_are_checked_before_the_service_sees_them() {
     assert_eq!(missing.code, "ValidationException");
     assert_eq!(
         missing.message,
-        "1 validation error detected: Value null at 'plaintext' failed to satisfy constraint: Member must not be null"
+        "1 validation error detected: Value null at 'plaintext' failed to satisfy constraint: \
+         Member must not be null"
     );
     let wrong_type = client.call("Encrypt", json!({"KeyId": 7})).await;
     assert_eq!(code(wrong_type), (400, "SerializationException".into()));
@@ -459,7 +461,8 @@ async fn refusals_speak_the_words_of_the_api() {
         "{answer}"
     );
     let unsigned = format!(
-        "POST / HTTP/1.1\r\nhost: h\r\nconnection: close\r\ncontent-type: application/x-www-form-urlencoded\r\ncontent-length: {}\r\n\r\n{body}",
+        "POST / HTTP/1.1\r\nhost: h\r\nconnection: close\r\ncontent-type: \
+         application/x-www-form-urlencoded\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
     let answer = wire::exchange(server.address, unsigned.as_bytes()).await;

@@ -253,7 +253,8 @@ impl Admission {
         let region = &self.region;
         let advice = match refusal {
             Refusal::RolledBack { .. } | Refusal::Removed => format!(
-                "empty its data directory, start it, and `meridian node replace {node} --in {region}`"
+                "empty its data directory, start it, and `meridian node replace {node} --in \
+                 {region}`"
             ),
             Refusal::OtherKey => {
                 "give it a certificate of its earlier key, or remove it, empty its data directory, \

@@ -109,7 +109,10 @@ proptest! {
             wild.run(index.get(&all).clone());
         }
         wild.run(Command::CommitRecords { records: vec![records.last().unwrap().clone()] });
-        prop_assert_eq!(format!("{:?}", essence(&wild.state)), format!("{:?}", essence(&tidy.state)));
+        prop_assert_eq!(
+            format!("{:?}", essence(&wild.state)),
+            format!("{:?}", essence(&tidy.state))
+        );
     }
 
     #[test]
@@ -128,7 +131,10 @@ proptest! {
             }
             if let (Some(key), Some(record)) = (b.state.key(&key_id()), &after.committed) {
                 prop_assert!(record.is_member(&region("b")) || key.held.is_empty(), "C8");
-                prop_assert!(key.held.keys().all(|id| record.required_materials().any(|m| m.id == *id)), "rule 10");
+                prop_assert!(
+                    key.held.keys().all(|id| record.required_materials().any(|m| m.id == *id)),
+                    "rule 10"
+                );
             }
             prop_assert!(after.displaced.is_empty(), "only an unsafe promotion displaces");
         }

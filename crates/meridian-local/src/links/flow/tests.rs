@@ -214,7 +214,11 @@ proptest! {
     /// Nothing is early: under a delay every byte takes at least it, and at most it plus jitter
     /// where nothing queues.
     #[test]
-    fn delay_is_bounded_from_both_sides(delay_us in 1_000..100_000_u64, jitter in 0..100_u64, gap_us in 0..20_000_u64) {
+    fn delay_is_bounded_from_both_sides(
+        delay_us in 1_000..100_000_u64,
+        jitter in 0..100_u64,
+        gap_us in 0..20_000_u64,
+    ) {
         let jitter_us = delay_us * jitter / 100;
         let mut flow = Flow::new(there(LinkFault::Delay { delay_us, jitter_us }));
         let start = Instant::now();

@@ -211,7 +211,8 @@ fn print(log: &Judged) {
     } = verdict;
     let all = remembered.leaves.len();
     say!(
-        "{name}: {genuine} of {all} remembered records are as they were; {not_covered} newer ones are not covered yet"
+        "{name}: {genuine} of {all} remembered records are as they were; {not_covered} newer ones \
+         are not covered yet"
     );
     if text.deleted_until > remembered.first {
         say!(

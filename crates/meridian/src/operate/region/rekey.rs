@@ -270,11 +270,13 @@ fn print_exposed(keys: &[messages::KeyToRotate]) {
         return say!("No key seals with material from before.");
     }
     say!(
-        "Whoever had the disk and the root key could read the material of {} keys. What they seal from",
+        "Whoever had the disk and the root key could read the material of {} keys. What they seal \
+         from",
         keys.len()
     );
     say!(
-        "now on is safe once their material is replaced; what they have sealed has to be encrypted again:"
+        "now on is safe once their material is replaced; what they have sealed has to be encrypted \
+         again:"
     );
     for key in keys.iter().take(SHOWN) {
         say!("  {}  {}", key.arn, key.what);

@@ -151,7 +151,8 @@ fn print_directory(directory: &DirectoryView) {
     }
     if let Some(pending) = &directory.pending {
         say!(
-            "    {} as soon as enough Regions answer: {} has proposed it, and `meridian region withdraw` ends it",
+            "    {} as soon as enough Regions answer: {} has proposed it, and `meridian region \
+             withdraw` ends it",
             pending.change,
             pending.proposer
         );
@@ -180,7 +181,8 @@ fn print_directory(directory: &DirectoryView) {
         .for_each(|(_, note)| say!("    {note}"));
     if let Some(peer) = &directory.rolled_back_by {
         say!(
-            "    this Region went back to an earlier state, as {peer} found out, and does not serve: rebuild it"
+            "    this Region went back to an earlier state, as {peer} found out, and does not \
+             serve: rebuild it"
         );
     }
 }

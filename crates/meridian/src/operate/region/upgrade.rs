@@ -90,7 +90,8 @@ fn print(reply: &messages::UpgradeReply) {
         say!("The level can be raised once every node answers: start them, or remove them.");
     } else if next_level > level {
         say!(
-            "Every node knows level {next_level}. To use it, and to end the way back to the release before:"
+            "Every node knows level {next_level}. To use it, and to end the way back to the \
+             release before:"
         );
         say!("  meridian region upgrade --in {region} --confirm {region}");
     } else if nodes.iter().any(|node| node.knows_level > *level) {
