@@ -168,7 +168,7 @@ impl AuditFiles {
         });
         let entropy: &mut dyn Entropy = &mut OsEntropy;
         let identity = UserIdentity::service("node.meridian.internal");
-        let time = self.group.applied().state.region_time();
+        let time = self.group.record_time();
         let event = Event::Operator(DELETED);
         Record::builder(event, identity, time, &self.region, entropy.array())
             .request_parameters(parameters)

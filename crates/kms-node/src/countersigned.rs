@@ -4,7 +4,7 @@
 
 use futures::future::join_all;
 use kms_audit::{AuditLog, Growth, Memory, MemoryError};
-use kms_raft::blocking;
+use kms_raft::{Applied, blocking};
 use kms_state::State;
 use kms_tlog::{Checkpoint, Frontier, Note, Role};
 use kms_transport::{
@@ -19,7 +19,11 @@ use std::{
 };
 use tokio::time::Instant;
 
-use crate::{group::Group, rounds::next_round, signing_keys::SigningKeys};
+use crate::{
+    group::{Group, rested_ms},
+    rounds::next_round,
+    signing_keys::SigningKeys,
+};
 
 /// How long the newest records are remembered by nobody.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -159,11 +163,12 @@ impl RememberedLogs {
     /// Blocks for the disk.
     pub(crate) fn remember(
         &self,
-        state: &State,
+        applied: &Applied,
         region: &Region,
         node: NodeId,
         request: &RememberRequest,
     ) -> Answer {
+        let state = &applied.state;
         let refused = |why: &str| Answer::Refused(why.to_owned());
         let voter = state.directory().and_then(|known| known.voters.get(region));
         let (Some(voter), Some(own)) = (voter, state.region()) else {
@@ -183,7 +188,9 @@ impl RememberedLogs {
         if !is_its || !matches!(signed, Ok(Some(_))) {
             return refused("the checkpoint is not signed by the log");
         }
-        let seconds = state.outside_time().as_millis() / 1000;
+        // A Region at rest would sign that it saw records before they were written.
+        let now = state.outside_time().plus_millis(rested_ms(applied));
+        let seconds = now.as_millis() / 1000;
         let name = format!("meridian/{own}");
         note.cosign(&name, &self.signing.of(state), seconds);
         let log = format!("{region}-{node}-{}", request.log);

@@ -91,10 +91,10 @@ impl AuditRecords for ForwardedChanges {
         node: NodeId,
         growth: RememberRequest,
     ) -> RememberAnswer {
-        let state = self.applied.borrow().state.clone();
+        let applied = self.applied.borrow().clone();
         let region = region.clone();
         let remembered = self.remembered.clone();
-        let answer = blocking(move || remembered.remember(&state, &region, node, &growth));
+        let answer = blocking(move || remembered.remember(&applied, &region, node, &growth));
         let answer = answer.await.map_err(|error| error.to_string());
         answer.unwrap_or_else(RememberAnswer::Refused)
     }

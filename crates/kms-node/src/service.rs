@@ -429,7 +429,7 @@ impl Service {
                 .await;
             for (code, count) in self.unidentified.take_unreported() {
                 let event = Event::Operator("UnidentifiedRequest");
-                let time = self.decider.group.applied().state.calendar_time();
+                let time = self.decider.group.record_time();
                 let record = Record::builder(
                     event,
                     UserIdentity::unknown(None),
@@ -451,7 +451,7 @@ impl Service {
         origin: &Origin,
         event_id: [u8; 16],
     ) -> RecordBuilder {
-        let time = self.decider.group.applied().state.calendar_time();
+        let time = self.decider.group.record_time();
         let record = Record::builder(event, identity, time, &self.region, event_id)
             .client(
                 &origin.source_ip.to_string(),

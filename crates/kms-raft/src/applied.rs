@@ -7,6 +7,8 @@ use openraft::{EntryPayload, Membership, vote::RaftLeaderId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The state after a group of entries: what reads are served from.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +21,8 @@ pub struct Applied {
     pub membership: StoredMembership,
     /// The state; cloning it is O(1).
     pub state: State,
+    /// When this node applied its last entries; none for a state that was read from a file.
+    pub applied_at: Option<Instant>,
 }
 
 impl Applied {
@@ -29,7 +33,13 @@ impl Applied {
             log_id: mark.log_id,
             membership: mark.membership,
             state,
+            applied_at: None,
         }
+    }
+
+    /// How long ago this node applied its last entries; zero if it has applied none.
+    pub fn age(&self) -> Duration {
+        self.applied_at.map(|at| at.elapsed()).unwrap_or_default()
     }
 
     /// The state with which a Region goes on as one node, where all others are lost
@@ -49,6 +59,7 @@ impl Applied {
             log_id: Some(log_id),
             membership: StoredMembership::new(Some(log_id), membership),
             state,
+            applied_at: None,
         }
     }
 

@@ -10,9 +10,8 @@ use crate::{Applied, snapshot_format};
 pub fn write_snapshot(state: State) -> Option<Vec<u8>> {
     let applied = Applied {
         index: 1,
-        log_id: None,
-        membership: Default::default(),
         state,
+        ..Applied::default()
     };
     let mut bytes = Vec::new();
     snapshot_format::write(&applied, &mut bytes).ok()?;

@@ -83,6 +83,7 @@ impl StateMachine {
         self.or_fatal(self.level.cover(self.applied.state.level()))?;
         self.writer.store.push(self.applied.clone());
         self.or_fatal(self.writer.write_soon().await)?;
+        self.applied.applied_at = Some(tokio::time::Instant::now());
         // Before the answers: whoever has one may read at once, on this node.
         self.publish();
         for (responder, outcome) in answers {

@@ -194,11 +194,11 @@ bugs! {
     purge_before_durable: "PurgeBeforeDurable", 7, POWER_CUTS;
     restore_leader: "RestoreLeader", 3, TORN;
     read_locally: "ReadLocally", 1, CROWDED;
-    leader_reads_locally: "LeaderReadsLocally", 1, PAUSED;
-    share_confirmation: "ShareConfirmation", 1, DELAYED;
+    leader_reads_locally: "LeaderReadsLocally", 2, PAUSED;
+    share_confirmation: "ShareConfirmation", 6, DELAYED;
     read_before_applied: "ReadBeforeApplied", 2, CROWDED;
     commit_past_holder: "CommitPastHolder", 1, LONG_LEASES;
-    forget_earlier_leases: "ForgetEarlierLeases", 11, LONG_LEASES;
+    forget_earlier_leases: "ForgetEarlierLeases", 13, LONG_LEASES;
     no_drift_margin: "NoDriftMargin", 1, LONG_LEASES;
     holder_ignores_entries: "HolderIgnoresEntries", 1, LONG_LEASES;
     lease_by_stopped_clock: "LeaseByStoppedClock", 4, PAUSED_HOLDERS;

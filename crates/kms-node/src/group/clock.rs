@@ -9,6 +9,7 @@
 //! Regions, or an operator who has seen what falls due (K5, docs/adr/0037).
 
 use super::{Group, GroupParts, leader::Leader, rules};
+use crate::rounds::next_round;
 use futures::{StreamExt, stream::FuturesUnordered};
 use kms_raft::Applied;
 use kms_state::{Command, Origin, Proposal, RegionClock, State};
@@ -34,6 +35,26 @@ const AGREEING_MS: u64 = 100;
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(300);
 /// A tick that is not committed by then is old anyway.
 const TICK_DEADLINE: Duration = Duration::from_millis(800);
+
+/// Completes when the Region has a time, or is to get its first.
+///
+/// A new Region serves from its first tick on. That comes with the first round in which the tasks
+/// that look once a second find a Region to lead: they take up its root key and begin its backups.
+pub(crate) async fn until_time_begins(group: &Group) {
+    let first_round = async {
+        next_round(INTERVAL).await;
+        while group.leader().is_none() || !group.applied().state.is_bootstrapped() {
+            next_round(INTERVAL).await;
+        }
+    };
+    let mut applied = group.watch_applied();
+    let has_time = |applied: &Arc<Applied>| applied.state.region_time() != Timestamp::default();
+    tokio::select! {
+        // No round is waited for then: elected meanwhile, this node would date calls by that time.
+        _ = applied.wait_for(has_time) => {}
+        () = first_round => {}
+    }
+}
 
 /// Runs until it is dropped. Every node runs it; only the leader does anything. `entropy` names the
 /// proposals.
@@ -163,7 +184,7 @@ impl GroupParts {
             samples.extend(answer);
             // Calls may wait for this tick, and the voter that is still silent may be the leader
             // that was lost.
-            if self.rest.is_resting()
+            if self.rest.is_time_stale()
                 && let Some(time) = agreed(&mut samples, voters.len())
             {
                 return Some(time);

@@ -48,7 +48,10 @@ impl GroupParts {
         question: ReadIndexQuestion,
     ) -> ReadIndexAnswer {
         if !self.wake().await {
-            return ReadIndexAnswer::Unconfirmed;
+            return match self.is_leader() {
+                true => ReadIndexAnswer::Unconfirmed,
+                false => ReadIndexAnswer::NotLeader(self.leader_id()),
+            };
         }
         // Before the confirmation: no entry gets past the holder between the two. The leader itself
         // knows of all that is committed.

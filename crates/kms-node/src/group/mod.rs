@@ -30,6 +30,7 @@ mod tests;
 
 pub use admission::{AdmissionPhase, run_admission};
 pub use clock::run_region_clock;
+pub(crate) use clock::until_time_begins;
 pub use elsewhere::{KeyStateQuestion, RegionInput};
 pub use level::Releases;
 pub use majority::run_majority_watch;
@@ -41,6 +42,7 @@ pub use pulse::run_pulse;
 pub use read::{ReadError, View};
 pub use records::Found;
 pub use rest::Rest;
+pub(crate) use rest::rested_ms;
 pub use wait::WaitTimedOut;
 
 use crate::clock::Clock;

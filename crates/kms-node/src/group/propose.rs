@@ -151,7 +151,7 @@ impl GroupParts {
             Command::Tick { .. } | Command::ShowClocks { .. }
         );
         if !is_tick && !self.wake().await {
-            return ForwardAnswer::NotLeader(None);
+            return ForwardAnswer::NotLeader(self.leader_id());
         }
         let write = timeout(limit, self.raft.client_write(proposal));
         // Biased: an answer that is there counts, even if the leadership has just ended.

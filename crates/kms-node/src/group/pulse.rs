@@ -21,7 +21,7 @@ pub async fn run_pulse(group: Group) {
         let quiet = if group.is_leader() {
             // Refused only when consensus has ended, which ends the node as well.
             let _ = raft.trigger().heartbeat().await;
-            match group.core.rest.is_resting() {
+            match group.core.rest.is_time_stale() {
                 true => Some(resting_heartbeat),
                 false => Some(heartbeat),
             }

@@ -9,6 +9,8 @@
 //! ```
 
 use super::{Group, GroupParts};
+use kms_raft::Applied;
+use kms_types::Timestamp;
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -37,8 +39,9 @@ enum Phase {
 }
 
 impl Rest {
-    /// True when the Region's time may be older than a tick.
-    pub(super) fn is_resting(&self) -> bool {
+    /// True when the Region's time may be older than a tick: at rest, while waking, and on every
+    /// node that does not lead.
+    pub(super) fn is_time_stale(&self) -> bool {
         *self.phase.borrow() != Phase::Awake
     }
 
@@ -56,7 +59,7 @@ impl Rest {
     /// Has the Region's time move every second again, from now on.
     pub(super) fn disturb(&self) {
         self.was_called.store(true, Ordering::Relaxed);
-        if self.is_resting() {
+        if self.is_time_stale() {
             self.change(Phase::Resting, Phase::Waking);
         }
     }
@@ -88,14 +91,23 @@ impl Rest {
     }
 }
 
+/// For how long the time of a state has stood still, in whole seconds: none while ticks come. Not
+/// by this node's calendar, which may be wrong.
+pub(crate) fn rested_ms(applied: &Applied) -> u64 {
+    applied.age().as_secs().saturating_mul(1_000)
+}
+
 impl GroupParts {
-    /// Before a leader confirms a read or takes a change. False when it rested, and has not ticked
-    /// in time.
+    /// Before a leader confirms a read or takes a change. False unless the Region's time is fresh:
+    /// this node does not lead, or has not ticked in time.
     pub(super) async fn wake(&self) -> bool {
         self.rest.disturb();
-        // Who does not lead refuses both anyway.
-        if !self.rest.is_resting() || !self.is_leader() {
+        if !self.rest.is_time_stale() {
             return true;
+        }
+        // Not left to consensus, which leads a moment before it says so.
+        if !self.is_leader() {
+            return false;
         }
         // Boxed: every call would carry room for it.
         let awake = Box::pin(timeout(WAKE_TIMEOUT, self.rest.until(Phase::Awake)));
@@ -104,6 +116,15 @@ impl GroupParts {
 }
 
 impl Group {
+    /// The date of a record for which nobody is asked, such as that of a stranger's call.
+    pub(crate) fn record_time(&self) -> Timestamp {
+        let applied = self.applied();
+        applied
+            .state
+            .calendar_time()
+            .plus_millis(rested_ms(&applied))
+    }
+
     /// Brings the time of [`Group::applied`] up to date, for what must be dated also where no
     /// majority answers.
     pub(crate) async fn refresh_time(&self) {

@@ -28,13 +28,12 @@ use crate::{
     entropy::OsEntropy,
     group::{
         Group, run_admission, run_group_news, run_majority_watch, run_pinning, run_pulse,
-        run_region_clock,
+        run_region_clock, until_time_begins,
     },
     metrics::Metrics,
     rates::Rates,
     region_driver::{self, RegionHandle},
     regions::DirectoryWatch,
-    rounds::next_round,
     service::Service,
     service_events::AuditWriter,
     timers,
@@ -161,6 +160,13 @@ impl Node {
             Ok(ClusterServer::serve(cluster, tls, access, services, end).await?)
         });
 
+        // Before admission: a node that is elected has to know that its time may be old.
+        let group = self.group.clone();
+        tasks.add_endless(async {
+            until_time_begins(&group).await;
+            run_region_clock(group, OsEntropy).await;
+        });
+
         // After the cluster port: who is asked to admit this node calls it back there
         // (docs/adr/0021-admission.md).
         self.start_group_tasks(&mut tasks);
@@ -265,11 +271,6 @@ impl Node {
     /// What every node runs and only the leader acts in, and what is noted for the leader.
     fn start_leader_tasks(&self, tasks: &mut Tasks) {
         let ending = tasks.ending.clone();
-        let group = self.group.clone();
-        tasks.add_endless(async {
-            until_first_round(&group).await;
-            run_region_clock(group, OsEntropy).await;
-        });
         tasks.add(timers::run(
             self.group.clone(),
             self.keyring.clone(),
@@ -388,17 +389,6 @@ impl Node {
             unidentified,
             calls,
             traces: self.traces.clone(),
-        }
-    }
-}
-
-/// A Region serves from its first tick on. That comes with the first round in which the tasks that
-/// look once a second find a Region to lead: they take up its root key and begin its backups.
-async fn until_first_round(group: &Group) {
-    loop {
-        next_round(Duration::from_secs(1)).await;
-        if group.leader().is_some() && group.applied().state.is_bootstrapped() {
-            return;
         }
     }
 }

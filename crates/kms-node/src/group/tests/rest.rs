@@ -1,12 +1,12 @@
-use super::cluster::{TestCluster, eventually};
+use super::cluster::{TestCluster, eventually, tick};
 use crate::{
     entropy::OsEntropy,
-    group::{Group, run_region_clock},
+    group::{Group, run_region_clock, until_time_begins},
 };
 use kms_state::Command;
 use kms_types::{NodeId, Timestamp};
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
-use tokio::task::JoinHandle;
+use tokio::{task::JoinHandle, time::timeout};
 
 /// A group that keeps its time.
 struct Ticking {
@@ -27,7 +27,7 @@ impl Ticking {
     async fn rest_for_a_minute(&self) -> Timestamp {
         let nodes = || self.cluster.nodes.values();
         eventually("the leader rests", || {
-            nodes().any(|node| node.group.is_leader() && node.group.core.rest.is_resting())
+            nodes().any(|node| node.group.is_leader() && node.group.core.rest.is_time_stale())
         })
         .await;
         let minute_ms = 60_000;
@@ -86,4 +86,41 @@ async fn deadlines_go_on_while_nobody_calls() {
     let now = ticking.rest_for_a_minute().await;
     let moved = group.wait_until(|state| state.region_time() == now, long);
     moved.await.unwrap();
+}
+
+/// It could be elected before the next round, and would not know that its time has rested.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_starts_with_a_time_keeps_it_before_anybody_leads() {
+    let mut cluster = TestCluster::start(3).await;
+    cluster.group(1).propose(tick(1_000)).await.unwrap();
+    cluster.converge().await;
+    for node in 1..=3 {
+        cluster.stop(node).await;
+    }
+    cluster.run(1).await;
+    let begins = until_time_begins(cluster.group(1));
+    timeout(Duration::from_secs(20), begins).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_wakes_nobody_is_not_dated_by_the_last_tick() {
+    let cluster = TestCluster::start(1).await;
+    let group = cluster.group(1);
+    let before = tokio::time::Instant::now();
+    group.propose(tick(5_000)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let dated_s = group.record_time().as_millis() / 1_000;
+    assert!(
+        (7..=5 + before.elapsed().as_secs()).contains(&dated_s),
+        "{dated_s}"
+    );
+}
+
+/// Consensus takes a change from the moment at which it leads, and says so a moment later.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_does_not_know_that_it_leads_lets_nothing_through() {
+    let cluster = TestCluster::start(3).await;
+    let follower = &cluster.group(cluster.follower().await).core;
+    follower.rest.begin();
+    assert!(!follower.wake().await);
 }

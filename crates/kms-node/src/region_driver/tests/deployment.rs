@@ -158,9 +158,8 @@ impl Log {
 fn applied(index: u64, state: State) -> Applied {
     Applied {
         index,
-        log_id: None,
-        membership: Default::default(),
         state,
+        ..Applied::default()
     }
 }
 
