@@ -5,6 +5,7 @@ import json
 
 import pytest
 from harness import settings
+from harness.audit import whole_lines
 from harness.clients import node
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
@@ -50,7 +51,7 @@ def recorded_deletions(directory) -> set[str]:
     for path in directory.glob("*audit-1*.jsonl"):
         # It is in the archive by then.
         with contextlib.suppress(FileNotFoundError):
-            lines += path.read_text().splitlines()
+            lines += whole_lines(path)
     return {json.loads(line)["requestParameters"]["file"] for line in lines if "DeleteAuditRecords" in line}
 
 

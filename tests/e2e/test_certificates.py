@@ -82,6 +82,7 @@ def test_a_certificate_that_ends_soon_is_announced_and_renewed_without_a_lost_ca
     deadline = time.monotonic() + 12
     while time.monotonic() < deadline:
         kms.update_key_description(KeyId=key, Description=str(time.monotonic()))
+        time.sleep(0.02)
     assert "certificate" not in alarms(cluster)
     assert all(log(cluster, node).count("new certificate of this node") == 2 for node in (1, 2, 3))
 

@@ -10,7 +10,7 @@ import urllib.parse
 import pytest
 from harness import settings
 from harness.browser import Browser
-from harness.clients import gateway, multi_region_key, refused
+from harness.clients import gateway, multi_region_key, refused, wait_primary
 from harness.cluster import Cluster, wait_until
 from harness.fixtures import serve
 from harness.identities import iam, keys_of, kms, policy
@@ -106,8 +106,8 @@ def test_a_region_is_killed_and_others_go_on(own, browser, payments):
     browser.click(f"Make {SECOND} primary")
     browser.click("Start", "#break")
     browser.is_titled("All three Regions serve.")
-    metadata = gateway(own, SECOND).describe_key(KeyId=payments)["KeyMetadata"]
-    assert metadata["MultiRegionConfiguration"]["PrimaryKey"]["Region"] == SECOND
+    # The page does not wait for one order before it takes the next.
+    wait_primary(gateway(own, SECOND), payments, SECOND)
 
 
 def test_a_link_is_cut_in_its_own_dialog(own, browser):

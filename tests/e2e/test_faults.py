@@ -1,6 +1,7 @@
 """Faults by name: what a partition, a delay, a full disk and a wrong clock do to a cluster, and that nothing is left of them."""
 
 import json
+import math
 import time
 
 import pytest
@@ -34,8 +35,10 @@ def faults(cluster: Cluster) -> dict:
     return json.loads(cluster.local("faults", "--json").stdout)
 
 
-def peer(cluster: Cluster, region: str, other: str) -> dict:
-    return next(peer for peer in cluster.region(region)["peers"] if peer["region"] == other)
+def silent_ms(cluster: Cluster, region: str, other: str) -> float:
+    """For how long `region` has had no message of `other`. A new leader may not have had any."""
+    peers = {peer["region"]: peer["last_heard_ms"] for peer in cluster.region(region)["peers"]}
+    return math.inf if peers.get(other) is None else peers[other]
 
 
 def material(cluster: Cluster, region: str, key: str) -> str:
@@ -61,7 +64,7 @@ def test_a_cut_off_region_goes_on_and_catches_up(faulty):
     home.rotate_key_on_demand(KeyId=key)
     time.sleep(2)
     assert {material(faulty, region, key) for region in settings.REGIONS} == {old}
-    wait_until(lambda: peer(faulty, US, EU)["last_heard_ms"] > 2000, "us-east-1 misses eu-west-1")
+    wait_until(lambda: silent_ms(faulty, US, EU) > 2000, "us-east-1 misses eu-west-1")
     faulty.local("heal")
     wait_until(lambda: {material(faulty, region, key) for region in settings.REGIONS} != {old}, "the rotation goes on")
     wait_until(lambda: len({material(faulty, region, key) for region in settings.REGIONS}) == 1, "all Regions agree")
@@ -98,14 +101,14 @@ def test_a_cut_off_primary_can_change_nothing_that_is_shared(faulty):
 
 
 def test_one_way_is_not_heard_one_way(faulty):
-    wait_until(lambda: peer(faulty, US, EU)["last_heard_ms"] < 1500, "they hear each other")
+    wait_until(lambda: silent_ms(faulty, US, EU) < 1500, "they hear each other")
     faulty.local("partition", US, EU, "--one-way")
     (fault,) = faults(faulty)["links"]
     assert (fault["fault"], fault["from"], fault["to"], fault["way"]) == ("partition", US, EU, "one-way")
-    wait_until(lambda: peer(faulty, EU, US)["last_heard_ms"] > 3000, "eu-west-1 misses us-east-1")
-    assert peer(faulty, AP, US)["last_heard_ms"] < 3000
+    wait_until(lambda: silent_ms(faulty, EU, US) > 3000, "eu-west-1 misses us-east-1")
+    assert silent_ms(faulty, AP, US) < 3000
     faulty.local("heal", US, EU)
-    wait_until(lambda: peer(faulty, EU, US)["last_heard_ms"] < 1500, "eu-west-1 hears us-east-1 again")
+    wait_until(lambda: silent_ms(faulty, EU, US) < 1500, "eu-west-1 hears us-east-1 again")
 
 
 def test_a_leader_that_is_cut_off_is_replaced_and_not_served_from(faulty):
@@ -159,7 +162,8 @@ def test_a_delay_between_regions_is_paid_by_what_they_agree_on(faulty):
     key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
     shared = seconds(lambda: home.replicate_key(KeyId=key, ReplicaRegion=EU))
     assert shared >= 0.15, "a majority of Regions is one round trip away"
-    assert seconds(lambda: home.encrypt(KeyId=key, Plaintext=b"here")) < shared
+    # The fastest of several: a busy machine delays some, and another Region would delay all.
+    assert min(seconds(lambda: home.encrypt(KeyId=key, Plaintext=b"here")) for _ in range(5)) < 0.15
     wait_state(gateway(faulty, EU), key)
 
 

@@ -2,7 +2,6 @@
 
 import datetime
 import os
-import time
 
 import pytest
 from botocore.exceptions import ClientError
@@ -23,6 +22,7 @@ from harness.imports import (
     in_seconds,
     parameters,
     pkcs8,
+    wrap,
     wrapped,
 )
 
@@ -46,6 +46,12 @@ def states(client, key: str) -> list[str]:
     return [entry["KeyMaterialState"] for entry in rotations(client, key)]
 
 
+def import_expiring(client, key: str, material: bytes, seconds: float):
+    """The time counts from when the wrapping key is there: an RSA key may take seconds."""
+    given = wrapped(client, key, material)
+    client.import_key_material(**given, ExpirationModel="KEY_MATERIAL_EXPIRES", ValidTo=in_seconds(seconds))
+
+
 def message(error: ClientError) -> str:
     return error.response["Error"]["Message"]
 
@@ -59,7 +65,12 @@ def test_every_wrapping_brings_symmetric_material(kms, algorithm, spec):
     assert f"RSA_{public.key_size}" == spec
     left = given["ParametersValidTo"] - datetime.datetime.now(datetime.UTC)
     assert datetime.timedelta(hours=23, minutes=59) < left <= datetime.timedelta(hours=24, minutes=1)
-    imported = import_material(kms, key, os.urandom(32), algorithm, spec)
+    imported = kms.import_key_material(
+        KeyId=key,
+        ImportToken=given["ImportToken"],
+        EncryptedKeyMaterial=wrap(given["PublicKey"], algorithm, os.urandom(32)),
+        ExpirationModel="KEY_MATERIAL_DOES_NOT_EXPIRE",
+    )
     assert imported["KeyId"] == given["KeyId"] == metadata(kms, key)["Arn"]
     sealed = kms.encrypt(KeyId=key, Plaintext=b"attack at dawn")["CiphertextBlob"]
     opened = kms.decrypt(CiphertextBlob=sealed)
@@ -96,7 +107,7 @@ def test_a_key_shows_its_material_coming_and_going(kms):
 
 def test_material_expires_by_itself_and_comes_back(kms):
     key, material = external_key(kms), os.urandom(32)
-    import_material(kms, key, material, ExpirationModel="KEY_MATERIAL_EXPIRES", ValidTo=in_seconds(4))
+    import_expiring(kms, key, material, 4)
     sealed = kms.encrypt(KeyId=key, Plaintext=b"x")["CiphertextBlob"]
     wait_state(kms, key, "PendingImport", timeout_s=30)
     refused(lambda: kms.decrypt(CiphertextBlob=sealed), "KMSInvalidStateException")
@@ -106,10 +117,14 @@ def test_material_expires_by_itself_and_comes_back(kms):
 
 def test_a_second_import_moves_the_expiry(kms):
     key, material = external_key(kms), os.urandom(32)
-    import_material(kms, key, material, ExpirationModel="KEY_MATERIAL_EXPIRES", ValidTo=in_seconds(6))
+    again = wrapped(kms, key, material)
+    import_expiring(kms, key, material, 4)
     later = in_seconds(364 * 86_400).replace(microsecond=0)
-    import_material(kms, key, material, ExpirationModel="KEY_MATERIAL_EXPIRES", ValidTo=later)
-    time.sleep(8)  # past the first date
+    kms.import_key_material(**again, ExpirationModel="KEY_MATERIAL_EXPIRES", ValidTo=later)
+    # Once this one has expired, the Region has done all that was due at the first date.
+    other = external_key(kms)
+    import_expiring(kms, other, material, 4)
+    wait_state(kms, other, "PendingImport", timeout_s=30)
     assert metadata(kms, key)["KeyState"] == "Enabled"
     assert metadata(kms, key)["ValidTo"] == later
     import_material(kms, key, material)
@@ -319,7 +334,7 @@ def test_expiry_is_a_matter_of_one_region(cluster):
     home, second = gateway(cluster, HOME), gateway(cluster, SECOND)
     material = os.urandom(32)
     key = replicated(cluster, material)
-    import_material(second, key, material, ExpirationModel="KEY_MATERIAL_EXPIRES", ValidTo=in_seconds(3))
+    import_expiring(second, key, material, 3)
     wait_state(second, key, "PendingImport", timeout_s=30)
     sealed = home.encrypt(KeyId=key, Plaintext=b"x")["CiphertextBlob"]
     refused(lambda: second.decrypt(CiphertextBlob=sealed), "KMSInvalidStateException")

@@ -248,11 +248,15 @@ def test_calls_fail_as_a_test_wants(reached, fail_calls):
     assert calls.generate_random(NumberOfBytes=8)
 
     fail_calls("--delay", "1s", "--key", SEEDED, "--region", HOME)
-    blob = clients_time(lambda: calls.encrypt(KeyId="alias/everywhere", Plaintext=b"a"), most=0.9)
     slow = clients_time(lambda: calls.encrypt(KeyId=SEEDED, Plaintext=b"a"), least=1)
     # The key of a ciphertext counts where the call names none.
     clients_time(lambda: calls.decrypt(CiphertextBlob=slow["CiphertextBlob"]), least=1)
-    clients_time(lambda: calls.decrypt(CiphertextBlob=blob["CiphertextBlob"]), most=0.9)
+
+    # Other keys are not delayed, by a time that no busy machine takes.
+    reached.local("heal")
+    fail_calls("--delay", "10s", "--key", SEEDED, "--region", HOME)
+    blob = clients_time(lambda: calls.encrypt(KeyId="alias/everywhere", Plaintext=b"a"), most=9)
+    clients_time(lambda: calls.decrypt(CiphertextBlob=blob["CiphertextBlob"]), most=9)
 
 
 def clients_time(call, least: float = 0, most: float = 60):

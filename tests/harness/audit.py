@@ -11,11 +11,16 @@ def files(cluster: Cluster) -> list[pathlib.Path]:
     return sorted(cluster.data_dir.glob("*/node-*/data/audit/audit-*.jsonl"))
 
 
+def whole_lines(path: pathlib.Path) -> list[str]:
+    """Without one that its node is still writing, and has not acknowledged."""
+    return [line.decode() for line in path.read_bytes().split(b"\n")[:-1]]
+
+
 def records(cluster: Cluster) -> list[dict]:
     """Every record of every node, parsed; a line that is no JSON object fails the test that asks."""
     found = []
     for path in files(cluster):
-        for number, line in enumerate(path.read_text().splitlines(), 1):
+        for number, line in enumerate(whole_lines(path), 1):
             try:
                 record = json.loads(line)
             except ValueError as error:

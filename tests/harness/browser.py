@@ -111,8 +111,11 @@ class Browser:
         )
 
     def press(self, key: str):
+        """The shortcut of a page; returns when that has loaded, with its script."""
+        self.run("window.isLeft = true")
         for kind in ("keyDown", "keyUp"):
             self.call("Input.dispatchKeyEvent", type=kind, key=key, text=key if kind == "keyDown" else "")
+        self.wait("!window.isLeft && document.readyState == 'complete'", f"the page of `{key}`")
 
     def size(self, width: int = 1280, height: int = 900, scheme: str = "light"):
         is_phone = width < 600

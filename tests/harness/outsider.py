@@ -41,10 +41,10 @@ class Outsider:
             kms.enable_key_rotation(KeyId=self.key, RotationPeriodInDays=next(periods))
 
         failed_at: dict[str, float] = {}
-        work = [(encrypt, self.calls, failed_at, AVOID_S)] * AT_ONCE
+        work = [("encrypt", encrypt, self.calls, failed_at, AVOID_S)] * AT_ONCE
         # Changes stay with who takes them: there is one primary. They contend for one key, and the failure of one must
         # not send all of them to a Region that is just starting.
-        work += [(change, self.changes, {}, math.inf) for _ in range(AT_ONCE)]
+        work += [("change", change, self.changes, {}, math.inf) for _ in range(AT_ONCE)]
         self.threads = [threading.Thread(target=self._repeat, args=one, daemon=True) for one in work]
         self.threads.append(threading.Thread(target=self._stay_home, args=(encrypt, failed_at), daemon=True))
 
@@ -56,19 +56,19 @@ class Outsider:
             patient[home].replicate_key(KeyId=key, ReplicaRegion=region)
 
         def usable():
-            return all(kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled" for kms in patient.values())
+            return all(clients.key_state(kms, key) == "Enabled" for kms in patient.values())
 
         wait_until(usable, "the key of the client outside is Enabled everywhere")
         return key
 
-    def _repeat(self, call, served: list[float], failed_at: dict[str, float], avoid_s: float):
+    def _repeat(self, kind: str, call, served: list[float], failed_at: dict[str, float], avoid_s: float):
         def last_failure(region: str) -> float:
             at = failed_at.get(region, 0)
             return at if time.time() - at < avoid_s else 0
 
         while not self.ended.is_set():
-            with self.turns[call.__name__]:
-                time.sleep(EVERY_S[call.__name__])
+            with self.turns[kind]:
+                time.sleep(EVERY_S[kind])
             for region in sorted(self.regions, key=last_failure):
                 try:
                     call(self.clients[region])

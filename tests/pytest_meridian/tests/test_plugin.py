@@ -14,16 +14,16 @@ README = pathlib.Path(__file__).parents[1] / "README.md"
 EXAMPLE = re.search(r"```python\n(.*?)```", README.read_text(), re.DOTALL)[1]
 
 
-def processes() -> set[int]:
-    """Nodes and supervisors of this machine that the plugin could have started."""
-    found = set()
+def processes(folder: pathlib.Path) -> list[int]:
+    """Nodes and supervisors that the plugin has started with their data in this folder."""
+    found = []
     for entry in pathlib.Path("/proc").glob("[0-9]*"):
         try:
             words = (entry / "cmdline").read_bytes().split(b"\0")
         except OSError:
             continue
-        if words[0].endswith(b"meridian") and any(b"/meridian-" in word for word in words[1:]):
-            found.add(int(entry.name))
+        if words[0].endswith(b"meridian") and any(bytes(folder / "meridian-") in word for word in words[1:]):
+            found.append(int(entry.name))
     return found
 
 
@@ -38,8 +38,7 @@ def nothing_left(tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
 
     def mine():
-        here = str(tmp_path).encode()
-        return [p for p in processes() if here in pathlib.Path(f"/proc/{p}/cmdline").read_bytes()]
+        return processes(tmp_path)
 
     yield mine
     assert mine() == []
