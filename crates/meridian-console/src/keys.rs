@@ -348,8 +348,8 @@ mod tests {
 
     #[test]
     fn a_lost_region_keeps_what_it_was_seen_with() {
-        let (lost, left): (Region, Region) =
-            ("us-east-1".parse().unwrap(), "eu-west-1".parse().unwrap());
+        let lost: Region = "us-east-1".parse().unwrap();
+        let left: Region = "eu-west-1".parse().unwrap();
         let mut before = Keys::default();
         before.add(
             &lost,

@@ -43,22 +43,46 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
     let main = html! {
         @match shown.answer {
             Some(answer) => (verdict(answer)),
-            None => header.story { div {
-                h1 { "Why was it denied?" }
-                p { "Paste what the log of the application says. The answer is the statement that \
-                     did it." }
-            } },
+            None => header.story {
+                div {
+                    h1 { "Why was it denied?" }
+                    p {
+                        "Paste what the log of the application says. The answer is the statement that \
+                     did it."
+                    }
+                }
+            },
         }
-        @if let Some(trouble) = shown.trouble { p.trouble { (trouble) } }
+        @if let Some(trouble) = shown.trouble {
+            p.trouble { (trouble) }
+        }
         @if !shown.which.is_empty() {
-            div.chips #which { @for (name, arn) in &shown.which {
-                a.button href=(address("/access", &[("who", &shown.question.principal), ("what", &shown.question.action), ("key", arn)])) { (name) }
-            } }
+            div #which.chips {
+                @for (name, arn) in &shown.which {
+                    a   .button
+                        href=({
+                            address(
+                                "/access",
+                                &[
+                                    ("who", &shown.question.principal),
+                                    ("what", &shown.question.action),
+                                    ("key", arn),
+                                ],
+                            )
+                        })
+                    { (name) }
+                }
+            }
         }
-        section.columns #ask {
+        section #ask.columns {
             form.card.form method="get" action="/access" {
-                label { span { "What the log says" }
-                    textarea name="said" rows="5" placeholder="User: arn:aws:iam::000000000000:user/ann is not authorized to perform: kms:Decrypt on resource: …" { (shown.said) }
+                label {
+                    span { "What the log says" }
+                    textarea
+                        name="said"
+                        rows="5"
+                        placeholder="User: arn:aws:iam::000000000000:user/ann is not authorized to perform: kms:Decrypt on resource: …"
+                    { (shown.said) }
                 }
                 button.go { "Find the statement" }
             }
@@ -68,7 +92,9 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
             h2 { "Denied lately" }
             div.card {
                 @match &shown.denied {
-                    Ok(events) if events.is_empty() => p.hint { "No call, as far as records go back." },
+                    Ok(events) if events.is_empty() => p.hint {
+                        "No call, as far as records go back."
+                    },
                     Ok(events) => (calls(events, shown.time, true)),
                     Err(refusal) => p.hint { "There are no records to show: " (refusal.to_string()) },
                 }
@@ -93,13 +119,38 @@ fn question(shown: &Shown<'_>) -> Markup {
         .collect();
     html! {
         form.card.form method="get" action="/access" {
-            label { span { "May" } input name="who" value=(asked.principal) placeholder="arn:aws:iam::000000000000:user/ann"; }
-            label { span { "do" } input name="what" value=(asked.action) placeholder="kms:Decrypt"; }
-            label { span { "with" } input name="key" value=(asked.key.as_deref().unwrap_or_default()) placeholder="alias/payments"; }
-            label { span { "in" } select name="in" { @for region in &shown.regions {
-                option selected[shown.region.as_ref() == Some(region)] { (region) }
-            } } }
-            label { span { "when" } textarea name="context" rows="2" placeholder="kms:EncryptionContext:Tenant=blue" { (context.join("\n")) } }
+            label {
+                span { "May" }
+                input
+                    name="who"
+                    value=(asked.principal)
+                    placeholder="arn:aws:iam::000000000000:user/ann";
+            }
+            label {
+                span { "do" }
+                input name="what" value=(asked.action) placeholder="kms:Decrypt";
+            }
+            label {
+                span { "with" }
+                input
+                    name="key"
+                    value=(asked.key.as_deref().unwrap_or_default())
+                    placeholder="alias/payments";
+            }
+            label {
+                span { "in" }
+                select name="in" {
+                    @for region in &shown.regions {
+                        option selected[shown.region.as_ref() == Some(region)] { (region) }
+                    }
+                }
+            }
+            label {
+                span { "when" }
+                textarea name="context" rows="2" placeholder="kms:EncryptionContext:Tenant=blue" {
+                    (context.join("\n"))
+                }
+            }
             button { "Ask" }
         }
     }
@@ -115,7 +166,14 @@ fn verdict(answer: &Answer) -> Markup {
     let explanation = match explanation {
         Ok(explanation) => explanation,
         Err(refused) => {
-            return html! { header.story { div { h1 { "That cannot be answered." } p { (refused.0) } } } };
+            return html! {
+                header.story {
+                    div {
+                        h1 { "That cannot be answered." }
+                        p { (refused.0) }
+                    }
+                }
+            };
         }
     };
     let who = short_name(&explanation.caller);
@@ -135,18 +193,30 @@ fn verdict(answer: &Answer) -> Markup {
         ],
     );
     html! {
-        header.story #verdict {
+        header #verdict.story {
             div {
                 h1 { (who) " " (verb) " " (question.action.trim_start_matches("kms:")) " in " (region) "." }
                 p { "Because " (explanation.reason) "." }
-                @if key != "*" { p { a href={ "/keys/" (key.rsplit('/').next().unwrap_or(key)) "?in=" (region) } { code { (key) } } } }
+                @if key != "*" {
+                    p {
+                        a href={ "/keys/" (key.rsplit('/').next().unwrap_or(key)) "?in=" (region) } {
+                            code { (key) }
+                        }
+                    }
+                }
             }
-            @if !explanation.is_allowed && key != "*" && !is_denied(explanation) { a.button.go href=(policy) { "Allow it…" } }
+            @if !explanation.is_allowed && key != "*" && !is_denied(explanation) {
+                a.button.go href=(policy) { "Allow it…" }
+            }
         }
         section #statements {
             h2 { "Every policy that has a say" }
-            @for policy in &explanation.policies { (one_policy(answer, policy, explanation.is_allowed)) }
-            @if explanation.policies.is_empty() { p.hint { "None has." } }
+            @for policy in &explanation.policies {
+                (one_policy(answer, policy, explanation.is_allowed))
+            }
+            @if explanation.policies.is_empty() {
+                p.hint { "None has." }
+            }
         }
     }
 }
@@ -171,11 +241,19 @@ fn one_policy(answer: &Answer, policy: &PolicyTrace, is_allowed: bool) -> Markup
     };
     html! {
         div.card.policy {
-            h3 { (kind) " " code { (policy.name) } }
-            ol { @for (index, statement) in policy.statements.iter().enumerate() {
-                (one_statement(answer, policy, index, statement, is_allowed))
-            } }
-            @if policy.statements.is_empty() { p.hint { "It has no statement." } }
+            h3 {
+                (kind)
+                " "
+                code { (policy.name) }
+            }
+            ol {
+                @for (index, statement) in policy.statements.iter().enumerate() {
+                    (one_statement(answer, policy, index, statement, is_allowed))
+                }
+            }
+            @if policy.statements.is_empty() {
+                p.hint { "It has no statement." }
+            }
         }
     }
 }
@@ -196,10 +274,24 @@ fn one_statement(
     let text = answer.texts.iter().find(is_it).map(|(.., text)| text);
     html! {
         li.decides[decides].denies[decides && statement.effect == "Deny"] {
-            b { (statement.effect) } " "
-            @if let Some(sid) = &statement.sid { code { (sid) } " " }
-            span { @match &statement.missed { Some(missed) => { "does not apply: " (missed) }, None => "applies" } }
-            @if let Some(text) = text { details open[decides] { summary { "Statement " (index + 1) } pre { (text) } } }
+            b { (statement.effect) }
+            " "
+            @if let Some(sid) = &statement.sid {
+                code { (sid) }
+                " "
+            }
+            span {
+                @match &statement.missed {
+                    Some(missed) => { "does not apply: " (missed) }
+                    None => "applies",
+                }
+            }
+            @if let Some(text) = text {
+                details open[decides] {
+                    summary { "Statement " (index + 1) }
+                    pre { (text) }
+                }
+            }
         }
     }
 }

@@ -16,7 +16,10 @@ pub(crate) fn page(view: &View, a: Option<&str>, b: Option<&str>) -> Page {
         (None, _) => ("Break something".to_owned(), whole(view)),
     };
     Page {
-        main: html! { h1 { (title) } (main) },
+        main: html! {
+            h1 { (title) }
+            (main)
+        },
         title,
         tab: Tab::Map,
         life: Life::Still,
@@ -26,31 +29,51 @@ pub(crate) fn page(view: &View, a: Option<&str>, b: Option<&str>) -> Page {
 /// One button, what it does, and how one would type it.
 fn act(label: &str, order: &str, says: &str) -> Markup {
     html! {
-        li { form method="post" action="/" {
-            button name="word" value=(order) { (label) }
-            span { (says) code { "meridian " (order) } }
-        } }
+        li {
+            form method="post" action="/" {
+                button name="word" value=(order) { (label) }
+                span {
+                    (says)
+                    code { "meridian " (order) }
+                }
+            }
+        }
     }
 }
 
 /// The same with something to choose; its fields are the next words.
 fn act_with(label: &str, order: &str, fields: &Markup, says: &str) -> Markup {
     html! {
-        li { form method="post" action="/" {
-            input type="hidden" name="word" value=(order);
-            button { (label) }
-            span { (fields) (says) code { "meridian " (order) " …" } }
-        } }
+        li {
+            form method="post" action="/" {
+                input type="hidden" name="word" value=(order);
+                button { (label) }
+                span {
+                    (fields)
+                    (says)
+                    code { "meridian " (order) " …" }
+                }
+            }
+        }
     }
 }
 
 /// A short field. `says` names it for who does not see it.
 fn field(name: &str, value: &str, says: &str) -> Markup {
-    html! { input.short name=(name) value=(value) placeholder=(says) aria-label=(says) autocomplete="off"; " " }
+    html! {
+        input.short name=(name) value=(value) placeholder=(says) aria-label=(says) autocomplete="off";
+        " "
+    }
 }
 
 fn one_way() -> Markup {
-    html! { label.box { input type="checkbox" name="--one-way"; "one way only" } " " }
+    html! {
+        label.box {
+            input type="checkbox" name="--one-way";
+            "one way only"
+        }
+        " "
+    }
 }
 
 fn target(view: &View, a: &str) -> Markup {
@@ -72,37 +95,121 @@ fn target(view: &View, a: &str) -> Markup {
         .filter(|other| *other != name)
         .collect();
     html! {
-        h2 { @if number.is_some() { "The process" } @else { "Its processes" } }
+        h2 {
+            @if number.is_some() { "The process" } @else { "Its processes" }
+        }
         ul.acts {
-            @if is(&Process::Killed) || has_died { (act("Start", &format!("local start {a}"), "It comes back with what it has on disk.")) }
-            @if is(&Process::Frozen) { (act("Let it run on", &format!("local resume {a}"), "As if it had slept.")) }
+            @if is(&Process::Killed) || has_died {
+                ({
+                    act(
+                        "Start",
+                        &format!("local start {a}"),
+                        "It comes back with what it has on disk.",
+                    )
+                })
+            }
+            @if is(&Process::Frozen) {
+                ({
+                    act(
+                        "Let it run on",
+                        &format!("local resume {a}"),
+                        "As if it had slept.",
+                    )
+                })
+            }
             @if is(&Process::Running) {
-                (act("Kill", &format!("local kill {a}"), "At once, as a power cut does."))
-                (act("Stop", &format!("local stop {a}"), "As for maintenance: a leader hands over first."))
-                (act("Freeze", &format!("local pause {a}"), "It is there and says nothing."))
+                ({
+                    act(
+                        "Kill",
+                        &format!("local kill {a}"),
+                        "At once, as a power cut does.",
+                    )
+                })
+                ({
+                    act(
+                        "Stop",
+                        &format!("local stop {a}"),
+                        "As for maintenance: a leader hands over first.",
+                    )
+                })
+                ({
+                    act(
+                        "Freeze",
+                        &format!("local pause {a}"),
+                        "It is there and says nothing.",
+                    )
+                })
             }
         }
         h2 { "Its network" }
         ul.acts {
-            (act("Cut it off", &format!("local isolate {a}"), "It hears nobody but itself. Clients still reach it."))
+            ({
+                act(
+                    "Cut it off",
+                    &format!("local isolate {a}"),
+                    "It hears nobody but itself. Clients still reach it.",
+                )
+            })
             @for other in &others {
-                (act(&format!("Cut from {other}"), &format!("local partition {a} {other}"), "Nothing gets through, in either direction."))
+                ({
+                    act(
+                        &format!("Cut from {other}"),
+                        &format!("local partition {a} {other}"),
+                        "Nothing gets through, in either direction.",
+                    )
+                })
             }
         }
         h2 { "Its disk and its clock" }
         ul.acts {
             @if nodes.iter().any(|node| node.disk_full) {
-                (act("Make room", &format!("local disk-free {a}"), "It starts again if it had ended."))
+                ({
+                    act(
+                        "Make room",
+                        &format!("local disk-free {a}"),
+                        "It starts again if it had ended.",
+                    )
+                })
             } @else {
-                (act("Fill the disk", &format!("local disk-full {a}"), "No file can grow. A node that cannot write ends."))
+                ({
+                    act(
+                        "Fill the disk",
+                        &format!("local disk-full {a}"),
+                        "No file can grow. A node that cannot write ends.",
+                    )
+                })
             }
-            (act_with("Set the clock wrong", &format!("local skew {a}"), &field("word", "+90s", "by how much"), "0 sets it right."))
+            ({
+                act_with(
+                    "Set the clock wrong",
+                    &format!("local skew {a}"),
+                    &field("word", "+90s", "by how much"),
+                    "0 sets it right.",
+                )
+            })
         }
         @if number.is_none() && view.regions.len() > 1 {
             h2 { "The Region itself" }
             ul.acts {
-                (act("Let another take over", &format!("region promote {name}"), "Another Region becomes primary of its keys. It comes back as a replica."))
-                (act_with("Remove for good", &format!("local remove-region {name}"), &field("--confirm", "", "the name of the Region, if keys are lost with it"), "Its data is deleted. If keys are lost with it, type its name first."))
+                ({
+                    act(
+                        "Let another take over",
+                        &format!("region promote {name}"),
+                        "Another Region becomes primary of its keys. It comes back as a replica.",
+                    )
+                })
+                ({
+                    act_with(
+                        "Remove for good",
+                        &format!("local remove-region {name}"),
+                        &field(
+                            "--confirm",
+                            "",
+                            "the name of the Region, if keys are lost with it",
+                        ),
+                        "Its data is deleted. If keys are lost with it, type its name first.",
+                    )
+                })
             }
         }
     }
@@ -112,12 +219,61 @@ fn link(a: &str, b: &str) -> Markup {
     let both = format!("{a} {b}");
     html! {
         ul.acts {
-            (act_with("Cut", &format!("local partition {both}"), &one_way(), "Nothing gets through."))
-            (act_with("Slow down", &format!("local delay {both}"), &html! { (field("word", "80ms", "how much later")) "± " (field("--jitter", "", "jitter")) (one_way()) }, "Everything arrives later."))
-            (act_with("Lose", &format!("local loss {both}"), &html! { (field("word", "5%", "which share")) (one_way()) }, "of what is sent. It is sent again."))
-            (act_with("Narrow", &format!("local rate {both}"), &html! { (field("word", "1mbit", "how much passes in a second")) (one_way()) }, "a second is all that passes."))
-            (act_with("Hold back keys", &format!("local slow-replication {both}"), &field("word", "20s", "for how long"), "before key material is installed: long windows of Creating and Updating."))
-            (act("Mend", &format!("local heal {both}"), "Everything between the two is as it was."))
+            ({
+                act_with(
+                    "Cut",
+                    &format!("local partition {both}"),
+                    &one_way(),
+                    "Nothing gets through.",
+                )
+            })
+            ({
+                act_with(
+                    "Slow down",
+                    &format!("local delay {both}"),
+                    &html! {
+                        (field("word", "80ms", "how much later")) "± "(field("--jitter",
+                        "", "jitter")) (one_way())
+                    },
+                    "Everything arrives later.",
+                )
+            })
+            ({
+                act_with(
+                    "Lose",
+                    &format!("local loss {both}"),
+                    &html! {
+                        (field("word", "5%", "which share")) (one_way())
+                    },
+                    "of what is sent. It is sent again.",
+                )
+            })
+            ({
+                act_with(
+                    "Narrow",
+                    &format!("local rate {both}"),
+                    &html! {
+                        (field("word", "1mbit", "how much passes in a second"))
+                        (one_way())
+                    },
+                    "a second is all that passes.",
+                )
+            })
+            ({
+                act_with(
+                    "Hold back keys",
+                    &format!("local slow-replication {both}"),
+                    &field("word", "20s", "for how long"),
+                    "before key material is installed: long windows of Creating and Updating.",
+                )
+            })
+            ({
+                act(
+                    "Mend",
+                    &format!("local heal {both}"),
+                    "Everything between the two is as it was.",
+                )
+            })
         }
     }
 }
@@ -129,48 +285,135 @@ fn whole(view: &View) -> Markup {
         .map(|region| region.name.as_str())
         .collect();
     html! {
-        p { "A Region, a node or a link is broken where it is drawn on the map. This is about all \
-             of them." }
+        p {
+            "A Region, a node or a link is broken where it is drawn on the map. This is about all \
+             of them."
+        }
         h2 { "Calls of applications" }
-        ul.acts { li { form method="post" action="/" {
-            input type="hidden" name="word" value="local fail-calls";
-            button { "Let calls fail" }
-            span {
-                "with " (field("--error", "ThrottlingException", "the error"))
-                "when they are " (field("--operation", "Generate*", "operations, separated by commas"))
-                "to " select name="--region" aria-label="Region" { option value="" { "any Region" } @for name in &names { option { (name) } } } " "
-                (field("--share", "20%", "which share of them"))
-                "of them, for " (field("--for", "30s", "for how long"))
-                label.box { input type="checkbox" name="--after"; "after they have had their effect" }
-                code { "meridian local fail-calls --error … --operation … --share …" }
+        ul.acts {
+            li {
+                form method="post" action="/" {
+                    input type="hidden" name="word" value="local fail-calls";
+                    button { "Let calls fail" }
+                    span {
+                        "with "
+                        (field("--error", "ThrottlingException", "the error"))
+                        "when they are "
+                        ({
+                            field(
+                                "--operation",
+                                "Generate*",
+                                "operations, separated by commas",
+                            )
+                        })
+                        "to "
+                        select name="--region" aria-label="Region" {
+                            option value="" { "any Region" }
+                            @for name in &names {
+                                option { (name) }
+                            }
+                        }
+                        " "
+                        (field("--share", "20%", "which share of them"))
+                        "of them, for "
+                        (field("--for", "30s", "for how long"))
+                        label.box {
+                            input type="checkbox" name="--after";
+                            "after they have had their effect"
+                        }
+                        code { "meridian local fail-calls --error … --operation … --share …" }
+                    }
+                }
             }
-        } }
-        (act_with("Answer late", "local fail-calls", &html! { "by " (field("--delay", "3s", "by how much")) "for " (field("--for", "30s", "for how long")) }, ""))
-        li { form method="post" action="/" {
-            input type="hidden" name="word" value="local fail-calls";
-            input type="hidden" name="--disconnect" value="on";
-            button { "Hang up" }
-            span { (field("--times", "1", "how often")) "times " label.box { input type="checkbox" name="--after" checked; "after the call has had its effect: a lost answer" } code { "meridian local fail-calls --disconnect --after --times 1" } }
-        } }
-        li { form method="post" action="/" {
-            input type="hidden" name="word" value="local fail-calls";
-            input type="hidden" name="--silence" value="on";
-            button { "Say nothing" }
-            span { "for " (field("--for", "30s", "for how long")) "to any call" code { "meridian local fail-calls --silence --for 30s" } }
-        } }
+            ({
+                act_with(
+                    "Answer late",
+                    "local fail-calls",
+                    &html! {
+                        "by "(field("--delay", "3s", "by how much"))
+                        "for "(field("--for", "30s", "for how long"))
+                    },
+                    "",
+                )
+            })
+            li {
+                form method="post" action="/" {
+                    input type="hidden" name="word" value="local fail-calls";
+                    input type="hidden" name="--disconnect" value="on";
+                    button { "Hang up" }
+                    span {
+                        (field("--times", "1", "how often"))
+                        "times "
+                        label.box {
+                            input type="checkbox" name="--after" checked;
+                            "after the call has had its effect: a lost answer"
+                        }
+                        code { "meridian local fail-calls --disconnect --after --times 1" }
+                    }
+                }
+            }
+            li {
+                form method="post" action="/" {
+                    input type="hidden" name="word" value="local fail-calls";
+                    input type="hidden" name="--silence" value="on";
+                    button { "Say nothing" }
+                    span {
+                        "for "
+                        (field("--for", "30s", "for how long"))
+                        "to any call"
+                        code { "meridian local fail-calls --silence --for 30s" }
+                    }
+                }
+            }
         }
         h2 { "Distances" }
-        ul.acts { (act("Put oceans between", "local latency --preset aws", "Round trips as between AWS's Regions.")) }
+        ul.acts {
+            ({
+                act(
+                    "Put oceans between",
+                    "local latency --preset aws",
+                    "Round trips as between AWS's Regions.",
+                )
+            })
+        }
         h2 { "Time" }
         ul.acts {
-            (act_with("Move time forward", "local clock advance", &html! { "by " (field("word", "30d", "by how much")) (field("--confirm", "", "the name of the cluster, if keys are deleted meanwhile")) }, "Rotations and deletions that fall due happen now. If keys are deleted meanwhile, the answer says what to type in the second field. Time never goes back."))
+            ({
+                act_with(
+                    "Move time forward",
+                    "local clock advance",
+                    &html! {
+                        "by "(field("word", "30d", "by how much")) (field("--confirm",
+                        "", "the name of the cluster, if keys are deleted meanwhile"))
+                    },
+                    "Rotations and deletions that fall due happen now. If keys are deleted meanwhile, the answer says what to type in the second field. Time never goes back.",
+                )
+            })
         }
         h2 { "Regions" }
         ul.acts {
-            (act_with("Add a Region", "local add-region", &html! { (field("word", "sa-east-1", "its name")) "of " (field("--nodes", "1", "how many nodes")) "nodes" }, ". The others let it in; it has no key until some are replicated."))
+            ({
+                act_with(
+                    "Add a Region",
+                    "local add-region",
+                    &html! {
+                        (field("word", "sa-east-1", "its name")) "of "(field("--nodes",
+                        "1", "how many nodes")) "nodes"
+                    },
+                    ". The others let it in; it has no key until some are replicated.",
+                )
+            })
         }
         h2 { "Enough" }
-        ul.acts { (act("Mend everything", "local heal", "Network, calls, disks and clocks. Killed and frozen nodes stay as they are.")) }
+        ul.acts {
+            ({
+                act(
+                    "Mend everything",
+                    "local heal",
+                    "Network, calls, disks and clocks. Killed and frozen nodes stay as they are.",
+                )
+            })
+        }
     }
 }
 

@@ -32,17 +32,29 @@ pub(crate) fn page(
     let main = html! {
         @match run.filter(|run| run.end.is_none()) {
             Some(run) => (running(now, run)),
-            None => header.story { div {
-                h1 { "Rehearse a failure" }
-                p { "A drill breaks this cluster under load, mends it, and checks every promise: \
-                     that nothing acknowledged is lost, and that everything opens." }
-            } },
+            None => header.story {
+                div {
+                    h1 { "Rehearse a failure" }
+                    p {
+                        "A drill breaks this cluster under load, mends it, and checks every promise: \
+                     that nothing acknowledged is lost, and that everything opens."
+                    }
+                }
+            },
         }
         @if let Some(run) = run.filter(|run| run.end.is_some()) { (ended(run)) }
+        // What runs has the page for itself.
         @match known {
-            // What runs has the page for itself.
-            Ok(_) if run.is_some_and(|run| run.end.is_none()) => {},
-            Ok(known) => section #known { div.card { table.list { tbody { @for drill in known { (offer(drill, last)) } } } } },
+            Ok(_) if run.is_some_and(|run| run.end.is_none()) => {}
+            Ok(known) => section #known {
+                div.card {
+                    table.list {
+                        tbody {
+                            @for drill in known { (offer(drill, last)) }
+                        }
+                    }
+                }
+            },
             Err(refused) => p.trouble { (refused.0) },
         }
     };
@@ -57,12 +69,18 @@ pub(crate) fn page(
 fn running(now: &Now, run: &Run) -> Markup {
     let fault = run.lines.iter().rev().find(|line| line.contains("step "));
     html! {
-        header.story #running {
+        header #running.story {
             div {
-                h1 { (run.name) " runs: " span.clock { (run.begin.elapsed().as_secs()) " s" } }
+                h1 {
+                    (run.name)
+                    " runs: "
+                    span.clock { (run.begin.elapsed().as_secs()) " s" }
+                }
                 p { (fault.map_or("It begins.", |line| after_time(line))) }
             }
-            form method="post" action="/drills" { button name="drill" value="stop" { "Stop and mend" } }
+            form method="post" action="/drills" {
+                button name="drill" value="stop" { "Stop and mend" }
+            }
         }
         (map::regions(now))
         (map::heart(now))
@@ -80,7 +98,14 @@ fn lines(run: &Run) -> Markup {
     html! {
         section #lines {
             h2 { "What happens" }
-            pre.log.card { @for line in run.lines.iter().rev().take(40) { span.step[line.contains("  step ")].bad[line.contains("VIOLATION")] { (line) "\n" } } }
+            pre.log.card {
+                @for line in run.lines.iter().rev().take(40) {
+                    span.step[line.contains("  step ")].bad[line.contains("VIOLATION")] {
+                        (line)
+                        "\n"
+                    }
+                }
+            }
         }
     }
 }
@@ -92,9 +117,23 @@ fn ended(run: &Run) -> Markup {
     html! {
         section #ended {
             div.card.outcome.held[end == End::Held] {
-                h2 { (run.name) ": " @if end == End::Held { "every promise held" } @else { "something did not hold" } ", after " (took.as_secs()) " s" }
-                p { a href={ "/drills/" (run.name) } { "Its report, beside earlier runs" } }
-                details open[end == End::Failed] { summary { "What happened" } pre.log { @for line in &run.lines { (line) "\n" } } }
+                h2 {
+                    (run.name)
+                    ": "
+                    @if end == End::Held { "every promise held" } @else { "something did not hold" }
+                    ", after "
+                    (took.as_secs())
+                    " s"
+                }
+                p {
+                    a href={ "/drills/" (run.name) } { "Its report, beside earlier runs" }
+                }
+                details open[end == End::Failed] {
+                    summary { "What happened" }
+                    pre.log {
+                        @for line in &run.lines { (line) "\n" }
+                    }
+                }
             }
         }
     }
@@ -104,16 +143,31 @@ fn offer(drill: &Drill, last: &[(String, String, Report)]) -> Markup {
     let last = last.iter().find(|(name, ..)| *name == drill.name);
     html! {
         tr {
-            td { b { (drill.name) } br; small { (drill.description) } }
-            td { @if let Some((name, _, report)) = last {
-                a href={ "/drills/" (name) } { @if report.passed { "held" } @else { "failed" } }
-                br; small { (minute(&report.started)) }
-            } }
-            td.do { form method="post" action="/drills" {
-                input type="hidden" name="drill" value=(drill.name);
-                button name="pace" value="quick" { "Run" }
-                button name="pace" value="full" title="Holds each failure for as long as the definition says" { "In full" }
-            } }
+            td {
+                b { (drill.name) }
+                br;
+                small { (drill.description) }
+            }
+            td {
+                @if let Some((name, _, report)) = last {
+                    a href={ "/drills/" (name) } {
+                        @if report.passed { "held" } @else { "failed" }
+                    }
+                    br;
+                    small { (minute(&report.started)) }
+                }
+            }
+            td.do {
+                form method="post" action="/drills" {
+                    input type="hidden" name="drill" value=(drill.name);
+                    button name="pace" value="quick" { "Run" }
+                    button
+                        name="pace"
+                        value="full"
+                        title="Holds each failure for as long as the definition says"
+                    { "In full" }
+                }
+            }
         }
     }
 }
@@ -122,27 +176,55 @@ fn offer(drill: &Drill, last: &[(String, String, Report)]) -> Markup {
 pub(crate) fn runs(drill: &str, reports: &[(String, Report)]) -> Page {
     let newest = reports.first();
     let main = html! {
-        header.story { div {
-            h1 { (drill) @if let Some((_, report)) = newest { ": " (verdict(report)) } }
-            @match newest {
-                Some((_, report)) => { p { (report.description) } p { code { (report.command) } } }
-                None => p { "It has not been run from this folder." },
+        header.story {
+            div {
+                h1 {
+                    (drill)
+                    @if let Some((_, report)) = newest { ": " (verdict(report)) }
+                }
+                @match newest {
+                    Some((_, report)) => {
+                        p { (report.description) }
+                        p {
+                            code { (report.command) }
+                        }
+                    }
+                    None => p { "It has not been run from this folder." },
+                }
             }
-        } }
+        }
         @if let Some((run, report)) = newest {
             section #checks {
                 h2 { "What was checked" }
                 div.card {
-                    ul.checks { @for check in &report.checks { (one_check(check)) } }
-                    p.line { a.button href={ "/drills/" (drill) "/" (run) } target="_blank" { "The whole report" } }
+                    ul.checks {
+                        @for check in &report.checks { (one_check(check)) }
+                    }
+                    p.line {
+                        a.button href={ "/drills/" (drill) "/" (run) } target="_blank" {
+                            "The whole report"
+                        }
+                    }
                 }
             }
             section #compare {
                 h2 { "Beside earlier runs" }
-                div.card.wide { table.list.figures {
-                    thead { tr { th { "Run" } th {} @for (_, name) in FIGURES { th { (name) } } } }
-                    tbody { @for (run, report) in reports { (one_run(drill, run, report, reports)) } }
-                } }
+                div.card.wide {
+                    table.list.figures {
+                        thead {
+                            tr {
+                                th { "Run" }
+                                th {}
+                                @for (_, name) in FIGURES {
+                                    th { (name) }
+                                }
+                            }
+                        }
+                        tbody {
+                            @for (run, report) in reports { (one_run(drill, run, report, reports)) }
+                        }
+                    }
+                }
             }
         }
     };
@@ -165,8 +247,12 @@ fn verdict(report: &Report) -> String {
 fn one_check(check: &Check) -> Markup {
     html! {
         li.bad[!check.held] {
-            b { @if check.held { "✓ " } @else { "✗ " } (check.name) }
-            " " small { (check.detail) }
+            b {
+                @if check.held { "✓ " } @else { "✗ " }
+                (check.name)
+            }
+            " "
+            small { (check.detail) }
         }
     }
 }
@@ -176,14 +262,27 @@ fn one_run(drill: &str, run: &str, report: &Report, all: &[(String, Report)]) ->
         |report: &Report, name: &str| report.figures.get(name).and_then(serde_json::Value::as_u64);
     html! {
         tr {
-            td { a href={ "/drills/" (drill) "/" (run) } target="_blank" { (minute(&report.started)) } }
-            td.(if report.passed { "ok" } else { "bad" }) { @if report.passed { "held" } @else { "failed" } }
+            td {
+                a href={ "/drills/" (drill) "/" (run) } target="_blank" { (minute(&report.started)) }
+            }
+            td.(if report.passed { "ok" } else { "bad" }) {
+                @if report.passed { "held" } @else { "failed" }
+            }
             @for (name, _) in FIGURES {
-                @let most = all.iter().filter_map(|(_, report)| figure(report, name)).max().unwrap_or(1).max(1);
-                td { @if let Some(ms) = figure(report, name) {
-                    (time(ms))
-                    svg viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true" { rect width=(ms * 100 / most) height="4" {} }
-                } }
+                @let most = all
+                    .iter()
+                    .filter_map(|(_, report)| figure(report, name))
+                    .max()
+                    .unwrap_or(1)
+                    .max(1);
+                td {
+                    @if let Some(ms) = figure(report, name) {
+                        (time(ms))
+                        svg viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true" {
+                            rect width=(ms * 100 / most) height="4" {}
+                        }
+                    }
+                }
             }
         }
     }

@@ -41,10 +41,28 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
         header.story {
             div {
                 h1 { (key.name()) }
-                p { "It " span.(mood) { (says) } @if key.members.len() > 1 && mood == "ok" { " in " (key.members.len()) " Regions" } "." @if let Some(usage) = &details.last_usage {
-                    " Last used " (ago(*time, (usage.timestamp * 1_000.0) as u64)) " in " (region) ": " (usage.operation) "."
-                } }
-                p { code { (place.arn) } }
+                p {
+                    "It "
+                    span.(mood) { (says) }
+                    @if key.members.len() > 1 && mood == "ok" {
+                        " in "
+                        (key.members.len())
+                        " Regions"
+                    }
+                    "."
+                    @if let Some(usage) = &details.last_usage {
+                        " Last used "
+                        (ago(*time, (usage.timestamp * 1_000.0) as u64))
+                        " in "
+                        (region)
+                        ": "
+                        (usage.operation)
+                        "."
+                    }
+                }
+                p {
+                    code { (place.arn) }
+                }
             }
             (first_step(key, place, region))
         }
@@ -52,7 +70,14 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
         @if key.places.len() > 1 {
             nav.tabs aria-label="As a Region has it" {
                 @for name in in_order(now, key).filter(|name| key.places.contains_key(*name)) {
-                    a href=(address(&format!("/keys/{}", key.id), &[("in", name.as_str())])) aria-current=[(name == region).then_some("true")] { (name) }
+                    a   href=({
+                            address(
+                                &format!("/keys/{}", key.id),
+                                &[("in", name.as_str())],
+                            )
+                        })
+                        aria-current=[(name == region).then_some("true")]
+                    { (name) }
                 }
             }
         }
@@ -87,7 +112,12 @@ fn about(call: &str, region: &Region, id: &str) -> Markup {
 
 /// A call without anything to fill in.
 fn call(label: &str, call: &str, region: &Region, id: &str, class: &str) -> Markup {
-    html! { form method="post" { (about(call, region, id)) button class=[(!class.is_empty()).then_some(class)] { (label) } } }
+    html! {
+        form method="post" {
+            (about(call, region, id))
+            button class=[(!class.is_empty()).then_some(class)] { (label) }
+        }
+    }
 }
 
 fn first_step(key: &Key, place: &Place, region: &Region) -> Markup {
@@ -121,39 +151,76 @@ fn regions(now: &Now, key: &Key) -> Markup {
         section #regions {
             h2 { "Where it is" }
             div.card {
-                table.list { tbody {
-                    @for name in in_order(now, key) {
-                        @let here = key.places.get(name).map_or("", |place| place.key_state.as_str());
-                        @let leads = is_shared && primary == Some(name);
-                        tr id={ "in-" (name) } {
-                            td { b { (name) } @if leads { " " span.tag.accent { "primary" } } }
-                            @let is_lost = now.lost.contains_key(name);
-                            td.(if is_lost { "bad" } else if here == "Enabled" { "ok" } else { "warn" }) {
-                                @if is_lost { "does not answer" } @else if here.is_empty() { "not seen" } @else { (state(here)) }
-                            }
-                            td.do {
-                                @if here == "Enabled" && !is_lost { (call("Disable", "DisableKey", name, id, "")) }
-                                @if here == "Disabled" && !is_lost { (call("Enable", "EnableKey", name, id, "")) }
-                                @if let Some(primary) = primary.filter(|_| is_shared && !leads && !is_lost) {
-                                    form method="post" {
-                                        (about("UpdatePrimaryRegion", primary, id))
-                                        input type="hidden" name="PrimaryRegion" value=(name);
-                                        button { "Make primary" }
+                table.list {
+                    tbody {
+                        @for name in in_order(now, key) {
+                            @let here = key
+                                .places
+                                .get(name)
+                                .map_or("", |place| place.key_state.as_str());
+                            @let leads = is_shared && primary == Some(name);
+                            tr id={ "in-" (name) } {
+                                td {
+                                    b { (name) }
+                                    @if leads {
+                                        " "
+                                        span.tag.accent { "primary" }
+                                    }
+                                }
+                                @let is_lost = now.lost.contains_key(name);
+                                td  .({
+                                    if is_lost {
+                                        "bad"
+                                    } else if here == "Enabled" {
+                                        "ok"
+                                    } else {
+                                        "warn"
+                                    }
+                                })
+                                {
+                                    @if is_lost { "does not answer" } @else if here.is_empty() {
+                                        "not seen"
+                                    } @else { (state(here)) }
+                                }
+                                td.do {
+                                    @if here == "Enabled" && !is_lost {
+                                        (call("Disable", "DisableKey", name, id, ""))
+                                    }
+                                    @if here == "Disabled" && !is_lost {
+                                        (call("Enable", "EnableKey", name, id, ""))
+                                    }
+                                    @if let Some(primary) = primary.filter(|_| is_shared && !leads && !is_lost) {
+                                        form method="post" {
+                                            (about("UpdatePrimaryRegion", primary, id))
+                                            input type="hidden" name="PrimaryRegion" value=(name);
+                                            button { "Make primary" }
+                                        }
                                     }
                                 }
                             }
                         }
                     }
-                } }
+                }
                 @if let (true, Some(primary), false) = (is_shared, primary, free.is_empty()) {
                     form.line method="post" {
                         (about("ReplicateKey", primary, id))
-                        label { "Also in " select name="ReplicaRegion" { @for region in &free { option { (region) } } } }
+                        label {
+                            "Also in "
+                            select name="ReplicaRegion" {
+                                @for region in &free {
+                                    option { (region) }
+                                }
+                            }
+                        }
                         button { "Replicate" }
                     }
                 }
-                @if !is_shared { p.hint { "It was made for one Region, and cannot be \
-                                           replicated." } }
+                @if !is_shared {
+                    p.hint {
+                        "It was made for one Region, and cannot be \
+                                           replicated."
+                    }
+                }
             }
         }
     }
@@ -180,33 +247,55 @@ pub(crate) fn why(event: &Event) -> String {
 /// Calls on record.
 pub(crate) fn calls(events: &[Event], time: Timestamp, has_key: bool) -> Markup {
     html! {
-        table.list { tbody {
-            @for event in events {
-                tr {
-                    td { (ago(time, event.at_ms)) }
-                    td { code title=(event.who) { (short_name(&event.who)) } }
-                    td { (event.operation) @if has_key { @if let Some(key) = &event.key { br; code { (short(key.rsplit('/').next().unwrap_or(key))) } } } }
-                    td.bad[event.refusal.is_some()] {
-                        @match &event.refusal {
-                            Some(_) if event.is_denied() => { "denied " a href=(why(event)) { "Why?" } }
-                            Some((code, message)) => span title=(message) { (code) },
-                            None => "done",
+        table.list {
+            tbody {
+                @for event in events {
+                    tr {
+                        td { (ago(time, event.at_ms)) }
+                        td {
+                            code title=(event.who) { (short_name(&event.who)) }
+                        }
+                        td {
+                            (event.operation)
+                            @if has_key {
+                                @if let Some(key) = &event.key {
+                                    br;
+                                    code { (short(key.rsplit('/').next().unwrap_or(key))) }
+                                }
+                            }
+                        }
+                        td.bad[event.refusal.is_some()] {
+                            @match &event.refusal {
+                                Some(_) if event.is_denied() => {
+                                    "denied "
+                                    a href=(why(event)) { "Why?" }
+                                }
+                                Some((code, message)) => span title=(message) { (code) },
+                                None => "done",
+                            }
+                        }
+                        td.wide-only {
+                            small { (event.from) }
                         }
                     }
-                    td.wide-only { small { (event.from) } }
                 }
             }
-        } }
+        }
     }
 }
 
 fn used(details: &Details, time: Timestamp) -> Markup {
     html! {
         section #used {
-            h2 { "Who used it" small { "in " (details.region) } }
+            h2 {
+                "Who used it"
+                small { "in " (details.region) }
+            }
             div.card {
                 @match &details.calls {
-                    Ok(events) if events.is_empty() => p.hint { "Nobody, as far as records go back." },
+                    Ok(events) if events.is_empty() => p.hint {
+                        "Nobody, as far as records go back."
+                    },
                     Ok(events) => (calls(events, time, false)),
                     Err(refusal) => p.hint { "There are no records to show: " (refusal.to_string()) },
                 }
@@ -221,21 +310,46 @@ fn materials(key: &Key, details: &Details) -> Markup {
     html! {
         @if let Ok(rotation) = &details.rotation {
             section #materials {
-                h2 { "Its material over time" small { "what was encrypted under an earlier one still opens" } }
+                h2 {
+                    "Its material over time"
+                    small { "what was encrypted under an earlier one still opens" }
+                }
                 div.card {
-                    @if let Ok(materials) = &details.materials { ol.materials { @for material in materials { (one_material(material)) } } }
+                    @if let Ok(materials) = &details.materials {
+                        ol.materials {
+                            @for material in materials { (one_material(material)) }
+                        }
+                    }
                     div.line {
-                        @if rotation.on_demand_rotation_start_date.is_some() { span.warn { "A rotation is under way. " } }
+                        @if rotation.on_demand_rotation_start_date.is_some() {
+                            span.warn { "A rotation is under way. " }
+                        }
                         (call("Rotate now", "RotateKeyOnDemand", primary, id, ""))
                         @if rotation.key_rotation_enabled {
-                            span { "By itself every " (rotation.rotation_period_in_days.unwrap_or(365)) " days"
-                                @if let Some(next) = rotation.next_rotation_date { ", next on " (date(next)) } "." }
+                            span {
+                                "By itself every "
+                                (rotation.rotation_period_in_days.unwrap_or(365))
+                                " days"
+                                @if let Some(next) = rotation.next_rotation_date {
+                                    ", next on "
+                                    (date(next))
+                                }
+                                "."
+                            }
                             (call("Stop that", "DisableKeyRotation", primary, id, ""))
                         } @else {
                             form method="post" {
                                 (about("EnableKeyRotation", primary, id))
                                 button { "Rotate by itself" }
-                                label { " every " input.short name="RotationPeriodInDays" value="365" inputmode="numeric"; " days" }
+                                label {
+                                    " every "
+                                    input
+                                        .short
+                                        name="RotationPeriodInDays"
+                                        value="365"
+                                        inputmode="numeric";
+                                    " days"
+                                }
                             }
                         }
                     }
@@ -254,8 +368,16 @@ fn one_material(material: &Material) -> Markup {
     };
     html! {
         li.current[is_current] {
-            b { @match material.rotation_date { Some(at) => (date(at)), None => "at first" } }
-            span { (how) @if is_current { ", encrypts now" } }
+            b {
+                @match material.rotation_date {
+                    Some(at) => (date(at)),
+                    None => "at first",
+                }
+            }
+            span {
+                (how)
+                @if is_current { ", encrypts now" }
+            }
             code title=(material.key_material_id) { (short(&material.key_material_id)) }
         }
     }
@@ -266,26 +388,54 @@ fn allowed(key: &Key, details: &Details) -> Markup {
     let edit = address("/policy", &[("key", &key.id), ("in", region.as_str())]);
     html! {
         section #allowed {
-            h2 { "Who may use it" small { "in " (region) } }
+            h2 {
+                "Who may use it"
+                small { "in " (region) }
+            }
             div.card {
                 @match &details.policy {
                     Ok(policy) => {
-                        details { summary { "Key policy" } pre { (policy) } }
-                        p.line { a.button href=(edit) { "Change the policy" } span { "It shows what would change before anything does." } }
+                        details {
+                            summary { "Key policy" }
+                            pre { (policy) }
+                        }
+                        p.line {
+                            a.button href=(edit) { "Change the policy" }
+                            span { "It shows what would change before anything does." }
+                        }
                     }
                     Err(refusal) => p.hint { (refusal.to_string()) },
                 }
                 @match &details.grants {
-                    Ok(grants) => { @if !grants.is_empty() { table.list { tbody { @for grant in grants { (one_grant(grant, region, &key.id)) } } } } }
+                    Ok(grants) => {
+                        @if !grants.is_empty() {
+                            table.list {
+                                tbody {
+                                    @for grant in grants { (one_grant(grant, region, &key.id)) }
+                                }
+                            }
+                        }
+                    }
                     Err(refusal) => p.hint { "Grants: " (refusal.to_string()) },
                 }
                 details.form {
                     summary { "Grant its use to somebody" }
                     form method="post" {
                         (about("CreateGrant", region, &key.id))
-                        label { span { "To" } input name="GranteePrincipal" placeholder="arn:aws:iam::000000000000:role/app"; }
-                        label { span { "for" } input name="Operations" value="Encrypt, Decrypt"; }
-                        label { span { "Name" } input name="Name" placeholder="optional"; }
+                        label {
+                            span { "To" }
+                            input
+                                name="GranteePrincipal"
+                                placeholder="arn:aws:iam::000000000000:role/app";
+                        }
+                        label {
+                            span { "for" }
+                            input name="Operations" value="Encrypt, Decrypt";
+                        }
+                        label {
+                            span { "Name" }
+                            input name="Name" placeholder="optional";
+                        }
                         button.go { "Grant" }
                     }
                 }
@@ -297,13 +447,27 @@ fn allowed(key: &Key, details: &Details) -> Markup {
 fn one_grant(grant: &Grant, region: &Region, id: &str) -> Markup {
     html! {
         tr {
-            td { code title=(grant.grantee_principal) { (short_name(&grant.grantee_principal)) } @if !grant.name.is_empty() { br; small { (grant.name) } } }
-            td { (grant.operations.join(", ")) @if !grant.constraints.is_null() { br; small { "only with " (grant.constraints.to_string()) } } }
-            td.do { form method="post" {
-                (about("RevokeGrant", region, id))
-                input type="hidden" name="GrantId" value=(grant.grant_id);
-                button { "Revoke" }
-            } }
+            td {
+                code title=(grant.grantee_principal) { (short_name(&grant.grantee_principal)) }
+                @if !grant.name.is_empty() {
+                    br;
+                    small { (grant.name) }
+                }
+            }
+            td {
+                (grant.operations.join(", "))
+                @if !grant.constraints.is_null() {
+                    br;
+                    small { "only with " (grant.constraints.to_string()) }
+                }
+            }
+            td.do {
+                form method="post" {
+                    (about("RevokeGrant", region, id))
+                    input type="hidden" name="GrantId" value=(grant.grant_id);
+                    button { "Revoke" }
+                }
+            }
         }
     }
 }
@@ -313,37 +477,54 @@ fn names(key: &Key, place: &Place, details: &Details) -> Markup {
     let id = &key.id;
     html! {
         section #names {
-            h2 { "What it is called" small { "in " (region) } }
+            h2 {
+                "What it is called"
+                small { "in " (region) }
+            }
             div.card {
                 div.chips {
                     @for alias in &key.aliases {
-                        div.fault { code { (alias) } form method="post" {
-                            (about("DeleteAlias", region, id))
-                            input type="hidden" name="AliasName" value=(alias);
-                            button { "Remove" }
-                        } }
+                        div.fault {
+                            code { (alias) }
+                            form method="post" {
+                                (about("DeleteAlias", region, id))
+                                input type="hidden" name="AliasName" value=(alias);
+                                button { "Remove" }
+                            }
+                        }
                     }
                     @for tag in &details.tags {
-                        div.fault { code { (tag.tag_key) "=" (tag.tag_value) } form method="post" {
-                            (about("UntagResource", region, id))
-                            input type="hidden" name="TagKeys" value=(tag.tag_key);
-                            button { "Remove" }
-                        } }
+                        div.fault {
+                            code { (tag.tag_key) "=" (tag.tag_value) }
+                            form method="post" {
+                                (about("UntagResource", region, id))
+                                input type="hidden" name="TagKeys" value=(tag.tag_key);
+                                button { "Remove" }
+                            }
+                        }
                     }
                 }
                 form.line method="post" {
                     input type="hidden" name="call" value="CreateAlias";
                     input type="hidden" name="region" value=(region);
                     input type="hidden" name="TargetKeyId" value=(id);
-                    input name="AliasName" value="alias/" aria-label="Alias"; button { "Add alias" }
+                    input name="AliasName" value="alias/" aria-label="Alias";
+                    button { "Add alias" }
                 }
                 form.line method="post" {
                     (about("TagResource", region, id))
-                    input name="TagKey" placeholder="tag" aria-label="Tag"; input name="TagValue" placeholder="value" aria-label="Its value"; button { "Add tag" }
+                    input name="TagKey" placeholder="tag" aria-label="Tag";
+                    input name="TagValue" placeholder="value" aria-label="Its value";
+                    button { "Add tag" }
                 }
                 form.line method="post" {
                     (about("UpdateKeyDescription", region, id))
-                    input name="Description" value=(place.description) placeholder="description" aria-label="Description"; button { "Describe" }
+                    input
+                        name="Description"
+                        value=(place.description)
+                        placeholder="description"
+                        aria-label="Description";
+                    button { "Describe" }
                 }
             }
         }
@@ -356,12 +537,24 @@ fn deletion(key: &Key, place: &Place, region: &Region) -> Markup {
         @if !is_pending {
             section #deletion {
                 h2 { "Delete it" }
-                div.card { form.line method="post" {
-                    (about("ScheduleKeyDeletion", region, &key.id))
-                    label { "In " (region) " after " input.short name="PendingWindowInDays" value="30" inputmode="numeric"; " days" }
-                    button.danger { "Schedule its deletion" }
-                    span { "What is encrypted under it never opens again" @if key.members.len() > 1 { " there" } ". Until then it can be kept." }
-                } }
+                div.card {
+                    form.line method="post" {
+                        (about("ScheduleKeyDeletion", region, &key.id))
+                        label {
+                            "In "
+                            (region)
+                            " after "
+                            input.short name="PendingWindowInDays" value="30" inputmode="numeric";
+                            " days"
+                        }
+                        button.danger { "Schedule its deletion" }
+                        span {
+                            "What is encrypted under it never opens again"
+                            @if key.members.len() > 1 { " there" }
+                            ". Until then it can be kept."
+                        }
+                    }
+                }
             }
         }
     }

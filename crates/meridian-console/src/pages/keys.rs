@@ -39,20 +39,48 @@ pub(crate) fn page(now: &Now, search: &str) -> Page {
     let regions: Vec<&RegionView> = now.view.data_regions().collect();
     let main = html! {
         header.story {
-            div { h1 { (number(all)) " in " (regions.len()) @if regions.len() == 1 { " Region" } @else { " Regions" } } }
+            div {
+                h1 {
+                    (number(all))
+                    " in "
+                    (regions.len())
+                    @if regions.len() == 1 { " Region" } @else { " Regions" }
+                }
+            }
             form.search role="search" method="get" action="/keys" {
-                input type="search" name="q" value=(search) placeholder="Name, id or ARN" aria-label="Search keys" aria-keyshortcuts="/" data-filter="#all tr";
+                input
+                    type="search"
+                    name="q"
+                    value=(search)
+                    placeholder="Name, id or ARN"
+                    aria-label="Search keys"
+                    aria-keyshortcuts="/"
+                    data-filter="#all tr";
             }
         }
         @for (region, refusal) in &now.keys.unread {
-            p.trouble { (region) " does not answer; its keys are as they were last seen. " small { (refusal.code) } }
+            p.trouble {
+                (region)
+                " does not answer; its keys are as they were last seen. "
+                small { (refusal.code) }
+            }
         }
-        @for region in &now.keys.cut_off { p.trouble { (region) " has more keys than are listed here. Search finds those listed." } }
+        @for region in &now.keys.cut_off {
+            p.trouble { (region) " has more keys than are listed here. Search finds those listed." }
+        }
         div.card {
-            table.list #all {
+            table #all.list {
                 tbody {
                     @for key in &found { (row(key, now)) }
-                    @if found.is_empty() { tr { td { @if all == 0 { "There is no key yet." } @else { "No key has this in its name, id or ARN." } } } }
+                    @if found.is_empty() {
+                        tr {
+                            td {
+                                @if all == 0 { "There is no key yet." } @else {
+                                    "No key has this in its name, id or ARN."
+                                }
+                            }
+                        }
+                    }
                 }
             }
         }
@@ -81,7 +109,15 @@ fn row(key: &Key, now: &Now) -> Markup {
             td { (name_of(key)) }
             td { (dots(key, now)) }
             td.(mood) { (says) }
-            td.wide-only { @if let Some(place) = main { small { (place.key_spec) br; (date(place.creation_date)) } } }
+            td.wide-only {
+                @if let Some(place) = main {
+                    small {
+                        (place.key_spec)
+                        br;
+                        (date(place.creation_date))
+                    }
+                }
+            }
         }
     }
 }
@@ -91,7 +127,10 @@ pub(crate) fn name_of(key: &Key) -> Markup {
     let name = key.name();
     html! {
         a href={ "/keys/" (key.id) } { (name) }
-        @if name != key.id { br; code { (short(&key.id)) } }
+        @if name != key.id {
+            br;
+            code { (short(&key.id)) }
+        }
     }
 }
 
@@ -127,7 +166,9 @@ pub(crate) fn dots(key: &Key, now: &Now) -> Markup {
     html! {
         span.dots role="img" aria-label=(says) title=(says) {
             @for (region, is_primary) in members {
-                i.primary[is_primary].lost[Condition::of(region).is_lost()].off[is_off(key.places.get(&region.name))] {}
+                i   .primary[is_primary]
+                    .lost[Condition::of(region).is_lost()]
+                    .off[is_off(key.places.get(&region.name))] {}
             }
         }
     }
@@ -197,20 +238,45 @@ pub(crate) fn does(usage: &str) -> &'static str {
 
 fn create(regions: &[&RegionView]) -> Markup {
     html! {
-        details.card.form #create {
+        details #create.card.form {
             summary { "Create a key" }
             form method="post" action="/keys" {
                 input type="hidden" name="call" value="CreateKey";
-                label { span { "Name" } input name="Alias" placeholder="payments" autocomplete="off"; }
-                label { span { "It" } select name="Kind" { @for (says, kind) in KINDS { option value=(kind) { (says) } } } }
-                label { span { "in" } select name="region" { @for region in regions { option { (region.name) } } } }
+                label {
+                    span { "Name" }
+                    input name="Alias" placeholder="payments" autocomplete="off";
+                }
+                label {
+                    span { "It" }
+                    select name="Kind" {
+                        @for (says, kind) in KINDS {
+                            option value=(kind) { (says) }
+                        }
+                    }
+                }
+                label {
+                    span { "in" }
+                    select name="region" {
+                        @for region in regions {
+                            option { (region.name) }
+                        }
+                    }
+                }
                 @if regions.len() > 1 {
                     fieldset {
                         legend { "and also in" }
-                        @for region in regions { label.box { input type="checkbox" name="Replica" value=(region.name); (region.name) } }
+                        @for region in regions {
+                            label.box {
+                                input type="checkbox" name="Replica" value=(region.name);
+                                (region.name)
+                            }
+                        }
                     }
                 }
-                label { span { "Description" } input name="Description" autocomplete="off"; }
+                label {
+                    span { "Description" }
+                    input name="Description" autocomplete="off";
+                }
                 button.go { "Create" }
             }
         }

@@ -68,13 +68,24 @@ pub(crate) fn whole(page: &Page, note: Option<&Note>, who: &str, view: &View) ->
             body {
                 a.skip href="#main" { "Skip to the page" }
                 nav aria-label="Pages" {
-                    a.brand href="/" { img src={ (ICON.path) "?" (version) } alt="" width="22" height="22"; "Meridian" }
-                    @for (tab, name, path, key) in TABS.into_iter().filter(|(tab, ..)| is_there(*tab)) {
-                        a href=(path) aria-current=[(tab == page.tab).then_some("page")] aria-keyshortcuts=(key) { (name) }
+                    a.brand href="/" {
+                        img src={ (ICON.path) "?" (version) } alt="" width="22" height="22";
+                        "Meridian"
                     }
-                    span.who title="Calls of this page are made, authorized and recorded as this caller" { (caller_name(who)) }
+                    @for (tab, name, path, key) in TABS.into_iter().filter(|(tab, ..)| is_there(*tab)) {
+                        a   href=(path)
+                            aria-current=[(tab == page.tab).then_some("page")]
+                            aria-keyshortcuts=(key)
+                        { (name) }
+                    }
+                    span
+                        .who
+                        title="Calls of this page are made, authorized and recorded as this caller"
+                    { (caller_name(who)) }
                 }
-                div #note role="status" { @if let Some(note) = note { (show(note)) } }
+                div #note role="status" {
+                    @if let Some(note) = note { (show(note)) }
+                }
                 main #main data-lives[is_alive] { (page.main) }
                 dialog #sheet aria-label="What can be done" {}
             }
@@ -87,7 +98,9 @@ fn show(note: &Note) -> Markup {
     html! {
         div.note.refusal[note.is_refusal] {
             p { (note.text) }
-            @if let Some(command) = &note.command { code { (command) } }
+            @if let Some(command) = &note.command {
+                code { (command) }
+            }
         }
     }
 }
@@ -109,7 +122,12 @@ pub(crate) fn short_name(arn: &str) -> &str {
 pub(crate) fn order(label: &str, order: &str, class: &str) -> Markup {
     html! {
         form method="post" action="/" {
-            button class=[(!class.is_empty()).then_some(class)] name="word" value=(order) title={ "meridian " (order) } { (label) }
+            button
+                class=[(!class.is_empty()).then_some(class)]
+                name="word"
+                value=(order)
+                title={ "meridian " (order) }
+            { (label) }
         }
     }
 }

@@ -32,12 +32,17 @@ pub(crate) fn page(now: &Now, run: Option<&Run>) -> Page {
         header.story {
             div {
                 h1 { (story.say) }
-                @for cost in &story.cost { p { (cost) } }
+                @for cost in &story.cost {
+                    p { (cost) }
+                }
             }
             @if let Some(step) = &story.next { (order(&step.label, &step.order, "go")) }
         }
         @if let Some(run) = run.filter(|run| run.end.is_none()) {
-            p.trouble { "A drill breaks and mends this cluster: " a href="/drills" { (run.name) } }
+            p.trouble {
+                "A drill breaks and mends this cluster: "
+                a href="/drills" { (run.name) }
+            }
         }
         (regions(now))
         (links(&now.view))
@@ -65,7 +70,11 @@ fn sheet(view: &View, a: &str, b: Option<&str>) -> Option<String> {
 
 /// The Regions with their nodes.
 pub(crate) fn regions(now: &Now) -> Markup {
-    html! { div.regions #regions { @for region in &now.view.regions { (card(now, region)) } } }
+    html! {
+        div #regions.regions {
+            @for region in &now.view.regions { (card(now, region)) }
+        }
+    }
 }
 
 fn card(now: &Now, region: &RegionView) -> Markup {
@@ -87,19 +96,29 @@ fn card(now: &Now, region: &RegionView) -> Markup {
     html! {
         article.region.lost[condition.is_lost()] id={ "region-" (name) } {
             header {
-                h2 { a href=[sheet(&now.view, name, None)] data-sheet { (name) } }
+                h2 {
+                    a href=[sheet(&now.view, name, None)] data-sheet { (name) }
+                }
                 span.tag.(mood) {
                     (condition.tag(region.nodes.len()))
                     @if let Some(since) = since { " " (since) }
                 }
             }
-            div.nodes { @for node in &region.nodes { (circle(&now.view, region, node)) } }
+            div.nodes {
+                @for node in &region.nodes { (circle(&now.view, region, node)) }
+            }
             p.facts {
                 @if region.is_witness {
                     span { "votes, and holds no key" }
                 } @else {
-                    span { b { (held) } @if held == 1 { " key" } @else { " keys" } }
-                    span { "primary of " b { (led) } }
+                    span {
+                        b { (held) }
+                        @if held == 1 { " key" } @else { " keys" }
+                    }
+                    span {
+                        "primary of "
+                        b { (led) }
+                    }
                 }
             }
         }
@@ -148,10 +167,16 @@ fn links(view: &View) -> Markup {
     };
     html! {
         @if !links.is_empty() {
-            section.links #links aria-label="Links between Regions" {
+            section #links.links aria-label="Links between Regions" {
                 @for (link, a, b) in links.iter().filter(is_shown) {
-                    a.link.(link.look) href=[sheet(view, a.name.as_str(), Some(b.name.as_str()))] data-sheet {
-                        span { (a.name) } i {} span { (b.name) }
+                    a   .link
+                        .(link.look)
+                        href=[sheet(view, a.name.as_str(), Some(b.name.as_str()))]
+                        data-sheet
+                    {
+                        span { (a.name) }
+                        i {}
+                        span { (b.name) }
                         small { (link.says) }
                     }
                 }
@@ -220,18 +245,42 @@ fn breaking(view: &View) -> Markup {
         .collect();
     html! {
         section #break {
-            h2 { "Break something" small { "or choose a Region, a node or a link above" } }
+            h2 {
+                "Break something"
+                small { "or choose a Region, a node or a link above" }
+            }
             div.chips {
                 @for fault in &faults {
-                    div.fault { span { (fault.what) } (order(&fault.end.label, &fault.end.order, "")) }
+                    div.fault {
+                        span { (fault.what) }
+                        (order(&fault.end.label, &fault.end.order, ""))
+                    }
                 }
                 @if faults.len() > 2 { (order("Mend everything", "local heal", "")) }
                 @if let Some(first) = names.first() {
-                    (order(&format!("Kill {first}"), &format!("local kill {first}"), ""))
-                    (order("Freeze its leader", &format!("local pause {first}/leader"), ""))
+                    ({
+                        order(
+                            &format!("Kill {first}"),
+                            &format!("local kill {first}"),
+                            "",
+                        )
+                    })
+                    ({
+                        order(
+                            "Freeze its leader",
+                            &format!("local pause {first}/leader"),
+                            "",
+                        )
+                    })
                 }
                 @if let [first, second, ..] = names.as_slice() {
-                    (order("Cut a link", &format!("local partition {first} {second}"), ""))
+                    ({
+                        order(
+                            "Cut a link",
+                            &format!("local partition {first} {second}"),
+                            "",
+                        )
+                    })
                     (order("Put oceans between", "local latency --preset aws", ""))
                 }
                 a.button href="/break" data-sheet { "More…" }
@@ -246,20 +295,46 @@ pub(crate) fn heart(now: &Now) -> Markup {
     let heart = &now.heart;
     html! {
         section #heart {
-            h2 { "Does every Region open what another encrypted?" small { "one real try a second, the last minute" } }
+            h2 {
+                "Does every Region open what another encrypted?"
+                small { "one real try a second, the last minute" }
+            }
             @if let Some(trouble) = &heart.trouble {
                 p.trouble { "No tries: " (trouble.to_string()) }
             }
             div.wide {
                 table.heart {
-                    thead { tr {
-                        th scope="col" { "encrypted in" }
-                        @for region in &regions { th scope="col" { span { "opened in " } (region) } }
-                    } }
-                    tbody { @for from in &regions { tr {
-                        th scope="row" { (from) @if heart.is_old(from) { small { "before it fell silent" } } }
-                        @for to in &regions { (pulse(heart.cells.get(&((*from).clone(), (*to).clone())), heart.beat)) }
-                    } } }
+                    thead {
+                        tr {
+                            th scope="col" { "encrypted in" }
+                            @for region in &regions {
+                                th scope="col" {
+                                    span { "opened in " }
+                                    (region)
+                                }
+                            }
+                        }
+                    }
+                    tbody {
+                        @for from in &regions {
+                            tr {
+                                th scope="row" {
+                                    (from)
+                                    @if heart.is_old(from) {
+                                        small { "before it fell silent" }
+                                    }
+                                }
+                                @for to in &regions {
+                                    ({
+                                        pulse(
+                                            heart.cells.get(&((*from).clone(), (*to).clone())),
+                                            heart.beat,
+                                        )
+                                    })
+                                }
+                            }
+                        }
+                    }
                 }
             }
         }
@@ -268,7 +343,11 @@ pub(crate) fn heart(now: &Now) -> Markup {
 
 fn pulse(cell: Option<&Cell>, beat: u64) -> Markup {
     let Some(cell) = cell else {
-        return html! { td { small { "–" } } };
+        return html! {
+            td {
+                small { "–" }
+            }
+        };
     };
     let (opened, failed) = strokes(cell, beat);
     let says = match (&cell.trouble, cell.failing_since) {
@@ -342,20 +421,38 @@ fn keys(now: &Now) -> Markup {
     keys.sort_by_key(|key| !looks(key));
     html! {
         section #keys {
-            h2 { "Keys" small { "the primary is ringed" } }
+            h2 {
+                "Keys"
+                small { "the primary is ringed" }
+            }
             div.card {
-                table.list { tbody {
-                    @for key in keys.iter().take(MOST_KEYS) {
-                        @let (says, mood) = what(key, now);
-                        tr {
-                            td { (name_of(key)) }
-                            td { (dots(key, now)) }
-                            td.(mood) { (says) }
+                table.list {
+                    tbody {
+                        @for key in keys.iter().take(MOST_KEYS) {
+                            @let (says, mood) = what(key, now);
+                            tr {
+                                td { (name_of(key)) }
+                                td { (dots(key, now)) }
+                                td.(mood) { (says) }
+                            }
+                        }
+                        @if all == 0 {
+                            tr {
+                                td {
+                                    "There is no key yet. "
+                                    a href="/keys#create" { "Create one" }
+                                }
+                            }
+                        }
+                        @if all > MOST_KEYS {
+                            tr {
+                                td colspan="3" {
+                                    a href="/keys" { "All " (all) " keys" }
+                                }
+                            }
                         }
                     }
-                    @if all == 0 { tr { td { "There is no key yet. " a href="/keys#create" { "Create one" } } } }
-                    @if all > MOST_KEYS { tr { td colspan="3" { a href="/keys" { "All " (all) " keys" } } } }
-                } }
+                }
             }
         }
     }

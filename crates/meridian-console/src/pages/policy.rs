@@ -29,16 +29,27 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
     } = shown;
     let own = address("/policy", &[("key", &key.id), ("in", region.as_str())]);
     let main = html! {
-        header.story { div {
-            h1 { "Who may use " a href={ "/keys/" (key.id) "?in=" (region) } { (key.name()) } " in " (region) }
-            p { "Change the policy, and see beside it what that does. Nothing is changed before \
-                 you put it." }
-        } }
-        section.columns #policy {
+        header.story {
+            div {
+                h1 {
+                    "Who may use "
+                    a href={ "/keys/" (key.id) "?in=" (region) } { (key.name()) }
+                    " in "
+                    (region)
+                }
+                p {
+                    "Change the policy, and see beside it what that does. Nothing is changed before \
+                 you put it."
+                }
+            }
+        }
+        section #policy.columns {
             form.card.form method="post" action=(own) data-try="#effects" {
                 input type="hidden" name="region" value=(region);
                 input type="hidden" name="KeyId" value=(key.id);
-                textarea.code name="Policy" rows="26" spellcheck="false" aria-label="Key policy" { (text) }
+                textarea.code name="Policy" rows="26" spellcheck="false" aria-label="Key policy" {
+                    (text)
+                }
                 div.line {
                     button.go name="call" value="PutKeyPolicy" { "Put it in force" }
                     button { "Try it" }
@@ -58,20 +69,48 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
 fn beside(effects: &Result<Effects, Refused>) -> Markup {
     let effects = match effects {
         Ok(effects) => effects,
-        Err(refused) => return html! { div.card { p.trouble { (refused.0) } } },
+        Err(refused) => {
+            return html! {
+                div.card {
+                    p.trouble { (refused.0) }
+                }
+            };
+        }
     };
     let changes = effects.changes();
     html! {
         div.card {
-            @if changes.is_empty() { p.hint { "Nobody gains or loses anything." } }
-            @else { ul.changes { @for change in &changes { li { (change) } } } }
-            div.wide { table.effects {
-                thead { tr { th {} @for action in &effects.actions { th scope="col" { span { (action) } } } } }
-                tbody { @for (who, cells) in &effects.rows { tr {
-                    th scope="row" title=(who) { (short_name(who)) }
-                    @for effect in cells { (cell(*effect)) }
-                } } }
-            } }
+            @if changes.is_empty() {
+                p.hint { "Nobody gains or loses anything." }
+            } @else {
+                ul.changes {
+                    @for change in &changes {
+                        li { (change) }
+                    }
+                }
+            }
+            div.wide {
+                table.effects {
+                    thead {
+                        tr {
+                            th {}
+                            @for action in &effects.actions {
+                                th scope="col" {
+                                    span { (action) }
+                                }
+                            }
+                        }
+                    }
+                    tbody {
+                        @for (who, cells) in &effects.rows {
+                            tr {
+                                th scope="row" title=(who) { (short_name(who)) }
+                                @for effect in cells { (cell(*effect)) }
+                            }
+                        }
+                    }
+                }
+            }
         }
     }
 }
@@ -84,5 +123,9 @@ fn cell(effect: Effect) -> Markup {
         (false, true) => ("gains", "+", "gains"),
         (true, false) => ("loses", "−", "loses"),
     };
-    html! { td.(class) title=(says) { span aria-label=(says) role="img" { (sign) } } }
+    html! {
+        td.(class) title=(says) {
+            span aria-label=(says) role="img" { (sign) }
+        }
+    }
 }
