@@ -12,7 +12,7 @@ const ROUNDS: usize = 24;
 /// More messages than this in one round are a storm.
 const MOST_MESSAGES: usize = 2_000;
 
-/// Whether Regions are among them that went back to an earlier state and are heard all the same.
+/// Whether Regions are among them that were rolled back and are believed all the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Votes {
     /// Everybody knows what it has promised and accepted.

@@ -86,7 +86,8 @@ scenarios! {
 
 #[test]
 fn the_same_scenario_has_the_same_states_every_time() {
-    let [first, second] = [explored("rejoin"), explored("rejoin")];
+    let first = explored("rejoin");
+    let second = explored("rejoin");
     assert!(first.exhausted);
     assert_eq!(
         (first.unique, first.states, first.depth),

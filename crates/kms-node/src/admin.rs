@@ -417,9 +417,16 @@ impl AdminHandler for Admin {
         &self,
         request: pb::RegionInviteRequest,
     ) -> Reply<pb::RegionInviteReply> {
-        let parameters = json!({ "region": request.region, "role": request.role, "incarnation": request.incarnation,
-            "verifyingKey": request.verifying_key, "nodes": request.nodes, "renews": request.renews,
-            "unsafe": request.unsafe_without_majority, "confirmation": request.confirmation });
+        let parameters = json!({
+            "region": request.region,
+            "role": request.role,
+            "incarnation": request.incarnation,
+            "verifyingKey": request.verifying_key,
+            "nodes": request.nodes,
+            "renews": request.renews,
+            "unsafe": request.unsafe_without_majority,
+            "confirmation": request.confirmation,
+        });
         self.audited("RegionInvite", parameters, self.invite(&request))
             .await
     }

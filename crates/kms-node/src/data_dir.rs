@@ -36,8 +36,12 @@ struct Owner {
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// The directory belongs to somebody else.
-    #[error("`{}` belongs to node {found_node} of Region `{found_region}` (incarnation {found_incarnation}); this is \
-             node {node} of `{region}` (incarnation {incarnation}): give each node its own data_dir", path.display())]
+    #[error(
+        "`{}` belongs to node {found_node} of Region `{found_region}` (incarnation \
+         {found_incarnation}); this is node {node} of `{region}` (incarnation {incarnation}): give \
+         each node its own data_dir",
+        path.display()
+    )]
     Foreign {
         /// The directory.
         path: PathBuf,

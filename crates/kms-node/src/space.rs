@@ -156,7 +156,11 @@ pub(crate) async fn until_room(dir: &Path) -> io::Result<()> {
         };
         if said.is_none_or(|at| at.elapsed() >= REMIND_EVERY) {
             said = Some(Instant::now());
-            tracing::error!(dir = %dir.display(), free_kib = free_bytes >> 10, needed_kib = needed_bytes >> 10, %error,
+            tracing::error!(
+                dir = %dir.display(),
+                free_kib = free_bytes >> 10,
+                needed_kib = needed_bytes >> 10,
+                %error,
                 "the disk is full: the node waits for room and then starts; audit files that were \
                  copied elsewhere may go");
         }

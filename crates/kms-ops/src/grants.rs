@@ -84,7 +84,11 @@ impl GrantsOn<'_> {
 pub(crate) fn may_retire(caller: &Principal, grant: &Grant) -> bool {
     let names = principal::names_of(caller);
     // By unique id where there is one: a user made anew under an old name is another (section 9.4).
-    let is = |principal: &GrantPrincipal| names.iter().any(|name| name.mark() == principal.mark());
+    let is = |principal: &GrantPrincipal| {
+        names
+            .iter()
+            .any(|name| name.stable_id() == principal.stable_id())
+    };
     let terms = &grant.terms;
     let as_grantee = terms.operations.contains(&GrantOperation::RetireGrant) && is(&terms.grantee);
     as_grantee || terms.retiring.as_ref().is_some_and(is)

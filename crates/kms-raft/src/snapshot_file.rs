@@ -125,7 +125,8 @@ impl SnapshotFile {
         let disk = self.disk.clone();
         let path = self.path.clone();
         let announced = announced.clone();
-        async move { blocking(move || snapshot_store::check_received(&*disk, &path, &announced)).await? }
+        let check = move || snapshot_store::check_received(&*disk, &path, &announced);
+        async move { blocking(check).await? }
     }
 
     /// Back to the first byte.

@@ -212,7 +212,8 @@ impl Wires {
         request: Request,
     ) -> (u64, oneshot::Receiver<Answer>) {
         self.last_call += 1;
-        let (call, (sender, receiver)) = (self.last_call, oneshot::channel());
+        let call = self.last_call;
+        let (sender, receiver) = oneshot::channel();
         self.waiting.insert(call, sender);
         self.send(Envelope {
             from,

@@ -25,7 +25,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tonic::{Code, Status, body::Body, codegen::http};
 
-/// How often a Region that was removed is heard.
+/// How often a message of a Region that was removed is taken.
 const REMOVED_REGION_PAUSE: Duration = Duration::from_secs(1);
 
 /// Who may call.
@@ -62,8 +62,8 @@ pub(crate) enum Target {
 pub(crate) struct AccessCheck {
     access: Access,
     members: Arc<dyn NodeHandler>,
-    /// When a removed Region was heard last.
-    heard: Arc<Mutex<BTreeMap<Region, Instant>>>,
+    /// When the last message of a removed Region was taken.
+    taken_at: Arc<Mutex<BTreeMap<Region, Instant>>>,
 }
 
 impl AccessCheck {
@@ -71,7 +71,7 @@ impl AccessCheck {
         Self {
             access,
             members,
-            heard: Arc::default(),
+            taken_at: Arc::default(),
         }
     }
 
@@ -132,12 +132,12 @@ impl AccessCheck {
 
     /// Whether a removed Region may say something again.
     fn is_due(&self, region: &Region) -> bool {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = heard
+        let mut taken_at = self.taken_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = taken_at
             .get(region)
             .is_none_or(|at| at.elapsed() >= REMOVED_REGION_PAUSE);
         if is_due {
-            heard.insert(region.clone(), Instant::now());
+            taken_at.insert(region.clone(), Instant::now());
         }
         is_due
     }

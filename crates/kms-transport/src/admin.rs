@@ -191,12 +191,12 @@ impl From<Status> for AdminError {
 
 pub(crate) struct AdminService(pub(crate) Arc<dyn AdminHandler>);
 
-/// One line per call, the same on both sides.
+/// One row per call, the same on both sides.
 macro_rules! calls {
     (
-        {$($call:ident($request:ident) -> $reply:ident, $doc:literal;)*}
+        {$(#[$doc:meta] $call:ident($request:ident) -> $reply:ident;)*}
         signed {
-            $($signed:ident($signed_request:ident) -> $signed_reply:ident, $signed_doc:literal;)*
+            $(#[$signed_doc:meta] $signed:ident($signed_request:ident) -> $signed_reply:ident;)*
         }
     ) => {
         #[tonic::async_trait]
@@ -211,7 +211,10 @@ macro_rules! calls {
                 Ok(Response::new(parts.map_err(Status::from).boxed()))
             }
 
-            $(async fn $call(&self, request: Request<pb::$request>) -> Result<Response<pb::$reply>, Status> {
+            $(async fn $call(
+                &self,
+                request: Request<pb::$request>,
+            ) -> Result<Response<pb::$reply>, Status> {
                 Ok(Response::new(self.0.$call(request.into_inner()).await?))
             })*
             $(async fn $signed(
@@ -223,12 +226,12 @@ macro_rules! calls {
         }
 
         impl AdminClient {
-            $(#[doc = $doc]
+            $(#[$doc]
             pub async fn $call(&mut self, request: pb::$request) -> Result<pb::$reply, AdminError> {
                 Ok(self.rpc.$call(request).await?.into_inner())
             })*
 
-            $(#[doc = $signed_doc]
+            $(#[$signed_doc]
             pub async fn $signed(
                 &mut self,
                 mut request: pb::$signed_request,
@@ -321,38 +324,67 @@ fn chain(error: &dyn std::error::Error) -> String {
 
 calls! {
     {
-        status(StatusRequest) -> NodeStatus, "What the node knows.";
-        add_node(AddNodeRequest) -> ChangeReply, "Adds a learner and waits until it has caught up.";
-        promote_node(NodeRequest) -> ChangeReply, "Makes a learner a voter.";
-        cost(CostRequest) -> CostReply, "What a command would take away that does not come back.";
-        remove_node(RemoveNodeRequest) -> ChangeReply, "Removes a node.";
-        set_recovery_key(RecoveryKeyRequest) -> ChangeReply, "Names the recovery key.";
-        transfer_leader(TransferLeaderRequest) -> ChangeReply, "Moves leadership.";
-        region_isolate(RegionIsolateRequest) -> ChangeReply, "Stops or resumes messages with another Region.";
-        rotation_status(RotationStatusRequest) -> RotationStatusReply, "What keys of this primary wait for.";
-        region_registers(RegionRegistersRequest) -> RegionRegistersReply, "A page of the Region's registers.";
-        state_hash(StateHashRequest) -> StateHashReply, "The hash of the applied state.";
-        clock(ClockRequest) -> ClockReply, "Region time, and what has fallen due.";
-        advance_clock(AdvanceClockRequest) -> ClockReply, "Moves a virtual clock forward.";
-        confirm_clock(ConfirmClockRequest) -> ClockReply, "Lets Region time follow a jump of its clocks.";
-        trigger_snapshot(TriggerSnapshotRequest) -> ChangeReply, "Takes a snapshot now.";
-        revoke_operator(RevokeOperatorRequest) -> ChangeReply, "Ends an operator's certificate in the node's Region.";
-        upgrade(UpgradeRequest) -> UpgradeReply, "Which releases the Region's nodes run, and \
-                                                  raising its feature level.";
-        explain(ExplainRequest) -> ExplainReply, "Why a caller may or may not do something.";
-        add_domain_key(AddDomainKeyRequest) -> ChangeReply, "Puts new material under another domain key.";
-        retire_root_keys(RetireRootKeysRequest) -> ChangeReply, "Ends that earlier root keys open the Region.";
-        unlock_root_key(UnlockRootKeyRequest) -> ChangeReply, "Opens the sealed root key file of this node.";
-        search_audit(SearchAuditRequest) -> SearchAuditReply, "What the node's audit log has.";
-        keys_to_rotate(KeysToRotateRequest) -> KeysToRotateReply, "What lay under the domain key before the present one.";
+        /// What the node knows.
+        status(StatusRequest) -> NodeStatus;
+        /// Adds a learner and waits until it has caught up.
+        add_node(AddNodeRequest) -> ChangeReply;
+        /// Makes a learner a voter.
+        promote_node(NodeRequest) -> ChangeReply;
+        /// What a command would take away that does not come back.
+        cost(CostRequest) -> CostReply;
+        /// Removes a node.
+        remove_node(RemoveNodeRequest) -> ChangeReply;
+        /// Names the recovery key.
+        set_recovery_key(RecoveryKeyRequest) -> ChangeReply;
+        /// Moves leadership.
+        transfer_leader(TransferLeaderRequest) -> ChangeReply;
+        /// Stops or resumes messages with another Region.
+        region_isolate(RegionIsolateRequest) -> ChangeReply;
+        /// What keys of this primary wait for.
+        rotation_status(RotationStatusRequest) -> RotationStatusReply;
+        /// A page of the Region's registers.
+        region_registers(RegionRegistersRequest) -> RegionRegistersReply;
+        /// The hash of the applied state.
+        state_hash(StateHashRequest) -> StateHashReply;
+        /// Region time, and what has fallen due.
+        clock(ClockRequest) -> ClockReply;
+        /// Moves a virtual clock forward.
+        advance_clock(AdvanceClockRequest) -> ClockReply;
+        /// Lets Region time follow a jump of its clocks.
+        confirm_clock(ConfirmClockRequest) -> ClockReply;
+        /// Takes a snapshot now.
+        trigger_snapshot(TriggerSnapshotRequest) -> ChangeReply;
+        /// Ends an operator's certificate in the node's Region.
+        revoke_operator(RevokeOperatorRequest) -> ChangeReply;
+        /// Which releases the Region's nodes run, and raising its feature level.
+        upgrade(UpgradeRequest) -> UpgradeReply;
+        /// Why a caller may or may not do something.
+        explain(ExplainRequest) -> ExplainReply;
+        /// Puts new material under another domain key.
+        add_domain_key(AddDomainKeyRequest) -> ChangeReply;
+        /// Ends that earlier root keys open the Region.
+        retire_root_keys(RetireRootKeysRequest) -> ChangeReply;
+        /// Opens the sealed root key file of this node.
+        unlock_root_key(UnlockRootKeyRequest) -> ChangeReply;
+        /// What the node's audit log has.
+        search_audit(SearchAuditRequest) -> SearchAuditReply;
+        /// What lay under the domain key before the present one.
+        keys_to_rotate(KeysToRotateRequest) -> KeysToRotateReply;
     }
     signed {
-        region_promote(RegionPromoteRequest) -> RegionPromoteReply, "Makes the node's Region primary of keys.";
-        region_evict(RegionEvictRequest) -> ChangeReply, "Removes a Region from a key's members.";
-        region_invite(RegionInviteRequest) -> RegionInviteReply, "Lets a Region in, new or as a new incarnation.";
-        region_remove(RegionRemoveRequest) -> ChangeReply, "Removes a Region from the deployment.";
-        region_withdraw(RegionWithdrawRequest) -> ChangeReply, "Ends a change that waits for other Regions.";
-        region_link(RegionLinkRequest) -> ChangeReply, "Tells all Regions where the nodes of one are reached.";
-        region_rekey(RegionRekeyRequest) -> ChangeReply, "Has all Regions know one by another signing key.";
+        /// Makes the node's Region primary of keys.
+        region_promote(RegionPromoteRequest) -> RegionPromoteReply;
+        /// Removes a Region from a key's members.
+        region_evict(RegionEvictRequest) -> ChangeReply;
+        /// Lets a Region in, new or as a new incarnation.
+        region_invite(RegionInviteRequest) -> RegionInviteReply;
+        /// Removes a Region from the deployment.
+        region_remove(RegionRemoveRequest) -> ChangeReply;
+        /// Ends a change that waits for other Regions.
+        region_withdraw(RegionWithdrawRequest) -> ChangeReply;
+        /// Tells all Regions where the nodes of one are reached.
+        region_link(RegionLinkRequest) -> ChangeReply;
+        /// Has all Regions know one by another signing key.
+        region_rekey(RegionRekeyRequest) -> ChangeReply;
     }
 }

@@ -30,10 +30,10 @@ impl GrantPrincipal {
         }
     }
 
-    /// Who it is, whatever the name became: two principals are one exactly if their marks are
+    /// Who it is, whatever the name became: two principals are one exactly if these are
     /// equal. A user or a role is its unique id, a session that of its role with its own name, and
     /// who has no unique id is the name.
-    pub fn mark(&self) -> (&str, &str) {
+    pub fn stable_id(&self) -> (&str, &str) {
         match self {
             Self::Identity { arn, id: Some(id) } => match arn.form() {
                 IdentityForm::RoleSession { .. } => (id, arn.last_part()),
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_and_marks_tell_principals_apart() {
+    fn forms_and_stable_ids_tell_principals_apart() {
         let arn = |text: &str| format!("arn:aws:{text}").parse::<IdentityArn>().unwrap();
         let user = arn("iam::111122223333:user/staff/ops/alice");
         assert_eq!(
@@ -301,8 +301,11 @@ mod tests {
             id: Some(id.into()),
         };
         let renamed = arn("iam::111122223333:user/bob");
-        assert_eq!(with(&user, "AIDA1").mark(), with(&renamed, "AIDA1").mark());
-        let marks = [
+        assert_eq!(
+            with(&user, "AIDA1").stable_id(),
+            with(&renamed, "AIDA1").stable_id()
+        );
+        let principals = [
             with(&user, "AIDA1"),
             with(&user, "AIDA2"),
             with(&role, "AROA1"),
@@ -312,8 +315,8 @@ mod tests {
             GrantPrincipal::Service("a.b.c".parse().unwrap()),
         ];
         let distinct: std::collections::BTreeSet<_> =
-            marks.iter().map(GrantPrincipal::mark).collect();
-        assert_eq!(distinct.len(), marks.len());
+            principals.iter().map(GrantPrincipal::stable_id).collect();
+        assert_eq!(distinct.len(), principals.len());
     }
 
     #[test]

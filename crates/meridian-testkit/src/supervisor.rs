@@ -71,8 +71,9 @@ impl Supervisor {
             .stderr(Stdio::piped());
         let action = || format!("run `{}`", binary.display());
         let mut child = command.spawn().map_err(io_error(action()))?;
-        let (stdin, stdout, stderr) =
-            (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let stdin = child.stdin.take();
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
         let mut supervisor = Self {
             binary: binary.to_owned(),
             child,

@@ -108,9 +108,14 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         false => RestoredKeys::AsTheyWere,
     };
     let restored = found.restore(&config, keys, now())?;
-    let answer = json!({ "about": describe(found.about()), "materials": materials, "made": restored.made,
+    let answer = json!({
+        "about": describe(found.about()),
+        "materials": materials,
+        "made": restored.made,
         "left_out": left_out(&found),
-        "scheduled": restored.scheduled, "data_dir": config.data_dir });
+        "scheduled": restored.scheduled,
+        "data_dir": config.data_dir,
+    });
     say::answer(args.json, &answer, || say!("{}", done(&config, &restored)));
     Ok(())
 }

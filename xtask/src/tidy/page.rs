@@ -8,7 +8,8 @@ pub(crate) fn check(repository: &Repository) -> Vec<Problem> {
     let mut problems = Vec::new();
     for file in repository.under("", ".rs") {
         let mut is_fenced = false;
-        for (line, at) in file.text.lines().zip(1..) {
+        let mut lines = file.text.lines().zip(1..).peekable();
+        while let Some((line, at)) = lines.next() {
             let comment = line.trim_start().strip_prefix("//");
             let comment = comment.map(|text| text.trim_start_matches(['/', '!', ' ']));
             is_fenced ^= comment.is_some_and(|text| text.starts_with("```"));
@@ -20,7 +21,8 @@ pub(crate) fn check(repository: &Repository) -> Vec<Problem> {
                     "has a comment that is too wide",
                 ));
             }
-            if is_packed(line.trim()) {
+            let next = lines.peek().map_or("", |(next, _)| next);
+            if is_packed(line.trim(), next.trim()) {
                 problems.push(Problem::at(&file.path, at, "packs several `let` into one"));
             }
         }
@@ -28,14 +30,38 @@ pub(crate) fn check(repository: &Repository) -> Vec<Problem> {
     problems
 }
 
-/// A tuple that is made only to be taken apart.
-fn is_packed(line: &str) -> bool {
-    let names = line
-        .strip_prefix("let (")
-        .and_then(|rest| rest.split_once(") = ("));
-    names.is_some_and(|(names, values)| {
-        names.contains(',') && !names.contains('(') && (values.is_empty() || values.ends_with(");"))
-    })
+/// A tuple or an array that is made only to be taken apart, on this line or the next.
+fn is_packed(line: &str, next: &str) -> bool {
+    let Some((names, values)) = line
+        .strip_prefix("let ")
+        .and_then(|rest| rest.split_once(" ="))
+    else {
+        return false;
+    };
+    let values = if values.is_empty() {
+        next
+    } else {
+        values.trim()
+    };
+    // `Some(a)` is a pattern that may not match.
+    let is_refutable = names.contains("Some(") || names.contains("Ok(");
+    let is_alike = ['(', '['].map(|open| names.starts_with(open) && values.starts_with(open));
+    names.contains(',') && !is_refutable && is_alike.contains(&true) && is_one_bracket(values)
+}
+
+/// Nothing follows the bracket that the text begins with, such as the call of a method.
+fn is_one_bracket(text: &str) -> bool {
+    let mut depth = 0;
+    let is_closed = |c: &char| {
+        depth += i32::from("([".contains(*c)) - i32::from(")]".contains(*c));
+        depth == 0
+    };
+    let mut rest = text.chars();
+    match rest.find(is_closed) {
+        Some(_) => rest.as_str() == ";",
+        // A tuple of many lines. An array of many is mostly mapped.
+        None => text == "(",
+    }
 }
 
 #[cfg(test)]
@@ -56,6 +82,11 @@ mod tests {
     #[test]
     fn a_packed_let_is_found_and_a_pattern_is_not() {
         assert_eq!(problems("    let (a, mut b) = (x, y);"), 1);
+        assert_eq!(problems("let (a, b): (A, B) =\n    (x, y);"), 1);
+        assert_eq!(problems("let ((a, b), c) = (pair(), z);"), 1);
+        assert_eq!(problems("let [a, b] = [x, y];"), 1);
+        assert_eq!(problems("let [a, b] = [x, y].map(name);"), 0);
+        assert_eq!(problems("let (a, b) = (0..2).map(pair).unzip();"), 0);
         assert_eq!(problems("let (a, b) = pair();"), 0);
         assert_eq!(
             problems("let (Some(a), Some(b)) = (x, y) else { return };"),

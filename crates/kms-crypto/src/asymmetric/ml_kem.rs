@@ -55,7 +55,8 @@ pub(super) fn public_key(spec: KeySpec, canonical: &[u8]) -> Result<Vec<u8>, Cry
     let seed = seed(canonical)?;
     with_parameter_set!(spec, P => {
         let key = DecapsulationKey::<P>::from_seed(*seed);
-        let spki = key.encapsulation_key().to_public_key_der().map_err(|_| broken("ML-KEM public key"))?;
+        let spki = key.encapsulation_key().to_public_key_der();
+        let spki = spki.map_err(|_| broken("ML-KEM public key"))?;
         Ok(spki.as_bytes().to_vec())
     }, otherwise Err(CryptoError::UnsupportedSpec { spec }))
 }

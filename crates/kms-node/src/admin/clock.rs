@@ -119,7 +119,9 @@ fn count<T>(items: impl Iterator<Item = T>) -> u64 {
 pub(super) fn check_movable(config: &NodeConfig, offset_ms: u64) -> Result<(), AdminError> {
     if config.clock() == RegionClock::Real {
         return Err(AdminError::Refused(
-            "this node has a real clock; only clusters of `meridian local` have one that can be moved".into(),
+            "this node has a real clock; only clusters of `meridian local` have one that can be \
+             moved"
+                .into(),
         ));
     }
     match offset_ms > limits::MAX_CLOCK_OFFSET_MS {

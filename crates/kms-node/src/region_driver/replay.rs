@@ -56,7 +56,7 @@ impl ReplayWindow {
                 ..Self::default()
             };
         }
-        self.advance(number.counter) && self.mark(number.counter)
+        self.advance(number.counter) && self.note_seen(number.counter)
     }
 
     /// Moves the window forward if need be; false for a counter that has left it.
@@ -84,7 +84,7 @@ impl ReplayWindow {
         }
     }
 
-    fn mark(&mut self, counter: u64) -> bool {
+    fn note_seen(&mut self, counter: u64) -> bool {
         let Some(word) = self.seen.get_mut((counter % WINDOW / 64) as usize) else {
             return false;
         };

@@ -110,7 +110,7 @@ pub(crate) fn own_service(
     let service = service(name)?;
     match names_of(context.caller())
         .iter()
-        .any(|name| name.mark() == service.mark())
+        .any(|name| name.stable_id() == service.stable_id())
     {
         true => Ok(service),
         false => Err(Error::Validation(format!(

@@ -235,7 +235,9 @@ pub(super) fn role_duration(context: &IamContext<'_>, role: &Role) -> Result<u32
     let seconds = requested.unwrap_or(default);
     if chained && seconds > ONE_HOUR_S {
         return Err(IamError::Validation(
-            "The requested DurationSeconds exceeds the 1 hour session limit for roles assumed by role chaining".into(),
+            "The requested DurationSeconds exceeds the 1 hour session limit for roles assumed by \
+             role chaining"
+                .into(),
         ));
     }
     if seconds > role.max_session_s {

@@ -115,11 +115,15 @@ fn policy(account: AccountId, region: &Region, service: &str) -> String {
         "Id": format!("auto-{service}-1"),
         "Statement": [
             {
-                "Sid": format!("Allow access through {service} for all principals in the account that are authorized to use {service}"),
+                "Sid": format!(
+                    "Allow access through {service} for all principals in the account that are \
+                     authorized to use {service}"
+                ),
                 "Effect": "Allow",
                 "Principal": { "AWS": "*" },
                 "Action": [
-                    "kms:Encrypt", "kms:Decrypt", "kms:ReEncrypt*", "kms:GenerateDataKey*", "kms:CreateGrant", "kms:DescribeKey"
+                    "kms:Encrypt", "kms:Decrypt", "kms:ReEncrypt*", "kms:GenerateDataKey*",
+                    "kms:CreateGrant", "kms:DescribeKey"
                 ],
                 "Resource": "*",
                 "Condition": {

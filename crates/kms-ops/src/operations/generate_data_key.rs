@@ -57,7 +57,8 @@ pub(crate) fn decide(
         conditions::add_cryptography(conditions, algorithm(None), &request.encryption_context);
         recipient::add_conditions(conditions, attested.as_ref());
     })?;
-    // Only symmetric encryption keys take SYMMETRIC_DEFAULT: with any other key the call ends here.
+    // Checks the key's state (key_states.rs). Only symmetric encryption keys take
+    // SYMMETRIC_DEFAULT: with any other key the call ends here.
     let key = usable_with(key, algorithm(None))?;
     check_new_context(&key, &request.encryption_context)?;
     let length_bytes = data_key::length_bytes(request.key_spec, request.number_of_bytes)?;

@@ -438,11 +438,12 @@ impl World {
             let boundary = world(PolicyKind::Boundary);
             let session = world(PolicyKind::Session);
             if dice.chance(30) {
-                (question.boundary, caller.boundary) = (Some(boundary.0), Some(boundary.1));
+                question.boundary = Some(boundary.0);
+                caller.boundary = Some(boundary.1);
             }
             if dice.chance(30) {
-                (question.session, caller.session_policies) =
-                    (Some(vec![session.0]), Some(vec![session.1]));
+                question.session = Some(vec![session.0]);
+                caller.session_policies = Some(vec![session.1]);
             }
         }
         Self {

@@ -97,7 +97,7 @@ impl Grounds<'_> {
             return Err("it deletes a key that others are members of".to_owned());
         }
         // One that has left the deployment is dropped by a record of its own (rule 12), and gets
-        // nothing meanwhile: only voters are heard.
+        // nothing meanwhile: only the messages of voters are taken.
         let is_witness =
             |member: &Region| directory.voters.contains_key(member) && !directory.is_data(member);
         if record.members.keys().any(is_witness) {

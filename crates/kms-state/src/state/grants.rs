@@ -177,7 +177,7 @@ impl Grants {
             .flat_map(move |digest| self.found_by(key, digest, None))
             .take_while(move |_| may_look())
             .filter(move |grant| {
-                grant.terms.grantee.mark() == grantee.mark() && grant.terms.allow(asked)
+                grant.terms.grantee.stable_id() == grantee.stable_id() && grant.terms.allow(asked)
             })
     }
 
@@ -527,7 +527,7 @@ fn digest_of_use(
     operation: kms_types::GrantOperation,
     anchor: &Anchor,
 ) -> ShortDigest {
-    let (id, name) = grantee.mark();
+    let (id, name) = grantee.stable_id();
     let mut fields = vec![id, name, operation.as_str()];
     // The first word keeps the kinds of anchors apart.
     match &anchor.context {

@@ -129,7 +129,7 @@ fn check_indexes(state: &State, request: &EncryptionContext, source_arn: Option<
                 ids(state.grants_to(key, grantee.as_str(), None)),
                 ids(named)
             );
-            let means = |g: &&Arc<Grant>| g.terms.grantee.mark() == grantee.mark();
+            let means = |g: &&Arc<Grant>| g.terms.grantee.stable_id() == grantee.stable_id();
             let held: Vec<_> = all.iter().copied().filter(means).collect();
             for operation in OPERATIONS {
                 let asked = GrantUse {

@@ -69,7 +69,8 @@ async fn carry(mut stream: TcpStream, node: NodeKey, links: &Links) -> io::Resul
     stream.set_nodelay(true)?;
     server.set_nodelay(true)?;
     stream.write_all(CONNECTED).await?;
-    let ((near_in, near_out), (far_in, far_out)) = (stream.into_split(), server.into_split());
+    let (near_in, near_out) = stream.into_split();
+    let (far_in, far_out) = server.into_split();
     let back = view.far_end();
     // Each end learns of the other's end by the bytes' own way, or not at all.
     let (there, back) = tokio::join!(pump(near_in, far_out, view), pump(far_in, near_out, back));

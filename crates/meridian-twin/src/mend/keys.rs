@@ -17,7 +17,8 @@ impl Plan<'_> {
     /// Never `multi_region` on the old key: tools would replace it, and schedule its deletion.
     pub(super) fn new_key(&self, id: KeyId) -> Option<Step> {
         let old = self.lost_key(id)?;
-        let [lost, to] = [&self.loss.region, &self.loss.to];
+        let lost = &self.loss.region;
+        let to = &self.loss.to;
         let policy = self.loss.widened_policy(&old.policy);
         let alias = format!("alias/multi-region/{id}");
         let (create, primary) = creation(id, old, lost, &policy);

@@ -31,8 +31,8 @@ impl Maker {
         let root_key = p384();
         let intermediate_key = p384();
         let leaf_key = p384();
-        let (root_params, intermediate_params) =
-            (authority("root", 1), authority("intermediate", 0));
+        let root_params = authority("root", 1);
+        let intermediate_params = authority("intermediate", 0);
         let root = root_params.self_signed(&root_key).unwrap();
         let root_issuer = Issuer::new(root_params, root_key);
         let intermediate = intermediate_params

@@ -75,7 +75,8 @@ async fn a_key_is_replicated_and_rotated_with_real_envelopes() {
                 .unwrap();
             (kms_crypto::material_id(&key, &material), wrapped)
         };
-        let ((id_a, wrapped_a), (id_b, wrapped_b)) = (opened("a"), opened("b"));
+        let (id_a, wrapped_a) = opened("a");
+        let (id_b, wrapped_b) = opened("b");
         assert!(id_a == *id && id_b == *id, "C4");
         assert_ne!(
             wrapped_a, wrapped_b,
