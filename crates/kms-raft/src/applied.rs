@@ -21,8 +21,9 @@ pub struct Applied {
     pub membership: StoredMembership,
     /// The state; cloning it is O(1).
     pub state: State,
-    /// When this node applied its last entries; none for a state that was read from a file.
-    pub applied_at: Option<Instant>,
+    /// When this node applied the last entry that moved the state's time; none for a state that was
+    /// read from a file.
+    pub ticked_at: Option<Instant>,
 }
 
 impl Applied {
@@ -33,13 +34,13 @@ impl Applied {
             log_id: mark.log_id,
             membership: mark.membership,
             state,
-            applied_at: None,
+            ticked_at: None,
         }
     }
 
-    /// How long ago this node applied its last entries; zero if it has applied none.
-    pub fn age(&self) -> Duration {
-        self.applied_at.map(|at| at.elapsed()).unwrap_or_default()
+    /// For how long the state's time has stood still here; zero if it has not moved here yet.
+    pub fn since_tick(&self) -> Duration {
+        self.ticked_at.map(|at| at.elapsed()).unwrap_or_default()
     }
 
     /// The state with which a Region goes on as one node, where all others are lost
@@ -59,7 +60,7 @@ impl Applied {
             log_id: Some(log_id),
             membership: StoredMembership::new(Some(log_id), membership),
             state,
-            applied_at: None,
+            ticked_at: None,
         }
     }
 

@@ -83,7 +83,10 @@ impl StateMachine {
         self.or_fatal(self.level.cover(self.applied.state.level()))?;
         self.writer.store.push(self.applied.clone());
         self.or_fatal(self.writer.write_soon().await)?;
-        self.applied.applied_at = Some(tokio::time::Instant::now());
+        let time_before = self.published.borrow().state.calendar_time();
+        if self.applied.state.calendar_time() != time_before {
+            self.applied.ticked_at = Some(tokio::time::Instant::now());
+        }
         // Before the answers: whoever has one may read at once, on this node.
         self.publish();
         for (responder, outcome) in answers {

@@ -94,7 +94,7 @@ impl Rest {
 /// For how long the time of a state has stood still, in whole seconds: none while ticks come. Not
 /// by this node's calendar, which may be wrong.
 pub(crate) fn rested_ms(applied: &Applied) -> u64 {
-    applied.age().as_secs().saturating_mul(1_000)
+    applied.since_tick().as_secs().saturating_mul(1_000)
 }
 
 impl GroupParts {

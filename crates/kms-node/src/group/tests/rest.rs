@@ -109,6 +109,9 @@ async fn a_record_that_wakes_nobody_is_not_dated_by_the_last_tick() {
     let before = tokio::time::Instant::now();
     group.propose(tick(5_000)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
+    // Not every entry is a tick.
+    let change = group.own_proposal(Command::ForgetServiceEvents { events: Vec::new() });
+    group.commit(change).await.unwrap();
     let dated_s = group.record_time().as_millis() / 1_000;
     assert!(
         (7..=5 + before.elapsed().as_secs()).contains(&dated_s),
