@@ -31,7 +31,7 @@ def run(*command, **options) -> str:
 @pytest.fixture(scope="module")
 def made(binary, tmp_path_factory) -> pathlib.Path:
     folder = tmp_path_factory.mktemp("dist")
-    run(PACKAGE, "--binary", settings.BINARY, "--output", folder)
+    run(PACKAGE, "--binary", settings.BINARY, "--level", 1, "--output", folder)
     return folder
 
 
@@ -91,5 +91,5 @@ def test_the_sums_are_right_and_the_bill_names_what_is_in_it(made):
 
 @pytest.mark.skipif(not settings.FULL, reason="`tests/run --full`")
 def test_the_same_bytes_twice(made, tmp_path):
-    run(PACKAGE, "--binary", settings.BINARY, "--output", tmp_path)
+    run(PACKAGE, "--binary", settings.BINARY, "--level", 1, "--output", tmp_path)
     assert (tmp_path / "SHA256SUMS").read_text() == (made / "SHA256SUMS").read_text()
