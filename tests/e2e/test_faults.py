@@ -36,9 +36,9 @@ def faults(cluster: Cluster) -> dict:
 
 
 def silent_ms(cluster: Cluster, region: str, other: str) -> float:
-    """For how long `region` has had no message of `other`. A new leader may not have had any."""
+    """For how long `region` has had no message of `other`. Neither long nor short while a new leader does not know."""
     peers = {peer["region"]: peer["last_heard_ms"] for peer in cluster.region(region)["peers"]}
-    return math.inf if peers.get(other) is None else peers[other]
+    return math.nan if peers.get(other) is None else peers[other]
 
 
 def material(cluster: Cluster, region: str, key: str) -> str:
