@@ -31,13 +31,14 @@ mod proven;
 
 use kms_crypto::{SigningKey, VerifyingKey};
 use kms_state::{
-    Command, ControlRecord, Evidence, Proof, ProvenDirectory, SignedOrder, State, decode, encode,
+    Command, ControlRecord, Endorsements, Evidence, Proof, ProvenDirectory, SignedOrder, State,
+    decode, encode,
 };
 use kms_types::{Epoch, KeyId, RecordVersion, Region};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use crate::{Order, OrderAuthority, OrderedAction, message::records_of};
+use crate::{Force, Order, OrderAuthority, OrderedAction, message::records_of};
 use endorse::{Digest, digest};
 
 /// Records that wait for more signatures, for each Region that sent them. Messages with more are
@@ -194,9 +195,24 @@ pub fn endorsed(state: &State, signing: &SigningKey, record: &ControlRecord) -> 
     let own = endorse::endorse(state, signing, &digest)?;
     Some(Evidence {
         digest,
-        endorsements: BTreeMap::from([(state.region()?.clone(), own)]),
+        endorsements: Endorsements::from_iter([(state.region()?.clone(), own)]),
         order: None,
     })
+}
+
+/// The command behind a safe promotion shows a voter that the candidate may lead. It says nothing
+/// to the candidate, and nothing about a record that is committed; and it is most of its evidence.
+fn drop_safe_promotion(evidence: &mut Evidence) {
+    evidence.order.take_if(|signed| {
+        let action = Order::decode(&signed.order).map(|order| order.action);
+        matches!(
+            action,
+            Some(OrderedAction::Promote {
+                force: Force::Safe,
+                ..
+            })
+        )
+    });
 }
 
 impl Notary {
@@ -276,12 +292,20 @@ impl Notary {
     pub fn proofs(&mut self, state: &State, command: &Command) -> Vec<Proof> {
         let mut proofs = Vec::new();
         match command {
-            Command::AcceptRecords { records } | Command::CommitRecords { records } => {
+            Command::AcceptRecords { records } => {
                 proofs.extend(
                     records
                         .iter()
                         .filter_map(|record| self.proof(state, record)),
                 );
+            }
+            Command::CommitRecords { records } => {
+                for mut proof in records.iter().filter_map(|r| self.proof(state, r)) {
+                    if let Proof::Record { evidence, .. } = &mut proof {
+                        drop_safe_promotion(evidence);
+                    }
+                    proofs.push(proof);
+                }
             }
             Command::MergeRegisters { registers } => {
                 let records = records_of(registers);
@@ -334,7 +358,7 @@ impl Notary {
             version: record.version.clone(),
             evidence: Evidence {
                 digest: digest(record),
-                order: Some(order),
+                order: Some(Arc::new(order)),
                 ..Evidence::default()
             },
         })

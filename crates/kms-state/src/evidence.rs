@@ -5,9 +5,9 @@
 use kms_crypto::Signature;
 use kms_types::{Incarnation, KeyId, RecordVersion, Region};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::{Directory, PeerPosition};
+use crate::{Directory, PeerPosition, SmallMap};
 
 /// One Region's signature: it has accepted exactly this value by the rules, or knows it to be
 /// agreed on.
@@ -20,7 +20,7 @@ pub struct Endorsement {
 }
 
 /// Endorsements by Region.
-pub type Endorsements = BTreeMap<Region, Endorsement>;
+pub type Endorsements = SmallMap<Region, Endorsement>;
 
 /// Who stands for one value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,9 +29,10 @@ pub struct Evidence {
     pub digest: [u8; 32],
     /// The signatures. The Region that keeps them leaves out its own, which it can make at any
     /// time.
+    #[serde(with = "crate::small_map")]
     pub endorsements: Endorsements,
     /// The operator's command that led to it, where no majority or no record speaks for it.
-    pub order: Option<SignedOrder>,
+    pub order: Option<Arc<SignedOrder>>,
 }
 
 /// An operator's command as it was signed on the operator's machine. Regions show it to each other;
@@ -101,7 +102,9 @@ impl Evidence {
     /// Adds what `other` knows about the same value; about another one it says nothing.
     pub fn merge(&mut self, other: Self) {
         if self.digest == other.digest {
-            self.endorsements.extend(other.endorsements);
+            for (region, endorsement) in other.endorsements {
+                self.endorsements.insert(region, endorsement);
+            }
             self.order = other.order.or(self.order.take());
         }
     }

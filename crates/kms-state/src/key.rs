@@ -9,7 +9,7 @@ use kms_types::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use crate::{ImportDetails, KeyPolicy, Membership, Phase};
+use crate::{ImportDetails, KeyPolicy, Membership, Phase, SmallMap};
 
 /// One key as this Region holds it: the independent properties are decided here, the shared ones of
 /// a multi-Region key are copied from its committed control record in the same `apply`.
@@ -40,7 +40,8 @@ pub struct Key {
     /// All materials in order of creation; shared for a multi-Region key.
     pub materials: Vec<MaterialInfo>,
     /// Wrapped bytes of the materials that this Region holds.
-    pub held: BTreeMap<MaterialId, WrappedMaterial>,
+    #[serde(with = "crate::small_map")]
+    pub held: SmallMap<MaterialId, WrappedMaterial>,
     /// What the import said about each imported material; independent per Region, empty for
     /// other origins.
     pub imports: BTreeMap<MaterialId, ImportDetails>,

@@ -30,6 +30,7 @@ mod resource_policy;
 mod rules;
 mod seeded;
 mod service_event;
+mod small_map;
 mod state;
 mod usage;
 
@@ -72,5 +73,6 @@ pub use register::Register;
 pub use resource_policy::{KeyPolicy, OnKey, OnRole, PolicyHolder, ResourcePolicy, TrustPolicy};
 pub use rules::{Applying, LeaderRules, Rules, Sound, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
+pub use small_map::SmallMap;
 pub use state::{InStore, Restoration, RestoredKeys, RestoredPlace, State, named_grant_id};
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};

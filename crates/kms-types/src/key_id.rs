@@ -1,5 +1,5 @@
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr};
+use std::{fmt, ops::Range, str::FromStr};
 
 use crate::{ParseError, text_identifier};
 
@@ -21,6 +21,15 @@ pub struct KeyId {
 }
 
 text_identifier!(KeyId);
+
+/// The bytes of each group of a UUID, and where its digits stand [RFC9562 §4].
+const UUID_GROUPS: [(Range<usize>, Range<usize>); 5] = [
+    (0..4, 0..8),
+    (4..6, 9..13),
+    (6..8, 14..18),
+    (8..10, 19..23),
+    (10..16, 24..36),
+];
 
 impl KeyId {
     /// A fresh id from 16 random bytes. A single-Region id has the UUID version and variant bits
@@ -63,13 +72,7 @@ pub(crate) fn set_uuid_v4_bits(bytes: &mut [u8; 16]) {
 pub(crate) fn write_uuid(f: &mut fmt::Formatter<'_>, bytes: &[u8; 16]) -> fmt::Result {
     // In one piece, or a string that takes it would grow three times.
     let mut text = [b'-'; 36];
-    for (from, to) in [
-        (0..4, 0..8),
-        (4..6, 9..13),
-        (6..8, 14..18),
-        (8..10, 19..23),
-        (10..16, 24..36),
-    ] {
+    for (from, to) in UUID_GROUPS {
         let (part, digits) = bytes.get(from).zip(text.get_mut(to)).ok_or(fmt::Error)?;
         write_hex(part, digits);
     }
@@ -85,7 +88,8 @@ pub(crate) fn hex_text<'a>(bytes: &[u8], digits: &'a mut [u8]) -> &'a str {
 
 /// Without a table, so that the compiler does sixteen bytes at a time.
 fn write_hex(bytes: &[u8], digits: &mut [u8]) {
-    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+    // No branch, as in `read_hex`: from ten on the sum carries into bit 4.
+    let digit = |nibble: u8| b'0' + nibble + ((nibble + 6) >> 4) * (b'a' - b'0' - 10);
     for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(bytes) {
         *pair = [digit(byte >> 4), digit(byte & 15)];
     }
@@ -94,30 +98,32 @@ fn write_hex(bytes: &[u8], digits: &mut [u8]) {
 /// Parses `8-4-4-4-12` lower-case hex.
 pub(crate) fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     // AWS takes one spelling: no capitals, and every hyphen (section 1.7).
-    let shape_ok = text.len() == 36
-        && text.bytes().enumerate().all(|(i, b)| {
-            if matches!(i, 8 | 13 | 18 | 23) {
-                b == b'-'
-            } else {
-                is_hex(b)
-            }
-        });
-    if !shape_ok {
+    let text: &[u8; 36] = text.as_bytes().try_into().ok()?;
+    if [text[8], text[13], text[18], text[23]] != [b'-'; 4] {
         return None;
     }
-    let mut digits = [0; 32];
-    let without_hyphens = text.bytes().filter(|b| *b != b'-');
-    digits
-        .iter_mut()
-        .zip(without_hyphens)
-        .for_each(|(to, digit)| *to = digit);
     let mut bytes = [0; 16];
-    hex::decode_to_slice(digits, &mut bytes).ok()?;
+    for (part, digits) in UUID_GROUPS {
+        read_hex(text.get(digits)?, bytes.get_mut(part)?)?;
+    }
     Some(bytes)
 }
 
-fn is_hex(b: u8) -> bool {
-    b.is_ascii_digit() || (b'a'..=b'f').contains(&b)
+/// The bytes of exactly twice as many digits. One spelling per id: no capitals.
+pub(crate) fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let mut bytes = [0; N];
+    read_hex(text.as_bytes(), &mut bytes).map(|()| bytes)
+}
+
+/// Without a branch on a digit: those of an id are random, and every other would be mispredicted.
+fn read_hex(digits: &[u8], bytes: &mut [u8]) -> Option<()> {
+    let is_digit = |digit: &u8| (digit.wrapping_sub(b'0') < 10) | (digit.wrapping_sub(b'a') < 6);
+    let nibble = |digit: u8| (digit & 15) + 9 * (digit >> 6 & 1);
+    for (byte, [high, low]) in bytes.iter_mut().zip(digits.as_chunks().0) {
+        *byte = nibble(*high) << 4 | nibble(*low);
+    }
+    let all_digits = digits.iter().fold(true, |all, digit| all & is_digit(digit));
+    (all_digits && digits.len() == 2 * bytes.len()).then_some(())
 }
 
 impl FromStr for KeyId {
@@ -131,11 +137,7 @@ impl FromStr for KeyId {
             )
         };
         if let Some(hex_digits) = text.strip_prefix("mrk-") {
-            let mut bytes = [0; 16];
-            if hex_digits.len() != 32 || !hex_digits.bytes().all(is_hex) {
-                return Err(error());
-            }
-            hex::decode_to_slice(hex_digits, &mut bytes).map_err(|_| error())?;
+            let bytes = parse_hex(hex_digits).ok_or_else(error)?;
             return Ok(Self {
                 kind: KeyIdKind::MultiRegion,
                 bytes,
@@ -164,6 +166,22 @@ impl fmt::Display for KeyId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hex_is_lower_case_and_nothing_else() {
+        for byte in 0..=u8::MAX {
+            let text = format!("{byte:02x}");
+            assert_eq!(hex_text(&[byte], &mut [0; 2]), text);
+            assert_eq!(parse_hex(&text), Some([byte]));
+            let is_digit = b"0123456789abcdef".contains(&byte);
+            for digits in [[byte, b'0'], [b'0', byte]] {
+                assert_eq!(read_hex(&digits, &mut [0]).is_some(), is_digit);
+            }
+        }
+        for text in ["", "0", "000", "0000"] {
+            assert_eq!(parse_hex::<1>(text), None);
+        }
+    }
 
     #[test]
     fn ids_round_trip_through_text() {

@@ -141,16 +141,7 @@ macro_rules! hex_identifier {
             type Err = crate::ParseError;
             fn from_str(text: &str) -> Result<Self, Self::Err> {
                 let error = || crate::ParseError::new($what, "64 lower-case hex digits", text);
-                // One spelling per id: `hex` would read capitals as well.
-                let lower = text
-                    .bytes()
-                    .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
-                let mut bytes = [0; 32];
-                if text.len() != 64 || !lower {
-                    return Err(error());
-                }
-                hex::decode_to_slice(text, &mut bytes).map_err(|_| error())?;
-                Ok(Self(bytes))
+                crate::key_id::parse_hex(text).map(Self).ok_or_else(error)
             }
         }
 

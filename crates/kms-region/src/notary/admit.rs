@@ -247,11 +247,9 @@ impl Claim<'_> {
     /// The operators' commands that speak for a record, or for the whole message.
     fn orders(&mut self, digest: &Digest) -> Vec<Order> {
         let of_record = self.evidence.get(digest);
-        let of_record = of_record.and_then(|evidence| evidence.order.clone());
-        let signed: Vec<SignedOrder> = self.orders.iter().cloned().chain(of_record).collect();
-        let read = signed
-            .iter()
-            .filter_map(|signed| self.notary.read_order(self.state, signed));
+        let of_record = of_record.and_then(|evidence| evidence.order.as_deref());
+        let signed = self.orders.iter().chain(of_record);
+        let read = signed.filter_map(|signed| self.notary.read_order(self.state, signed));
         read.collect()
     }
 

@@ -6,7 +6,7 @@ use kms_types::{KeyId, Region};
 use std::collections::BTreeMap;
 
 use super::{
-    Attachments, Notary,
+    Attachments, Notary, drop_safe_promotion,
     endorse::{self, Digest, digest},
     proven::present,
 };
@@ -67,6 +67,10 @@ impl Notary {
                         .into_iter()
                         .for_each(|record| attaching.own(record));
                 }
+                attaching
+                    .evidence
+                    .values_mut()
+                    .for_each(drop_safe_promotion);
             }
             Message::Prepare { .. } => {}
             _ => {
@@ -148,7 +152,18 @@ impl Attaching<'_> {
     /// a signature costs more than the rest of a message.
     fn record(&mut self, record: &ControlRecord) {
         let digest = digest(record);
-        let evidence = self.notary.known_evidence(self.state, record, &digest);
+        // A promise names the same record twice, as accepted and as committed.
+        if self.evidence.contains_key(&digest) {
+            return;
+        }
+        let mut evidence = self.notary.known_evidence(self.state, record, &digest);
+        if self
+            .state
+            .committed(&record.key)
+            .is_some_and(|known| **known == *record)
+        {
+            drop_safe_promotion(&mut evidence);
+        }
         let directory = self.state.directory();
         let is_enough = directory.is_some_and(|directory| {
             directory.is_majority(present(directory, &evidence.endorsements))

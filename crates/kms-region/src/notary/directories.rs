@@ -22,7 +22,7 @@ impl Notary {
         let mut orders = self.signed_orders(|order| order.next_directory(present).is_some());
         let accepted = state.proven_directories().next_back();
         let accepted = accepted.filter(|next| next.directory.generation > present.generation);
-        orders.extend(accepted.and_then(|next| next.evidence.order.clone()));
+        orders.extend(accepted.and_then(|next| next.evidence.order.as_deref().cloned()));
         orders.dedup();
         orders
     }
@@ -79,7 +79,7 @@ impl Notary {
         if let Some((order, _)) = self.order_of(state, present, directory, &own) {
             let evidence = Evidence {
                 digest: digest(directory),
-                order: Some(order),
+                order: Some(order.into()),
                 ..Evidence::default()
             };
             let directory = directory.clone();
@@ -196,7 +196,7 @@ impl Notary {
             directory: next,
             evidence,
         } = proven;
-        let orders: Vec<SignedOrder> = evidence.order.iter().cloned().collect();
+        let orders: Vec<SignedOrder> = evidence.order.as_deref().into_iter().cloned().collect();
         let Some((_, order)) = self.order_of(state, present, next, &orders) else {
             return false;
         };

@@ -3,9 +3,10 @@
 
 use kms_crypto::{Commitment, SigningKey, WrappedMaterial};
 use kms_state::{
-    Command, ControlRecord, CreateKey, Deletion, Directory, DirectoryChange, Evidence, NewMaterial,
-    OperatorKey, Origin, PeerPositions, PromiseAnswer, Proposal, ProposedDirectory, RegionClock,
-    RegionRole, Register, ReplicaSeed, Requested, SignedOrder, State, Voter, multi_region_key_id,
+    Command, ControlRecord, CreateKey, Deletion, Directory, DirectoryChange, Endorsements,
+    Evidence, NewMaterial, OperatorKey, Origin, PeerPositions, PromiseAnswer, Proposal,
+    ProposedDirectory, RegionClock, RegionRole, Register, ReplicaSeed, Requested, SignedOrder,
+    State, Voter, multi_region_key_id,
 };
 use kms_types::{
     DeploymentId, Epoch, Incarnation, KeyId, MaterialId, Principal, ProposalId, RecordVersion,
@@ -243,7 +244,7 @@ impl Deployment {
         for record in &values {
             let digest = digest(record);
             let own = endorse(&self.site(liar).state, &signing(liar), &digest).unwrap();
-            let endorsements = BTreeMap::from([(region(liar), own)]);
+            let endorsements = Endorsements::from_iter([(region(liar), own)]);
             attached
                 .evidence
                 .retain(|evidence| evidence.digest != digest);
@@ -422,7 +423,7 @@ fn proposed_by_b(
     let attached = Attachments {
         evidence: vec![Evidence {
             digest,
-            endorsements: BTreeMap::from([(region("b"), own)]),
+            endorsements: Endorsements::from_iter([(region("b"), own)]),
             order: None,
         }],
         orders: orders.to_vec(),
@@ -555,21 +556,53 @@ fn k1_an_order_is_kept_only_if_it_is_one() {
         let mut attached = Attachments::default();
         attached.evidence.push(Evidence {
             digest,
-            endorsements: BTreeMap::from([(region("b"), own.clone())]),
-            order: Some(brought.clone()),
+            endorsements: Endorsements::from_iter([(region("b"), own.clone())]),
+            order: Some(brought.clone().into()),
         });
         let records = vec![next.clone()];
         world.say("b", "w", Message::Learn { records }, attached);
         let Site { state, notary, .. } = world.site("w");
         let kept = notary.known_evidence(state, &next, &digest).order;
         assert!(
-            kept.is_none_or(|kept| kept == genuine),
+            kept.is_none_or(|kept| *kept == genuine),
             "kept a useless one"
         );
     }
     let Site { state, notary, .. } = world.site("w");
     let kept = notary.known_evidence(state, &next, &digest).order;
-    assert_eq!(kept, Some(genuine));
+    assert_eq!(kept, Some(genuine.into()));
+}
+
+#[test]
+fn only_the_command_of_a_safe_promotion_stays_behind_once_it_is_committed() {
+    let orders = |attached: Attachments| attached.evidence.iter().flat_map(|e| &e.order).count();
+    for (force, travels_on) in [(Force::Safe, 0), (Force::Unsafe, 1)] {
+        let mut world = Deployment::new();
+        let next = promoted(&world.site("a").committed());
+        let records = vec![next.clone()];
+        let accept = Message::Accept {
+            records: records.clone(),
+        };
+        let mut attached = world.site("b").attach(&accept);
+        let order = promotion_of_b(PromoteScope::Key(key_id()), force);
+        let digest = digest(&next);
+        let of_next = attached.evidence.iter_mut().find(|e| e.digest == digest);
+        of_next.unwrap().order = Some(order.into());
+        assert_eq!(world.say("b", "w", accept, attached).refused, []);
+
+        let witness = world.site("w");
+        let learn = Message::Learn {
+            records: records.clone(),
+        };
+        witness.run_with_proofs(Command::AcceptRecords {
+            records: records.clone(),
+        });
+        assert_eq!(orders(witness.attach(&learn)), 1, "not yet committed");
+        witness.run_with_proofs(Command::CommitRecords { records });
+        assert_eq!(orders(witness.attach(&learn)), travels_on);
+        let heard = world.hear("w", "a", &learn);
+        assert_eq!(heard.message, Some(learn));
+    }
 }
 
 #[test]
@@ -735,7 +768,7 @@ fn k1_a_new_key_counts_by_the_word_of_its_maker_only() {
         let mut attached = Attachments::default();
         attached.evidence.push(Evidence {
             digest,
-            endorsements: BTreeMap::from([(region(by), own)]),
+            endorsements: Endorsements::from_iter([(region(by), own)]),
             order: None,
         });
         let records = vec![record];

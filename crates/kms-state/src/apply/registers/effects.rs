@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     ControlRecord, Key, Lifecycle, LifecycleEvent, Membership, MultiRegion, Register, ReplicaSeed,
-    Rules, State,
+    Rules, SmallMap, State,
     apply::{events, keys},
 };
 
@@ -61,7 +61,7 @@ fn replica(record: &ControlRecord, seed: &ReplicaSeed, now: Timestamp) -> Key {
         policy: seed.policy.clone(),
         tags: seed.tags.clone(),
         materials: record.materials.clone(),
-        held: BTreeMap::new(),
+        held: SmallMap::new(),
         imports: BTreeMap::new(),
         current: record.current,
         rotation: record.rotation.clone(),
@@ -161,7 +161,7 @@ fn follow_tombstone(state: &mut State, key: &Key, record: &ControlRecord, now: T
     state.put_key(Key {
         lifecycle,
         // This Region is no member any more (C8).
-        held: BTreeMap::new(),
+        held: SmallMap::new(),
         imports: BTreeMap::new(),
         revision: key.revision + 1,
         multi_region: Some(shared(record)),

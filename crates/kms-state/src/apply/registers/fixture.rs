@@ -240,7 +240,7 @@ fn created_key() -> Key {
         tags: BTreeMap::new(),
         materials: vec![info(1, MaterialStatus::Active)],
         imports: BTreeMap::new(),
-        held: BTreeMap::from([(material_id(1), new_material(1).wrapped)]),
+        held: crate::SmallMap::from_iter([(material_id(1), new_material(1).wrapped)]),
         current: Some(material_id(1)),
         rotation: Rotation::default(),
         multi_region: Some(MultiRegion {
