@@ -27,12 +27,17 @@ pub(crate) const FAR_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Handshakes at a time; further connections wait for their turn.
 pub(crate) const MOST_HANDSHAKES: usize = 1024;
-/// HTTP/2 pings on every connection, so that a vanished peer is noticed without traffic.
+/// HTTP/2 pings of a caller, so that a vanished peer is noticed without traffic.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Those of the end that is called, which only has to free what a vanished caller has left.
+pub(crate) const CALLED_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// A ping without an answer by then ends the connection.
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Entries that are not acknowledged by then are sent again.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// A snapshot whose next chunk has not come by then is given up: its sender may have vanished, and
+/// the next leader's has to wait for it.
+pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(8);
 /// One attempt to deliver a message to one node of a peer Region.
 pub(crate) const DELIVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// One attempt to have another Region remember audit records: its disk has a part in it.

@@ -10,9 +10,9 @@ use crate::{
     connections::{Connection, Connections},
     current_tls::CurrentTls,
     limits::{
-        DRAIN_TIMEOUT, FRAME_BYTES, HANDSHAKE_TIMEOUT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT,
-        MAX_ADMIN_MESSAGE_BYTES, MAX_RAFT_MESSAGE_BYTES, MAX_REGION_MESSAGE_BYTES, MOST_HANDSHAKES,
-        STREAMS_PER_CONNECTION,
+        CALLED_KEEP_ALIVE_INTERVAL, DRAIN_TIMEOUT, FRAME_BYTES, HANDSHAKE_TIMEOUT,
+        KEEP_ALIVE_TIMEOUT, MAX_ADMIN_MESSAGE_BYTES, MAX_RAFT_MESSAGE_BYTES,
+        MAX_REGION_MESSAGE_BYTES, MOST_HANDSHAKES, STREAMS_PER_CONNECTION,
     },
     node_service::{NodeHandler, NodeService, TokenHandler},
     proto::{
@@ -227,7 +227,7 @@ fn builder() -> Server {
         .max_concurrent_streams(STREAMS_PER_CONNECTION)
         .initial_stream_window_size(2 << 20)
         .initial_connection_window_size(4 << 20)
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
+        .http2_keepalive_interval(Some(CALLED_KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
 }
 

@@ -4,7 +4,7 @@
 //! (invariant A6).
 
 use crate::{
-    limits::{MAX_SNAPSHOT_BYTES, SNAPSHOT_CHUNK_BYTES},
+    limits::{CHUNK_TIMEOUT, MAX_SNAPSHOT_BYTES, SNAPSHOT_CHUNK_BYTES},
     proto::raft::{self as pb, snapshot_part::Part},
 };
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt};
 use kms_raft::{SnapshotFile, SnapshotInbox};
 use kms_types::NodeId;
 use std::fmt;
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::timeout};
 use tonic::{Code, Status};
 
 /// Which snapshot, and from whom: two senders' files of one state need not be equal byte for byte.
@@ -125,7 +125,8 @@ async fn fill<S>(partial: &mut Partial, mut parts: S) -> Result<(), Status>
 where
     S: Stream<Item = Result<pb::SnapshotPart, Status>> + Unpin,
 {
-    while let Some(part) = parts.next().await {
+    let silent = |_| Status::deadline_exceeded("the sender of the snapshot has fallen silent");
+    while let Some(part) = timeout(CHUNK_TIMEOUT, parts.next()).await.map_err(silent)? {
         match part?.part {
             Some(Part::Chunk(chunk)) => partial.append(&chunk).await?,
             _ => return Err(Status::invalid_argument("expected a chunk")),
@@ -218,6 +219,19 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(rest, CONTENT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sender_that_falls_silent_makes_way_for_the_next() {
+        let (_dir, assembly) = assembly();
+        let silent = stream::iter([chunk(0, 10)]).chain(stream::pending());
+        let given_up = timeout(CHUNK_TIMEOUT * 2, assembly.receive(id(1), 0, silent)).await;
+        assert_eq!(
+            given_up.unwrap().unwrap_err().code(),
+            Code::DeadlineExceeded
+        );
+        let whole = vec![chunk(0, CONTENT.len())];
+        assert_eq!(receive(&assembly, 2, 0, whole).await.unwrap(), CONTENT);
     }
 
     #[tokio::test]
