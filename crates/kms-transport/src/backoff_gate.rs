@@ -38,6 +38,11 @@ impl BackoffGate {
         })
     }
 
+    /// True when no attempt would be admitted now.
+    pub(crate) fn is_closed(&self, now: Instant) -> bool {
+        self.with(|state| state.closed_until.is_some_and(|until| now < until))
+    }
+
     /// The peer answered.
     pub(crate) fn succeeded(&self) {
         self.with(|state| *state = State::default());
@@ -98,6 +103,17 @@ mod tests {
         let later = start + FIRST;
         assert!(gate.admits(later));
         assert!(!gate.admits(later));
+    }
+
+    #[test]
+    fn to_look_at_a_gate_uses_up_no_attempt() {
+        let gate = BackoffGate::default();
+        let start = Instant::now();
+        assert!(!gate.is_closed(start));
+        gate.failed(start);
+        assert!(gate.is_closed(start));
+        assert!(!gate.is_closed(start + FIRST));
+        assert!(gate.admits(start + FIRST));
     }
 
     #[test]

@@ -130,6 +130,11 @@ impl Link {
         channel.map_err(CallError::Unreachable)
     }
 
+    /// True when a call would not be made now, because the last ones have failed.
+    pub(crate) fn is_backing_off(&self) -> bool {
+        self.gate.is_closed(Instant::now())
+    }
+
     /// Runs one call, within a time.
     pub(crate) async fn call<T, F>(
         &self,

@@ -117,6 +117,13 @@ impl TonicRegionLink {
             })
     }
 
+    /// True when a message would be dropped now: no node of the Region could be reached a moment
+    /// ago, and none is to be tried again yet.
+    pub fn is_down(&self, to: &Region) -> bool {
+        let is_down = |peer: Arc<PeerRegion>| peer.nodes.iter().all(Link::is_backing_off);
+        self.peer(to).is_ok_and(is_down)
+    }
+
     fn peer(&self, region: &Region) -> Result<Arc<PeerRegion>, LinkError> {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         let peer = peers.get(region).cloned();

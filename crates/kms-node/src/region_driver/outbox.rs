@@ -31,12 +31,21 @@ const IN_FLIGHT: usize = 32;
 pub trait RegionLink: Send + Sync + 'static {
     /// Hands bytes to some node of a Region. Success means queued there, nothing more.
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError>;
+
+    /// True when it is known that a message would be dropped now.
+    fn is_down(&self, _to: &Region) -> bool {
+        false
+    }
 }
 
 #[async_trait]
 impl RegionLink for TonicRegionLink {
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError> {
         TonicRegionLink::send(self, to, bytes).await
+    }
+
+    fn is_down(&self, to: &Region) -> bool {
+        TonicRegionLink::is_down(self, to)
     }
 }
 
@@ -79,6 +88,11 @@ impl Outbox {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         remembered.insert(peer.clone(), position) != Some(position)
+    }
+
+    /// See [`RegionLink::is_down`].
+    pub(super) fn is_down(&self, to: &Region) -> bool {
+        self.link.is_down(to)
     }
 
     /// Signs a message by the names in the state and queues it; nothing to a Region that an

@@ -53,6 +53,9 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 /// How old what operators see may be.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
+/// So often it is published within that time: the hints of all peers may come together, and then
+/// nothing for a second.
+const PUBLISH_BURST: u32 = 16;
 
 /// A machine and its surroundings.
 pub(super) struct Session {
@@ -93,7 +96,8 @@ pub(super) struct Session {
     disturbances: Disturbances,
     refusals: Refusals,
     publish: watch::Sender<Peers>,
-    published: Instant,
+    /// When an interval of publishing began, and how often it was published since.
+    published: (Instant, u32),
     started: Instant,
     started_at: Timestamp,
     /// When records that wait for proof were last looked at.
@@ -155,7 +159,7 @@ impl Session {
             disturbances: driver.disturbances.clone(),
             refusals: Refusals::default(),
             publish,
-            published: started,
+            published: (started, 0),
             started,
             started_at,
             looked_again: started,
@@ -639,8 +643,13 @@ impl Session {
     }
 
     fn publish_status(&mut self) {
-        if self.published.elapsed() >= PUBLISH_INTERVAL {
-            self.published = Instant::now();
+        if self.published.0.elapsed() >= PUBLISH_INTERVAL {
+            self.published = (Instant::now(), 0);
+        }
+        // With keys under way a status takes long, and their messages bring the next one.
+        let is_calm = self.applied.borrow().state.unsettled().next().is_none();
+        if self.published.1 < if is_calm { PUBLISH_BURST } else { 1 } {
+            self.published.1 += 1;
             let machine = self.machine.status();
             let since = (self.started, self.started_at);
             self.publish.send_replace(Peers::new(
@@ -660,6 +669,10 @@ impl CarryOut for Session {
     /// A candidate that is to be slow asks for promises later; what has changed meanwhile makes
     /// them void, not wrong.
     fn send(&mut self, to: Region, message: Message) {
+        // Lost in any case. In a promotion, every other message is for the Region that is gone.
+        if self.outbox.is_down(&to) {
+            return;
+        }
         let wait = match message {
             Message::Prepare { .. } => self.disturbances.borrow().candidate_slowness(),
             _ => Duration::ZERO,
