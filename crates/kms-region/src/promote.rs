@@ -26,7 +26,7 @@ use crate::{
 
 /// Promotions that run at a time. Every pass looks at all of them, and every voter signs and checks
 /// what they ask: with all keys of a lost Region at once, answers would come after their deadlines.
-const MOST_RUNNING: usize = MAX_ITEMS;
+const MOST_RUNNING: usize = 2 * MAX_ITEMS;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Promotions {

@@ -223,7 +223,7 @@ fn rule_7_all_keys_of_a_lost_region_in_one_command() {
 #[test]
 fn rule_7_takes_the_keys_of_a_lost_region_in_lots() {
     let mut world = World::replicated(&["a", "b", "w"]);
-    world.add_keys(300);
+    world.add_keys(520);
     world.stop("a");
     let promote = |world: &mut World, force, request| {
         let scope = kms_region::PromoteScope::AllOf(region("a"));
@@ -240,14 +240,14 @@ fn rule_7_takes_the_keys_of_a_lost_region_in_lots() {
                 kms_region::Message::Prepare { epochs } => Some(epochs.len()),
                 _ => None,
             });
-        assert!(asked.sum::<usize>() <= 2 * kms_region::MAX_ITEMS);
+        assert!(asked.sum::<usize>() <= 4 * kms_region::MAX_ITEMS);
     };
     world.stop("w");
     promote(&mut world, Force::Safe, 1);
     world.settle(4_000);
     let all = |world: &World, request, of: fn(&KeyResult) -> bool| {
         let results = &world.reports[&request];
-        assert_eq!(results.len(), 301);
+        assert_eq!(results.len(), 521);
         assert!(results.values().all(of), "{:?}", results.values().next());
     };
     all(&world, 1, |result| {
@@ -292,7 +292,7 @@ fn rule_10_pulls_are_rarer_while_they_bring_nothing() {
 #[test]
 fn rule_9_waits_once_for_all_keys_of_a_lost_region() {
     let mut world = World::replicated(&["a", "b", "w"]);
-    world.add_keys(300);
+    world.add_keys(520);
     world.safe = false;
     world.stop("a");
     world.stop("w");
@@ -305,7 +305,7 @@ fn rule_9_waits_once_for_all_keys_of_a_lost_region() {
     world.settle(5_000);
     let results = &world.reports[&1];
     let forced = |result: &&KeyResult| matches!(result, KeyResult::PromotedUnsafely { .. });
-    assert_eq!(results.values().filter(forced).count(), 301);
+    assert_eq!(results.values().filter(forced).count(), 521);
 }
 
 #[test]
