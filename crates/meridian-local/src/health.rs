@@ -7,7 +7,10 @@ use std::{
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
     time::Duration,
 };
-use tokio::sync::watch;
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use crate::{layout::Cluster, node_key::NodeKey, probe::Probe};
 
@@ -15,6 +18,8 @@ use crate::{layout::Cluster, node_key::NodeKey, probe::Probe};
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Between two probes of one that is: what ends or refuses connections is noticed without them.
 const STEADY_INTERVAL: Duration = Duration::from_millis(500);
+/// The same while nobody asks how the nodes are: probes would be a tenth of what they do.
+const RESTING_INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_millis(1000);
 /// After so many failed probes in a row a node is taken for frozen or gone, and calls to it are
 /// given up.
@@ -38,7 +43,11 @@ impl Health {
 
 /// The health of every node. Nodes come and go.
 #[derive(Debug, Default)]
-pub struct HealthTable(RwLock<BTreeMap<NodeKey, watch::Sender<Health>>>);
+pub struct HealthTable {
+    nodes: RwLock<BTreeMap<NodeKey, watch::Sender<Health>>>,
+    /// Changes whenever somebody goes by the table.
+    used: watch::Sender<()>,
+}
 
 impl HealthTable {
     /// A table in which nobody has answered yet.
@@ -50,14 +59,14 @@ impl HealthTable {
 
     /// One more node, which has not answered yet.
     pub fn add(&self, node: NodeKey) {
-        let mut nodes = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
         nodes.insert(node, watch::Sender::new(Health::default()));
     }
 
     /// A node that is no more. Who follows it sees it lost.
     pub fn remove(&self, node: &NodeKey) {
         self.gone(node);
-        self.0
+        self.nodes
             .write()
             .unwrap_or_else(PoisonError::into_inner)
             .remove(node);
@@ -65,9 +74,15 @@ impl HealthTable {
 
     /// True if the node answered its last probe.
     pub fn is_ready(&self, node: &NodeKey) -> bool {
+        self.note_use();
         self.nodes()
             .get(node)
             .is_some_and(|health| health.borrow().ready)
+    }
+
+    /// Somebody goes by the table: probes rest no longer.
+    pub fn note_use(&self) {
+        self.used.send_replace(());
     }
 
     /// Follows one node's health.
@@ -76,7 +91,7 @@ impl HealthTable {
     }
 
     fn nodes(&self) -> RwLockReadGuard<'_, BTreeMap<NodeKey, watch::Sender<Health>>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The node's process has ended: no need to wait for probes.
@@ -119,11 +134,42 @@ pub async fn watch_node(probe: Probe, node: NodeKey, address: SocketAddr, table:
     let Some(mut health) = table.follow(&node) else {
         return;
     };
+    let mut used = table.used.subscribe();
     loop {
         table.answered(&node, probe.ready(address, TIMEOUT).await);
         let suspected = health.wait_for(|health| !health.ready);
         // A ready node is probed again at once when a connection to it fails.
-        let _ = tokio::time::timeout(STEADY_INTERVAL - INTERVAL, suspected).await;
-        tokio::time::sleep(INTERVAL).await;
+        tokio::select! {
+            _ = suspected => {}
+            () = until_wanted(&mut used) => {}
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+/// All of the time between two probes of a ready node but its last `INTERVAL`.
+async fn until_wanted(used: &mut watch::Receiver<()>) {
+    sleep(STEADY_INTERVAL - INTERVAL).await;
+    let _ = timeout(RESTING_INTERVAL - STEADY_INTERVAL, used.changed()).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::Instant;
+
+    #[tokio::test(start_paused = true)]
+    async fn probes_are_seldom_while_nobody_goes_by_them() {
+        let table = HealthTable::default();
+        let mut used = table.used.subscribe();
+        let mut interval = async || {
+            let began = Instant::now();
+            until_wanted(&mut used).await;
+            began.elapsed() + INTERVAL
+        };
+        assert_eq!(interval().await, RESTING_INTERVAL);
+        table.note_use();
+        assert_eq!(interval().await, STEADY_INTERVAL);
+        assert_eq!(interval().await, RESTING_INTERVAL);
     }
 }

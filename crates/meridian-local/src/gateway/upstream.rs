@@ -100,6 +100,7 @@ impl Upstream {
         &self,
         mut request: Request<Outgoing>,
     ) -> Result<Response<Incoming>, SendError> {
+        self.table.note_use();
         let way = Way::of(&request);
         while let Some(sender) = self.idle_sender(&way) {
             match self.send_over(sender, &way, request).await {
