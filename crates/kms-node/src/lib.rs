@@ -20,6 +20,7 @@ pub mod disturbance;
 mod domain_keys;
 pub mod entropy;
 mod events;
+mod file_changes;
 mod forwarded;
 pub mod group;
 mod heavy;

@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 use crate::{
     config::{NodeConfig, Passphrase},
     entropy::OsEntropy,
+    file_changes::FileChanges,
     group::Group,
     keyring::RegionKeyRing,
     node::read_signing_keys,
@@ -125,14 +126,15 @@ impl KeyFiles {
 
     /// Runs until it is dropped.
     pub(crate) async fn follow(self: Arc<Self>) {
+        let root_key = self.file().map(|file| file.path().to_owned());
+        let mut files = FileChanges::of(root_key.into_iter().chain([self.signing_key.clone()]));
         let mut refused = None;
         loop {
             next_round(LOOK_EVERY).await;
-            let why = match self.read().await {
-                Ok(()) => self.enroll().await.err(),
-                Err(why) => Some(why),
+            let why = match files.look() || refused.is_some() {
+                true => self.take_up().await.err(),
+                false => self.enroll().await.err(),
             };
-            let why = why.or(self.read_signing_keys().await.err());
             // Once for each reason; also while the file is being written.
             if why != refused
                 && let Some(why) = &why
@@ -141,6 +143,15 @@ impl KeyFiles {
             }
             refused = why;
         }
+    }
+
+    /// Both files, also if one is refused.
+    async fn take_up(&self) -> Result<(), String> {
+        let root_key = match self.read().await {
+            Ok(()) => self.enroll().await,
+            refused => refused,
+        };
+        root_key.and(self.read_signing_keys().await)
     }
 
     async fn read_signing_keys(&self) -> Result<(), String> {
