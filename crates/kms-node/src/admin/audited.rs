@@ -66,7 +66,7 @@ impl Admin {
         refusal: Option<(&str, &str)>,
     ) -> Reply<()> {
         let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let now = self.group.applied().state.calendar_time();
+        let now = self.group.record_time();
         let identity = UserIdentity::service("operator.meridian.internal");
         let event = Event::Operator(command);
         let record = Record::builder(event, identity, now, &self.config.region, entropy.array())
