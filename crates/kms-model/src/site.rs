@@ -44,6 +44,8 @@ fn config() -> Config {
         pull_ms: 500,
         // No other order of events comes of a longer wait.
         quiet_pull_ms: 0,
+        // Nor of a hint that is repeated: it brings on a pull, which time does as well.
+        hint_ms: u64::MAX,
         install_ms: 10,
         staged_ms: 100_000,
         majority_ms: 100_000,

@@ -73,17 +73,24 @@ impl AccessKeys {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut applied = self.group.watch_applied();
         let mut settled = None;
         loop {
             self.group.until_leader().await;
             ticks.tick().await;
+            applied.mark_unchanged();
             let state = self.group.applied().state.clone();
             let situation = Situation::of(&state);
             let has_work = situation.is_home && settled.as_ref() != Some(&situation);
             // Before its first tick a Region would seal for days of 1970, and the others would
             // refuse every call until they hear of the next sealing.
             let knows_the_day = situation.today > 0;
-            if !has_work || !knows_the_day || !self.group.is_leader() {
+            if !has_work {
+                // The situation is the state's.
+                let _ = applied.changed().await;
+                continue;
+            }
+            if !knows_the_day || !self.group.is_leader() {
                 continue;
             }
             self.keyring.follow(&state);

@@ -23,18 +23,24 @@ pub(crate) async fn run(
 ) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        if stop
-            .run_until_cancelled(group.until_leader())
-            .await
-            .is_some()
-        {
-            propose_due(&group, &keyring, &settings).await;
+    let mut applied = group.watch_applied();
+    let rounds = async {
+        loop {
+            ticks.tick().await;
+            group.until_leader().await;
+            applied.mark_unchanged();
+            // Things fall due by entries, be it ticks. What waited for a sealed root key waits for
+            // the next one as well.
+            if propose_due(&group, &keyring, &settings).await == 0 {
+                let _ = applied.changed().await;
+            }
         }
-    }
+    };
+    stop.run_until_cancelled(rounds).await;
 }
 
-async fn propose_due(group: &Group, keyring: &RegionKeyRing, settings: &Settings) {
+/// How many were due.
+async fn propose_due(group: &Group, keyring: &RegionKeyRing, settings: &Settings) -> usize {
     // Not confirmed by a quorum: `apply` refuses what only an old state takes for due.
     let state = group.applied().state.clone();
     keyring.follow(&state);
@@ -51,10 +57,12 @@ async fn propose_due(group: &Group, keyring: &RegionKeyRing, settings: &Settings
         proposals.extend(due_proposals(&state, &mut env, group.node()));
         proposals
     };
+    let due = proposals.len();
     for proposal in proposals.into_iter().take(BATCH) {
         match group.propose(proposal).await {
             Ok(outcome) => tracing::info!(?outcome, "proposed what fell due"),
             Err(error) => tracing::warn!(%error, "cannot propose what fell due"),
         }
     }
+    due
 }

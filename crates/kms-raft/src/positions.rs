@@ -14,7 +14,10 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
+
+/// Messages of a leader that follow each other more closely are those of a busy Region.
+const LEADER_PAUSE: Duration = Duration::from_millis(50);
 
 /// One node's position, and its memory of the others'.
 pub struct NodePositions {
@@ -26,7 +29,7 @@ pub struct NodePositions {
     admitted: AtomicBool,
     peers: Mutex<BTreeMap<NodeId, PeerNodePosition>>,
     /// When a leader's entries, or its heartbeat, were last accepted here.
-    followed_at: Mutex<Option<Instant>>,
+    followed_at: watch::Sender<Option<Instant>>,
 }
 
 impl fmt::Debug for NodePositions {
@@ -48,16 +51,12 @@ impl NodePositions {
             covered,
             admitted: AtomicBool::new(false),
             peers: Mutex::new(peers),
-            followed_at: Mutex::default(),
+            followed_at: watch::Sender::default(),
         }
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerNodePosition>> {
         lock(&self.peers)
-    }
-
-    fn followed_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        lock(&self.followed_at)
     }
 
     /// How far this node is, as far as its disk holds it. What is only queued for the disk does not
@@ -92,12 +91,22 @@ impl NodePositions {
 
     /// A leader's entries, or its heartbeat, were accepted here.
     pub fn followed(&self) {
-        *self.followed_at() = Some(Instant::now());
+        let now = Instant::now();
+        self.followed_at.send_if_modified(|at| {
+            let before = at.replace(now);
+            before.is_none_or(|before| now - before >= LEADER_PAUSE)
+        });
+    }
+
+    /// Completes when a leader's message is accepted after a pause, as heartbeats are.
+    pub async fn until_followed(&self) {
+        // The sender is this.
+        let _ = self.followed_at.subscribe().changed().await;
     }
 
     /// How long ago a leader's message was last accepted; none if never since the start.
     pub fn followed_ago(&self) -> Option<Duration> {
-        self.followed_at().map(|at| at.elapsed())
+        self.followed_at.borrow().map(|at| at.elapsed())
     }
 
     /// The furthest position that this node remembers of another in one of its incarnations.

@@ -10,8 +10,11 @@ pub struct Config {
     pub resend_most_ms: u64,
     /// Interval between pulls from each voter.
     pub pull_ms: u64,
-    /// The same after a voter has answered that nothing is new. It hints at what comes then.
+    /// The same after a voter has answered or hinted that nothing is new.
     pub quiet_pull_ms: u64,
+    /// Interval between hints that repeat how far this Region is. As long as they come, a peer that
+    /// has everything need not pull.
+    pub hint_ms: u64,
     /// First repeat of a request for material; grows with every attempt.
     pub install_ms: u64,
     /// How long a primary looks for staged material that it does not hold, before it gives the
@@ -19,7 +22,7 @@ pub struct Config {
     pub staged_ms: u64,
     /// How long a promotion or an eviction waits for a majority.
     pub majority_ms: u64,
-    /// How long a promotion waits for voters that send nothing at all: every voter pulls much more
+    /// How long a promotion waits for voters that send nothing at all: every voter hints much more
     /// often.
     pub silence_ms: u64,
     /// How long the old primary leaves a handoff to the successor (rule 8).
@@ -39,12 +42,13 @@ impl Default for Config {
             resend_ms: 250,
             resend_most_ms: 2_000,
             pull_ms: 500,
-            quiet_pull_ms: 1_250,
+            quiet_pull_ms: 2_000,
+            hint_ms: 1_250,
             install_ms: 500,
             // Rule 7 names this time, rule 8 `handoff_ms`, rule 10 `pull_ms`.
             staged_ms: 5_000,
             majority_ms: 10_000,
-            // Two to six pulls: a voter is not taken for dead because one of them was lost or late.
+            // Two hints: a voter is not taken for dead because one of them was lost or late.
             silence_ms: 3_000,
             handoff_ms: 30_000,
             // As long as a candidate may collect promises, so that the primary does not compete

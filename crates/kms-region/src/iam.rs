@@ -65,15 +65,8 @@ impl IdentitySync {
             );
         }
         if position != self.announced {
-            self.announced = position.clone();
-            for to in cx.others() {
-                cx.send(
-                    &to,
-                    Message::IdentityHint {
-                        position: position.clone(),
-                    },
-                );
-            }
+            self.announced = position;
+            hint_if_home(cx);
         }
     }
 
@@ -133,9 +126,10 @@ impl IdentitySync {
 
     pub(crate) fn on_hint(&mut self, cx: &Context, from: &Region, position: Position) {
         if is_home(cx, from) {
-            if position != *cx.state.identity().position() {
-                self.next_pull = cx.now;
-            }
+            self.next_pull = match position == *cx.state.identity().position() {
+                true => quiet_until(cx, self.next_pull),
+                false => cx.now,
+            };
             self.newest = position;
         }
     }
@@ -225,6 +219,16 @@ impl IdentitySync {
         if is_home(cx, from) {
             self.newest = self.newest.clone().max(copy.position.clone());
             self.propose(cx, Command::ReplaceIdentity(Box::new(copy)));
+        }
+    }
+}
+
+/// Tells everybody how far the records have come.
+pub(crate) fn hint_if_home(cx: &mut Context) {
+    if is_home(cx, &cx.region) {
+        for to in cx.others() {
+            let position = cx.state.identity().position().clone();
+            cx.send(&to, Message::IdentityHint { position });
         }
     }
 }

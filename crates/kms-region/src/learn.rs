@@ -5,7 +5,10 @@ use kms_state::{Command, ControlRecord};
 use kms_types::{KeyId, RecordVersion, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Message, context::Context, message::batches, pending::Pending, rounds::Rounds};
+use crate::{
+    Message, context::Context, hints::hint_records, message::batches, pending::Pending,
+    rounds::Rounds,
+};
 
 /// Most records that wait for the own log before pulling pauses.
 const MOST_LEARNED: usize = 1024;
@@ -88,16 +91,13 @@ impl Learning {
     }
 }
 
-/// The primary tells everybody at once; who misses it pulls a little later.
+/// The primary tells everybody at once; who misses it is told again a little later.
 pub(crate) fn hint(cx: &mut Context, changed: &[KeyId]) {
     if changed
         .iter()
         .any(|key| cx.committed_as_primary(key).is_some())
     {
-        let sequence = cx.state.register_sequence();
-        for to in cx.others() {
-            cx.send(&to, Message::Hint { sequence });
-        }
+        hint_records(cx);
     }
 }
 

@@ -28,6 +28,7 @@ mod delete;
 mod directory;
 mod displaced;
 mod evict;
+mod hints;
 mod holdings;
 mod iam;
 mod import;

@@ -14,6 +14,7 @@ use crate::{
     delete::Deletions,
     directory::{DirectoryChanges, announce::Announcements},
     evict::Evictions,
+    hints::Hints,
     iam::IdentitySync,
     install::Installations,
     learn::Learning,
@@ -51,6 +52,7 @@ pub struct Machine {
     deletions: Deletions,
     installations: Installations,
     pulls: Pulls,
+    hints: Hints,
     identity: IdentitySync,
     announcements: Announcements,
     directory: DirectoryChanges,
@@ -60,8 +62,10 @@ pub struct Machine {
 impl Machine {
     /// A machine for `region`'s leader. It does nothing before its first [`Input::Applied`].
     pub fn new(region: Region, now: Timestamp, config: Config) -> Self {
+        let cx = Context::new(region, now, config);
         Self {
-            cx: Context::new(region, now, config),
+            hints: Hints::new(&cx),
+            cx,
             idle: true,
             learning: Learning::default(),
             voter: Voter::default(),
@@ -132,7 +136,7 @@ impl Machine {
 
     /// When to send [`Input::Tick`] at the latest. Drain the outputs first.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
-        // Everything else waits for the next pull or log entry: neither is far.
+        // Everything else waits for the next hint or log entry: neither is far.
         let idle = self.rounds.is_idle()
             && self.promotions.is_idle()
             && self.unheld.is_idle()
@@ -144,7 +148,8 @@ impl Machine {
         let repeat = (!idle).then(|| self.cx.now.plus_millis(self.cx.config.resend_ms));
         let pull = self.pulls.next_at();
         let identity = self.identity.next_at(&self.cx);
-        [repeat, pull, identity].into_iter().flatten().min()
+        let hint = self.hints.next_at(&self.cx);
+        [repeat, pull, identity, hint].into_iter().flatten().min()
     }
 
     /// Everything that is due now, in the order in which one step enables the next.
@@ -182,5 +187,6 @@ impl Machine {
         self.pulls.run(cx, &self.watched, &self.learning);
         self.pulls.alarm_if_behind(cx);
         self.identity.run(cx);
+        self.hints.run(cx);
     }
 }

@@ -34,6 +34,8 @@ pub(crate) struct Pull {
     /// When everything that the peer had committed was last known here, or when it was first waited
     /// for.
     pub(crate) level_at: Timestamp,
+    /// When it last answered a pull.
+    answered_at: Timestamp,
     alarmed_at: Timestamp,
     /// What was last acknowledged to it about each of its keys.
     acknowledged: BTreeMap<KeyId, Ack>,
@@ -49,9 +51,18 @@ impl Pull {
             sequence: 0,
             next_at: now,
             level_at: now,
+            answered_at: now,
             alarmed_at: now,
             acknowledged: BTreeMap::new(),
             repeat_after: None,
+        }
+    }
+
+    /// The peer has nothing new. Only acknowledgements are left to be repeated.
+    fn note_level(&mut self, cx: &Context) {
+        self.level_at = cx.now;
+        if self.acknowledged.is_empty() {
+            self.next_at = quiet_until(cx, self.next_at);
         }
     }
 
@@ -155,6 +166,7 @@ impl Pulls {
             return;
         };
         pull.sequence = sequence;
+        pull.answered_at = cx.now;
         // A repeated or late answer teaches its records and moves nothing.
         if since == pull.cursor && cursor > since {
             pull.cursor = cursor;
@@ -165,19 +177,27 @@ impl Pulls {
         }
         // Late answers count here as well: whatever the peer had committed then is known by now.
         if since <= pull.cursor && pull.cursor >= sequence {
-            pull.level_at = cx.now;
-            if cursor == since && pull.acknowledged.is_empty() {
-                pull.next_at = quiet_until(cx, pull.next_at);
+            match cursor == since {
+                true => pull.note_level(cx),
+                false => pull.level_at = cx.now,
             }
         }
     }
 
-    /// Something new is committed at a peer.
+    /// A peer says how far its committed records have come.
     pub(crate) fn on_hint(&mut self, cx: &Context, from: &Region, sequence: u64) {
-        let pull = self.0.get_mut(from);
-        if let Some(pull) = pull.filter(|pull| sequence > pull.cursor) {
+        let Some(pull) = self.0.get_mut(from) else {
+            return;
+        };
+        if sequence > pull.cursor {
             pull.sequence = pull.sequence.max(sequence);
             pull.next_at = cx.now;
+        } else if cx.now.millis_since(pull.answered_at) >= cx.config.alarm_ms / 4 {
+            // Only an answer shows that the peer hears this Region, and does not refuse it.
+            pull.next_at = cx.now;
+        } else if pull.cursor >= pull.sequence {
+            // As good as an answer without news, unless a later hint has overtaken this one.
+            pull.note_level(cx);
         }
     }
 
@@ -199,8 +219,8 @@ impl Pulls {
     }
 }
 
-/// When to pull next from a peer that had nothing new. Pulls are a third of what an idle Region
-/// does.
+/// When to pull next from a peer that had nothing new: after its next hint, which puts it off
+/// again.
 pub(crate) fn quiet_until(cx: &Context, next_at: Timestamp) -> Timestamp {
     match next_at > cx.now {
         true => next_at.max(cx.now.plus_millis(cx.config.quiet_pull_ms)),

@@ -6,7 +6,7 @@
 
 use super::Group;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 /// Runs until it is dropped.
 pub async fn run_pulse(group: Group) {
@@ -31,6 +31,8 @@ pub async fn run_pulse(group: Group) {
                 .filter(|left| !left.is_zero())
         };
         raft.runtime_config().tick(quiet.is_none());
-        sleep(quiet.unwrap_or(heartbeat)).await;
+        // A heartbeat puts the timer off while the process is awake anyway.
+        let followed = group.positions().until_followed();
+        let _ = timeout(quiet.unwrap_or(heartbeat), followed).await;
     }
 }

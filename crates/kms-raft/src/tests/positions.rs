@@ -136,3 +136,14 @@ async fn what_was_announced_survives_and_answers_do_not() {
     );
     assert_eq!(own.stored(2), Some(remembered(Some(log_id(2, 7)))));
 }
+
+#[tokio::test]
+async fn a_heartbeat_wakes_who_waits_for_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let positions = positions(&open(dir.path()), 1);
+    let mut followed = std::pin::pin!(positions.until_followed());
+    assert!(futures::poll!(&mut followed).is_pending());
+    positions.followed();
+    assert!(futures::poll!(followed).is_ready());
+    assert!(positions.followed_ago().is_some());
+}

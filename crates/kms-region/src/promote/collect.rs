@@ -124,7 +124,7 @@ impl Promotion {
         if !is_majority_with_own(cx, possible.iter()) {
             return Verdict::Overtaken;
         }
-        // Every voter pulls much more often than `silence_ms`: who is silent is down or cut off,
+        // Every voter hints much more often than `silence_ms`: who is silent is down or cut off,
         // and the operator need not wait for the deadline to hear that.
         let asked_since = match self.unanswered {
             true => Timestamp::default(),

@@ -14,7 +14,7 @@ fn account() -> AccountId {
     "111122223333".parse().unwrap()
 }
 
-fn put(world: &mut World, at: &str, name: &str, document: &str) -> Outcome {
+pub(super) fn put(world: &mut World, at: &str, name: &str, document: &str) -> Outcome {
     let sequence = world.state(at).identity().position().sequence;
     let user = User {
         account: account(),

@@ -11,6 +11,7 @@
 mod delivery;
 mod directory;
 mod failure_cases;
+mod hints;
 mod identity;
 mod imports;
 mod renewal;

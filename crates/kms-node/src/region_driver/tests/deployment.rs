@@ -319,7 +319,8 @@ impl Deployment {
                 config: Config {
                     resend_ms: 20,
                     pull_ms: 50,
-                    quiet_pull_ms: 50,
+                    quiet_pull_ms: 80,
+                    hint_ms: 50,
                     install_ms: 50,
                     ..Config::default()
                 },
