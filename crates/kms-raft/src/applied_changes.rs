@@ -34,13 +34,8 @@ impl AppliedChanges {
         }
         let mark = kms_state::decode(&read_part(&mut input)?)?;
         let mut changes = Vec::new();
-        loop {
-            let key = read_part(&mut input)?;
-            if key.is_empty() {
-                break;
-            }
-            let value = Some(read_part(&mut input)?).filter(|value| !value.is_empty());
-            changes.push(Change { key, value });
+        while let Some(change) = read_change(&mut input)? {
+            changes.push(change);
         }
         input.finish()?;
         Ok(Self { mark, changes })
@@ -56,12 +51,26 @@ pub(crate) fn write(now: &Applied, earlier: &Applied, out: impl Write) -> io::Re
     let mut out = Hashing::new(out);
     out.write_all(MAGIC)?;
     write_part(&mut out, &kms_state::encode(&now.mark()))?;
-    for Change { key, value } in now.state.changes_since(&earlier.state) {
-        write_part(&mut out, &key)?;
-        write_part(&mut out, value.as_deref().unwrap_or_default())?;
+    for change in now.state.changes_since(&earlier.state) {
+        write_change(&mut out, &change)?;
     }
     write_part(&mut out, b"")?;
     out.finish()
+}
+
+pub(crate) fn write_change(out: &mut impl Write, change: &Change) -> io::Result<()> {
+    write_part(out, &change.key)?;
+    write_part(out, change.value.as_deref().unwrap_or_default())
+}
+
+/// None at the empty key that ends a list.
+pub(crate) fn read_change(input: &mut impl Read) -> Result<Option<Change>, SnapshotError> {
+    let key = read_part(input)?;
+    if key.is_empty() {
+        return Ok(None);
+    }
+    let value = Some(read_part(input)?).filter(|value| !value.is_empty());
+    Ok(Some(Change { key, value }))
 }
 
 #[cfg(test)]

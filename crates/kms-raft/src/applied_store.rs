@@ -1,9 +1,18 @@
-//! The applied state as stored: batches that hold the changes of many entries, and the mark.
+//! The applied state as stored: what has changed, one page after another, and the mark
+//! (docs/adr/0060-the-stored-state-only-grows.md).
+//!
+//! ```text
+//! m            the mark: how far the state goes, and a sum over its pages
+//! n            the numbers of the pages that count
+//! p ‖ !number  changes; of those of one record the last counts, which is read first
+//! r ‖ key      a record as earlier releases wrote it; counts as long as page 0 does
+//! ```
 //!
 //! Holds nothing that cannot be rebuilt from snapshot and log, so a store that does not open, has
-//! lost a record, or says what the log does not, is set aside and never repaired.
+//! lost a page, or says what the log does not, is set aside and never repaired.
 
 use crate::applied::{Applied, AppliedMark};
+use crate::applied_changes::{read_change, write_change};
 use crate::decoder::decode_while;
 use crate::disk::is_full;
 use crate::mutex::lock;
@@ -12,22 +21,23 @@ use crate::state_engine::{StateBatch, StateEngine, StateRecord, StateTree};
 use kms_state::{Change, DecodeError, State};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use std::collections::HashSet;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{io, mem};
 
 const MARK_KEY: &[u8] = b"m";
-/// Stands in the place of the mark while the store has parts of two states.
-const REPLACING: &[u8] = b"";
+const PAGES_KEY: &[u8] = b"n";
+const PAGE_PREFIX: u8 = b'p';
 const RECORD_PREFIX: u8 = b'r';
-/// Many records are written in batches of so many: they are not in memory twice, and the pages that
-/// were read for a batch are still in sled's cache when it is written.
-const BATCH_RECORDS: usize = 1024;
-/// Changes up to this size are one batch all the same, so that a crash leaves a state to start
-/// from.
-const ATOMIC_BYTES: usize = 32 << 20;
-/// What the smallest change counts as: sled keeps its page in memory until the batch ends.
-const LEAST_CHANGE_BYTES: usize = 1024;
+/// Stands in the place of the mark while a snapshot takes the place of what was stored.
+const REPLACING: &[u8] = b"";
+/// A page is full at this size. sled keeps sixteen together, and gives what exceeds 128 KiB a file
+/// of its own.
+const PAGE_BYTES: usize = 6 << 10;
+/// Many pages are written in batches of so many, so that they are not in memory twice.
+const BATCH_PAGES: usize = 256;
 
 /// Why a stored state is not used.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +48,8 @@ pub(crate) enum AppliedStoreError {
     Decode(#[from] DecodeError),
     #[error("a record has an unknown key")]
     UnknownKey,
+    #[error("a page does not decode")]
+    Page,
     #[error("records without a mark")]
     Unmarked,
     #[error("records were lost or changed")]
@@ -60,7 +72,49 @@ pub(crate) struct AppliedStore {
 struct Written {
     /// Shares all that has not changed since with the state that calls are served from.
     state: State,
+    mark: AppliedMark,
+    pages: Pages,
+    /// The pages may hold an earlier version of a key, or of another record with secrets.
+    has_superseded: bool,
+}
+
+/// The pages that count.
+#[derive(Default)]
+struct Pages {
+    numbers: Range<u64>,
     sum: RecordSum,
+    size_bytes: u64,
+}
+
+impl Pages {
+    /// None yet, in a place where these are not overwritten.
+    fn following(&self) -> Self {
+        let first = self.numbers.end + 1;
+        Self {
+            numbers: first..first,
+            ..Self::default()
+        }
+    }
+
+    fn count(&mut self, key: &[u8], value: &[u8]) {
+        self.sum.add(key, value);
+        self.size_bytes += value.len() as u64;
+    }
+
+    /// True for what is left of an earlier state, or of a write that did not end.
+    fn leaves_out(&self, key: &[u8]) -> bool {
+        match key.split_first() {
+            Some((&PAGE_PREFIX, number)) => !number
+                .try_into()
+                .is_ok_and(|number| self.numbers.contains(&!u64::from_be_bytes(number))),
+            Some((&RECORD_PREFIX, _)) => self.numbers.start > 0,
+            _ => false,
+        }
+    }
+}
+
+fn page_key(number: u64) -> Vec<u8> {
+    [&[PAGE_PREFIX], &(!number).to_be_bytes()[..]].concat()
 }
 
 /// What is applied and not written yet.
@@ -74,43 +128,70 @@ struct Waiting {
 /// What reading a store has found beside the records of the state.
 #[derive(Default)]
 struct Found {
-    sum: RecordSum,
     mark: Option<Vec<u8>>,
-    has_unknown_key: bool,
+    pages: Pages,
+    /// The records whose last change was read.
+    seen: HashSet<Vec<u8>>,
+    has_leftovers: bool,
+    damage: Option<AppliedStoreError>,
 }
 
 impl Found {
-    /// Gives back what is a record of the state.
-    fn note(&mut self, (mut key, value): StateRecord) -> Option<StateRecord> {
-        if key.first() == Some(&RECORD_PREFIX) {
-            self.sum.add(&key, &value);
-            key.remove(0);
-            return Some((key, value));
+    /// Takes what the tree holds, in the order of its keys, and hands on the records of the state.
+    fn note(&mut self, (key, value): StateRecord, found: &mut dyn FnMut(StateRecord)) {
+        match key.split_first() {
+            _ if key == MARK_KEY => self.mark = Some(value),
+            _ if key == PAGES_KEY => match kms_state::decode(&value) {
+                Ok(numbers) => self.pages.numbers = numbers,
+                Err(error) => self.damage = Some(error.into()),
+            },
+            _ if self.pages.leaves_out(&key) => self.has_leftovers = true,
+            Some((&PAGE_PREFIX, _)) => {
+                self.pages.count(&key, &value);
+                self.read_page(&value, found);
+            }
+            Some((&RECORD_PREFIX, record)) => {
+                self.pages.count(&key, &value);
+                if !self.seen.contains(record) {
+                    found((record.to_vec(), value));
+                }
+            }
+            _ => self.damage = Some(AppliedStoreError::UnknownKey),
         }
-        match key == MARK_KEY {
-            true => self.mark = Some(value),
-            false => self.has_unknown_key = true,
+    }
+
+    fn read_page(&mut self, mut page: &[u8], found: &mut dyn FnMut(StateRecord)) {
+        while !page.is_empty() {
+            let Ok(Some(Change { key, value })) = read_change(&mut page) else {
+                self.damage = Some(AppliedStoreError::Page);
+                return;
+            };
+            if self.seen.insert(key.clone())
+                && let Some(value) = value
+            {
+                found((key, value));
+            }
         }
-        None
     }
 
     /// How far the records go, if they are all there and as they were written.
-    fn mark(&self) -> Result<AppliedMark, AppliedStoreError> {
-        if self.has_unknown_key {
-            return Err(AppliedStoreError::UnknownKey);
+    fn mark(&mut self) -> Result<AppliedMark, AppliedStoreError> {
+        if let Some(damage) = self.damage.take() {
+            return Err(damage);
         }
+        let sum = self.pages.sum;
         let stored = self.mark.as_deref().map(kms_state::decode::<StoredMark>);
         match stored.transpose()? {
-            None if self.sum == RecordSum::default() => Ok(AppliedMark::default()),
-            // Every batch writes the mark too, so something was lost.
+            None if sum == RecordSum::default() => Ok(AppliedMark::default()),
+            // The mark is written with the numbers of the pages, so something was lost.
             None => Err(AppliedStoreError::Unmarked),
-            Some(stored) if rules::is_intact(stored.sum, self.sum) => Ok(stored.mark),
+            Some(stored) if rules::is_intact(stored.sum, sum) => Ok(stored.mark),
             Some(_) => Err(AppliedStoreError::SumMismatch),
         }
     }
 }
 
-/// A hash of the set of records that follows each change: the wrapping sum of the records' hashes.
+/// A hash of what the tree holds that grows with it: the wrapping sum of the hashes of its entries.
 /// It finds what the engine lost without an error; it need not resist an attacker, who could
 /// rewrite both.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,10 +200,6 @@ struct RecordSum(u128);
 impl RecordSum {
     fn add(&mut self, key: &[u8], value: &[u8]) {
         self.0 = self.0.wrapping_add(record_hash(key, value));
-    }
-
-    fn subtract(&mut self, key: &[u8], value: &[u8]) {
-        self.0 = self.0.wrapping_sub(record_hash(key, value));
     }
 }
 
@@ -176,21 +253,23 @@ impl AppliedStore {
         dir: &Path,
     ) -> Result<(Self, Applied), AppliedStoreError> {
         let mut found = Found::default();
-        let (tree, state) = decode_while(|decode| {
-            engine.open(dir, &mut |record| {
-                found.note(record).map_or((), &mut *decode)
-            })
-        });
-        let tree = tree?.into();
+        let (tree, state) =
+            decode_while(|decode| engine.open(dir, &mut |record| found.note(record, decode)));
+        let tree: Arc<dyn StateTree> = tree?.into();
         // No damage, and nothing for an operator to look at: snapshot and log are written over it.
         let is_replacement = found.mark.as_deref() == Some(REPLACING);
         let applied = match is_replacement {
             true => Applied::default(),
             false => Applied::new(found.mark()?, state?),
         };
+        if found.has_leftovers {
+            sweep(&*tree, &found.pages)?;
+        }
         let written = Written {
             state: applied.state.clone(),
-            sum: found.sum,
+            mark: applied.mark(),
+            has_superseded: found.pages.size_bytes > 0,
+            pages: found.pages,
         };
         let store = Self {
             tree,
@@ -219,96 +298,25 @@ impl AppliedStore {
 
     /// Writes what waits.
     pub(crate) fn flush(&self) -> io::Result<()> {
-        let mut kept = lock(&self.written);
-        let failed = || io::Error::other("an earlier write of the stored state has failed");
-        let mut written = kept.take().ok_or_else(failed)?;
-        let waiting = mem::take(&mut *lock(&self.waiting));
-        if let Some(applied) = waiting.newest {
-            let earlier = mem::replace(&mut written.state, applied.state.clone());
-            written.sum = if waiting.is_replacement {
+        self.change(|written| {
+            let waiting = mem::take(&mut *lock(&self.waiting));
+            let Some(applied) = waiting.newest else {
+                return Ok(());
+            };
+            written.mark = applied.mark();
+            let earlier = mem::replace(&mut written.state, applied.state);
+            if waiting.is_replacement {
                 // It shares nothing with the new one, and takes as much memory.
                 drop(earlier);
-                self.write_all(&applied)?
-            } else {
-                let changes = applied.state.changes_since(&earlier);
-                self.write(changes, applied.mark(), written.sum)?
-            };
-        }
-        *kept = Some(written);
-        Ok(())
-    }
-
-    /// Writes changes, at most one of each record, over records that have `sum`.
-    fn write(
-        &self,
-        changes: impl IntoIterator<Item = Change>,
-        mark: AppliedMark,
-        mut sum: RecordSum,
-    ) -> io::Result<RecordSum> {
-        let mut batch = StateBatch::new();
-        let mut size_bytes = 0;
-        for Change { key, value } in changes {
-            size_bytes += value.as_ref().map_or(0, Vec::len).max(LEAST_CHANGE_BYTES);
-            let key = record_key(&key);
-            // A change does not say what it replaces, and the sum has to forget that.
-            if let Some(old) = self.tree.get(&key)? {
-                sum.subtract(&key, &old);
+                // The disk need not have room for both.
+                self.clear(&written.pages.following())?;
+                return self.rewrite(written);
             }
-            if let Some(value) = &value {
-                sum.add(&key, value);
-            }
-            batch.insert(key, value);
-            if size_bytes > ATOMIC_BYTES {
-                self.write_if_full(&mut batch)?;
-            }
-        }
-        self.finish(batch, StoredMark { mark, sum })?;
-        Ok(sum)
-    }
-
-    /// Writes where a state differs from the stored one, all of which it reads.
-    fn write_all(&self, applied: &Applied) -> io::Result<RecordSum> {
-        let mut sum = RecordSum::default();
-        let mut batch = StateBatch::new();
-        let mut stored = self.tree.scan();
-        let mut next = stored.next().transpose()?;
-        for (key, value) in applied.state.records() {
-            let key = record_key(&key);
-            sum.add(&key, &value);
-            let mut is_stored = false;
-            while let Some((old_key, old_value)) = next.take_if(|(old_key, _)| *old_key <= key) {
-                is_stored = old_key == key && old_value == value;
-                batch.extend((!is_stored).then_some((old_key, None)));
-                self.write_if_full(&mut batch)?;
-                next = stored.next().transpose()?;
-            }
-            batch.extend((!is_stored).then_some((key, Some(value))));
-            self.write_if_full(&mut batch)?;
-        }
-        while let Some((old_key, _)) = next {
-            batch.insert(old_key, None);
-            self.write_if_full(&mut batch)?;
-            next = stored.next().transpose()?;
-        }
-        let mark = applied.mark();
-        self.finish(batch, StoredMark { mark, sum })?;
-        self.tree.sync()?;
-        Ok(sum)
-    }
-
-    /// The mark goes with the first batch and comes with the last: a store that holds parts of two
-    /// states is never used (A6).
-    fn write_if_full(&self, batch: &mut StateBatch) -> io::Result<()> {
-        if batch.len() < BATCH_RECORDS {
-            return Ok(());
-        }
-        batch.insert(MARK_KEY.to_vec(), Some(REPLACING.to_vec()));
-        self.tree.apply(mem::take(batch))
-    }
-
-    fn finish(&self, mut batch: StateBatch, mark: StoredMark) -> io::Result<()> {
-        batch.insert(MARK_KEY.to_vec(), Some(kms_state::encode(&mark)));
-        self.tree.apply(batch)
+            written.has_superseded =
+                written.has_superseded || written.state.has_superseded(&earlier);
+            let changes = written.state.changes_since(&earlier);
+            self.append(changes, &written.mark, &mut written.pages)
+        })
     }
 
     /// Returns once all that was taken so far would survive a power cut.
@@ -316,191 +324,100 @@ impl AppliedStore {
         self.flush()?;
         self.tree.sync()
     }
+
+    /// Drops the changes that later ones have overtaken: if key material may be among them, or if
+    /// they are a third of all. `state_bytes` is the size of a snapshot.
+    pub(crate) fn compact(&self, state_bytes: u64) -> io::Result<()> {
+        self.change(|written| {
+            let is_large = written.pages.size_bytes > state_bytes + state_bytes / 2;
+            match written.has_superseded || is_large {
+                true => self.rewrite(written),
+                false => Ok(()),
+            }
+        })
+    }
+
+    fn change(&self, write: impl FnOnce(&mut Written) -> io::Result<()>) -> io::Result<()> {
+        let mut kept = lock(&self.written);
+        let failed = || io::Error::other("an earlier write of the stored state has failed");
+        let mut written = kept.take().ok_or_else(failed)?;
+        write(&mut written)?;
+        *kept = Some(written);
+        Ok(())
+    }
+
+    /// Leaves no state, and `none` as the pages that count.
+    fn clear(&self, none: &Pages) -> io::Result<()> {
+        self.tree.apply(StateBatch::from([
+            (MARK_KEY.to_vec(), Some(REPLACING.to_vec())),
+            (PAGES_KEY.to_vec(), Some(kms_state::encode(&none.numbers))),
+        ]))?;
+        sweep(&*self.tree, none)
+    }
+
+    /// Writes every record anew, and then removes what was there.
+    fn rewrite(&self, written: &mut Written) -> io::Result<()> {
+        written.pages = written.pages.following();
+        written.has_superseded = false;
+        let records = written.state.records().map(|(key, value)| Change {
+            key,
+            value: Some(value),
+        });
+        self.append(records, &written.mark, &mut written.pages)?;
+        self.tree.sync()?;
+        sweep(&*self.tree, &written.pages)
+    }
+
+    /// Writes changes, at most one of each record. They count from the last batch on, which has the
+    /// mark: a crash leaves one state or the other, and never parts of two (A6).
+    fn append(
+        &self,
+        changes: impl IntoIterator<Item = Change>,
+        mark: &AppliedMark,
+        pages: &mut Pages,
+    ) -> io::Result<()> {
+        let mut changes = changes.into_iter().peekable();
+        let mut batch = StateBatch::new();
+        while changes.peek().is_some() {
+            let mut page = Vec::with_capacity(2 * PAGE_BYTES);
+            while let Some(change) = changes.next_if(|_| page.len() < PAGE_BYTES) {
+                write_change(&mut page, &change)?;
+            }
+            let key = page_key(pages.numbers.end);
+            pages.numbers.end += 1;
+            pages.count(&key, &page);
+            batch.insert(key, Some(page));
+            if batch.len() == BATCH_PAGES {
+                self.tree.apply(mem::take(&mut batch))?;
+            }
+        }
+        let mark = StoredMark {
+            mark: mark.clone(),
+            sum: pages.sum,
+        };
+        batch.insert(MARK_KEY.to_vec(), Some(kms_state::encode(&mark)));
+        batch.insert(PAGES_KEY.to_vec(), Some(kms_state::encode(&pages.numbers)));
+        self.tree.apply(batch)
+    }
 }
 
-fn record_key(key: &[u8]) -> Vec<u8> {
-    let mut prefixed = Vec::with_capacity(key.len() + 1);
-    prefixed.push(RECORD_PREFIX);
-    prefixed.extend_from_slice(key);
-    prefixed
+/// Removes what does not count.
+fn sweep(tree: &dyn StateTree, pages: &Pages) -> io::Result<()> {
+    let mut batch = StateBatch::new();
+    for entry in tree.scan() {
+        let (key, _) = entry?;
+        if pages.leaves_out(&key) {
+            batch.insert(key, None);
+        }
+        if batch.len() == BATCH_PAGES {
+            tree.apply(mem::take(&mut batch))?;
+        }
+    }
+    match batch.is_empty() {
+        true => Ok(()),
+        false => tree.apply(batch),
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::state_engine::Sled;
-    use tempfile::TempDir;
-
-    fn change(key: &[u8], value: Option<&[u8]>) -> Change {
-        Change {
-            key: key.to_vec(),
-            value: value.map(<[u8]>::to_vec),
-        }
-    }
-
-    fn put(store: &AppliedStore, key: &[u8], value: Option<&[u8]>) {
-        store
-            .tree
-            .apply([(record_key(key), value.map(<[u8]>::to_vec))].into())
-            .unwrap();
-    }
-
-    fn check(store: &AppliedStore) -> Result<AppliedMark, AppliedStoreError> {
-        let mut found = Found::default();
-        for record in store.tree.scan() {
-            found.note(record?);
-        }
-        found.mark()
-    }
-
-    /// A state that has destroyed the keys with these numbers.
-    fn having(numbers: impl Iterator<Item = u128>) -> Applied {
-        let key = |number: u128| [&b"T\0"[..], &number.to_be_bytes()].concat();
-        let records = numbers.map(|number| (key(number), kms_state::encode(&())));
-        Applied::new(
-            AppliedMark::default(),
-            kms_state::State::restore(records).unwrap(),
-        )
-    }
-
-    /// A tree that fails one batch, by its number from zero, and is what every start finds.
-    #[derive(Clone)]
-    struct Failing(Arc<dyn StateTree>, Arc<Mutex<i32>>);
-
-    impl Failing {
-        fn at(batch: i32, dir: &TempDir) -> Self {
-            let tree = Sled.open(&dir.path().join("state"), &mut drop).unwrap();
-            Self(tree.into(), Arc::new(Mutex::new(batch)))
-        }
-
-        fn start(&self) -> (AppliedStore, Applied) {
-            AppliedStore::open(self, Path::new(""), |_| Ok(())).unwrap()
-        }
-    }
-
-    impl StateEngine for Failing {
-        fn open(
-            &self,
-            _: &Path,
-            found: &mut dyn FnMut(StateRecord),
-        ) -> io::Result<Box<dyn StateTree>> {
-            self.scan().map(Result::unwrap).for_each(found);
-            Ok(Box::new(self.clone()))
-        }
-
-        fn set_aside(&self, _: &Path) -> io::Result<std::path::PathBuf> {
-            Err(io::Error::other("it is not damaged"))
-        }
-    }
-
-    impl StateTree for Failing {
-        fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-            self.0.get(key)
-        }
-
-        fn scan(&self) -> crate::StateScan {
-            self.0.scan()
-        }
-
-        fn apply(&self, batch: StateBatch) -> io::Result<()> {
-            let mut left = lock(&self.1);
-            *left -= 1;
-            match *left {
-                -1 => Err(io::ErrorKind::StorageFull.into()),
-                _ => self.0.apply(batch),
-            }
-        }
-
-        fn sync(&self) -> io::Result<()> {
-            self.0.sync()
-        }
-    }
-
-    #[test]
-    fn a6_a_large_state_replaces_another_whole_or_is_not_used() {
-        let dir = TempDir::new().unwrap();
-        let disk = Failing::at(2, &dir);
-        let (store, _) = disk.start();
-        store.replace(having((0..2_750).step_by(3)));
-        store.flush().unwrap();
-        let new = having((100..2_500).step_by(2));
-        store.replace(new.clone());
-        assert!(store.flush().is_err(), "in the second of its batches");
-
-        let (store, found) = disk.start();
-        assert_eq!(found.state.record_count(), 0);
-        store.push(having(0..1));
-        store.replace(new.clone());
-        store.flush().unwrap();
-        assert_eq!(disk.start().1.state.hash(), new.state.hash());
-    }
-
-    #[test]
-    fn a3_many_changes_that_were_written_in_part_are_not_used_and_not_built_on() {
-        let dir = TempDir::new().unwrap();
-        let disk = Failing::at(2, &dir);
-        let (store, _) = disk.start();
-        store.push(having(0..5_000));
-        store.flush().expect("so many are one batch");
-        store.push(having(0..38_000));
-        assert!(store.flush().is_err(), "in the second of its batches");
-
-        let (store, found) = disk.start();
-        assert_eq!(found.state.record_count(), 0);
-        for applied in [having(0..5), having(3..3_000), having(2_000..2_001)] {
-            store.push(having(9_000..9_001));
-            store.push(applied.clone());
-            store.flush().unwrap();
-            assert_eq!(disk.start().1.state.hash(), applied.state.hash());
-        }
-    }
-
-    #[test]
-    fn a3_nothing_is_written_behind_a_batch_that_failed() {
-        let dir = TempDir::new().unwrap();
-        let disk = Failing::at(0, &dir);
-        let (store, _) = disk.start();
-        store.replace(having(0..3));
-        assert!(store.flush().is_err());
-        store.push(having(0..4));
-        assert!(store.sync().is_err());
-        assert_eq!(disk.scan().count(), 0);
-    }
-
-    #[test]
-    fn bytes_that_are_no_records_are_not_used_although_their_sum_holds() {
-        let dir = TempDir::new().unwrap();
-        let disk = Failing::at(1, &dir);
-        let (store, _) = disk.start();
-        let changes = [change(b"a", Some(b"1"))];
-        store
-            .write(changes, AppliedMark::default(), RecordSum::default())
-            .unwrap();
-        let opened = AppliedStore::open_existing(&disk, dir.path());
-        assert!(matches!(opened, Err(AppliedStoreError::Decode(_))));
-    }
-
-    /// Sums are of bytes, so any will do.
-    #[test]
-    fn a_silently_lost_or_changed_record_is_noticed() {
-        let dir = TempDir::new().unwrap();
-        let dir = dir.path().join("state");
-        let (store, _) = AppliedStore::open_existing(&Sled, &dir).unwrap();
-        let first = vec![change(b"a", Some(b"1")), change(b"b", Some(b"2"))];
-        let second = vec![change(b"b", Some(b"3")), change(b"c", Some(b"4"))];
-        let mut sum = RecordSum::default();
-        for changes in [first, second, vec![change(b"c", None)]] {
-            sum = store.write(changes, AppliedMark::default(), sum).unwrap();
-        }
-        assert!(check(&store).is_ok());
-        put(&store, b"b", Some(b"2"));
-        assert!(matches!(check(&store), Err(AppliedStoreError::SumMismatch)));
-        put(&store, b"b", Some(b"3"));
-        put(&store, b"a", None);
-        assert!(matches!(check(&store), Err(AppliedStoreError::SumMismatch)));
-        drop(store);
-        let (_, applied) = AppliedStore::open(&Sled, &dir, |_| Ok(())).unwrap();
-        assert_eq!(applied.log_id, None);
-        assert!(dir.with_extension("broken-1").exists());
-    }
-}
+mod tests;

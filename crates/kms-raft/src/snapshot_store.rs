@@ -88,12 +88,17 @@ impl SnapshotStore {
 
     /// True when another snapshot fits on the disk, as far as the last one tells.
     pub(crate) fn has_room(&self) -> io::Result<bool> {
+        self.has_room_for(2)
+    }
+
+    /// True when so many times the last snapshot fit.
+    pub(crate) fn has_room_for(&self, times: u64) -> io::Result<bool> {
         let last_bytes = match self.list()?.first() {
             Some((_, path)) => Reader::open(&*self.disk, path)?.len_bytes()?,
             None => 0,
         };
         let free_bytes = self.disk.free_bytes(&self.dir)?;
-        Ok(free_bytes >= last_bytes.saturating_mul(2).saturating_add(SPARE_BYTES))
+        Ok(free_bytes >= last_bytes.saturating_mul(times).saturating_add(SPARE_BYTES))
     }
 
     /// Writes a snapshot and makes it durable.

@@ -20,7 +20,7 @@ pub type StateScan = Box<dyn Iterator<Item = io::Result<StateRecord>>>;
 
 /// Opens and sets aside stored states.
 pub trait StateEngine: Send + Sync {
-    /// Opens or creates the one in `dir`, and hands all that it holds to `found`.
+    /// Opens or creates the one in `dir`, and hands all that it holds to `found`, in key order.
     fn open(
         &self,
         dir: &Path,
@@ -32,8 +32,6 @@ pub trait StateEngine: Send + Sync {
 
 /// One stored state.
 pub trait StateTree: Send + Sync {
-    /// The value of a key.
-    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
     /// Everything. Records that it has passed may be changed meanwhile.
     fn scan(&self) -> StateScan;
     /// Carries out a batch: after a crash all of it is there, or none.
@@ -116,10 +114,6 @@ impl SledTree {
 }
 
 impl StateTree for SledTree {
-    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.tree.get(key)?.map(|value| value.to_vec()))
-    }
-
     fn scan(&self) -> StateScan {
         let records = self.tree.iter();
         Box::new(records.map(|item| Ok(item.map(|(key, value)| (key.to_vec(), value.to_vec()))?)))

@@ -22,6 +22,8 @@ use tokio::sync::watch;
 
 /// Most entries that share one published version; all are answered after the last.
 const GROUP_ENTRIES: usize = 256;
+/// sled may take so many times the room of a snapshot for the same state, until it has tidied up.
+const STORED_STATE_FACTOR: u64 = 4;
 
 /// The applied state, for `openraft::Raft::new`.
 pub struct StateMachine {
@@ -253,7 +255,17 @@ impl SnapshotBuilder {
         let saved = self.snapshots.save(&self.view);
         let durable = saved.and_then(|()| rules::sync_state(|| self.store.sync()));
         durable.inspect_err(|error| (self.fatal)(error))?;
-        current(&self.snapshots)?.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))
+        let built = current(&self.snapshots)?.ok_or(io::ErrorKind::NotFound)?;
+        // For a while the stored state is there twice. Without room it waits for the next snapshot.
+        if self
+            .snapshots
+            .has_room_for(STORED_STATE_FACTOR)
+            .unwrap_or(false)
+        {
+            let compacted = self.store.compact(built.snapshot.len_bytes()?);
+            compacted.inspect_err(|error| (self.fatal)(error))?;
+        }
+        Ok(built)
     }
 }
 

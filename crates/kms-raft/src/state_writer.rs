@@ -4,7 +4,7 @@
 //! No answer needs it: the log keeps every entry until a snapshot is durable, and what a crash
 //! takes from the stored state is applied again.
 
-use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::{
     io,
@@ -13,13 +13,13 @@ use std::{
 
 use crate::{FatalHook, LogWriter, applied_store::AppliedStore, runtime::blocking};
 
-/// Between two batches. However small one is, sled writes to the disk twice for it, and Region time
-/// moves every second.
+/// From the beginning of one batch to that of the next. However small one is, sled writes to the
+/// disk twice for it, and Region time moves every second.
 const PAUSE: Duration = Duration::from_secs(3);
-/// After a batch that took long, so many times as long: of the changes that a record goes through
-/// meanwhile only the last is written, and neighbours share the reading and writing of their page.
-const PAUSE_FACTOR: u32 = 20;
-/// After a crash the entries of a pause, and of the writing around it, are applied again.
+/// The pause goes on until no entry was applied for so long: a burst has the processors to itself,
+/// and of the changes that a record goes through in it only the last is written.
+const STILLNESS: Duration = Duration::from_millis(500);
+/// After a crash the entries of a pause, and of the writing behind it, are applied again.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// Has written all that waits when it is dropped.
@@ -88,14 +88,26 @@ impl StateWriter {
 }
 
 fn run(store: &AppliedStore, woken: Receiver<()>, hurried: Receiver<()>, fatal: &FatalHook) {
+    let mut began = Instant::now();
     while woken.recv().is_ok() {
-        let began = Instant::now();
+        // Ends at once, each time, when the other end is gone.
+        let is_unhurried = |length| hurried.recv_timeout(length) == Err(RecvTimeoutError::Timeout);
+        let is_busy_for = |length| is_unhurried(length) && woken.try_recv().is_ok();
+        pause(began.elapsed(), is_busy_for);
+        began = Instant::now();
         if let Err(error) = store.flush() {
             return fatal(&error);
         }
-        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE, LONGEST_PAUSE);
-        // Ends at once, each time, when the other end is gone.
-        let _ = hurried.recv_timeout(pause);
+    }
+}
+
+/// `is_busy_for` waits, and says whether entries were applied meanwhile.
+fn pause(since_batch: Duration, mut is_busy_for: impl FnMut(Duration) -> bool) {
+    let mut paused = Duration::ZERO;
+    let mut next = PAUSE.saturating_sub(since_batch).max(STILLNESS);
+    while paused < LONGEST_PAUSE && is_busy_for(next) {
+        paused += next;
+        next = STILLNESS;
     }
 }
 
@@ -107,5 +119,29 @@ impl Drop for StateWriter {
                 tracing::error!("the writer of the stored state panicked");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn paused(since_batch: Duration, burst: Duration) -> Duration {
+        let mut paused = Duration::ZERO;
+        pause(since_batch, |length| {
+            let is_busy = paused < burst;
+            paused += length;
+            is_busy
+        });
+        paused
+    }
+
+    #[test]
+    fn a_pause_outlasts_a_burst_and_not_a_lasting_load() {
+        let burst = PAUSE * 2;
+        assert_eq!(paused(PAUSE, Duration::ZERO), STILLNESS);
+        assert_eq!(paused(Duration::ZERO, Duration::ZERO), PAUSE);
+        assert_eq!(paused(Duration::ZERO, burst), burst + STILLNESS);
+        assert_eq!(paused(Duration::ZERO, Duration::MAX), LONGEST_PAUSE);
     }
 }

@@ -51,6 +51,11 @@ const BOOKKEEPING: [u8; 9] = [
     usage::AccessKeyUsages::BYTE,
 ];
 
+fn is_lasting(change: &Change) -> bool {
+    let table = change.key.first();
+    table.is_some_and(|table| !BOOKKEEPING.contains(table))
+}
+
 /// One Region's replicated state. `clone` is O(1).
 #[derive(Debug, Clone)]
 pub struct State {
@@ -159,12 +164,15 @@ impl State {
     /// True when somebody would miss what was changed since an earlier state: keys, what belongs to
     /// them, identities, what Regions have agreed on.
     pub fn has_lasting_changes_since(&self, earlier: &Self) -> bool {
-        let is_lasting = |change: &Change| {
-            let table = change.key.first();
-            table.is_some_and(|table| !BOOKKEEPING.contains(table))
-        };
         self.changes_since(earlier)
             .any(|change| is_lasting(&change))
+    }
+
+    /// True when such a record of an earlier state is gone or another one here. It may have held
+    /// what is not to be found on a disk any more.
+    pub fn has_superseded(&self, earlier: &Self) -> bool {
+        let mut way_back = earlier.changes_since(self);
+        way_back.any(|change| change.value.is_some() && is_lasting(&change))
     }
 
     /// The state that [`Self::changes_since`] was asked of, made from the earlier one. Of several

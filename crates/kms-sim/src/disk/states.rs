@@ -47,10 +47,6 @@ impl SimTree {
 }
 
 impl StateTree for SimTree {
-    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        self.with(|state| state.current.get(key).cloned())
-    }
-
     fn scan(&self) -> StateScan {
         match self.with(|state| state.current.clone()) {
             Ok(records) => Box::new(records.into_iter().map(Ok)),
