@@ -8,7 +8,7 @@ pub(crate) mod principal;
 pub(crate) mod terms;
 pub(crate) mod token;
 
-use kms_policy::{Context, GrantRef, Steps, Value};
+use kms_policy::{Context, ContextSource, GrantRef, Steps, Value};
 use kms_state::{ComparedContext, Grant, GrantTerms, GrantUse, Key, State};
 use kms_types::{GrantId, GrantOperation, GrantPrincipal, Principal};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(crate) struct GrantsOn<'a> {
     pub(crate) view: &'a State,
     pub(crate) key: &'a Key,
     pub(crate) caller: &'a Principal,
-    pub(crate) conditions: &'a Context,
+    pub(crate) conditions: &'a dyn ContextSource,
     /// The grant that a CreateGrant asks for. Without it no grant allows CreateGrant.
     pub(crate) child: Option<&'a GrantTerms>,
 }
@@ -55,11 +55,11 @@ impl GrantsOn<'_> {
         if view.grant_count(&key.id) == 0 {
             return None;
         }
-        let encryption_context = encryption_context(self.conditions);
+        let encryption_context = encryption_context(self.conditions.context());
         let asked = GrantUse {
             operation,
             context: &encryption_context,
-            source_arn: source_arn(self.conditions),
+            source_arn: source_arn(self.conditions.context()),
         };
         // Asked of each grant that is found: one may cover the new grant where another does not.
         let passes = |grant: &&Arc<Grant>| {

@@ -2,7 +2,7 @@
 //! before the sixth.
 
 use crate::{
-    Context, Steps,
+    ContextSource, Steps,
     glob::{self, Piece},
     template::{Template, Variables, Wildcards},
 };
@@ -52,7 +52,7 @@ impl ArnPattern {
         }
     }
 
-    pub(crate) fn matches(&self, arn: &str, context: &Context, steps: &Steps) -> bool {
+    pub(crate) fn matches(&self, arn: &str, context: &dyn ContextSource, steps: &Steps) -> bool {
         match self {
             Self::Any => true,
             Self::Never => false,
@@ -139,6 +139,7 @@ fn matches_expanded(pieces: &[Piece<'_>], arn: &str, steps: &Steps) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Context;
 
     const ROOT: &str = "arn:aws:iam::111122223333:root";
 

@@ -3,13 +3,32 @@
 
 use kms_types::Timestamp;
 use smallvec::{SmallVec, smallvec};
-use std::{collections::BTreeMap, fmt, net::IpAddr};
+use std::{cell::LazyCell, collections::BTreeMap, fmt, net::IpAddr};
 
 use crate::keys;
 
 /// The condition keys of one request. Names are case-insensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Context(BTreeMap<Name, Values>);
+
+/// Where a decision gets the condition keys. It asks only for a condition or a variable of a
+/// statement that applies, or for a grant; without such, they need not be gathered.
+pub trait ContextSource {
+    /// The same every time.
+    fn context(&self) -> &Context;
+}
+
+impl ContextSource for Context {
+    fn context(&self) -> &Context {
+        self
+    }
+}
+
+impl<F: FnOnce() -> Context> ContextSource for LazyCell<Context, F> {
+    fn context(&self) -> &Context {
+        self
+    }
+}
 
 /// In lower case, as UTF-8. Every call has some twenty, and those of AWS need no allocation.
 type Name = SmallVec<[u8; 32]>;

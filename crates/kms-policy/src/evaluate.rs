@@ -3,7 +3,7 @@
 use kms_types::{AccountId, Principal};
 
 use crate::{
-    Caller, Consent, Context, Decision, Effect, Findings, GrantRef, Ground, NamedPolicy,
+    Caller, Consent, ContextSource, Decision, Effect, Findings, GrantRef, Ground, NamedPolicy,
     Permissions, Policy, PolicySource, StatementRef, Steps, Verdict,
     policy::{Conditions, Statement, Subject},
 };
@@ -18,7 +18,7 @@ pub struct Request<'a> {
     /// What it concerns.
     pub target: Target<'a>,
     /// The condition keys.
-    pub context: &'a Context,
+    pub context: &'a dyn ContextSource,
 }
 
 /// What an action concerns, and who besides identity policies has a say in it.

@@ -128,7 +128,7 @@ fn unmet(condition: &Condition, subject: &Subject<'_>) -> Miss {
         operator: condition.operator.name.to_string(),
         key: condition.name.to_string(),
         values: condition
-            .values(subject.context)
+            .values(subject.context.context())
             .iter()
             .map(ToString::to_string)
             .collect(),

@@ -52,7 +52,7 @@ mod tests;
 
 pub use bindings::{Bindings, PrincipalDirectory};
 pub use caller::{Caller, NamedPolicy, Permissions, SessionFacts};
-pub use context::{Context, Value};
+pub use context::{Context, ContextSource, Value};
 pub use decision::{
     Consent, Decision, Findings, GrantRef, Ground, PolicySource, StatementRef, Verdict,
 };

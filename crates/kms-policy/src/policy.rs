@@ -3,7 +3,7 @@
 use kms_types::Principal;
 
 use crate::{
-    Context, PolicyKind, PrincipalPattern, Steps,
+    ContextSource, PolicyKind, PrincipalPattern, Steps,
     arn_pattern::ArnPattern,
     condition::Condition,
     principal::{Grasp, grasp, has_other_names},
@@ -75,7 +75,7 @@ pub(crate) struct Subject<'a> {
     pub(crate) caller: &'a Principal,
     pub(crate) action: &'a str,
     pub(crate) resource: &'a str,
-    pub(crate) context: &'a Context,
+    pub(crate) context: &'a dyn ContextSource,
     /// Those of the decision that asks.
     pub(crate) steps: &'a Steps,
     pub(crate) conditions: Conditions,
@@ -147,7 +147,9 @@ impl Statement {
     /// The first condition that does not hold.
     pub(crate) fn unmet(&self, subject: &Subject<'_>) -> Option<&Condition> {
         let holds = |condition: &Condition| match subject.conditions {
-            Conditions::OfRequest => condition.holds(subject.context, self.effect, subject.steps),
+            Conditions::OfRequest => {
+                condition.holds(subject.context.context(), self.effect, subject.steps)
+            }
             Conditions::InItsFavour => self.effect == Effect::Allow,
         };
         self.conditions.iter().find(|condition| !holds(condition))

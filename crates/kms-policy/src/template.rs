@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use crate::{
-    Context, Steps,
+    ContextSource, Steps,
     context::Value,
     glob::{self, Piece},
     keys,
@@ -84,7 +84,7 @@ impl Template {
 
     /// True when the pattern matches the whole of `text`; never when a variable has no single
     /// value.
-    pub(crate) fn matches(&self, text: &str, context: &Context, steps: &Steps) -> bool {
+    pub(crate) fn matches(&self, text: &str, context: &dyn ContextSource, steps: &Steps) -> bool {
         match &*self.0 {
             // Plain text, `*`, and text that ends in `*` need no expansion.
             [] => text.is_empty(),
@@ -103,7 +103,7 @@ impl Template {
     pub(crate) fn equals_ignoring_case(
         &self,
         text: &str,
-        context: &Context,
+        context: &dyn ContextSource,
         steps: &Steps,
     ) -> bool {
         let Some(pieces) = self.expand(context, steps) else {
@@ -127,7 +127,7 @@ impl Template {
     /// The pattern for this request; none when a variable has no single value.
     pub(crate) fn expand<'a>(
         &'a self,
-        context: &'a Context,
+        context: &'a dyn ContextSource,
         steps: &Steps,
     ) -> Option<Vec<Piece<'a>>> {
         if !steps.take(self.0.iter().map(Part::steps).sum()) {
@@ -140,7 +140,7 @@ impl Template {
             Part::Variable { key, default } => {
                 let value = key
                     .as_deref()
-                    .and_then(|key| context.single(key))
+                    .and_then(|key| context.context().single(key))
                     .map(text_of);
                 value
                     .or_else(|| default.as_deref().map(Cow::Borrowed))
@@ -230,6 +230,7 @@ fn variable_key(key: &str, variables: Variables) -> Option<Box<str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Context;
 
     fn matches(pattern: &str, text: &str) -> bool {
         Template::parse(pattern, Wildcards::Match, Variables::Expand).matches(

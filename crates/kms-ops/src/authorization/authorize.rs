@@ -1,11 +1,12 @@
 //! The only place that authorizes a call. Its proof, [`Authorized`], has no other constructor.
 
 use kms_policy::{
-    Context, Grants, Ground, Guarded, NoGrants, PolicySource, Target, Verdict, evaluate,
+    Context, ContextSource, Grants, Ground, Guarded, NoGrants, PolicySource, Target, Verdict,
+    evaluate,
 };
 use kms_state::{GrantTerms, Key, State};
 use kms_types::{Accounts, AliasArn, GrantId, KeyArn};
-use std::{marker::PhantomData, sync::Arc};
+use std::{cell::LazyCell, marker::PhantomData, sync::Arc};
 
 use crate::{
     Denial, Error,
@@ -53,7 +54,7 @@ pub(crate) fn authorize_plain(
     context: &DecisionContext<'_>,
     action: &'static str,
     resource: &str,
-    conditions: &Context,
+    conditions: &dyn ContextSource,
 ) -> Result<(), Error> {
     let Some(reason) = Denial::of(plain_verdict(context, action, resource, conditions)) else {
         return Ok(());
@@ -75,7 +76,7 @@ pub(crate) fn plain_verdict(
     context: &DecisionContext<'_>,
     action: &str,
     resource: &str,
-    conditions: &Context,
+    conditions: &dyn ContextSource,
 ) -> Verdict {
     let target = Target::Plain { resource };
     evaluate(&kms_policy::Request {
@@ -103,7 +104,7 @@ pub(crate) fn authorize_alias<P: Permission>(
 pub(crate) fn refuse_denied<P: Permission>(
     context: &DecisionContext<'_>,
     arn: &KeyArn,
-    conditions: &Context,
+    conditions: &dyn ContextSource,
 ) -> Result<(), Error> {
     let resource = arn.to_string();
     // The key policy over there may allow the caller by itself.
@@ -157,11 +158,14 @@ fn authorize_with<'a, P: Permission>(
     if key.account != context.account() && P::OPERATION.accounts() == Accounts::Own {
         return Err(deny.because(&arn, Denial::NotVisible));
     }
-    let mut conditions = conditions::of_existing(context, key);
-    if let Some(alias) = &alias {
-        conditions.add("kms:RequestAlias", alias.as_str());
-    }
-    extra(&mut conditions);
+    let conditions = LazyCell::new(|| {
+        let mut conditions = conditions::of_existing(context, key);
+        if let Some(alias) = &alias {
+            conditions.add("kms:RequestAlias", alias.as_str());
+        }
+        extra(&mut conditions);
+        conditions
+    });
     let arn_text = arn.to_string();
     let grants = GrantsOn {
         view: context.view,

@@ -3,6 +3,7 @@
 
 use kms_policy::Context;
 use kms_types::{MultiRegionKeyType, Region};
+use std::cell::LazyCell;
 
 use crate::{
     Error, Tag,
@@ -32,7 +33,7 @@ pub(crate) fn authorize(
     context: &DecisionContext<'_>,
     creation: &Creation<'_>,
 ) -> Result<(), Error> {
-    let conditions = conditions_of(context, creation);
+    let conditions = LazyCell::new(|| conditions_of(context, creation));
     authorize_plain(context, "kms:CreateKey", "*", &conditions)?;
     if !creation.tags.is_empty() {
         authorize_plain(context, "kms:TagResource", "*", &conditions)?;

@@ -3,6 +3,7 @@
 use kms_policy::{Guarded, MalformedPolicy, NoGrants, Policy, PolicyKind, Target, evaluate};
 use kms_state::KeyPolicy;
 use kms_types::{AccountId, KeyArn, Operation};
+use std::cell::LazyCell;
 
 use crate::{
     Error, Quota,
@@ -97,8 +98,11 @@ fn check_lockout(
     arn: &KeyArn,
 ) -> Result<(), Error> {
     // The condition keys of the PutKeyPolicy that must stay possible.
-    let mut conditions = conditions::of_key(context, key);
-    conditions.add("kms:PolicyName", KEY_POLICY_NAME);
+    let conditions = LazyCell::new(|| {
+        let mut conditions = conditions::of_key(context, key);
+        conditions.add("kms:PolicyName", KEY_POLICY_NAME);
+        conditions
+    });
     let target = Target::Guarded(Guarded {
         arn: &arn.to_string(),
         owner: arn.account,
