@@ -46,6 +46,8 @@ def test_the_owner_of_a_region_changes_no_record_unseen(cluster):
 
     wait_until(are_covered, "other Regions remember the records", every_s=0.5)
     cluster.down()
+    for number in NODES:
+        assert not any(records(cluster, number).with_suffix(".journal").read_bytes()[:16]), "a stop empties the journal"
     genuine = {number: records(cluster, number).read_text().splitlines(keepends=True) for number in NODES}
     chosen = random.Random(settings.SEED)
     for _ in range(1_000 if settings.FULL else 60):

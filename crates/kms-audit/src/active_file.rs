@@ -3,12 +3,15 @@
 //!
 //! ```text
 //! audit-<node>.jsonl                     appended to
+//! audit-<node>.journal                   its newest lines once more: see journal.rs
 //! audit-<node>-<first time>.jsonl        full, never touched again
 //! audit-<node>-<first time>.index        beside it: see search.rs
 //! audit-<node>-<first time>.tree         beside it: see record_tree.rs
 //! audit-<node>.jsonl.<offset>.torn       what a crash left behind the last whole record; was never acknowledged
+//! audit-<node>.jsonl.<offset>.unplaced   acknowledged lines of the journal, where the file has others
 //! ```
 
+mod journal;
 pub(crate) mod scan;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -18,7 +21,7 @@ use kms_types::{NodeId, Timestamp};
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
     io::{self, Read, Seek, SeekFrom, Write},
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
@@ -28,6 +31,7 @@ use crate::{
     AuditError, AuditOptions, full_file::full_files, record_tree::RecordTree,
     search::index_full_file,
 };
+use journal::{JOURNAL_BYTES, Journal, Journaled};
 use scan::Scan;
 
 /// Only the owner reads an audit log: it names keys, callers and encryption contexts.
@@ -43,6 +47,7 @@ pub(crate) struct ActiveFile {
     stem: String,
     path: PathBuf,
     file: File,
+    journal: Journal,
     length_bytes: u64,
     first: Option<Timestamp>,
     tree: SharedTree,
@@ -68,7 +73,8 @@ impl From<io::Error> for AppendError {
 }
 
 impl ActiveFile {
-    /// Opens or creates the file and cuts off what a crash left after the last whole record.
+    /// Opens or creates the file, gives it back what a power cut has taken, and cuts off what a
+    /// crash left after the last whole record.
     pub(crate) fn open(
         directory: &Path,
         node: NodeId,
@@ -76,8 +82,27 @@ impl ActiveFile {
     ) -> Result<Self, AuditError> {
         let stem = format!("audit-{node}");
         let path = directory.join(format!("{stem}.jsonl"));
-        let mut file = open_regular(&path)?;
+        let mut file = open_regular(&path, &mut appending())?;
+        let journal_path = path.with_extension("journal");
+        let journal = open_regular(&journal_path, private().read(true))?;
+        let (mut journal, journaled) =
+            Journal::open(journal).map_err(open_error("read", &journal_path))?;
+        if let Some(journaled) = &journaled {
+            restore(&path, journaled).map_err(open_error("restore", &path))?;
+        }
         let scan = recover(directory, &path, &mut file).map_err(open_error("recover", &path))?;
+        // Only now is the file durable.
+        if journaled.is_some() {
+            journal
+                .clear()
+                .map_err(open_error("clear", &journal_path))?;
+        }
+        // Without its blocks every batch takes the barrier of the file.
+        if has_room(directory, JOURNAL_BYTES, options.reserve_bytes).unwrap_or(true) {
+            journal
+                .allocate()
+                .map_err(open_error("allocate", &journal_path))?;
+        }
         let full = full_files(directory, &stem).map_err(open_error("list", &path))?;
         let tree = RecordTree::open(&full, scan.leaves);
         let tree = tree.map_err(open_error("continue the tree of", &path))?;
@@ -88,6 +113,7 @@ impl ActiveFile {
             stem,
             path,
             file,
+            journal,
             length_bytes: scan.whole_bytes,
             first: scan.first,
             tree: Arc::new(Mutex::new(tree)),
@@ -138,21 +164,35 @@ impl ActiveFile {
         if let Err(error) = self.file.write_all(lines) {
             // Half a line at most is there, and nobody was told of it. Without room the file can be
             // as it was; any other failure says that it cannot be trusted.
-            return Err(
-                match is_full(&error) && self.file.set_len(self.length_bytes).is_ok() {
-                    true => AppendError::Full(error),
-                    false => AppendError::Failed(error),
-                },
-            );
+            return Err(match is_full(&error) && self.take_back().is_ok() {
+                true => AppendError::Full(error),
+                false => AppendError::Failed(error),
+            });
         }
-        // Also writes the new length of the file, without which the lines could not be read back.
-        self.file.sync_data()?;
+        if !self.journal.append(self.length_bytes, lines)? {
+            // Also writes the new length of the file, without which the lines could not be read.
+            self.file.sync_data()?;
+            self.journal.rewind();
+        }
         let mut tree = self.lock_tree();
         leaves.iter().for_each(|leaf| tree.push(*leaf));
         drop(tree);
         self.first.get_or_insert(first);
         self.length_bytes += lines.len() as u64;
         Ok(())
+    }
+
+    /// Durably: after a power cut the journal's lines have to fit where these bytes were.
+    fn take_back(&self) -> io::Result<()> {
+        self.file.set_len(self.length_bytes)?;
+        self.file.sync_data()
+    }
+
+    /// Makes the file durable by itself, for whoever moves it or reads it without the journal.
+    /// Never after a failure: a second barrier would succeed over what the first has dropped.
+    pub(crate) fn checkpoint(&mut self) -> io::Result<()> {
+        self.file.sync_data()?;
+        self.journal.clear()
     }
 
     /// What is reserved is for others: a node that cannot write its log ends, one that cannot write
@@ -169,9 +209,9 @@ impl ActiveFile {
         }
     }
 
-    /// Every line of the full file is durable already; the renaming and the new name become so
-    /// before any new line.
+    /// The full file, its renaming and the new name are durable before any new line.
     fn rotate(&mut self) -> io::Result<()> {
+        self.checkpoint()?;
         let time = self.first.unwrap_or_default().to_iso_basic();
         let full = free_name(|n| match n {
             1 => self.directory.join(format!("{}-{time}.jsonl", self.stem)),
@@ -182,7 +222,7 @@ impl ActiveFile {
         self.lock_tree().close(&full)?;
         // A crash right after this leaves no active file, and the next start makes one.
         fs::rename(&self.path, &full)?;
-        self.file = options().create_new(true).open(&self.path)?;
+        self.file = appending().create_new(true).open(&self.path)?;
         // A lock belongs to the open file and not to its name, so the new one needs its own.
         self.file.try_lock().map_err(io::Error::from)?;
         sync_directory(&self.directory)?;
@@ -202,12 +242,7 @@ fn log_id(path: &Path, new: [u8; 8]) -> io::Result<String> {
         _ => {
             let id = format!("{:016x}", u64::from_be_bytes(new));
             let unfinished = path.with_extension("id-new");
-            let mut file = OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(MODE)
-                .open(&unfinished)?;
+            let mut file = private().create(true).truncate(true).open(&unfinished)?;
             file.write_all(id.as_bytes())?;
             file.sync_all()?;
             fs::rename(unfinished, path)?;
@@ -246,13 +281,13 @@ fn is_full(error: &io::Error) -> bool {
 
 /// Opens the file for this process alone. A pipe or device in its place is refused before it can
 /// block.
-fn open_regular(path: &Path) -> Result<File, AuditError> {
+fn open_regular(path: &Path, how: &mut OpenOptions) -> Result<File, AuditError> {
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return Err(AuditError::NotAFile {
             path: path.to_owned(),
         });
     }
-    let file = options()
+    let file = how
         .create(true)
         .open(path)
         .map_err(open_error("open", path))?;
@@ -266,10 +301,38 @@ fn open_regular(path: &Path) -> Result<File, AuditError> {
     Ok(file)
 }
 
-fn options() -> OpenOptions {
+fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
-    options.read(true).append(true).mode(MODE);
+    options.write(true).mode(MODE);
     options
+}
+
+fn appending() -> OpenOptions {
+    let mut options = private();
+    options.read(true).append(true);
+    options
+}
+
+/// Writes the lines of the journal where they belong. A power cut shortens a file or leaves zeros
+/// in it; one with other bytes there was replaced or changed, and stays as it is.
+fn restore(path: &Path, Journaled { offset, lines }: &Journaled) -> io::Result<()> {
+    let mut file = private().read(true).open(path)?;
+    let length_bytes = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length_bytes.min(*offset)))?;
+    let mut found = Vec::new();
+    (&file).take(lines.len() as u64).read_to_end(&mut found)?;
+    let is_same = |(found, journaled): (&u8, &u8)| found == journaled || *found == 0;
+    if length_bytes >= *offset && found.iter().zip(lines).all(is_same) {
+        // Also where they are found: after a barrier that failed, the cache alone has them.
+        return file.write_all_at(lines, *offset);
+    }
+    let side = write_beside(path, *offset, "unplaced", &mut lines.as_slice())?;
+    tracing::warn!(
+        path = %path.display(),
+        side = %side.display(),
+        "the audit log was changed since the node ended; its last records are kept beside it"
+    );
+    Ok(())
 }
 
 /// Finds the end of the last whole record, sets the rest aside, and makes all of it durable: lines
@@ -295,24 +358,9 @@ fn recover(directory: &Path, path: &Path, file: &mut File) -> io::Result<Scan> {
 
 /// Copies everything from `offset` to a side file, durably, and only then cuts it off.
 fn set_aside(path: &Path, file: &mut File, offset: u64) -> io::Result<()> {
-    let side = free_name(|n| {
-        let mut name = path.as_os_str().to_owned();
-        name.push(if n == 1 {
-            format!(".{offset}.torn")
-        } else {
-            format!(".{offset}-{n}.torn")
-        });
-        name.into()
-    })?;
+    let bytes = file.metadata()?.len() - offset;
     file.seek(SeekFrom::Start(offset))?;
-    let mut copy = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(MODE)
-        .open(&side)?;
-    let bytes = io::copy(file, &mut copy)?;
-    copy.sync_all()?;
-    sync_directory(side.parent().unwrap_or(Path::new(".")))?;
+    let side = write_beside(path, offset, "torn", file)?;
     file.set_len(offset)?;
     tracing::warn!(
         path = %path.display(),
@@ -321,6 +369,24 @@ fn set_aside(path: &Path, file: &mut File, offset: u64) -> io::Result<()> {
         "cut a torn end off the audit log"
     );
     Ok(())
+}
+
+/// A new file `<path>.<offset>.<kind>`, durable with its name.
+fn write_beside(
+    path: &Path,
+    offset: u64,
+    kind: &str,
+    content: &mut impl Read,
+) -> io::Result<PathBuf> {
+    let side = free_name(|n| match n {
+        1 => path.with_added_extension(format!("{offset}.{kind}")),
+        n => path.with_added_extension(format!("{offset}-{n}.{kind}")),
+    })?;
+    let mut copy = private().create_new(true).open(&side)?;
+    io::copy(content, &mut copy)?;
+    copy.sync_all()?;
+    sync_directory(side.parent().unwrap_or(Path::new(".")))?;
+    Ok(side)
 }
 
 /// The first name of a numbered series that does not exist; a rename would silently replace what

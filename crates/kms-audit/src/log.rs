@@ -85,6 +85,8 @@ pub(crate) struct Shared {
     pub(crate) syncs: AtomicU64,
     /// It has to be woken for the next record.
     pub(crate) is_resting: AtomicBool,
+    /// It is to end once nothing is queued.
+    pub(crate) is_closing: AtomicBool,
     /// How many records shared the last barrier.
     pub(crate) last_batch: AtomicUsize,
 }
@@ -140,13 +142,19 @@ impl AuditLog {
     /// must fail.
     ///
     /// A record whose `append` is abandoned half-way may still be written.
-    pub async fn append(&self, record: Record) -> Result<(), AuditError> {
+    pub fn append(&self, record: Record) -> impl Future<Output = Result<(), AuditError>> {
+        // Outside of the future, which would carry the record with it.
+        let line = encode(&record);
+        let time = record.time();
+        async move { self.append_line(line?, time).await }
+    }
+
+    async fn append_line(&self, line: Vec<u8>, time: Timestamp) -> Result<(), AuditError> {
         let (done, answer) = oneshot::channel();
-        let line = encode(&record)?;
         let entry = Entry {
             leaf: leaf(line.strip_suffix(b"\n").unwrap_or(&line)),
             line,
-            time: record.time(),
+            time,
             done,
         };
         let queue = self.0.queue.as_ref().ok_or(AuditError::Closed)?;
@@ -164,6 +172,16 @@ impl AuditLog {
             }
         }
         answer.await.map_err(|_| self.gone())?
+    }
+
+    /// Writes what is queued and takes no more, from any handle. Afterwards the file is durable
+    /// without its journal.
+    pub async fn close(&self) {
+        self.0.shared.is_closing.store(true, Ordering::Release);
+        self.0.wake_writer();
+        if let Some(queue) = &self.0.queue {
+            queue.closed().await;
+        }
     }
 
     /// The failure after which the log refuses every record, if there was one; for health reports.

@@ -47,8 +47,8 @@ const TIMES: [&str; 5] = [
 /// The members of a request or response as a record shows them. Applying it twice changes nothing.
 pub(crate) fn shown(value: Value) -> Value {
     match value {
-        // The parameters of most calls: `kms-http` has noted them so.
-        Value::Object(members) if members.iter().all(is_shown) => Value::Object(members),
+        // Most are: `kms-http` and `kms-ops` have noted them so.
+        _ if is_shown(&value) => value,
         Value::Object(members) => {
             Value::Object(members.into_iter().filter_map(shown_member).collect())
         }
@@ -57,12 +57,24 @@ pub(crate) fn shown(value: Value) -> Value {
     }
 }
 
-/// True for a member that [`shown_member`] leaves as it is.
-fn is_shown((name, value): (&String, &Value)) -> bool {
-    let is_plain = value.is_string() || value.is_object() && CALLERS_OWN.contains(&name.as_str());
-    is_plain
-        && !name.starts_with(|first: char| first.is_ascii_uppercase())
-        && !WITHHELD.contains(&name.as_str())
+/// True only for what [`shown`] would leave as it is.
+fn is_shown(value: &Value) -> bool {
+    match value {
+        Value::Object(members) => members.iter().all(is_shown_member),
+        Value::Array(items) => items.iter().all(is_shown),
+        _ => true,
+    }
+}
+
+fn is_shown_member((name, value): (&String, &Value)) -> bool {
+    let name = name.as_str();
+    !name.starts_with(|first: char| first.is_ascii_uppercase())
+        && !WITHHELD.contains(&name)
+        && match value {
+            Value::Object(_) if CALLERS_OWN.contains(&name) => true,
+            Value::Number(_) => !TIMES.contains(&name),
+            other => is_shown(other),
+        }
 }
 
 fn shown_member((mut name, value): (String, Value)) -> Option<(String, Value)> {
@@ -124,6 +136,9 @@ mod tests {
     fn a_secret_is_withheld_also_among_members_that_need_no_change() {
         let made = shown(json!({"keyId": "k", "plaintext": "c2VjcmV0"}));
         assert_eq!(made, json!({"keyId": "k"}));
+        let made = shown(json!({"all": [{"one": {"mac": "c2VjcmV0"}}, {"validTo": 0}]}));
+        let date = "Jan 1, 1970, 12:00:00 AM";
+        assert_eq!(made, json!({"all": [{"one": {}}, {"validTo": date}]}));
     }
 
     #[test]

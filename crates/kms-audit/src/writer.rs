@@ -21,7 +21,7 @@ use crate::{
 /// The most that one barrier covers; bounds the wait of the first record of a batch.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Serves until every handle is dropped or a write fails.
+/// Serves until the log is closed, every handle is dropped, or a write fails.
 pub(crate) fn run(mut file: ActiveFile, mut entries: Receiver<Entry>, shared: &Shared) {
     while let Some(first) = next(&mut entries, shared) {
         let batch = collect(first, &mut entries);
@@ -37,6 +37,9 @@ pub(crate) fn run(mut file: ActiveFile, mut entries: Receiver<Entry>, shared: &S
             return;
         }
     }
+    if let Err(error) = file.checkpoint() {
+        tracing::warn!(%error, "the next start completes the audit log from its journal");
+    }
 }
 
 /// Who has queued a record while this thread rests, or closed the queue, unparks it.
@@ -46,8 +49,10 @@ fn next(entries: &mut Receiver<Entry>, shared: &Shared) -> Option<Entry> {
     let first = loop {
         match entries.try_recv() {
             Ok(entry) => break entry,
-            Err(TryRecvError::Empty) => std::thread::park(),
-            Err(TryRecvError::Disconnected) => return None,
+            Err(TryRecvError::Empty) if !shared.is_closing.load(Ordering::Acquire) => {
+                std::thread::park();
+            }
+            Err(_) => return None,
         }
     };
     shared.is_resting.store(false, Ordering::Relaxed);

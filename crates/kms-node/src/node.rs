@@ -279,6 +279,12 @@ impl Node {
         tasks.all_end().await;
         self.group.shutdown().await;
         until_stored(&self.group).await;
+        if tokio::time::timeout(STORING, self.audit.close())
+            .await
+            .is_err()
+        {
+            tracing::warn!("the next start completes the audit log from its journal");
+        }
         tracing::info!("node stopped");
         ended
     }

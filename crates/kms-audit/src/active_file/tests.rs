@@ -164,6 +164,81 @@ fn second_opener_and_non_files_are_refused() {
     ));
 }
 
+/// Dropping a file is a crash: only the writer makes a checkpoint.
+fn crashed_after(lines: &[Vec<u8>], rotate_bytes: u64) -> (tempfile::TempDir, PathBuf) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut file = ActiveFile::open(directory.path(), 1, rotated_at(rotate_bytes)).unwrap();
+    lines
+        .iter()
+        .for_each(|line| append(&mut file, line).unwrap());
+    (directory, file.path().to_owned())
+}
+
+/// What the file has after a start that finds `left` in it.
+fn started_with(path: &Path, left: &[u8]) -> Vec<u8> {
+    fs::write(path, left).unwrap();
+    ActiveFile::open(path.parent().unwrap(), 1, rotated_at(1 << 30)).unwrap();
+    fs::read(path).unwrap()
+}
+
+#[test]
+fn g1_what_a_power_cut_takes_from_the_file_comes_back() {
+    let lines = [line(1), line(2), line(3)];
+    let all = lines.concat();
+    for cut in (0..all.len()).step_by(17) {
+        let mut with_a_hole = all.clone();
+        with_a_hole[..cut].fill(0);
+        for left in [&all[..cut], &with_a_hole] {
+            let (directory, path) = crashed_after(&lines, 1 << 30);
+            assert_eq!(started_with(&path, left), all);
+            assert_eq!(names(directory.path()), ["audit-1.jsonl"]);
+        }
+    }
+}
+
+#[test]
+fn g1_lines_after_a_full_journal_come_back_too() {
+    let long = |n| [vec![b' '; JOURNAL_BYTES as usize / 2], line(n)].concat();
+    // The second does not fit, and makes the file durable.
+    let lines = [long(1), long(2), long(3), line(4)];
+    let (_directory, path) = crashed_after(&lines, 1 << 30);
+    assert!(started_with(&path, &lines[..2].concat()) == lines.concat());
+}
+
+#[test]
+fn lines_of_a_full_file_do_not_come_back_into_the_next() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut file = ActiveFile::open(directory.path(), 1, rotated_at(1)).unwrap();
+    append(&mut file, &line(1)).unwrap();
+    file.rotate().unwrap();
+    let path = file.path().to_owned();
+    drop(file);
+    assert_eq!(started_with(&path, b""), b"");
+}
+
+#[test]
+fn a_file_that_was_changed_stays_and_the_journal_is_kept_beside_it_once() {
+    let (directory, path) = crashed_after(&[line(1), line(2)], 1 << 30);
+    for _ in 0..2 {
+        assert_eq!(started_with(&path, &line(7)), line(7));
+    }
+    let side = "audit-1.jsonl.0.unplaced";
+    assert_eq!(names(directory.path()), ["audit-1.jsonl", side]);
+    let kept = fs::read(directory.path().join(side)).unwrap();
+    assert_eq!(kept, [line(1), line(2)].concat());
+}
+
+#[test]
+fn a_file_that_lacks_what_was_durable_gets_no_hole() {
+    let (directory, mut file) = reopened(&line(1));
+    append(&mut file, &line(2)).unwrap();
+    let path = file.path().to_owned();
+    drop(file);
+    assert_eq!(started_with(&path, b""), b"");
+    let side = format!("audit-1.jsonl.{}.unplaced", line(1).len());
+    assert_eq!(fs::read(directory.path().join(side)).unwrap(), line(2));
+}
+
 /// An active file over a device that refuses every write, as a full disk does.
 pub(crate) fn on_a_full_disk() -> ActiveFile {
     let path = PathBuf::from("/dev/full");
@@ -175,6 +250,7 @@ pub(crate) fn on_a_full_disk() -> ActiveFile {
         stem,
         path,
         file,
+        journal: Journal::open(tempfile::tempfile().unwrap()).unwrap().0,
         length_bytes: 0,
         first: None,
         id: String::new(),

@@ -182,6 +182,24 @@ async fn dropped_log_can_be_opened_again_at_once() {
 }
 
 #[tokio::test]
+async fn file_of_a_closed_log_may_be_moved_away() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit-1.jsonl");
+    let log = AuditLog::open(directory.path(), 1).unwrap();
+    log.append(record(1)).await.unwrap();
+    log.close().await;
+    assert!(matches!(
+        log.append(record(2)).await,
+        Err(AuditError::Closed)
+    ));
+    assert_eq!(lines(&path).len(), 1);
+    drop(log);
+    fs::remove_file(&path).unwrap();
+    AuditLog::open(directory.path(), 1).unwrap();
+    assert!(lines(&path).is_empty());
+}
+
+#[tokio::test]
 async fn call_that_is_given_up_keeps_no_other_out_of_a_full_queue() {
     let directory = tempfile::tempdir().unwrap();
     let options = AuditOptions {
