@@ -126,13 +126,11 @@ pub struct Origin {
     pub trace: Option<TraceContext>,
 }
 
-/// A typed request with its verified caller.
+/// A typed request; whose it is stands beside it.
 #[derive(Debug, Clone)]
 pub struct ApiCall {
     /// What is asked.
     pub request: Request,
-    /// Who asks, the same as [`Authenticated::principal`].
-    pub principal: Principal,
     /// Where the request came from.
     pub origin: Origin,
     /// `requestParameters` of the audit record: no sensitive member, defaults filled in.

@@ -3,6 +3,7 @@
 //! Deliberately absent: how a call is decided (`decide.rs`), HTTP, and the verification of
 //! signatures.
 
+use futures::TryFutureExt;
 use kms_audit::{
     AuditError, AuditLog, Event, Record, RecordBuilder, SessionIssuer, TlsDetails, UserIdentity,
 };
@@ -145,7 +146,6 @@ impl Service {
             request,
             origin,
             audit_parameters,
-            ..
         } = call.into_inner();
         let operation = request.operation();
         let call = Call {
@@ -164,10 +164,13 @@ impl Service {
         course.passed("decide");
         // Drawn here, because GetKeyLastUsage names the record of the last use.
         let event_id = fresh_bytes();
-        let record = self.begin(Event::Call(operation), identity, &origin, event_id);
-        let record = concluded(record.request_parameters(audit_parameters), &facts, &answer);
+        let durable = {
+            let record = self.begin(Event::Call(operation), identity, &origin, event_id);
+            let record = record.request_parameters(audit_parameters);
+            self.append(concluded(record, &facts, &answer))
+        };
         // The record is durable before the answer leaves, or there is no answer (invariant G1).
-        self.append(record).await?;
+        durable.await?;
         course.passed("record");
         let error = answer
             .as_ref()
@@ -329,8 +332,8 @@ impl Service {
     }
 
     /// A node whose audit log fails takes no more calls (failure case 28).
-    pub(crate) async fn append(&self, record: Record) -> Result<(), AuditFailure> {
-        self.audit.append(record).await.map_err(|error| {
+    pub(crate) fn append(&self, record: Record) -> impl Future<Output = Result<(), AuditFailure>> {
+        self.audit.append(record).map_err(|error| {
             tracing::error!(%error, "audit record not written; the call fails");
             // A full disk has room again some time; any other failure is for good.
             if !matches!(error, AuditError::Full { .. }) {

@@ -3,7 +3,7 @@
 
 use kms_crypto::{SigningKey, VerifyingKey};
 use kms_state::State;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 /// One key or more.
 pub struct SigningKeys(RwLock<Keys>);
@@ -24,26 +24,23 @@ impl SigningKeys {
         Self(RwLock::new(Keys { newest, earlier }))
     }
 
-    fn keys(&self) -> Keys {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+    fn keys(&self) -> RwLockReadGuard<'_, Keys> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// From now on these are the keys.
     pub(crate) fn replace(&self, with: &Self) {
-        let keys = with.keys();
+        let keys = with.keys().clone();
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
     pub(crate) fn newest(&self) -> Arc<SigningKey> {
-        self.keys().newest
+        self.keys().newest.clone()
     }
 
     /// All of them, the newest first.
     pub(crate) fn all(&self) -> Vec<Arc<SigningKey>> {
-        let Keys { newest, earlier } = self.keys();
+        let Keys { newest, earlier } = self.keys().clone();
         std::iter::once(newest).chain(earlier).collect()
     }
 
@@ -55,9 +52,10 @@ impl SigningKeys {
     /// all at once, and so does this Region, at the same entry on every node.
     pub(crate) fn of(&self, state: &State) -> Arc<SigningKey> {
         let known = known_key(state);
-        let mut keys = self.all().into_iter();
-        let known = keys.find(|key| Some(key.verifying()) == known);
-        known.unwrap_or_else(|| self.newest())
+        let keys = self.keys();
+        let mut earlier = keys.earlier.iter();
+        let known = earlier.find(|key| Some(key.verifying()) == known);
+        known.unwrap_or(&keys.newest).clone()
     }
 }
 

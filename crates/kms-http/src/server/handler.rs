@@ -271,12 +271,10 @@ fn parse_operation(
         shapes::parse(operation, &object).map_err(|error| refused(ApiError::from(&error)))?;
     match parsed.request {
         Ok(request) => {
-            let principal = caller.principal().clone();
             let origin = origin.clone();
             let audit_parameters = parsed.audit_parameters;
             Ok(caller.map(|()| ApiCall {
                 request,
-                principal,
                 origin,
                 audit_parameters,
             }))

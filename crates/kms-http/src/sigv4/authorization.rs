@@ -1,3 +1,5 @@
+use std::borrow::Cow;
+
 use super::{ALGORITHM, SignatureError, scope::Scope, scope::TERMINATOR, sha256_hex};
 
 /// A parsed `Authorization: AWS4-HMAC-SHA256 Credential=…, SignedHeaders=…, Signature=…` header.
@@ -10,7 +12,7 @@ pub(crate) struct Authorization<'a> {
 }
 
 /// The text of the credential that a request claims, in the header or in the query.
-fn claimed(head: &http::request::Parts) -> Option<String> {
+fn claimed(head: &http::request::Parts) -> Option<Cow<'_, str>> {
     if let Some(value) = head.headers.get(http::header::AUTHORIZATION) {
         let (_, claim) = value
             .to_str()
@@ -20,7 +22,7 @@ fn claimed(head: &http::request::Parts) -> Option<String> {
         // `to_str` has made sure that every byte is a character.
         let bytes = claim.bytes().take(256);
         let length = bytes.take_while(|b| !matches!(b, b',' | b' ')).count();
-        return claim.get(..length).map(str::to_owned);
+        return claim.get(..length).map(Cow::from);
     }
     // A presigned request has its credential in the query.
     let pairs = head

@@ -62,10 +62,11 @@ pub(crate) fn string_to_sign(
     scope: &Scope,
     canonical_request: &[u8],
 ) -> String {
-    format!(
-        "{ALGORITHM}\n{time_iso_basic}\n{scope}\n{}",
-        sha256_hex(canonical_request)
-    )
+    let hash = sha256_hex(canonical_request);
+    let mut text = String::with_capacity(160);
+    // A string takes everything.
+    let _ = write!(text, "{ALGORITHM}\n{time_iso_basic}\n{scope}\n{hash}");
+    text
 }
 
 /// Trims the value and turns each inner run of white space into one space.

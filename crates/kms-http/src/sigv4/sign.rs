@@ -153,12 +153,12 @@ pub(super) fn request_key(secret: &str, scope: &Scope) -> RequestKey {
 
 /// All headers but `authorization`, as the canonicaliser takes them.
 pub(crate) fn header_list(headers: &HeaderMap) -> Vec<(&str, &[u8])> {
-    let unsigned = |name: &str| name == "authorization";
-    headers
+    let signed = headers
         .iter()
-        .map(|(name, value)| (name.as_str(), value.as_bytes()))
-        .filter(|(name, _)| !unsigned(name))
-        .collect()
+        .filter(|(name, _)| **name != header::AUTHORIZATION);
+    let mut list = Vec::with_capacity(headers.len() + 1);
+    list.extend(signed.map(|(name, value)| (name.as_str(), value.as_bytes())));
+    list
 }
 
 fn header_value(text: &str) -> Result<HeaderValue, SignatureError> {

@@ -359,7 +359,7 @@ fn header_time(headers: &[(&str, &[u8])]) -> Result<RequestTime, SignatureError>
     let value = find("x-amz-date")
         .or_else(|| find("date"))
         .ok_or(SignatureError::MissingDate)?;
-    let text = String::from_utf8_lossy(value).into_owned();
+    let text = String::from_utf8_lossy(value);
     let stamp = parse_basic(&text).or_else(|| {
         if find("x-amz-date").is_none() {
             parse_http_date(&text)

@@ -67,7 +67,7 @@ impl<'a> Members<'a> {
             .as_str()
             .ok_or_else(|| self.wrong_type(name, value, "a String"))?;
         // Reading goes on after a violation: one answer lists them all (section 1.5).
-        if !self.check_text(self.path(name), text, shape) {
+        if !self.check_text(|members| members.path(name), text, shape) {
             return Ok(None);
         }
         // What an error may not quote, such as a grant token, the audit record may not show (G3).
@@ -174,7 +174,7 @@ impl<'a> Members<'a> {
         let text = value
             .as_str()
             .ok_or_else(|| self.wrong_type(name, value, "a String"))?;
-        let choice = self.check_choice(self.path(name), text, all);
+        let choice = self.check_choice(name, text, all);
         if choice.is_some() {
             self.note(name, text.into());
         }
@@ -222,7 +222,7 @@ impl<'a> Members<'a> {
             let text = element
                 .as_str()
                 .ok_or_else(|| wrong_type(path.clone(), element, "a String"))?;
-            if self.check_text(path, text, shape) {
+            if self.check_text(|_| path.clone(), text, shape) {
                 out.push(text.to_owned());
             }
         }
@@ -352,22 +352,22 @@ impl<'a> Members<'a> {
         Ok((out, inner.into_parameters()))
     }
 
-    fn check_text(&mut self, path: String, text: &str, shape: &Text) -> bool {
+    fn check_text(&mut self, path: impl Fn(&Self) -> String, text: &str, shape: &Text) -> bool {
         let broken = shape.broken_by(text);
         let fine = broken.is_empty();
         for constraint in broken {
             self.violate(match shape.show {
-                Show::Value => Violation::shown(text, path.clone(), constraint),
-                Show::Nothing => Violation::hidden(path.clone(), constraint),
+                Show::Value => Violation::shown(text, path(self), constraint),
+                Show::Nothing => Violation::hidden(path(self), constraint),
             });
         }
         fine
     }
 
-    fn check_choice<E: Choice>(&mut self, path: String, text: &str, all: &[E]) -> Option<E> {
+    fn check_choice<E: Choice>(&mut self, name: &str, text: &str, all: &[E]) -> Option<E> {
         let choice = all.iter().copied().find(|known| known.to_string() == text);
         if choice.is_none() {
-            self.violate(Violation::shown(text, path, one_of(all)));
+            self.violate(Violation::shown(text, self.path(name), one_of(all)));
         }
         choice
     }

@@ -66,7 +66,7 @@ async fn calls_over_tls_are_known_as_such() {
     while server.calls().is_empty() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let session = server.calls()[0].origin.tls.unwrap();
+    let session = server.calls()[0].get().origin.tls.unwrap();
     assert_eq!(session.version, "TLSv1.3");
     assert_eq!(session.key_exchange, Some("X25519MLKEM768"));
     assert!(session.cipher_suite.starts_with("TLS_"), "{session:?}");
@@ -120,7 +120,7 @@ async fn plain_http_beside_tls_is_known_as_plain() {
         .call("ListKeys", serde_json::json!({}))
         .await
         .unwrap();
-    assert_eq!(server.calls()[0].origin.tls, None);
+    assert_eq!(server.calls()[0].get().origin.tls, None);
 }
 
 #[tokio::test]

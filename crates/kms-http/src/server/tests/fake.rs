@@ -39,7 +39,7 @@ pub(super) const REGION: &str = "us-east-1";
 #[derive(Default)]
 pub(super) struct Fake {
     ids: AtomicU64,
-    pub(super) calls: Mutex<Vec<ApiCall>>,
+    pub(super) calls: Mutex<Vec<Authenticated<ApiCall>>>,
     pub(super) refusals: Mutex<Vec<Refused>>,
     pub(super) audit_broken: AtomicBool,
     /// Calls of this operation are refused for their rate.
@@ -163,9 +163,9 @@ impl Admission for Admitted {
         call: Authenticated<ApiCall>,
     ) -> Reply<'static, Result<Answer, AuditFailure>> {
         Box::pin(async move {
-            let call = call.into_inner();
             let fake = &self.fake;
             fake.calls.lock().unwrap().push(call.clone());
+            let call = call.into_inner();
             if fake.audit_broken.load(SeqCst) {
                 return Err(AuditFailure);
             }
@@ -307,7 +307,7 @@ impl Running {
         )
     }
 
-    pub(super) fn calls(&self) -> Vec<ApiCall> {
+    pub(super) fn calls(&self) -> Vec<Authenticated<ApiCall>> {
         self.fake.calls.lock().unwrap().clone()
     }
 
