@@ -30,12 +30,17 @@ pub const LEASE: Duration = Duration::from_millis(20);
 /// for each other's answers in turns, and their calls for the entries.
 const BUSY: Duration = Duration::from_millis(5);
 
+/// For so long after a follower has asked on behalf of a call, it is taken to get more of them.
+const CALLED: Duration = Duration::from_secs(1);
+
 /// The lease that this node holds, and those that it has granted as the leader.
 pub struct Leases {
     log: SegmentLog,
     length: Duration,
     held: Mutex<Option<Held>>,
     granted: Mutex<Granted>,
+    /// When each follower last asked this node on behalf of a call.
+    calls: Mutex<BTreeMap<NodeId, Instant>>,
     /// A follower has acknowledged more.
     progress: Notify,
 }
@@ -94,6 +99,7 @@ impl Leases {
             length,
             held: Mutex::default(),
             granted: Mutex::default(),
+            calls: Mutex::default(),
             progress: Notify::new(),
         }
     }
@@ -151,6 +157,17 @@ impl Leases {
     /// this leader afterwards. False when it gets none.
     pub fn grant(&self, node: NodeId) -> bool {
         lock(&self.granted).grant(node, Instant::now(), self.end())
+    }
+
+    /// A follower has asked for a read index, or handed in a change.
+    pub fn note_call(&self, node: NodeId) {
+        lock(&self.calls).insert(node, Instant::now());
+    }
+
+    /// True for a follower where calls may wait to hear that an entry is committed.
+    pub fn is_called(&self, node: NodeId) -> bool {
+        let calls = lock(&self.calls);
+        calls.get(&node).is_some_and(|at| at.elapsed() < CALLED)
     }
 
     /// Completes when consensus may hear a follower's answer to entries up to `last`: every holder

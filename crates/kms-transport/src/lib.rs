@@ -13,6 +13,7 @@ mod backoff_gate;
 mod call_error;
 mod caller;
 mod caller_incarnation;
+mod commit_notices;
 mod connections;
 mod current_tls;
 mod dialer;

@@ -8,13 +8,14 @@ use crate::{
     backoff_gate::delays,
     call_error::CallError,
     caller_incarnation::PeerChannel,
+    commit_notices::coalesced,
     limits::APPEND_TIMEOUT,
     peer_links::{Lane, Link, PeerLinks},
     proto::raft::{self as pb, raft_client::RaftClient},
     raft_codec::{after_cut, decode, encode, pack_append, pack_transfer},
     snapshot_outbox,
 };
-use futures::future::BoxFuture;
+use futures::{Stream, future::BoxFuture, stream::BoxStream};
 use kms_raft::{
     AppendRequest, AppendResponse, Leases, LogId, LogStore, NodePositions, Peer, Raft,
     SnapshotFile, SnapshotMeta, StateMachine, TypeConfig, Vote, VoteRequest, VoteResponse,
@@ -25,8 +26,8 @@ use openraft::{
     error::{
         Fatal, NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
     },
-    network::{Backoff, RPCOption},
-    raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse},
+    network::{Backoff, RPCOption, stream_append_sequential},
+    raft::{SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse},
 };
 use serde::de::DeserializeOwned;
 use std::{sync::Arc, time::Duration};
@@ -234,6 +235,20 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             .release(self.target, &request.vote, last, &answer)
             .await;
         Ok(answer)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Answer<BoxStream<'s, Answer<StreamAppendResult<TypeConfig>>>>>
+    where
+        S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
+    {
+        let leases = self.leases.clone();
+        let target = self.target;
+        let is_awaited = move || leases.is_called(target);
+        stream_append_sequential(self, Box::pin(coalesced(requests, is_awaited)), option)
     }
 
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Answer<VoteResponse> {

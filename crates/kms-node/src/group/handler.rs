@@ -32,6 +32,7 @@ impl NodeHandler for Group {
         if !self.core.is_leader() {
             return ForwardAnswer::NotLeader(self.core.leader_id());
         }
+        self.core.leases.note_call(from);
         // Its record is dated, too.
         if !self.core.wake().await {
             return ForwardAnswer::NotLeader(None);
@@ -45,6 +46,7 @@ impl NodeHandler for Group {
     }
 
     async fn read_index(&self, from: NodeId, question: ReadIndexQuestion) -> ReadIndexAnswer {
+        self.core.leases.note_call(from);
         self.core.confirm_for(from, question).await
     }
 

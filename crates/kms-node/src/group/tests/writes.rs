@@ -1,7 +1,7 @@
 use super::cluster::{NOW, TestCluster, bootstrap, eventually, tick};
 use crate::{
     entropy::OsEntropy,
-    group::{ProposeError, run_region_clock},
+    group::{Group, ProposeError, run_region_clock},
 };
 use kms_state::{Outcome, Refusal};
 use kms_types::Timestamp;
@@ -161,4 +161,26 @@ async fn a_planned_transfer_moves_leadership_and_writes_go_on() {
             .all(|n| n.group.leader() == Some(next))
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_knows_which_follower_is_called() {
+    for is_read in [true, false] {
+        let cluster = TestCluster::start(3).await;
+        let follower = cluster.group(cluster.follower().await);
+        let knows = |leader: &Group| leader.core.leases.is_called(follower.node());
+        let is_called = || cluster.nodes.values().any(|node| knows(&node.group));
+        eventually("nobody calls", || !is_called()).await;
+        // Again, if this test was held up for longer than a call counts.
+        for round in 1.. {
+            assert!(round < 10, "no leader knows of the calls");
+            match is_read {
+                true => _ = follower.read_view_within(LONG).await.unwrap(),
+                false => _ = follower.propose_within(tick(round), LONG).await.unwrap(),
+            }
+            if is_called() {
+                break;
+            }
+        }
+    }
 }
