@@ -64,6 +64,9 @@ impl StateEngine for Sled {
             return Err(io::Error::other("the process ended while sled opened"));
         }
         File::create(&marker)?;
+        if cfg!(panic = "abort") {
+            advise_on_panic(marker.clone());
+        }
         let opened = catch_unwind(AssertUnwindSafe(|| SledTree::open(dir, found)));
         std::fs::remove_file(&marker)?;
         match opened {
@@ -84,6 +87,20 @@ impl StateEngine for Sled {
         }
         Ok(aside)
     }
+}
+
+/// What sled says as it ends the process reads like the loss of everything.
+fn advise_on_panic(marker: PathBuf) {
+    let usual = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        usual(panic);
+        if marker.exists() {
+            tracing::error!(
+                "the stored state is damaged. Start this node again: it then rebuilds the state \
+                 from its snapshot and log, and nothing is lost"
+            );
+        }
+    }));
 }
 
 struct SledTree {
