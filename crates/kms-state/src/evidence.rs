@@ -102,9 +102,7 @@ impl Evidence {
     /// Adds what `other` knows about the same value; about another one it says nothing.
     pub fn merge(&mut self, other: Self) {
         if self.digest == other.digest {
-            for (region, endorsement) in other.endorsements {
-                self.endorsements.insert(region, endorsement);
-            }
+            self.endorsements.extend(other.endorsements);
             self.order = other.order.or(self.order.take());
         }
     }

@@ -88,8 +88,7 @@ pub(crate) fn hex_text<'a>(bytes: &[u8], digits: &'a mut [u8]) -> &'a str {
 
 /// Without a table, so that the compiler does sixteen bytes at a time.
 fn write_hex(bytes: &[u8], digits: &mut [u8]) {
-    // No branch, as in `read_hex`: from ten on the sum carries into bit 4.
-    let digit = |nibble: u8| b'0' + nibble + ((nibble + 6) >> 4) * (b'a' - b'0' - 10);
+    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
     for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(bytes) {
         *pair = [digit(byte >> 4), digit(byte & 15)];
     }
