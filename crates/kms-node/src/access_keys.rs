@@ -73,12 +73,11 @@ impl AccessKeys {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut applied = self.group.watch_applied();
         let mut settled = None;
         loop {
             self.group.until_leader().await;
             ticks.tick().await;
-            applied.mark_unchanged();
+            let seen = self.group.applied().index;
             let state = self.group.applied().state.clone();
             let situation = Situation::of(&state);
             let has_work = situation.is_home && settled.as_ref() != Some(&situation);
@@ -87,7 +86,7 @@ impl AccessKeys {
             let knows_the_day = situation.today > 0;
             if !has_work {
                 // The situation is the state's.
-                let _ = applied.changed().await;
+                self.group.until_entry_after(seen).await;
                 continue;
             }
             if !knows_the_day || !self.group.is_leader() {

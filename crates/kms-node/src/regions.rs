@@ -4,11 +4,14 @@
 use kms_state::{Directory, State};
 use kms_transport::{KnownRegions, TonicRegionLink};
 use kms_types::Region;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::group::Group;
+
+/// Between two looks. Entries come by the thousand in a second, a new directory hardly ever.
+const PAUSE: Duration = Duration::from_millis(20);
 
 /// Follows the directory of Regions.
 pub(crate) struct DirectoryWatch {
@@ -24,23 +27,24 @@ pub(crate) struct DirectoryWatch {
 impl DirectoryWatch {
     /// Follows until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let mut applied = self.group.watch_applied();
-        let mut seen = None;
-        loop {
-            let state = applied.borrow_and_update().state.clone();
-            let now = (
-                state.directory().cloned(),
-                state.next_directory().map(|next| next.directory.clone()),
-            );
-            // A state comes with every entry, a new directory hardly ever.
-            if seen.as_ref() != Some(&now) {
-                self.follow(&state);
-                seen = Some(now);
+        let mut followed = None;
+        let rounds = async {
+            loop {
+                let seen = self.group.applied().index;
+                self.follow_changes(&mut followed);
+                tokio::time::sleep(PAUSE).await;
+                self.group.until_entry_after(seen).await;
             }
-            match stop.run_until_cancelled(applied.changed()).await {
-                Some(Ok(())) => {}
-                Some(Err(_)) | None => return,
-            }
+        };
+        stop.run_until_cancelled(rounds).await;
+    }
+
+    fn follow_changes(&self, followed: &mut Option<Vec<Directory>>) {
+        let state = &self.group.applied().state;
+        let now = Some(directories(state).cloned().collect());
+        if *followed != now {
+            self.follow(state);
+            *followed = now;
         }
     }
 

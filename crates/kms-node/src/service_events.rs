@@ -7,13 +7,13 @@
 
 mod record;
 
-use kms_audit::{AuditError, AuditLog};
-use kms_state::{Command, Origin, Proposal, ServiceEvent, ServiceEventId, State};
-use kms_types::{Entropy, ProposalId};
+use futures::future::join_all;
+use kms_audit::{AuditError, AuditLog, Record};
+use kms_state::{Command, ServiceEvent, ServiceEventId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-use crate::{entropy::OsEntropy, group::Group, readiness::Readiness};
+use crate::{group::Group, readiness::Readiness};
 
 /// Events in one round.
 const BATCH: usize = 64;
@@ -32,17 +32,22 @@ pub(crate) struct AuditWriter {
 impl AuditWriter {
     /// Runs until `stop`; acts while this node leads and something waits.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut applied = self.group.watch_applied();
-        while stop
-            .run_until_cancelled(applied.changed())
-            .await
-            .is_some_and(|changed| changed.is_ok())
-        {
-            // Without waiting for another state: a round that failed is tried again.
-            while self.has_work() && !stop.is_cancelled() {
+        while !stop.is_cancelled() {
+            let seen = self.group.applied().index;
+            // Without waiting for another entry: a round that failed is tried again.
+            let has_work = self.has_work();
+            if has_work {
                 self.round().await;
-                let _ = stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await;
             }
+            let pause = async {
+                tokio::time::sleep(PAUSE).await;
+                if !has_work {
+                    // A new leader begins with an entry.
+                    self.group.until_leader().await;
+                    self.group.until_entry_after(seen).await;
+                }
+            };
+            stop.run_until_cancelled(pause).await;
         }
     }
 
@@ -66,24 +71,34 @@ impl AuditWriter {
             .retain(|id| waiting.iter().any(|(waits, _)| waits == id));
         // Records first, then the entry that forgets the events: a leader that ends in between
         // leaves them to the next one.
-        for (id, event) in &waiting {
-            if !self.write(&view.state, *id, event).await {
-                return;
-            }
+        let unwritten = waiting.iter().filter(|(id, _)| !self.written.contains(id));
+        let Some(records): Option<Vec<_>> = unwritten
+            .map(|(id, event)| Some((*id, record::of(&view.state, *id, event)?)))
+            .collect()
+        else {
+            return;
+        };
+        if self.write(records).await {
+            self.forget(waiting.into_iter().map(|(id, _)| id).collect())
+                .await;
         }
-        self.forget(waiting.into_iter().map(|(id, _)| id).collect())
-            .await;
     }
 
-    async fn write(&mut self, state: &State, id: ServiceEventId, event: &ServiceEvent) -> bool {
-        if self.written.contains(&id) {
-            return true;
+    /// All at once, so that they share barriers; true when all are durable.
+    async fn write(&mut self, records: Vec<(ServiceEventId, Record)>) -> bool {
+        let audit = &self.audit;
+        let appends = records
+            .into_iter()
+            .map(async |(id, record)| audit.append(record).await.map(|()| id));
+        let mut outcome = Ok(());
+        for appended in join_all(appends).await {
+            match appended {
+                Ok(id) => _ = self.written.insert(id),
+                Err(error) => outcome = Err(error),
+            }
         }
-        let Some(record) = record::of(state, id, event) else {
-            return false;
-        };
-        match self.audit.append(record).await {
-            Ok(()) => self.written.insert(id),
+        match outcome {
+            Ok(()) => true,
             // The event waits in the state until there is room, here or on another leader.
             Err(AuditError::Full { .. }) => false,
             Err(error) => {
@@ -104,15 +119,8 @@ impl AuditWriter {
         if events.is_empty() {
             return;
         }
-        let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let proposal = Proposal {
-            id: ProposalId::from_random(entropy.array()),
-            origin: Origin::Service {
-                node: self.group.node(),
-            },
-            expect: None,
-            command: Command::ForgetServiceEvents { events },
-        };
+        let forget = Command::ForgetServiceEvents { events };
+        let proposal = self.group.own_proposal(forget);
         if let Err(error) = self.group.propose(proposal).await {
             tracing::debug!(%error, "recorded service events are not forgotten yet");
         }

@@ -23,16 +23,15 @@ pub(crate) async fn run(
 ) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut applied = group.watch_applied();
     let rounds = async {
         loop {
             ticks.tick().await;
             group.until_leader().await;
-            applied.mark_unchanged();
+            let seen = group.applied().index;
             // Things fall due by entries, be it ticks. What waited for a sealed root key waits for
             // the next one as well.
             if propose_due(&group, &keyring, &settings).await == 0 {
-                let _ = applied.changed().await;
+                group.until_entry_after(seen).await;
             }
         }
     };

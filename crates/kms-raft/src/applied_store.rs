@@ -310,7 +310,7 @@ impl AppliedStore {
                 drop(earlier);
                 // The disk need not have room for both.
                 self.clear(&written.pages.following())?;
-                return self.rewrite(written);
+                return self.write_anew(written);
             }
             written.has_superseded =
                 written.has_superseded || written.state.has_superseded(&earlier);
@@ -357,6 +357,12 @@ impl AppliedStore {
 
     /// Writes every record anew, and then removes what was there.
     fn rewrite(&self, written: &mut Written) -> io::Result<()> {
+        self.write_anew(written)?;
+        sweep(&*self.tree, &written.pages)
+    }
+
+    /// Writes every record durably, in pages that follow those that count.
+    fn write_anew(&self, written: &mut Written) -> io::Result<()> {
         written.pages = written.pages.following();
         written.has_superseded = false;
         let records = written.state.records().map(|(key, value)| Change {
@@ -364,8 +370,7 @@ impl AppliedStore {
             value: Some(value),
         });
         self.append(records, &written.mark, &mut written.pages)?;
-        self.tree.sync()?;
-        sweep(&*self.tree, &written.pages)
+        self.tree.sync()
     }
 
     /// Writes changes, at most one of each record. They count from the last batch on, which has the

@@ -3,6 +3,7 @@
 //!
 //! Deliberately absent: what the files mean.
 
+use crate::preallocated::Preallocated;
 use std::any::Any;
 use std::error::Error;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
@@ -24,6 +25,10 @@ pub trait Disk: Send + Sync {
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
     /// Opens a file for appending.
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
+    /// The same for a file with many small barriers. Until it is cut, zeros may follow its end.
+    fn open_preallocated(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        self.open(path)
+    }
     /// Opens a file for reading.
     fn read(&self, path: &Path) -> io::Result<Box<dyn DiskRead>>;
     /// Renames within one directory.
@@ -38,7 +43,7 @@ pub trait Disk: Send + Sync {
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
 }
 
-/// A file that only grows, except for the one cut at open.
+/// A file that only grows, except where it is cut.
 pub trait DiskFile: Send {
     /// Writes all bytes at the end.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
@@ -154,6 +159,10 @@ impl Disk for RealDisk {
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         Ok(Box::new(File::options().append(true).open(path)?))
+    }
+
+    fn open_preallocated(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        Ok(Box::new(Preallocated::open(path)?))
     }
 
     fn read(&self, path: &Path) -> io::Result<Box<dyn DiskRead>> {

@@ -21,6 +21,7 @@ mod offline;
 mod peer_format;
 mod position;
 mod positions;
+mod preallocated;
 #[cfg_attr(feature = "seeded-bugs", path = "rules_with_bugs.rs")]
 mod rules;
 mod runtime;

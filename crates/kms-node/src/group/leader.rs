@@ -36,15 +36,13 @@ impl Group {
     /// Completes when consensus has ended, and says why: a disk that failed, a bug, or the node's
     /// own end.
     pub async fn consensus_end(&self) -> String {
-        let mut metrics = self.core.raft.metrics();
-        loop {
-            if let Err(fatal) = &metrics.borrow_watched().running_state {
-                return fatal.to_string();
-            }
-            // The sender is gone with the task that panicked.
-            if metrics.changed().await.is_err() {
-                return "its task is gone".to_owned();
-            }
+        // These end with its task, and do not change with every entry as the others do.
+        let mut role = self.core.raft.server_metrics();
+        while role.changed().await.is_ok() {}
+        match &self.core.raft.metrics().borrow_watched().running_state {
+            Err(fatal) => fatal.to_string(),
+            // It has panicked.
+            Ok(()) => "its task is gone".to_owned(),
         }
     }
 

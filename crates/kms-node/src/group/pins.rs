@@ -23,16 +23,15 @@ const REMIND_EVERY: Duration = Duration::from_secs(600);
 /// Pins keys while this node leads, until it is dropped.
 pub async fn run_pinning(group: Group) {
     let mut said: Option<Instant> = None;
-    let mut applied = group.watch_applied();
     loop {
         group.until_leader().await;
-        applied.mark_unchanged();
+        let seen = group.applied().index;
         match group.pin_members().await {
             Ok(Pinned::All) => {
                 said = None;
                 // Members come with entries.
                 if group.unpinned_members() == 0 {
-                    let _ = applied.changed().await;
+                    group.until_entry_after(seen).await;
                 }
             }
             Ok(Pinned::Silent(node)) if said.is_none_or(|at| at.elapsed() > REMIND_EVERY) => {

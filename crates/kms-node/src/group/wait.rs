@@ -12,6 +12,15 @@ use tokio::time::timeout;
 pub struct WaitTimedOut(pub Duration);
 
 impl Group {
+    /// Completes once an entry after `index` is applied here; never after consensus has ended.
+    pub(crate) async fn until_entry_after(&self, index: u64) {
+        let mut applied = self.core.applied.clone();
+        let has_ended = applied.wait_for(|now| now.index > index).await.is_err();
+        if has_ended {
+            std::future::pending().await
+        }
+    }
+
     /// The first applied state here for which `holds` is true.
     pub async fn wait_until(
         &self,

@@ -24,21 +24,15 @@ impl CustomKeyStores {
         let _ends = self.ended.clone().drop_guard();
         // By the store's id and revision: what was begun for an earlier one is given up.
         let mut tasks: BTreeMap<(String, u64), AbortOnDropHandle<()>> = BTreeMap::new();
-        let mut applied = self.group.watch_applied();
         loop {
             next_round(INTERVAL).await;
             self.clusters.close_unused();
             let mut before = std::mem::take(&mut tasks);
-            if applied
-                .borrow_and_update()
-                .state
-                .key_stores()
-                .next()
-                .is_none()
-            {
+            let seen = self.group.applied().index;
+            if self.group.applied().state.key_stores().next().is_none() {
                 drop(before);
                 // A store comes with an entry.
-                let _ = applied.changed().await;
+                self.group.until_entry_after(seen).await;
                 continue;
             }
             if !self.group.is_leader() {

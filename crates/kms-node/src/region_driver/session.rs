@@ -53,9 +53,6 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 /// How old what operators see may be.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
-/// So often it is published within that time: the hints of all peers may come together, and then
-/// nothing for a second.
-const PUBLISH_BURST: u32 = 16;
 
 /// A machine and its surroundings.
 pub(super) struct Session {
@@ -96,8 +93,10 @@ pub(super) struct Session {
     disturbances: Disturbances,
     refusals: Refusals,
     publish: watch::Sender<Peers>,
-    /// When an interval of publishing began, and how often it was published since.
-    published: (Instant, u32),
+    /// Not before then is it published again.
+    publish_at: Instant,
+    /// Something has happened since it was.
+    is_unpublished: bool,
     started: Instant,
     started_at: Timestamp,
     /// When records that wait for proof were last looked at.
@@ -159,7 +158,8 @@ impl Session {
             disturbances: driver.disturbances.clone(),
             refusals: Refusals::default(),
             publish,
-            published: (started, 0),
+            publish_at: started,
+            is_unpublished: false,
             started,
             started_at,
             looked_again: started,
@@ -258,7 +258,11 @@ impl Session {
             .machine
             .poll_timeout()
             .map(|at| Duration::from_millis(at.millis_since(self.now())));
-        Instant::now() + due.unwrap_or(LONGEST_SLEEP).min(LONGEST_SLEEP)
+        let wake = Instant::now() + due.unwrap_or(LONGEST_SLEEP).min(LONGEST_SLEEP);
+        match self.is_unpublished {
+            true => wake.min(self.publish_at),
+            false => wake,
+        }
     }
 
     fn feed_applied(&mut self) {
@@ -643,24 +647,20 @@ impl Session {
     }
 
     fn publish_status(&mut self) {
-        if self.published.0.elapsed() >= PUBLISH_INTERVAL {
-            self.published = (Instant::now(), 0);
+        let now = Instant::now();
+        self.is_unpublished = now < self.publish_at;
+        if self.is_unpublished {
+            return;
         }
-        // With keys under way a status takes long, and their messages bring the next one.
-        let is_calm = self.applied.borrow().state.unsettled().next().is_none();
-        if self.published.1 < if is_calm { PUBLISH_BURST } else { 1 } {
-            self.published.1 += 1;
-            let machine = self.machine.status();
-            let since = (self.started, self.started_at);
-            self.publish.send_replace(Peers::new(
-                &machine,
-                &self.levels,
-                &self.alarms,
-                &self.refusals,
-                &self.counters,
-                since,
-            ));
-        }
+        self.publish_at = now + PUBLISH_INTERVAL;
+        self.publish.send_replace(Peers::new(
+            &self.machine.status(),
+            &self.levels,
+            &self.alarms,
+            &self.refusals,
+            &self.counters,
+            (self.started, self.started_at),
+        ));
     }
 }
 

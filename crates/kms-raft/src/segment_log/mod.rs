@@ -5,7 +5,7 @@
 //! # Why one sequence
 //! Vote and entries share files, so that their order on disk is the order of the calls and both
 //! cost one fdatasync. Every file begins with the marks of the ones before it, so old files can be
-//! removed. Truncation is a record as well: nothing is ever overwritten.
+//! removed. Truncation is a record as well: no batch is ever overwritten.
 //!
 //! # What an unreadable place means (A4)
 //! A *batch* is what one write and one fdatasync cover; it is acknowledged only after the
@@ -15,6 +15,7 @@
 //!
 //! | Found | Means | Action |
 //! |---|---|---|
+//! | zeros behind the last batch of the last file | written ahead (`preallocated.rs`) | cut off |
 //! | last batch has a sector that is all zero or past the end of the file; behind it only sectors of the same batch, or nothing | its fdatasync never completed, nobody was told | cut off, one warning |
 //! | a sector that is neither zero nor intact, anywhere | was written and changed since: may have been acknowledged | refuse to open |
 //! | an unfinished batch, and a later batch or file | was acknowledged | refuse to open |
@@ -332,13 +333,10 @@ fn settle_tail(dir: &Path, replayed: &replay::Replayed, disk: &dyn Disk) -> Resu
         return Ok(());
     };
     let mut file = disk.open(&path).map_err(LogError::io("open", &path))?;
+    if replayed.is_torn {
+        tracing::warn!(path = %path.display(), "cut off a batch that was never acknowledged");
+    }
     if replayed.valid_bytes < replayed.found_bytes {
-        let cut_bytes = replayed.found_bytes - replayed.valid_bytes;
-        tracing::warn!(
-            path = %path.display(),
-            cut_bytes,
-            "cut off a batch that was never acknowledged"
-        );
         rules::cut_torn_tail(&mut *file, replayed.valid_bytes)
             .map_err(LogError::io("cut", &path))?;
     }

@@ -47,6 +47,8 @@ pub(super) struct Replayed {
     pub(super) valid_bytes: u64,
     /// Length of the last file as found.
     pub(super) found_bytes: u64,
+    /// Behind its last whole batch there is more than zeros.
+    pub(super) is_torn: bool,
     pub(super) next_batch: u64,
     entries: BTreeMap<u64, (LogId, Place)>,
 }
@@ -126,6 +128,8 @@ impl Replayed {
         self.next_batch = header.first_batch + scanned.batches.len() as u64;
         self.valid_bytes = scanned.valid_bytes;
         self.found_bytes = bytes.len() as u64;
+        let mut tail = bytes.iter().skip(scanned.valid_bytes as usize);
+        self.is_torn = tail.any(|byte| *byte != 0);
         self.take_batches(path, sequence, scanned)
     }
 

@@ -154,7 +154,7 @@ fn read_batch(bytes: &[u8], number: u64) -> Result<Option<(Vec<u8>, usize)>, usi
         let part = match sector::parse(sector_at(bytes, offset)) {
             Sector::Absent => return Ok(None),
             Sector::Valid(part) if part.batch == number && part.index == index => part,
-            // Nothing is ever overwritten, so an intact sector of another batch is damage here as
+            // No batch is ever overwritten, so an intact sector of another one is damage here as
             // well.
             Sector::Valid(_) | Sector::Broken => return Err(offset),
         };

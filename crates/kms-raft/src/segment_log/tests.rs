@@ -38,7 +38,7 @@ async fn written() -> (Vec<u8>, Vec<usize>) {
     let dir = TempDir::new().unwrap();
     let log = open(dir.path(), u64::MAX).unwrap();
     let path = segment::path(dir.path(), 1);
-    let mut ends = vec![std::fs::metadata(&path).unwrap().len() as usize];
+    let mut ends = vec![without_zeros(&path).len()];
     for batch in [
         vec![blank(1, 0)],
         vec![blank(1, 1), blank(1, 2)],
@@ -47,9 +47,30 @@ async fn written() -> (Vec<u8>, Vec<usize>) {
         vec![large(5)],
     ] {
         append(&log, batch).await;
-        ends.push(std::fs::metadata(&path).unwrap().len() as usize);
+        ends.push(without_zeros(&path).len());
     }
-    (std::fs::read(&path).unwrap(), ends)
+    (without_zeros(&path), ends)
+}
+
+/// The sectors of a file that are more than written ahead.
+fn without_zeros(path: &Path) -> Vec<u8> {
+    let mut bytes = std::fs::read(path).unwrap();
+    let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    bytes.truncate((last + 1).next_multiple_of(SECTOR_BYTES));
+    bytes
+}
+
+#[tokio::test]
+async fn a4_zeros_that_were_written_ahead_are_no_damage_in_any_file() {
+    let dir = TempDir::new().unwrap();
+    let log = open(dir.path(), 4 << 10).unwrap();
+    for index in 0..6 {
+        append(&log, vec![large(index)]).await;
+        let found = replay::replay(&RealDisk, dir.path(), NODE).unwrap();
+        assert!(found.valid_bytes < found.found_bytes && !found.is_torn);
+        assert_eq!(found.into_index().unwrap().last(), Some(log_id(1, index)));
+    }
+    assert!(segment::path(dir.path(), 3).exists());
 }
 
 /// The last index that is read from a file with these bytes.

@@ -124,11 +124,7 @@ impl Writer {
         } = found;
         let (active, next_batch) = match segments.pop() {
             Some(summary) => {
-                let path = segment::path(&options.dir, summary.sequence);
-                let file = options
-                    .disk
-                    .open(&path)
-                    .map_err(LogError::io("open", &path))?;
+                let file = open(&options, summary.sequence)?;
                 (
                     Active {
                         summary,
@@ -276,6 +272,13 @@ impl Writer {
     /// Begins the next file. The old one is complete and durable, so damage in it is never a torn
     /// tail.
     fn roll(&mut self) -> Result<(), LogError> {
+        // Zeros at its end would read as a batch that was lost.
+        let path = segment::path(&self.options.dir, self.active.summary.sequence);
+        let cut = self
+            .active
+            .file
+            .cut(self.active.sectors * SECTOR_BYTES as u64);
+        cut.map_err(LogError::io("cut", &path))?;
         let next = create(
             &self.options,
             self.active.summary.sequence + 1,
@@ -363,9 +366,15 @@ fn create(
     };
     Ok(Active {
         summary,
-        file,
+        file: open(options, sequence)?,
         sectors: (bytes.len() / SECTOR_BYTES) as u64,
     })
+}
+
+fn open(options: &WriterOptions, sequence: u64) -> Result<Box<dyn DiskFile>, LogError> {
+    let path = segment::path(&options.dir, sequence);
+    let file = options.disk.open_preallocated(&path);
+    file.map_err(LogError::io("open", &path))
 }
 
 /// The marks as records, so that older files can go.

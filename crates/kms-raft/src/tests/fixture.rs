@@ -171,6 +171,10 @@ impl Disk for FaultyDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         Ok(Box::new(FaultyFile(RealDisk.open(path)?, self.clone())))
     }
+    fn open_preallocated(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        let file = RealDisk.open_preallocated(path)?;
+        Ok(Box::new(FaultyFile(file, self.clone())))
+    }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         RealDisk.rename(from, to)
     }
