@@ -4,6 +4,7 @@ The disk is a small file system in memory, which takes the right to mount one.
 """
 
 import os
+import shutil
 import stat
 import subprocess
 
@@ -88,3 +89,45 @@ def test_nobody_else_reads_what_a_cluster_keeps(small):
         return not stat.S_ISLNK(found.st_mode) and found.st_mode & 0o077
 
     assert not [path for path in [small.data_dir, *small.data_dir.rglob("*")] if is_open(path)]
+
+
+@pytest.fixture
+def alone(binary, tmp_path):
+    yield from serve(Cluster(tmp_path / "data", (REGION,), nodes=1))
+
+
+def stop(cluster: Cluster):
+    process = node(cluster)["pid"]
+    cluster.local("stop", f"{REGION}/1")
+    wait_until(lambda: process not in cluster.processes(), "the node has ended")
+
+
+def start(cluster: Cluster):
+    cluster.start(f"{REGION}/1")
+    cluster.wait_ready()
+
+
+def test_a_stored_state_that_sled_panics_on_is_rebuilt_by_the_same_start(alone, tmp_path):
+    client = kms(f"http://{node(alone)['api']}", REGION)
+    keys = set()
+    # So that sled takes the earlier segments of its file for durable.
+    for _ in range(3):
+        keys |= {client.create_key(Description="d" * 8_000)["KeyMetadata"]["KeyId"] for _ in range(60)}
+        stop(alone)
+        start(alone)
+    stop(alone)
+    stored = alone.data_dir / REGION / "node-1" / "data" / "state"
+    whole = shutil.copytree(stored, tmp_path / "whole", ignore=shutil.ignore_patterns("snap.*"))
+    # Some of them it does not miss.
+    for segment in range(0, (whole / "db").stat().st_size, 512 << 10):
+        shutil.rmtree(stored)
+        shutil.copytree(whole, stored)
+        with (stored / "db").open("r+b") as file:
+            file.seek(segment)
+            file.write(bytes(4096))
+        start(alone)
+        assert {entry["KeyId"] for entry in client.list_keys(Limit=1_000)["Keys"]} == keys
+        if "starting again to rebuild it" in log(alone):
+            return
+        stop(alone)
+    pytest.fail("sled has never panicked")

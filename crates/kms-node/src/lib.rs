@@ -66,5 +66,6 @@ const _: () = assert!(
 
 pub use config::{ConfigError, NodeConfig};
 pub use keyring::RegionKeyRing;
+pub use kms_raft::is_opening_state;
 pub use node::{NodeError, run_node};
 pub use signing_keys::SigningKeys;

@@ -60,7 +60,7 @@ pub use snapshot_format::SnapshotError;
 pub use snapshot_store::SnapshotInbox;
 pub use state_engine::{StateBatch, StateEngine, StateRecord, StateScan, StateTree};
 pub use state_machine::{SnapshotBuilder, StateMachine};
-pub use storage::{Storage, StorageError, StorageOptions};
+pub use storage::{Storage, StorageError, StorageOptions, is_opening_state};
 pub use types::{
     AppendRequest, AppendResponse, Entry, LeaderId, LogId, Peer, Raft, SnapshotMeta,
     StoredMembership, TypeConfig, Vote, VoteRequest, VoteResponse,

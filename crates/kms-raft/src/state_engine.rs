@@ -56,7 +56,7 @@ impl StateEngine for Sled {
         dir: &Path,
         found: &mut dyn FnMut(StateRecord),
     ) -> io::Result<Box<dyn StateTree>> {
-        let marker = dir.with_extension("opening");
+        let marker = opening_marker(dir);
         if marker.exists() {
             // The caller sets this state aside and opens an empty one: the marker must be gone by
             // then.
@@ -64,9 +64,6 @@ impl StateEngine for Sled {
             return Err(io::Error::other("the process ended while sled opened"));
         }
         File::create(&marker)?;
-        if cfg!(panic = "abort") {
-            advise_on_panic(marker.clone());
-        }
         let opened = catch_unwind(AssertUnwindSafe(|| SledTree::open(dir, found)));
         std::fs::remove_file(&marker)?;
         match opened {
@@ -89,18 +86,9 @@ impl StateEngine for Sled {
     }
 }
 
-/// What sled says as it ends the process reads like the loss of everything.
-fn advise_on_panic(marker: PathBuf) {
-    let usual = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        usual(panic);
-        if marker.exists() {
-            tracing::error!(
-                "the stored state is damaged. Start this node again: it then rebuilds the state \
-                 from its snapshot and log, and nothing is lost"
-            );
-        }
-    }));
+/// There while sled opens the state in `dir`, and after the process has ended over that.
+pub(crate) fn opening_marker(dir: &Path) -> PathBuf {
+    dir.with_extension("opening")
 }
 
 struct SledTree {

@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
+const STATE_DIR: &str = "state";
 /// Log files are removed whole, so this is also how much of what is no longer needed stays.
 const SEGMENT_BYTES: u64 = 16 << 20;
 /// Entries go from here to followers and to the state machine; the disk is read only for those who
@@ -184,7 +185,7 @@ impl Storage {
             cache_bytes,
         };
         let log = SegmentLog::open(&log_dir, node, options, coverage)?;
-        let state_dir = dir.join("state");
+        let state_dir = dir.join(STATE_DIR);
         let (store, mut applied) = open_state(&*engine, &state_dir, &log, &snapshots, &mut covered)
             .map_err(at(&state_dir))?;
         applied.state.follow(rules);
@@ -213,6 +214,12 @@ impl Storage {
             inbox,
         })
     }
+}
+
+/// True while the stored state of the data directory `dir` is read. Whoever opens it after a panic
+/// in that time rebuilds the state from snapshot and log.
+pub fn is_opening_state(dir: &Path) -> bool {
+    crate::state_engine::opening_marker(&dir.join(STATE_DIR)).exists()
 }
 
 /// The stored state, or the newest snapshot where that is ahead of it. openraft applies the rest of

@@ -14,6 +14,7 @@ pub mod logging;
 pub mod opener;
 pub mod operate;
 pub mod restore;
+mod second_start;
 pub mod server;
 mod toml_file;
 mod version;

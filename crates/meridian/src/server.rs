@@ -31,7 +31,7 @@ use crate::{
     aws, disturbances,
     failure::Failure,
     logging::{LogFormat, LogLevels},
-    opener, toml_file,
+    opener, second_start, toml_file,
 };
 
 /// Examples of the command.
@@ -152,6 +152,9 @@ pub struct ServerArgs {
     /// alone obey it.
     #[arg(long, value_name = "JSON", hide = true)]
     pub disturbance: Option<String>,
+    /// The process has started itself again.
+    #[arg(long, hide = true, env = second_start::VARIABLE)]
+    pub second_start: bool,
     /// What to log: a level, or levels per module; overrides the file, which SIGHUP reads again.
     #[arg(long, value_name = "FILTER", env = "MERIDIAN_LOG")]
     pub log: Option<String>,
@@ -205,6 +208,9 @@ pub async fn run(
     // A file that may not grow is an error of the write, as a full disk is, and not the end of the
     // process by SIGXFSZ.
     let _caught = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()))?;
+    if !args.second_start {
+        second_start::after_damaged_state(config.data_dir.clone());
+    }
     let (disturbances, input_ended) =
         input(&config, args.stop_on_stdin_eof, args.disturbance.as_deref())?;
     let reload = move || reload(&args.config, &levels);
