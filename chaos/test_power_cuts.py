@@ -30,7 +30,8 @@ class Disk:
     def __init__(self, folder: pathlib.Path):
         self.image, self.path = folder / "image", folder / "disk"
         self.path.mkdir()
-        subprocess.run(["mkfs.ext4", "-q", self.image, "1G"], capture_output=True, check=True)
+        # Sparse. Thirty rounds need more than a gigabyte.
+        subprocess.run(["mkfs.ext4", "-q", self.image, "16G"], capture_output=True, check=True)
 
     def mount(self):
         subprocess.run(["mount", "-o", "loop", self.image, self.path], capture_output=True, check=True)
@@ -107,6 +108,7 @@ def test_nothing_acknowledged_is_lost_with_the_power(region, disk, dice):
         region.up()
         assert not unrecorded(region, requests)
     print(f"{len(keys)} keys, {len(requests)} calls; {taken} records came back from journals")
+    print(f"{len(list(region.data_dir.rglob('state.broken-*')))} stored states were set aside")
     assert taken, "no cut has taken anything"
     assert len(audit.files(region)) > 3, "no file was rotated"
     for number in (1, 2, 3):
