@@ -83,10 +83,13 @@ impl ActiveFile {
         let stem = format!("audit-{node}");
         let path = directory.join(format!("{stem}.jsonl"));
         let mut file = open_regular(&path, &mut appending())?;
+        // Before `recover`, which makes its name durable: the journal counts for this id alone.
+        let id = log_id(&directory.join(format!("{stem}.id")), options.new_id);
+        let id = id.map_err(open_error("name", &path))?;
         let journal_path = path.with_extension("journal");
         let journal = open_regular(&journal_path, private().read(true))?;
         let (mut journal, journaled) =
-            Journal::open(journal).map_err(open_error("read", &journal_path))?;
+            Journal::open(journal, &id).map_err(open_error("read", &journal_path))?;
         if let Some(journaled) = &journaled {
             restore(&path, journaled).map_err(open_error("restore", &path))?;
         }
@@ -106,9 +109,8 @@ impl ActiveFile {
         let full = full_files(directory, &stem).map_err(open_error("list", &path))?;
         let tree = RecordTree::open(&full, scan.leaves);
         let tree = tree.map_err(open_error("continue the tree of", &path))?;
-        let id = log_id(&directory.join(format!("{stem}.id")), options.new_id);
         let opened = Self {
-            id: id.map_err(open_error("name", &path))?,
+            id,
             directory: directory.to_owned(),
             stem,
             path,
@@ -315,14 +317,22 @@ fn appending() -> OpenOptions {
 
 /// Writes the lines of the journal where they belong. A power cut shortens a file or leaves zeros
 /// in it; one with other bytes there was replaced or changed, and stays as it is.
-fn restore(path: &Path, Journaled { offset, lines }: &Journaled) -> io::Result<()> {
+fn restore(path: &Path, journaled: &Journaled) -> io::Result<()> {
+    let Journaled {
+        offset,
+        lines,
+        is_foreign,
+    } = journaled;
     let mut file = private().read(true).open(path)?;
     let length_bytes = file.metadata()?.len();
     file.seek(SeekFrom::Start(length_bytes.min(*offset)))?;
     let mut found = Vec::new();
     (&file).take(lines.len() as u64).read_to_end(&mut found)?;
     let is_same = |(found, journaled): (&u8, &u8)| found == journaled || *found == 0;
-    if length_bytes >= *offset && found.iter().zip(lines).all(is_same) {
+    if !is_foreign && length_bytes >= *offset && found.iter().zip(lines).all(is_same) {
+        if found != *lines {
+            tracing::warn!(path = %path.display(), "records come back from the audit journal");
+        }
         // Also where they are found: after a barrier that failed, the cache alone has them.
         return file.write_all_at(lines, *offset);
     }
@@ -330,7 +340,7 @@ fn restore(path: &Path, Journaled { offset, lines }: &Journaled) -> io::Result<(
     tracing::warn!(
         path = %path.display(),
         side = %side.display(),
-        "the audit log was changed since the node ended; its last records are kept beside it"
+        "the audit journal is another node's, or the log was changed; its records are kept beside"
     );
     Ok(())
 }

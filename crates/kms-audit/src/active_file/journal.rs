@@ -6,11 +6,12 @@
 //!
 //! ```text
 //! journal = frame ‖ frame ‖ ... ‖ whatever was there before
-//! frame   = crc (4) ‖ length (4) ‖ offset (8) ‖ lines          little endian
+//! frame   = crc (4) ‖ length (4) ‖ offset (8) ‖ log (4) ‖ lines          little endian
 //! ```
 //!
-//! `offset` is where the lines stand in the file. `crc` is the CRC32C of the rest of this frame and
-//! of all before it, so that none of an earlier round passes for the next one.
+//! `offset` is where the lines stand in the file, `log` the CRC32C of the id of its log. `crc` is
+//! the CRC32C of the rest of this frame and of all before it, so that none of an earlier round
+//! passes for the next one.
 
 use std::{
     fs::File,
@@ -27,6 +28,7 @@ const ZEROS: [u8; 4096] = [0; 4096];
 
 pub(super) struct Journal {
     file: File,
+    log: [u8; 4],
     /// Less than [`JOURNAL_BYTES`] on a disk that had no room.
     length_bytes: u64,
     /// Where the next frame goes, and the sum of those before it.
@@ -40,20 +42,24 @@ pub(super) struct Journaled {
     /// Where the first of them belongs in the file, which was durable up to there.
     pub(super) offset: u64,
     pub(super) lines: Vec<u8>,
+    /// They are of another log: somebody has mixed up the files of two nodes.
+    pub(super) is_foreign: bool,
 }
 
 impl Journal {
     /// With what it holds, which the next frame is written over.
-    pub(super) fn open(file: File) -> io::Result<(Self, Option<Journaled>)> {
+    pub(super) fn open(file: File, log_id: &str) -> io::Result<(Self, Option<Journaled>)> {
+        let log = crc32c::crc32c(log_id.as_bytes()).to_le_bytes();
         let mut bytes = Vec::new();
         (&file).take(JOURNAL_BYTES).read_to_end(&mut bytes)?;
         let journal = Self {
             file,
+            log,
             length_bytes: bytes.len() as u64,
             end_bytes: 0,
             crc: 0,
         };
-        Ok((journal, journaled(&bytes)))
+        Ok((journal, journaled(&bytes, log)))
     }
 
     /// Takes its blocks, as far as the disk has them.
@@ -69,7 +75,7 @@ impl Journal {
         let Ok(length) = u32::try_from(lines.len()) else {
             return Ok(false);
         };
-        let place = [&length.to_le_bytes()[..], &offset.to_le_bytes()].concat();
+        let place = [&length.to_le_bytes()[..], &offset.to_le_bytes(), &self.log].concat();
         let crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, &place), lines);
         let frame = [&crc.to_le_bytes(), place.as_slice(), lines].concat();
         let end_bytes = self.end_bytes + frame.len() as u64;
@@ -108,25 +114,27 @@ impl Journal {
 }
 
 /// The lines of the frames from the start, up to the first that is not whole.
-fn journaled(mut bytes: &[u8]) -> Option<Journaled> {
+fn journaled(mut bytes: &[u8], log: [u8; 4]) -> Option<Journaled> {
     let mut crc = 0;
-    let mut all = next_frame(&mut bytes, &mut crc)?;
-    while let Some(mut frame) = next_frame(&mut bytes, &mut crc) {
+    let mut all = next_frame(&mut bytes, &mut crc, log)?;
+    while let Some(mut frame) = next_frame(&mut bytes, &mut crc, log) {
         all.lines.append(&mut frame.lines);
     }
     Some(all)
 }
 
-fn next_frame(bytes: &mut &[u8], crc: &mut u32) -> Option<Journaled> {
+fn next_frame(bytes: &mut &[u8], crc: &mut u32, log: [u8; 4]) -> Option<Journaled> {
     let (stated, summed) = bytes.split_first_chunk()?;
     let (length, rest) = summed.split_first_chunk()?;
     let (offset, rest) = rest.split_first_chunk()?;
+    let (written_by, rest) = rest.split_first_chunk()?;
     let (lines, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
     *crc = crc32c::crc32c_append(*crc, summed.get(..summed.len() - rest.len())?);
     *bytes = rest;
     (*crc == u32::from_le_bytes(*stated) && !lines.is_empty()).then(|| Journaled {
         offset: u64::from_le_bytes(*offset),
         lines: lines.to_vec(),
+        is_foreign: *written_by != log,
     })
 }
 
@@ -136,7 +144,7 @@ mod tests {
     use std::io::Seek;
 
     fn empty() -> Journal {
-        let (mut journal, found) = Journal::open(tempfile::tempfile().unwrap()).unwrap();
+        let (mut journal, found) = Journal::open(tempfile::tempfile().unwrap(), "").unwrap();
         assert_eq!(found, None);
         journal.allocate().unwrap();
         journal
@@ -145,7 +153,7 @@ mod tests {
     fn found(journal: &Journal) -> Option<(u64, String)> {
         let mut file = journal.file.try_clone().unwrap();
         file.rewind().unwrap();
-        let found = Journal::open(file).unwrap().1?;
+        let found = Journal::open(file, "").unwrap().1?;
         Some((found.offset, String::from_utf8(found.lines).unwrap()))
     }
 

@@ -239,6 +239,15 @@ fn a_file_that_lacks_what_was_durable_gets_no_hole() {
     assert_eq!(fs::read(directory.path().join(side)).unwrap(), line(2));
 }
 
+#[test]
+fn the_journal_of_another_log_does_not_fill_an_empty_file() {
+    let (directory, path) = crashed_after(&[line(1)], 1 << 30);
+    fs::write(path.with_extension("id"), "0123456789abcdef").unwrap();
+    assert_eq!(started_with(&path, b""), b"");
+    let kept = fs::read(directory.path().join("audit-1.jsonl.0.unplaced"));
+    assert_eq!(kept.unwrap(), line(1));
+}
+
 /// An active file over a device that refuses every write, as a full disk does.
 pub(crate) fn on_a_full_disk() -> ActiveFile {
     let path = PathBuf::from("/dev/full");
@@ -250,7 +259,7 @@ pub(crate) fn on_a_full_disk() -> ActiveFile {
         stem,
         path,
         file,
-        journal: Journal::open(tempfile::tempfile().unwrap()).unwrap().0,
+        journal: Journal::open(tempfile::tempfile().unwrap(), "").unwrap().0,
         length_bytes: 0,
         first: None,
         id: String::new(),
