@@ -1,14 +1,14 @@
 use serde::Deserialize;
 use std::{fmt, str::FromStr};
 
-use crate::{ParseError, text_identifier};
+use crate::{ParseError, as_text, text_identifier};
 
 /// A 12-digit account id, for example `000000000000`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "String")]
 pub struct AccountId(u64);
 
-text_identifier!(AccountId);
+text_identifier!(AccountId, |id| as_text(&id.ascii()));
 
 impl AccountId {
     /// The deployment itself: owns the identity key, which no call reaches. No caller is of this
@@ -20,7 +20,18 @@ impl AccountId {
 
     /// The ARN of the account's root, `arn:aws:iam::<id>:root`.
     pub fn root_arn(&self) -> String {
-        format!("arn:aws:iam::{self}:root")
+        ["arn:aws:iam::", as_text(&self.ascii()), ":root"].concat()
+    }
+
+    /// The text.
+    pub(crate) fn ascii(&self) -> [u8; 12] {
+        let mut digits = [b'0'; 12];
+        let mut rest = self.0;
+        for digit in digits.iter_mut().rev() {
+            *digit += (rest % 10) as u8;
+            rest /= 10;
+        }
+        digits
     }
 }
 
@@ -37,12 +48,6 @@ impl FromStr for AccountId {
 
 impl fmt::Display for AccountId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut digits = [b'0'; 12];
-        let mut rest = self.0;
-        for digit in digits.iter_mut().rev() {
-            *digit += (rest % 10) as u8;
-            rest /= 10;
-        }
-        f.write_str(std::str::from_utf8(&digits).map_err(|_| fmt::Error)?)
+        f.write_str(as_text(&self.ascii()))
     }
 }

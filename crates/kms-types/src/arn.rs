@@ -1,7 +1,7 @@
 use serde::Deserialize;
 use std::{fmt, str::FromStr};
 
-use crate::{AccountId, AliasName, KeyId, ParseError, Region, text_identifier};
+use crate::{AccountId, AliasName, KeyId, ParseError, Region, as_text, text_identifier};
 
 /// `arn:aws:kms:<region>:<account>:key/<id>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
@@ -27,7 +27,7 @@ pub struct AliasArn {
     pub alias: AliasName,
 }
 
-text_identifier!(KeyArn);
+text_identifier!(KeyArn, |arn| arn.text(&mut [0; MOST_KEY_ARN_BYTES]));
 text_identifier!(AliasArn);
 
 /// The six fields of a KMS ARN, split but not yet parsed: region, account, resource.
@@ -76,26 +76,60 @@ impl FromStr for AliasArn {
     }
 }
 
-/// In parts, because each call writes several ARNs, and `write!` takes three times as long.
-fn write_start(f: &mut fmt::Formatter<'_>, region: &Region, account: &AccountId) -> fmt::Result {
-    f.write_str("arn:aws:kms:")?;
-    f.write_str(region.as_str())?;
-    f.write_str(":")?;
-    fmt::Display::fmt(account, f)
+/// With the longest name of a Region.
+const MOST_KEY_ARN_BYTES: usize = "arn:aws:kms:::key/".len() + 32 + 12 + 36;
+
+impl KeyArn {
+    /// In one piece: each call writes several ARNs, and a string would grow four times for each.
+    fn text<'a>(&self, room: &'a mut [u8; MOST_KEY_ARN_BYTES]) -> &'a str {
+        let parts: [&[u8]; 6] = [
+            b"arn:aws:kms:",
+            self.region.as_str().as_bytes(),
+            b":",
+            &self.account.ascii(),
+            b":key/",
+            &self.key.ascii(),
+        ];
+        let mut used = 0;
+        for part in parts {
+            if let Some(place) = room.get_mut(used..used + part.len()) {
+                place.copy_from_slice(part);
+                used += part.len();
+            }
+        }
+        as_text(room.split_at(used).0)
+    }
 }
 
 impl fmt::Display for KeyArn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_start(f, &self.region, &self.account)?;
-        f.write_str(":key/")?;
-        fmt::Display::fmt(&self.key, f)
+        f.write_str(self.text(&mut [0; MOST_KEY_ARN_BYTES]))
     }
 }
 
 impl fmt::Display for AliasArn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_start(f, &self.region, &self.account)?;
-        f.write_str(":")?;
-        fmt::Display::fmt(&self.alias, f)
+        let Self {
+            region,
+            account,
+            alias,
+        } = self;
+        write!(f, "arn:aws:kms:{region}:{account}:{alias}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_key_arn_is_written_whole() {
+        let region = format!("a-{}-1", "b".repeat(28));
+        assert!(format!("{region}1").parse::<Region>().is_err());
+        let text = format!(
+            "arn:aws:kms:{region}:111122223333:key/mrk-{}",
+            "0f".repeat(16)
+        );
+        assert_eq!(text.parse::<KeyArn>().unwrap().to_string(), text);
     }
 }

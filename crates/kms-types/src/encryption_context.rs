@@ -29,7 +29,12 @@ impl EncryptionContext {
     /// An injective encoding: tag, pair count, then each key and value with a 32-bit big-endian
     /// length before it.
     pub fn canonical_bytes(&self) -> Vec<u8> {
-        let mut out = CANONICAL_TAG.to_vec();
+        let pairs = self
+            .0
+            .iter()
+            .map(|(key, value)| 8 + key.len() + value.len());
+        let mut out = Vec::with_capacity(CANONICAL_TAG.len() + 4 + pairs.sum::<usize>());
+        out.extend_from_slice(CANONICAL_TAG);
         out.extend_from_slice(&length(self.0.len()));
         for (key, value) in &self.0 {
             for field in [key, value] {

@@ -2,8 +2,8 @@ use serde::Deserialize;
 use std::{fmt, str::FromStr};
 
 use crate::{
-    ParseError,
-    key_id::{parse_uuid, set_uuid_v4_bits, write_uuid},
+    ParseError, Timestamp, as_text,
+    key_id::{parse_uuid, set_uuid_v4_bits, uuid_ascii},
     text_identifier,
 };
 
@@ -17,7 +17,7 @@ macro_rules! uuid_identifier {
         #[serde(try_from = "String")]
         pub struct $name([u8; 16]);
 
-        text_identifier!($name);
+        text_identifier!($name, |id| as_text(&uuid_ascii(&id.0)));
 
         impl $name {
             /// A fresh UUID version 4 from 16 random bytes [RFC9562 §5.4].
@@ -41,7 +41,7 @@ macro_rules! uuid_identifier {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write_uuid(f, &self.0)
+                f.write_str(as_text(&uuid_ascii(&self.0)))
             }
         }
     };
@@ -62,4 +62,28 @@ uuid_identifier! {
 uuid_identifier! {
     /// One API call; the `x-amzn-RequestId` header and the audit record's `requestID`.
     RequestId, "request id"
+}
+
+impl ProposalId {
+    /// An id that begins with the time, and has 74 random bits behind it. Such ids stand side by
+    /// side in the table that remembers them, where random ones each touch another part of it.
+    pub fn dated(time: Timestamp, mut bytes: [u8; 16]) -> Self {
+        let [_, _, millis @ ..] = time.as_millis().to_be_bytes();
+        bytes[..6].copy_from_slice(&millis);
+        Self::from_random(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dated_ids_are_in_the_order_of_time_and_read_back() {
+        let at = |ms, random| ProposalId::dated(Timestamp::from_millis(ms), [random; 16]);
+        let now = 1_770_000_000_000;
+        assert!(at(now, 255) < at(now + 1, 0));
+        assert_ne!(at(now, 1), at(now, 2));
+        assert_eq!(ProposalId::from_random(*at(now, 1).bytes()), at(now, 1));
+    }
 }

@@ -1,7 +1,7 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, ops::Range, str::FromStr};
 
-use crate::{ParseError, text_identifier};
+use crate::{ParseError, as_text, text_identifier};
 
 /// Whether a key may have siblings in other Regions; fixed at creation and visible in the id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct KeyId {
     bytes: [u8; 16],
 }
 
-text_identifier!(KeyId);
+text_identifier!(KeyId, |id| as_text(&id.ascii()));
 
 /// The bytes of each group of a UUID, and where its digits stand [RFC9562 §4].
 const UUID_GROUPS: [(Range<usize>, Range<usize>); 5] = [
@@ -60,6 +60,18 @@ impl KeyId {
     pub fn bytes(&self) -> &[u8; 16] {
         &self.bytes
     }
+
+    /// The text, which is as long for either kind.
+    pub(crate) fn ascii(&self) -> [u8; 36] {
+        if self.kind == KeyIdKind::SingleRegion {
+            return uuid_ascii(&self.bytes);
+        }
+        let mut text = [0; 36];
+        let (prefix, digits) = text.split_at_mut(4);
+        prefix.copy_from_slice(b"mrk-");
+        write_hex(&self.bytes, digits);
+        text
+    }
 }
 
 pub(crate) fn set_uuid_v4_bits(bytes: &mut [u8; 16]) {
@@ -68,22 +80,25 @@ pub(crate) fn set_uuid_v4_bits(bytes: &mut [u8; 16]) {
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
 }
 
-/// Writes 16 bytes as `8-4-4-4-12` lower-case hex.
-pub(crate) fn write_uuid(f: &mut fmt::Formatter<'_>, bytes: &[u8; 16]) -> fmt::Result {
-    // In one piece, or a string that takes it would grow three times.
+/// 16 bytes as `8-4-4-4-12` lower-case hex.
+pub(crate) fn uuid_ascii(bytes: &[u8; 16]) -> [u8; 36] {
+    let mut digits = [0; 32];
+    write_hex(bytes, &mut digits);
     let mut text = [b'-'; 36];
     for (from, to) in UUID_GROUPS {
-        let (part, digits) = bytes.get(from).zip(text.get_mut(to)).ok_or(fmt::Error)?;
-        write_hex(part, digits);
+        let group = digits.get(2 * from.start..2 * from.end);
+        if let Some((group, place)) = group.zip(text.get_mut(to)) {
+            place.copy_from_slice(group);
+        }
     }
-    f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
+    text
 }
 
 /// The digits of `bytes` in a buffer of twice their length. Every call writes a dozen ids, so that
 /// none of them allocates.
 pub(crate) fn hex_text<'a>(bytes: &[u8], digits: &'a mut [u8]) -> &'a str {
     write_hex(bytes, digits);
-    std::str::from_utf8(digits).unwrap_or_default()
+    as_text(digits)
 }
 
 /// Without a table, so that the compiler does sixteen bytes at a time.
@@ -152,13 +167,7 @@ impl FromStr for KeyId {
 
 impl fmt::Display for KeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.kind {
-            KeyIdKind::SingleRegion => write_uuid(f, &self.bytes),
-            KeyIdKind::MultiRegion => {
-                f.write_str("mrk-")?;
-                f.write_str(hex_text(&self.bytes, &mut [0; 32]))
-            }
-        }
+        f.write_str(as_text(&self.ascii()))
     }
 }
 

@@ -110,6 +110,11 @@ macro_rules! text_identifier {
 }
 pub(crate) use text_identifier;
 
+/// What an identifier has written of itself.
+fn as_text(ascii: &[u8]) -> &str {
+    str::from_utf8(ascii).unwrap_or_default()
+}
+
 /// The text of a value, in `room` if it fits there: a stored key has a dozen identifiers.
 fn text_of<'a>(value: &dyn std::fmt::Display, room: &'a mut [u8]) -> std::borrow::Cow<'a, str> {
     use std::io::Write;
