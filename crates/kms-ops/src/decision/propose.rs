@@ -217,7 +217,7 @@ fn proposal(
     Proposal {
         // The node repeats a proposal whose fate it does not know; under one id it has one effect
         // (B4).
-        id: ProposalId::from_random(env.entropy.array()),
+        id: ProposalId::dated(context.view.region_time(), env.entropy.array()),
         origin,
         expect,
         command,
