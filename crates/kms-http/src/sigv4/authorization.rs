@@ -6,7 +6,7 @@ use super::{ALGORITHM, SignatureError, scope::Scope, scope::TERMINATOR, sha256_h
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Authorization<'a> {
     pub(crate) access_key_id: &'a str,
-    pub(crate) scope: Scope,
+    pub(crate) scope: Scope<'a>,
     pub(crate) signed_headers: Vec<&'a str>,
     pub(crate) signature: [u8; 32],
 }
@@ -64,7 +64,7 @@ pub fn claimed_caller(head: &http::request::Parts) -> Option<ClaimedCaller> {
     let (access_key_id, scope) = parse_credential(&claim).ok()?;
     Some(ClaimedCaller {
         access_key_id: access_key_id.to_owned(),
-        region: scope.region,
+        region: scope.region.into_owned(),
     })
 }
 
@@ -160,7 +160,7 @@ impl<'a> Parameters<'a> {
 }
 
 /// Splits from the right: an access key id may contain `/`, a scope has exactly four parts.
-pub(super) fn parse_credential(text: &str) -> Result<(&str, Scope), SignatureError> {
+pub(super) fn parse_credential(text: &str) -> Result<(&str, Scope<'_>), SignatureError> {
     let mut parts = text.rsplitn(5, '/');
     let terminator = parts.next();
     let service = parts.next();

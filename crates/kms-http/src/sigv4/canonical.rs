@@ -1,4 +1,7 @@
-use std::{borrow::Cow, fmt::Write};
+use std::{
+    borrow::{Borrow, Cow},
+    fmt::Write,
+};
 
 use super::{ALGORITHM, scope::Scope, sha256_hex};
 
@@ -24,7 +27,11 @@ pub(crate) struct Canonical<'a> {
 
 impl Canonical<'_> {
     /// The canonical request [SIGV4]; bytes, because header values need not be UTF-8.
-    pub(crate) fn request(&self, signed_headers: &[&str], payload_sha256: &str) -> Vec<u8> {
+    pub(crate) fn request(
+        &self,
+        signed_headers: &[impl Borrow<str>],
+        payload_sha256: &str,
+    ) -> Vec<u8> {
         let mut out = Vec::with_capacity(512);
         for line in [
             self.method,
@@ -36,7 +43,7 @@ impl Canonical<'_> {
         }
         // In ascending order already: signers sort them, and the verifier refuses any other order.
         for name in signed_headers {
-            self.push_header(name, &mut out);
+            self.push_header(name.borrow(), &mut out);
         }
         out.push(b'\n');
         out.extend_from_slice(signed_headers.join(";").as_bytes());
@@ -59,7 +66,7 @@ impl Canonical<'_> {
 /// The string that is signed: algorithm, time, scope and the hash of the canonical request.
 pub(crate) fn string_to_sign(
     time_iso_basic: &str,
-    scope: &Scope,
+    scope: &Scope<'_>,
     canonical_request: &[u8],
 ) -> String {
     let hash = sha256_hex(canonical_request);
@@ -116,6 +123,10 @@ fn normalize_path(path: &str) -> String {
 
 /// Pairs decoded, encoded again in one way, and sorted by name and then value.
 fn canonical_query(query: &str) -> String {
+    // That of every call that is not presigned.
+    if query.is_empty() {
+        return String::new();
+    }
     let mut pairs: Vec<(String, String)> = query
         .split('&')
         .filter(|pair| !pair.is_empty())

@@ -2,6 +2,7 @@
 //! (presigned).
 
 use http::{header, request::Parts};
+use std::borrow::Cow;
 
 use super::{
     ALGORITHM, SignatureError,
@@ -11,12 +12,13 @@ use super::{
     sha256_hex,
 };
 
-/// A signature and what it claims; nothing of it is verified yet.
+/// A signature and what it claims; nothing of it is verified yet. Borrowed from a header, decoded
+/// from a query.
 #[derive(Debug)]
-pub(crate) struct Claim {
-    pub(crate) access_key_id: String,
-    pub(crate) scope: Scope,
-    pub(crate) signed_headers: Vec<String>,
+pub(crate) struct Claim<'a> {
+    pub(crate) access_key_id: Cow<'a, str>,
+    pub(crate) scope: Scope<'a>,
+    pub(crate) signed_headers: Vec<Cow<'a, str>>,
     pub(crate) signature: [u8; 32],
     pub(crate) form: Form,
 }
@@ -27,7 +29,7 @@ pub(crate) enum Form {
     /// In the `Authorization` header; time and token are headers.
     Header,
     /// In the query, which the signature covers but for itself.
-    Query(Presigned),
+    Query(Box<Presigned>),
 }
 
 /// What only a presigned query has.
@@ -43,9 +45,9 @@ pub(crate) struct Presigned {
 /// Longest life of a presigned request, in seconds: seven days [SIGV4].
 const MOST_EXPIRES_S: u64 = 604_800;
 
-impl Claim {
+impl<'a> Claim<'a> {
     /// The one claim of a request; presigned queries are told apart from absent credentials.
-    pub(crate) fn read(head: &Parts) -> Result<Self, SignatureError> {
+    pub(crate) fn read(head: &'a Parts) -> Result<Self, SignatureError> {
         let query = head.uri.query().unwrap_or_default();
         let mut values = head.headers.get_all(header::AUTHORIZATION).iter();
         match (values.next(), values.next(), is_presigned(query)) {
@@ -71,7 +73,7 @@ impl Claim {
     }
 }
 
-fn of_header(value: &str) -> Result<Claim, SignatureError> {
+fn of_header(value: &str) -> Result<Claim<'_>, SignatureError> {
     let Authorization {
         access_key_id,
         scope,
@@ -79,9 +81,9 @@ fn of_header(value: &str) -> Result<Claim, SignatureError> {
         signature,
     } = Authorization::parse(value)?;
     Ok(Claim {
-        access_key_id: access_key_id.to_owned(),
+        access_key_id: access_key_id.into(),
         scope,
-        signed_headers: signed_headers.into_iter().map(str::to_owned).collect(),
+        signed_headers: signed_headers.into_iter().map(Cow::from).collect(),
         signature,
         form: Form::Header,
     })
@@ -121,7 +123,7 @@ fn decode(text: &str) -> String {
     String::from_utf8_lossy(&percent_decode(text.as_bytes())).into_owned()
 }
 
-fn of_query(query: &str) -> Result<Claim, SignatureError> {
+fn of_query(query: &str) -> Result<Claim<'static>, SignatureError> {
     let mut found: [Option<String>; 7] = Default::default();
     let mut covered = Vec::new();
     for (name, value) in pairs(query) {
@@ -174,18 +176,18 @@ fn of_query(query: &str) -> Result<Claim, SignatureError> {
         .ok()
         .filter(|s| digits && (1..=MOST_EXPIRES_S).contains(s));
     Ok(Claim {
-        access_key_id: access_key_id.to_owned(),
-        scope,
+        access_key_id: access_key_id.to_owned().into(),
+        scope: scope.into_owned(),
         signed_headers: parse_names(&signed_headers)?
             .into_iter()
-            .map(str::to_owned)
+            .map(|name| name.to_owned().into())
             .collect(),
         signature: parse_hex(&need(signature, "X-Amz-Signature")?)?,
-        form: Form::Query(Presigned {
+        form: Form::Query(Box::new(Presigned {
             covered_query: covered.join("&"),
             date: need(date, "X-Amz-Date")?,
             expires_s: expires_s.ok_or(SignatureError::ExpiresRange)?,
             token,
-        }),
+        })),
     })
 }

@@ -24,12 +24,11 @@ pub struct SigningContext {
 }
 
 impl SigningContext {
-    pub(crate) fn scope(&self) -> Scope {
-        let date = self.time.format("%Y%m%d");
+    pub(crate) fn scope(&self) -> Scope<'_> {
         Scope {
-            date,
-            region: self.region.clone(),
-            service: self.service.clone(),
+            date: self.time.format("%Y%m%d").into(),
+            region: self.region.as_str().into(),
+            service: self.service.as_str().into(),
         }
     }
 }
@@ -147,7 +146,7 @@ pub(crate) fn authorization(
     )
 }
 
-pub(super) fn request_key(secret: &str, scope: &Scope) -> RequestKey {
+pub(super) fn request_key(secret: &str, scope: &Scope<'_>) -> RequestKey {
     RequestKey::derive(secret, &scope.date, &scope.region, &scope.service)
 }
 
@@ -156,7 +155,7 @@ pub(crate) fn header_list(headers: &HeaderMap) -> Vec<(&str, &[u8])> {
     let signed = headers
         .iter()
         .filter(|(name, _)| **name != header::AUTHORIZATION);
-    let mut list = Vec::with_capacity(headers.len() + 1);
+    let mut list = Vec::with_capacity(headers.len() + 2);
     list.extend(signed.map(|(name, value)| (name.as_str(), value.as_bytes())));
     list
 }

@@ -2,12 +2,15 @@
 
 use kms_crypto::sigv4::{RequestKey, SigningSecret};
 use kms_types::Timestamp;
-use std::{collections::HashMap, sync::Mutex};
+use std::{borrow::Cow, collections::HashMap, sync::Mutex};
 
 use super::scope::Scope;
 
 /// Most derived keys kept; beyond it the cache starts afresh.
 const CAPACITY: usize = 1024;
+
+/// An access key id and a scope.
+type Name<'a> = (Cow<'a, str>, Scope<'a>);
 
 struct Cached {
     // A replaced secret under an old access key id must not verify with the old derived key.
@@ -17,7 +20,7 @@ struct Cached {
 
 /// Derived keys by access key id and scope. Bounded; only known credentials get in.
 #[derive(Default)]
-pub(crate) struct SigningKeyCache(Mutex<HashMap<(String, Scope), Cached>>);
+pub(crate) struct SigningKeyCache(Mutex<HashMap<Name<'static>, Cached>>);
 
 impl SigningKeyCache {
     /// The key of the scope, from memory or derived now; `at` is a time on the scope's day. None
@@ -26,10 +29,10 @@ impl SigningKeyCache {
         &self,
         access_key_id: &str,
         secret: &SigningSecret,
-        scope: &Scope,
+        scope: &Scope<'_>,
         at: Timestamp,
     ) -> Option<RequestKey> {
-        let name = (access_key_id.to_owned(), scope.clone());
+        let name = (access_key_id.into(), scope.clone());
         if let Some(hit) = self.lookup(&name, secret) {
             return Some(hit);
         }
@@ -47,11 +50,12 @@ impl SigningKeyCache {
         if keys.len() >= CAPACITY {
             keys.clear();
         }
+        let name = (access_key_id.to_owned().into(), scope.clone().into_owned());
         keys.insert(name, cached);
         Some(key)
     }
 
-    fn lookup(&self, name: &(String, Scope), secret: &SigningSecret) -> Option<RequestKey> {
+    fn lookup(&self, name: &Name<'_>, secret: &SigningSecret) -> Option<RequestKey> {
         // A panic cannot leave an entry half-written, so a poisoned map is as good as before.
         let keys = self
             .0
@@ -69,9 +73,9 @@ mod tests {
 
     const AT: Timestamp = Timestamp::from_millis(1_770_000_000_000);
 
-    fn scope(region: &str) -> Scope {
+    fn scope(region: &str) -> Scope<'_> {
         Scope {
-            date: AT.format("%Y%m%d"),
+            date: AT.format("%Y%m%d").into(),
             region: region.into(),
             service: "kms".into(),
         }

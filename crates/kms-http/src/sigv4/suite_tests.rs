@@ -258,7 +258,7 @@ fn presigned_requests_of_the_suite_verify() {
             .collect::<Vec<_>>()
             .join("&");
         let signed = Raw { query, ..raw };
-        let names: Vec<&str> = claim.signed_headers.iter().map(String::as_str).collect();
+        let names: Vec<&str> = claim.signed_headers.iter().map(AsRef::as_ref).collect();
         let payload = sha256_hex(signed.body.as_bytes());
         let request = signed
             .canonical(case.signing().path_form)

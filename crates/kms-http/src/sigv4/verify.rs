@@ -1,4 +1,4 @@
-use http::{HeaderMap, header, request::Parts};
+use http::{header, request::Parts};
 use kms_crypto::sigv4::SigningSecret;
 use kms_types::{Region, Timestamp, limits::SIGNATURE_WINDOW_MS};
 use subtle::ConstantTimeEq;
@@ -39,7 +39,7 @@ pub enum IamScopes {
 #[derive(Debug)]
 pub(crate) struct Unverified<'a, A = Api> {
     head: &'a Parts,
-    claim: Claim,
+    claim: Claim<'a>,
     api: A,
     time: RequestTime,
     token: Option<String>,
@@ -115,12 +115,12 @@ impl Authenticator {
         let caller = service_caller::complete(known, &request.head.headers, credentials)?;
         Ok(Authenticated::new(
             caller,
-            request.claim.access_key_id,
+            request.claim.access_key_id.into_owned(),
             request.api,
         ))
     }
 
-    fn check_scope(&self, scope: &Scope) -> Result<Api, SignatureError> {
+    fn check_scope(&self, scope: &Scope<'_>) -> Result<Api, SignatureError> {
         let api = Api::named(&scope.service).ok_or(SignatureError::Service)?;
         let own = scope.region == self.region.as_str();
         let usual = scope.region == Api::GLOBAL_REGION || self.iam_scopes == IamScopes::Any;
@@ -169,7 +169,7 @@ pub fn verify_for_service<'s>(
     now: Timestamp,
     secret_of: impl FnOnce(&str) -> Option<&'s str>,
 ) -> Result<String, SignatureError> {
-    let is_for_service = |scope: &Scope| {
+    let is_for_service = |scope: &Scope<'_>| {
         (scope.service == service)
             .then_some(())
             .ok_or(SignatureError::Service)
@@ -183,7 +183,7 @@ pub fn verify_for_service<'s>(
     let secret = secret_of(&claim.access_key_id).ok_or(SignatureError::UnknownCredential)?;
     let expected = request_key(secret, &claim.scope).sign(&request.string_to_sign);
     match bool::from(expected.ct_eq(&claim.signature)) {
-        true => Ok(request.claim.access_key_id),
+        true => Ok(request.claim.access_key_id.into_owned()),
         false => Err(SignatureError::Mismatch),
     }
 }
@@ -192,7 +192,7 @@ impl<'a, A> Unverified<'a, A> {
     fn read(
         head: &'a Parts,
         body: &[u8],
-        check_scope: impl FnOnce(&Scope) -> Result<A, SignatureError>,
+        check_scope: impl FnOnce(&Scope<'_>) -> Result<A, SignatureError>,
     ) -> Result<Self, SignatureError> {
         // Of several errors the client sees the first in this order; docs/compatibility.md lists
         // it.
@@ -201,14 +201,14 @@ impl<'a, A> Unverified<'a, A> {
         check_signed_headers(&claim, &headers)?;
         let time = request_time(&claim, &headers)?;
         let api = check_scope(&claim.scope)?;
-        if !time.text.starts_with(&claim.scope.date) {
+        if !time.text.starts_with(&*claim.scope.date) {
             return Err(SignatureError::ScopeDate {
-                scope: claim.scope.date,
+                scope: claim.scope.date.into_owned(),
                 request: time.text,
             });
         }
-        let payload = payload_sha256(&head.headers, body)?;
-        let token = session_token(&claim, &head.headers)?;
+        let payload = payload_sha256(&headers, body)?;
+        let token = session_token(&claim, &headers)?;
         let query = match &claim.form {
             Form::Header => head.uri.query().unwrap_or_default(),
             Form::Query(presigned) => &presigned.covered_query,
@@ -220,11 +220,10 @@ impl<'a, A> Unverified<'a, A> {
             headers,
             path_form: PathForm::Normalized,
         };
-        let names: Vec<&str> = claim.signed_headers.iter().map(String::as_str).collect();
         let string_to_sign = string_to_sign(
             &time.text,
             &claim.scope,
-            &canonical.request(&names, &payload),
+            &canonical.request(&claim.signed_headers, &payload),
         );
         Ok(Self {
             head,
@@ -257,15 +256,28 @@ impl<'a, A> Unverified<'a, A> {
 }
 
 /// The token of temporary credentials: in the query of a presigned request, otherwise a header.
-fn session_token(claim: &Claim, headers: &HeaderMap) -> Result<Option<String>, SignatureError> {
-    let sent = headers.get("x-amz-security-token");
+fn session_token(
+    claim: &Claim<'_>,
+    headers: &Headers<'_>,
+) -> Result<Option<String>, SignatureError> {
+    let sent = values(headers, "x-amz-security-token").next();
     match (&claim.form, sent) {
         (Form::Query(presigned), None) => Ok(presigned.token.clone()),
         (Form::Query(_), Some(_)) => Err(SignatureError::TwoCredentials),
         (Form::Header, None) => Ok(None),
         // A token that is no text belongs to no credential.
-        (Form::Header, Some(value)) => Ok(Some(value.to_str().unwrap_or_default().to_owned())),
+        (Form::Header, Some(value)) => {
+            Ok(Some(str::from_utf8(value).unwrap_or_default().to_owned()))
+        }
     }
+}
+
+/// Names in lower case, with their values in the order of arrival.
+type Headers<'a> = [(&'a str, &'a [u8])];
+
+fn values<'a>(headers: &Headers<'a>, name: &str) -> impl Iterator<Item = &'a [u8]> {
+    let named = headers.iter().filter(move |(other, _)| *other == name);
+    named.map(|(_, value)| *value)
 }
 
 /// The headers as sent, with `:authority` of HTTP/2 in the place of `host`, and what is there under
@@ -281,17 +293,13 @@ fn covered_headers(head: &Parts) -> Result<Vec<(&str, &[u8])>, SignatureError> {
             Some(_) => return Err(SignatureError::HostConflict),
         }
     }
-    let hosts: Vec<&[u8]> = headers
-        .iter()
-        .filter(|(name, _)| *name == "host")
-        .map(|(_, value)| *value)
-        .collect();
+    let hosts: Vec<&[u8]> = values(&headers, "host").collect();
     headers.extend(hosts.into_iter().map(|host| (AUTHORITY, host)));
     Ok(headers)
 }
 
-fn check_signed_headers(claim: &Claim, sent: &[(&str, &[u8])]) -> Result<(), SignatureError> {
-    let count = |name: &str| sent.iter().filter(|(other, _)| *other == name).count();
+fn check_signed_headers(claim: &Claim<'_>, sent: &Headers<'_>) -> Result<(), SignatureError> {
+    let count = |name: &str| values(sent, name).count();
     let by_service = sent
         .iter()
         .map(|(name, _)| *name)
@@ -310,15 +318,23 @@ fn check_signed_headers(claim: &Claim, sent: &[(&str, &[u8])]) -> Result<(), Sig
     // The canonical form joins repeated headers, while the code that reads them takes the first.
     for name in &claim.signed_headers {
         match count(name) {
-            0 => return Err(SignatureError::AbsentHeader { name: name.clone() }),
+            0 => {
+                return Err(SignatureError::AbsentHeader {
+                    name: name.to_string(),
+                });
+            }
             1 => {}
-            _ => return Err(SignatureError::DuplicateHeader { name: name.clone() }),
+            _ => {
+                return Err(SignatureError::DuplicateHeader {
+                    name: name.to_string(),
+                });
+            }
         }
     }
     Ok(())
 }
 
-fn is_signed(claim: &Claim, name: &str) -> bool {
+fn is_signed(claim: &Claim<'_>, name: &str) -> bool {
     claim
         .signed_headers
         .iter()
@@ -333,7 +349,7 @@ struct RequestTime {
 
 /// `x-amz-date`, else `date`, both signed if sent; in a presigned request the parameter
 /// `X-Amz-Date`.
-fn request_time(claim: &Claim, headers: &[(&str, &[u8])]) -> Result<RequestTime, SignatureError> {
+fn request_time(claim: &Claim<'_>, headers: &Headers<'_>) -> Result<RequestTime, SignatureError> {
     match &claim.form {
         Form::Header => header_time(headers),
         Form::Query(presigned) => {
@@ -349,13 +365,8 @@ fn request_time(claim: &Claim, headers: &[(&str, &[u8])]) -> Result<RequestTime,
     }
 }
 
-fn header_time(headers: &[(&str, &[u8])]) -> Result<RequestTime, SignatureError> {
-    let find = |name: &str| {
-        headers
-            .iter()
-            .find(|(other, _)| *other == name)
-            .map(|(_, value)| *value)
-    };
+fn header_time(headers: &Headers<'_>) -> Result<RequestTime, SignatureError> {
+    let find = |name: &str| values(headers, name).next();
     let value = find("x-amz-date")
         .or_else(|| find("date"))
         .ok_or(SignatureError::MissingDate)?;
@@ -397,12 +408,9 @@ fn parse_http_date(text: &str) -> Option<Timestamp> {
 
 /// The body's hash; `x-amz-content-sha256`, if sent, must say the same. So unsigned and streaming
 /// markers fail.
-fn payload_sha256(headers: &HeaderMap, body: &[u8]) -> Result<String, SignatureError> {
+fn payload_sha256(headers: &Headers<'_>, body: &[u8]) -> Result<String, SignatureError> {
     let actual = sha256_hex(body);
-    let stated = headers.get_all("x-amz-content-sha256").iter();
-    let all_equal = stated
-        .into_iter()
-        .all(|value| value.as_bytes() == actual.as_bytes());
+    let all_equal = values(headers, "x-amz-content-sha256").all(|value| value == actual.as_bytes());
     if all_equal {
         Ok(actual)
     } else {
