@@ -87,6 +87,19 @@ def test_a_certificate_that_ends_soon_is_announced_and_renewed_without_a_lost_ca
     assert all(log(cluster, node).count("new certificate of this node") == 2 for node in (1, 2, 3))
 
 
+def test_certificates_that_no_restart_could_use_are_alarms(cluster):
+    keys = {path: path.read_bytes() for path in (home(cluster, 2) / "node.key", cluster.data_dir / "pki" / "api.key")}
+    said = ("this node keeps its certificate", "a port keeps its certificate")
+    try:
+        for path in keys:
+            path.write_text("a slip\n")
+        wait_until(lambda: all(words in alarms(cluster) for words in said), "the nodes say so", timeout_s=30)
+    finally:
+        for path, sound in keys.items():
+            path.write_bytes(sound)
+    wait_until(lambda: "keeps its certificate" not in alarms(cluster), "all is well again")
+
+
 def test_a_node_whose_certificate_has_ended_says_so_and_comes_back_with_a_new_one(cluster):
     leader = cluster.region(REGION)["leader"]
     victim = next(node for node in (1, 2, 3) if node != leader)

@@ -10,6 +10,7 @@ from harness import settings
 from harness.clients import NONE, gateway, kms, multi_region_key, node, rotate, wait_state
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
+from harness.guest import views
 
 US, EU, AP = settings.REGIONS
 
@@ -243,12 +244,15 @@ def times(cluster: Cluster) -> dict[str, int]:
 
 
 def test_one_wrong_clock_of_three_moves_no_region_time(faulty):
-    for skew in ("+1h", "-1h"):
+    for skew, side in (("+1h", "ahead of"), ("-1h", "behind")):
         faulty.local("skew", f"{EU}/leader", skew)
         time.sleep(2.5)
         now = times(faulty)
         assert abs(now[EU] - now[US]) < 10_000, f"{skew} moved Region time: {now}"
         assert gateway(faulty, EU).list_keys()["Keys"] is not None
+        known = views(faulty)
+        assert f"60 min {side} that of its Region" in " ".join(known[EU]["alarms"])
+        assert "clock of this node" not in " ".join(known[US]["alarms"])
 
 
 def test_region_time_follows_a_majority_and_never_goes_back(faulty):

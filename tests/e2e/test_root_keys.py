@@ -121,3 +121,17 @@ def test_a_sealed_root_key_waits_for_whoever_can_open_it(cluster, tmp_path):
     cluster.wait_ready(REGION)
     opened = order(cluster, "root-key", "rotate", "--passphrase-file", passphrase)
     assert "alone" in opened and lines(cluster)[0].startswith("meridian-sealed")
+
+
+@pytest.mark.parametrize("name", ["root.key", "signing.key"])
+def test_a_key_file_that_no_restart_could_read_is_an_alarm(cluster, name):
+    path = cluster.data_dir / REGION / name
+    sound = path.read_bytes()
+    path.write_text("a slip\n")
+    try:
+        wait_until(lambda: "before this node restarts" in alarms(cluster), "the nodes say so", timeout_s=20)
+        assert name in alarms(cluster)
+        assert gateway(cluster, REGION).create_key()["KeyMetadata"]["KeyId"]
+    finally:
+        path.write_bytes(sound)
+    wait_until(lambda: "before this node restarts" not in alarms(cluster), "all is well again")

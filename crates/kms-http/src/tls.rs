@@ -19,7 +19,6 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError, RwLock},
-    time::Duration,
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -27,9 +26,6 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use zeroize::Zeroizing;
-
-/// How often the files are looked at. A renewal comes days before a certificate ends.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// What a port speaks TLS with.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -83,14 +79,14 @@ pub enum ApiTlsError {
 pub struct ApiTls {
     files: TlsFiles,
     served: RwLock<Arc<ServerConfig>>,
-    /// The hash of the files that were last looked at, usable or not.
+    /// The hash of the files that are served.
     seen: Mutex<[u8; 32]>,
 }
 
 /// Whether the files had changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reloaded {
-    /// They are those of the last time.
+    /// They are those that are served.
     Unchanged,
     /// New connections get the new certificate.
     Changed,
@@ -112,30 +108,19 @@ impl ApiTls {
     pub async fn reload(&self) -> Result<Reloaded, ApiTlsError> {
         let contents = Contents::read(&self.files).await?;
         let hash = contents.hash();
-        let before = std::mem::replace(
-            &mut *self.seen.lock().unwrap_or_else(PoisonError::into_inner),
-            hash,
-        );
-        if before == hash {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if *seen == hash {
             return Ok(Reloaded::Unchanged);
         }
         let config = Arc::new(contents.config(&self.files)?);
         *self.served.write().unwrap_or_else(PoisonError::into_inner) = config;
+        *seen = hash;
         Ok(Reloaded::Changed)
     }
 
-    /// Looks at the files again and again, until the task is dropped.
-    pub async fn follow(self: Arc<Self>) {
-        let cert = self.files.cert.display();
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            match self.reload().await {
-                Ok(Reloaded::Unchanged) => {}
-                Ok(Reloaded::Changed) => tracing::info!(%cert, "new certificate of the API"),
-                // Also between the writing of the certificate and that of its key.
-                Err(error) => tracing::warn!(%error, "the API keeps its certificate"),
-            }
-        }
+    /// Where certificate, key and authorities come from.
+    pub fn files(&self) -> &TlsFiles {
+        &self.files
     }
 
     fn served(&self) -> Arc<ServerConfig> {

@@ -170,6 +170,8 @@ impl Admin {
             .alarm()
             .into_iter()
             .chain(self.certificates.alarms())
+            .chain(self.key_files.unusable.alarm())
+            .chain(self.group.clock_error_ms().and_then(clock::own_alarm))
             .chain(backups.and_then(|plan| plan.watch.alarm(Instant::now())))
             .chain(of_region.unwrap_or_default())
             .collect()

@@ -4,6 +4,7 @@
 //! A node whose certificate has ended runs on, and nobody takes its calls: that it says so is all
 //! that an operator sees of the reason.
 
+use kms_http::tls::{ApiTls, Reloaded};
 use kms_raft::blocking;
 use kms_transport::{
     CurrentTls, Renewed, TlsError, TlsIdentity, end_of_certificate,
@@ -14,7 +15,7 @@ use std::{
     fmt, fs,
     io::Write,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -23,10 +24,11 @@ use crate::{
     clock::Clock,
     config::{NodeConfig, TlsFiles},
     data_dir::private_file,
+    file_changes::{FileChanges, UnusableFiles, before_restart},
     rounds::next_round,
 };
 
-/// How often the files are looked at, as those of the API are.
+/// How often the files are looked at. A renewal comes days before a certificate ends.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How long before its end a certificate is an alarm.
 const ANNOUNCED_DAYS: u64 = 60;
@@ -82,6 +84,9 @@ pub(crate) struct Certificates {
     api: Option<PathBuf>,
     clock: Arc<dyn Clock>,
     ends: Mutex<Vec<CertificateEnd>>,
+    unusable: UnusableFiles,
+    /// Those of each port that clients call.
+    unusable_of_ports: Mutex<Vec<Arc<UnusableFiles>>>,
 }
 
 impl Certificates {
@@ -93,6 +98,8 @@ impl Certificates {
             api: config.api_tls.as_ref().map(|files| files.cert.clone()),
             clock,
             ends: Mutex::default(),
+            unusable: UnusableFiles::default(),
+            unusable_of_ports: Mutex::default(),
         };
         certificates.read_ends();
         certificates
@@ -101,15 +108,19 @@ impl Certificates {
     /// Runs until it is dropped.
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut told: Option<Instant> = None;
-        let mut refused = None;
+        let TlsFiles { ca, cert, key, .. } = &self.files;
+        let mut files = FileChanges::of([ca, cert, key].into_iter().chain(&self.api).cloned());
         loop {
             if told.is_none_or(|at| at.elapsed() >= TELL_EVERY) {
                 told = Some(Instant::now());
-                for alarm in self.alarms() {
+                for alarm in self.ending_soon() {
                     tracing::warn!("{alarm}");
                 }
             }
             next_round(LOOK_EVERY).await;
+            if !(files.look() || self.unusable.are_unusable() || self.needs_reading()) {
+                continue;
+            }
             let looking = self.clone();
             let error = match blocking(move || looking.renew()).await {
                 Ok(Ok(Renewed::Changed)) => {
@@ -121,17 +132,53 @@ impl Certificates {
                     None
                 }
                 Ok(Ok(Renewed::Unchanged)) | Err(_) => None,
-                Ok(Err(error)) => Some(error.to_string()),
+                Ok(Err(error)) => {
+                    let why = format!(
+                        "this node keeps its certificate `{}`: {error}",
+                        cert.display()
+                    );
+                    Some(match error {
+                        RenewalError::Files(_) => before_restart(why),
+                        RenewalError::Own(_) => why,
+                    })
+                }
             };
-            // Once for each reason; also between the writing of the certificate and that of its
-            // key.
-            if error != refused
-                && let Some(error) = &error
-            {
-                tracing::warn!(%error, "this node keeps its certificate");
-            }
-            refused = error;
+            self.unusable.note(error);
         }
+    }
+
+    /// Gives a port that clients call what its files hold, until it is dropped.
+    pub(crate) async fn follow_port(self: Arc<Self>, tls: Arc<ApiTls>) {
+        let named = tls.files();
+        let paths = [&named.cert, &named.key]
+            .into_iter()
+            .chain(&named.client_ca);
+        let mut files = FileChanges::of(paths.cloned());
+        let cert = named.cert.display();
+        let unusable = Arc::new(UnusableFiles::default());
+        self.ports().push(unusable.clone());
+        loop {
+            next_round(LOOK_EVERY).await;
+            if !(files.look() || unusable.are_unusable()) {
+                continue;
+            }
+            let reloaded = tls.reload().await;
+            if let Ok(Reloaded::Changed) = reloaded {
+                tracing::info!(%cert, "new certificate of the API");
+            }
+            let why = |error| format!("a port keeps its certificate `{cert}`: {error}");
+            unusable.note(reloaded.err().map(why).map(before_restart));
+        }
+    }
+
+    /// True, whether or not the files have changed, while an end could not be read or this node has
+    /// to make itself another certificate.
+    fn needs_reading(&self) -> bool {
+        let ends = self.ends();
+        let soon = self.clock.now().plus_days(ANNOUNCED_DAYS);
+        let is_due = |end: &CertificateEnd| end.purpose == Purpose::Node && end.at <= soon;
+        ends.len() < 2 + self.api.iter().len()
+            || self.files.issuer.is_some() && ends.iter().any(is_due)
     }
 
     fn renew(&self) -> Result<Renewed, RenewalError> {
@@ -169,8 +216,21 @@ impl Certificates {
             .clone()
     }
 
-    /// Those that end soon, or have ended.
+    /// What an operator has to see to.
     pub(crate) fn alarms(&self) -> Vec<String> {
+        let mut alarms = self.ending_soon();
+        alarms.extend(self.unusable.alarm());
+        alarms.extend(self.ports().iter().filter_map(|files| files.alarm()));
+        alarms
+    }
+
+    fn ports(&self) -> MutexGuard<'_, Vec<Arc<UnusableFiles>>> {
+        let ports = self.unusable_of_ports.lock();
+        ports.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Those that end soon, or have ended.
+    fn ending_soon(&self) -> Vec<String> {
         let now = self.clock.now();
         let ends = self.ends();
         ends.iter().filter_map(|end| end.alarm(now)).collect()

@@ -1,10 +1,13 @@
 //! Whether files have to be read again, by what their inodes say. To read and parse them on
-//! another thread every second was among the largest costs of an idle node.
+//! another thread every second was among the largest costs of an idle node. And why what was read
+//! is of no use.
 
 use std::{
+    fmt::Display,
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 /// Some files that are looked at again and again, a second apart or more.
@@ -36,6 +39,39 @@ impl FileChanges {
         self.seen = now;
         let was_settled = std::mem::replace(&mut self.is_settled, is_same);
         !(is_same && was_settled)
+    }
+}
+
+/// What an operator is told of a file that a node would not start with.
+pub(crate) fn before_restart(why: impl Display) -> String {
+    format!("{why}. Mend that before this node restarts")
+}
+
+/// Why a node goes on with what its files held earlier.
+#[derive(Debug, Default)]
+pub(crate) struct UnusableFiles(Mutex<Option<String>>);
+
+impl UnusableFiles {
+    /// What the last reading has found wrong. Logged once for each reason; also while a file is
+    /// being written.
+    pub(crate) fn note(&self, why: Option<String>) {
+        let before = std::mem::replace(&mut *self.why(), why.clone());
+        if let Some(why) = why.filter(|why| before.as_ref() != Some(why)) {
+            tracing::warn!("{why}");
+        }
+    }
+
+    /// True until they are read and usable.
+    pub(crate) fn are_unusable(&self) -> bool {
+        self.why().is_some()
+    }
+
+    pub(crate) fn alarm(&self) -> Option<String> {
+        self.why().clone()
+    }
+
+    fn why(&self) -> MutexGuard<'_, Option<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 use crate::{
     config::{NodeConfig, Passphrase},
     entropy::OsEntropy,
-    file_changes::FileChanges,
+    file_changes::{FileChanges, UnusableFiles, before_restart},
     group::Group,
     keyring::RegionKeyRing,
     node::read_signing_keys,
@@ -35,6 +35,7 @@ pub(crate) struct KeyFiles {
     /// None on a witness.
     pub(crate) root_key: Option<RwLock<FileProvider>>,
     pub(crate) signing_key: PathBuf,
+    pub(crate) unusable: UnusableFiles,
 }
 
 /// The root key file as it is at the start: open, or waiting for somebody to open it.
@@ -131,11 +132,19 @@ impl KeyFiles {
         let mut refused = None;
         loop {
             next_round(LOOK_EVERY).await;
-            let why = match files.look() || refused.is_some() {
-                true => self.take_up().await.err(),
-                false => self.enroll().await.err(),
-            };
-            // Once for each reason; also while the file is being written.
+            if files.look() || self.unusable.are_unusable() {
+                // Both files, also if one is refused.
+                let root_key = self.read().await;
+                let signing_key = self.read_signing_keys().await;
+                let why = root_key.clone().and(signing_key).err();
+                self.unusable.note(why.map(before_restart));
+                // The Region is not told that this node has a key which its file has lost.
+                if root_key.is_err() {
+                    continue;
+                }
+            }
+            let why = self.enroll().await.err();
+            // Once for each reason.
             if why != refused
                 && let Some(why) = &why
             {
@@ -143,15 +152,6 @@ impl KeyFiles {
             }
             refused = why;
         }
-    }
-
-    /// Both files, also if one is refused.
-    async fn take_up(&self) -> Result<(), String> {
-        let root_key = match self.read().await {
-            Ok(()) => self.enroll().await,
-            refused => refused,
-        };
-        root_key.and(self.read_signing_keys().await)
     }
 
     async fn read_signing_keys(&self) -> Result<(), String> {

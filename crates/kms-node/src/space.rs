@@ -162,7 +162,7 @@ pub(crate) async fn until_room(dir: &Path) -> io::Result<()> {
                 needed_kib = needed_bytes >> 10,
                 %error,
                 "the disk is full: the node waits for room and then starts; audit files that were \
-                 copied elsewhere may go");
+                 copied elsewhere may go, and `state.broken-*` while the other nodes serve");
         }
         sleep(PAUSE).await;
     }

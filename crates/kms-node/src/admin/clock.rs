@@ -11,6 +11,8 @@ use crate::{config::NodeConfig, entropy::OsEntropy, group::Group};
 const MOST_NAMED: usize = 20;
 /// Region time follows with the next second.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Far more than the time of a Region is old, and less than a signature may be off.
+const MOST_CLOCK_ERROR_MS: u64 = 60_000;
 
 /// What the Region's time is, and what of its work has fallen due and is not done.
 pub(super) fn reply(config: &NodeConfig, state: &State) -> pb::ClockReply {
@@ -64,6 +66,19 @@ pub(super) fn alarm(state: &State) -> Option<String> {
             "the clocks of this Region jumped {hours} hours ahead of Region time, and neither \
              other Regions nor an operator have confirmed it: no deletion, rotation or expiry \
              falls due by them. See `meridian region clock`"
+        )
+    })
+}
+
+/// The median hides one wrong clock until a second one is wrong. Which of the two is right, this
+/// node does not know.
+pub(super) fn own_alarm(error_ms: i64) -> Option<String> {
+    (error_ms.unsigned_abs() > MOST_CLOCK_ERROR_MS).then(|| {
+        let minutes = (error_ms.unsigned_abs() + 30_000) / 60_000;
+        let side = if error_ms > 0 { "ahead of" } else { "behind" };
+        format!(
+            "the clock of this node is {minutes} min {side} that of its Region: compare those of \
+             all its nodes with a right one"
         )
     })
 }

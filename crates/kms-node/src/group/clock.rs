@@ -8,12 +8,13 @@
 //! dated by it at once, and Region time waits for somebody who confirms it: most of the other
 //! Regions, or an operator who has seen what falls due (K5, docs/adr/0037).
 
-use super::{Group, GroupParts, leader::Leader, rules};
+use super::{Group, GroupParts, leader::Leader, rested_ms, rules};
 use crate::rounds::next_round;
 use futures::{StreamExt, stream::FuturesUnordered};
 use kms_raft::Applied;
 use kms_state::{Command, Origin, Proposal, RegionClock, State};
 use kms_types::{Entropy, NodeId, ProposalId, Timestamp, limits::MOST_CLOCK_STEP_MS};
+use openraft::async_runtime::WatchReceiver;
 use std::{
     sync::{
         Arc,
@@ -142,6 +143,22 @@ impl ConfirmedTime {
 }
 
 impl Group {
+    /// How far this node's clock is ahead of the median of its Region's, to some seconds. Not known
+    /// while it is cut off, or applies ticks of long ago.
+    pub(crate) fn clock_error_ms(&self) -> Option<i64> {
+        let applied = self.applied();
+        let committed = self.core.raft.metrics().borrow_watched().cluster_committed;
+        let is_level = committed.is_some_and(|last| last.index <= applied.index);
+        let is_known = is_level && self.hears_its_region() && applied.ticked_at.is_some();
+        let median = applied
+            .state
+            .outside_time()
+            .plus_millis(rested_ms(&applied));
+        let own = self.core.clock.now().as_millis();
+        own.checked_signed_diff(median.as_millis())
+            .filter(|_| is_known)
+    }
+
     /// Lets Region time follow its clocks as far as this, while this node leads.
     pub fn confirm_time(&self, outside: Timestamp) {
         let ConfirmedTime(newest) = &*self.confirmed_time;

@@ -32,6 +32,7 @@ use crate::{
     data_dir::{self, DataDirError},
     disturbance::Disturbances,
     entropy::OsEntropy,
+    file_changes::UnusableFiles,
     forwarded::ForwardedChanges,
     group::{Group, GroupParts, RegionInput, Rest},
     invitation::Invitation,
@@ -141,6 +142,7 @@ impl Node {
             keyring: keyring.clone(),
             root_key: root_key.map(RwLock::new),
             signing_key: config.signing_key.clone(),
+            unusable: UnusableFiles::default(),
         };
         let key_files = Arc::new(key_files);
         let logins = Arc::new(Logins {

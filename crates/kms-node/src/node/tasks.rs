@@ -210,7 +210,7 @@ impl Node {
         let auth = Authenticator::new(self.config.region.clone()).with_iam_scopes(iam_scopes);
         let auth = Arc::new(auth);
         if let Some(tls) = api_tls.clone() {
-            tasks.add_endless(tls.follow());
+            tasks.add_endless(self.certificates.clone().follow_port(tls));
         }
         if let Some(health) = health {
             // To the end: who watches a node that stops sees it stop.
@@ -228,7 +228,7 @@ impl Node {
             let proxy = Arc::new(XksProxy { service, tenants });
             tasks.add_endless(proxy.clone().follow());
             if let Some(tls) = port.tls.clone() {
-                tasks.add_endless(tls.follow());
+                tasks.add_endless(self.certificates.clone().follow_port(tls));
             }
             serve_protocol(port, proxy, ends.calls.clone().cancelled_owned())
         });
