@@ -3,7 +3,7 @@
 use crate::{Record, active_file::scan::Scan, log::encode};
 
 /// The line of a record.
-pub fn line(record: &Record) -> Option<Vec<u8>> {
+pub fn line(record: &Record<'_>) -> Option<Vec<u8>> {
     encode(record).ok()
 }
 

@@ -13,6 +13,7 @@ pub mod fuzzing;
 mod log;
 mod members;
 mod memory;
+mod queue;
 mod read_back;
 mod record;
 mod record_tree;
@@ -30,7 +31,7 @@ pub use log::{AuditLog, AuditOptions, AuditStats};
 pub use members::human_date;
 pub use memory::{Memory, MemoryError};
 pub use read_back::{DELETED, LogText, RememberedLog, find_record};
-pub use record::{Record, RecordBuilder, TlsDetails};
+pub use record::{Record, RecordBuilder, Source, TlsDetails};
 pub use record_tree::Growth;
 pub use search::{
     Answer, Coverage, Event as FoundEvent, Events, Filter, Page, Position, Question, Search, Term,

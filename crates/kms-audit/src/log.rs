@@ -1,22 +1,23 @@
 //! The audit log of one node: append, and return when the record is durable (G1).
 
-use kms_tlog::{Frontier, Hash, leaf};
-use kms_types::{NodeId, Timestamp};
+use kms_tlog::Frontier;
+use kms_types::NodeId;
 use std::{
     io,
     path::{Path, PathBuf},
     sync::{
         Arc, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     thread::{self, JoinHandle},
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::SetOnce;
 
 use crate::{
     AuditError, FullFile, Growth, Record,
     active_file::{ActiveFile, SharedTree},
     full_file::full_files,
+    queue::Queue,
     record_tree::{RecordTree, growth_of_files},
     writer,
 };
@@ -26,8 +27,8 @@ use crate::{
 pub struct AuditOptions {
     /// A file of at least this size is closed and renamed before the next write.
     pub rotate_bytes: u64,
-    /// How many records wait for the disk before `append` waits for room.
-    pub queue_records: usize,
+    /// How much may wait for the next barrier before `append` waits for room.
+    pub batch_bytes: u32,
     /// Free space that records never take.
     pub reserve_bytes: u64,
     /// What the log is called if it begins now.
@@ -38,7 +39,7 @@ impl Default for AuditOptions {
     fn default() -> Self {
         Self {
             rotate_bytes: 64 << 20,
-            queue_records: 4096,
+            batch_bytes: 1 << 20,
             reserve_bytes: 0,
             new_id: [0; 8],
         }
@@ -63,32 +64,33 @@ struct Handle {
     directory: PathBuf,
     stem: String,
     tree: SharedTree,
-    queue: Option<mpsc::Sender<Entry>>,
     shared: Arc<Shared>,
     writer: Option<JoinHandle<()>>,
 }
 
-/// One line on its way to the disk.
-pub(crate) struct Entry {
-    pub(crate) line: Vec<u8>,
-    /// The line as it counts in the tree.
-    pub(crate) leaf: Hash,
-    pub(crate) time: Timestamp,
-    pub(crate) done: oneshot::Sender<Result<(), AuditError>>,
-}
-
-/// What the writer tells its log.
-#[derive(Default)]
+/// What a log and its writer have in common.
 pub(crate) struct Shared {
+    pub(crate) queue: Queue,
     pub(crate) failure: OnceLock<Arc<io::Error>>,
     pub(crate) records: AtomicU64,
     pub(crate) syncs: AtomicU64,
-    /// It has to be woken for the next record.
-    pub(crate) is_resting: AtomicBool,
-    /// It is to end once nothing is queued.
-    pub(crate) is_closing: AtomicBool,
     /// How many records shared the last barrier.
     pub(crate) last_batch: AtomicUsize,
+    /// The writer writes nothing any more.
+    pub(crate) ended: SetOnce<()>,
+}
+
+impl Shared {
+    fn new(batch_bytes: u32) -> Self {
+        Self {
+            queue: Queue::new(batch_bytes),
+            failure: OnceLock::new(),
+            records: AtomicU64::new(0),
+            syncs: AtomicU64::new(0),
+            last_batch: AtomicUsize::new(0),
+            ended: SetOnce::new(),
+        }
+    }
 }
 
 impl AuditLog {
@@ -109,9 +111,7 @@ impl AuditLog {
     }
 
     pub(crate) fn start(file: ActiveFile, options: AuditOptions) -> Result<Self, AuditError> {
-        // tokio panics for a channel of capacity 0.
-        let (queue, entries) = mpsc::channel(options.queue_records.max(1));
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(Shared::new(options.batch_bytes));
         let path = file.path().to_owned();
         let directory = file.directory().to_owned();
         let stem = file.stem().to_owned();
@@ -121,7 +121,7 @@ impl AuditLog {
         // A thread of its own, because an fsync would hold up the other tasks of a runtime thread.
         let writer = thread::Builder::new()
             .name("audit-writer".to_owned())
-            .spawn(move || writer::run(file, entries, &told))
+            .spawn(move || writer::run(file, &told))
             .map_err(|source| AuditError::Open {
                 action: "start the writer of",
                 path,
@@ -132,7 +132,6 @@ impl AuditLog {
             directory,
             stem,
             tree,
-            queue: Some(queue),
             shared,
             writer: Some(writer),
         })))
@@ -142,46 +141,40 @@ impl AuditLog {
     /// must fail.
     ///
     /// A record whose `append` is abandoned half-way may still be written.
-    pub fn append(&self, record: Record) -> impl Future<Output = Result<(), AuditError>> {
+    pub fn append<'log>(
+        &'log self,
+        record: Record<'_>,
+    ) -> impl Future<Output = Result<(), AuditError>> + use<'log> {
         // Outside of the future, which would carry the record with it.
         let line = encode(&record);
         let time = record.time();
-        async move { self.append_line(line?, time).await }
-    }
-
-    async fn append_line(&self, line: Vec<u8>, time: Timestamp) -> Result<(), AuditError> {
-        let (done, answer) = oneshot::channel();
-        let entry = Entry {
-            leaf: leaf(line.strip_suffix(b"\n").unwrap_or(&line)),
-            line,
-            time,
-            done,
-        };
-        let queue = self.0.queue.as_ref().ok_or(AuditError::Closed)?;
-        queue.send(entry).await.map_err(|_| self.gone())?;
-        // A writer that is at work looks at the queue before it rests. Of the two, the fences let
-        // at least one see what the other has done.
-        fence(Ordering::SeqCst);
-        let shared = &self.0.shared;
-        if shared.is_resting.load(Ordering::Relaxed) {
-            let _wake = WakeOnDrop(&self.0);
-            // Under load, calls that are ready to run bring their records first, and all share one
-            // barrier. For a lone call that would wake another thread to find nothing.
-            if shared.last_batch.load(Ordering::Relaxed) > 1 {
-                tokio::task::yield_now().await;
+        async move {
+            let queued = self.0.shared.queue.push(line?, time).await;
+            let queued = queued.ok_or_else(|| self.gone())?;
+            if queued.is_writer_resting {
+                self.wake_writer_soon().await;
+            }
+            match queued.outcome.wait().await {
+                Err(AuditError::Closed) => Err(self.gone()),
+                written => written.clone(),
             }
         }
-        answer.await.map_err(|_| self.gone())?
+    }
+
+    async fn wake_writer_soon(&self) {
+        let _wake = WakeOnDrop(&self.0);
+        // Under load, calls that are ready to run bring their records first, and all share one
+        // barrier. For a lone call that would wake another thread to find nothing.
+        if self.0.shared.last_batch.load(Ordering::Relaxed) > 1 {
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Writes what is queued and takes no more, from any handle. Afterwards the file is durable
     /// without its journal.
     pub async fn close(&self) {
-        self.0.shared.is_closing.store(true, Ordering::Release);
-        self.0.wake_writer();
-        if let Some(queue) = &self.0.queue {
-            queue.closed().await;
-        }
+        self.0.close();
+        self.0.shared.ended.wait().await;
     }
 
     /// The failure after which the log refuses every record, if there was one; for health reports.
@@ -239,7 +232,7 @@ impl AuditLog {
 }
 
 /// One line: JSON escapes every line break inside.
-pub(crate) fn encode(record: &Record) -> Result<Vec<u8>, AuditError> {
+pub(crate) fn encode(record: &Record<'_>) -> Result<Vec<u8>, AuditError> {
     // Most records fit.
     let mut line = Vec::with_capacity(1536);
     serde_json::to_writer(&mut line, record).map_err(|source| AuditError::Encode {
@@ -259,6 +252,11 @@ impl Drop for WakeOnDrop<'_> {
 }
 
 impl Handle {
+    fn close(&self) {
+        self.shared.queue.close();
+        self.wake_writer();
+    }
+
     fn wake_writer(&self) {
         if let Some(writer) = &self.writer {
             writer.thread().unpark();
@@ -269,9 +267,7 @@ impl Handle {
 impl Drop for Handle {
     /// Waits for the write in progress, so that the file may be opened again at once.
     fn drop(&mut self) {
-        // The writer ends when the last sender is gone, so this has to come before the join.
-        drop(self.queue.take());
-        self.wake_writer();
+        self.close();
         if let Some(writer) = self.writer.take()
             && writer.join().is_err()
         {

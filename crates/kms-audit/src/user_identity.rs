@@ -2,33 +2,43 @@
 
 use kms_types::{AccountId, Principal, RoleSession, ServicePrincipal, Timestamp, WebIdentity};
 use serde::Serialize;
+use std::borrow::Cow;
 
 use crate::record::clip;
 
 /// The caller of a recorded event.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct UserIdentity {
+pub struct UserIdentity<'a> {
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    principal_id: Option<String>,
+    principal_id: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    arn: Option<String>,
+    arn: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    account_id: Option<String>,
+    account_id: Option<ShownAccount>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    access_key_id: Option<String>,
+    access_key_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    user_name: Option<String>,
+    user_name: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     identity_provider: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    session_context: Option<SessionContext>,
+    session_context: Option<Box<SessionContext>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    invoked_by: Option<String>,
+    invoked_by: Option<&'a str>,
     #[serde(skip)]
     account: Option<AccountId>,
+}
+
+/// `accountId`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+enum ShownAccount {
+    #[serde(rename = "ANONYMOUS_PRINCIPAL")]
+    Anonymous,
+    #[serde(untagged)]
+    Known(AccountId),
 }
 
 /// `sessionContext` of temporary credentials [CT:userIdentity].
@@ -117,16 +127,15 @@ fn kind(principal: &Principal) -> &'static str {
 
 /// What AWS writes for calls and addresses of the service itself.
 pub(crate) const INTERNAL: &str = "AWS Internal";
-const ANONYMOUS: &str = "ANONYMOUS_PRINCIPAL";
 
-impl UserIdentity {
+impl<'a> UserIdentity<'a> {
     /// A verified caller, with the id of the access key that signed the request.
-    pub fn verified(principal: &Principal, access_key_id: &str) -> Self {
+    pub fn verified(principal: &'a Principal, access_key_id: &'a str) -> Self {
         match principal {
             Principal::Service(service) => Self::acting_service(service),
             Principal::WebIdentity(identity) => Self {
                 kind: Some(kind(principal)),
-                principal_id: Some(clip(&principal.user_id())),
+                principal_id: Some(clip(&principal.user_id()).to_owned().into()),
                 user_name: Some(clip(&identity.subject)),
                 identity_provider: Some(identity.provider_arn()),
                 account: Some(identity.account),
@@ -137,11 +146,11 @@ impl UserIdentity {
             | Principal::AssumedRole(_)
             | Principal::FederatedUser { .. } => Self {
                 kind: Some(kind(principal)),
-                principal_id: Some(principal.user_id()),
-                arn: Some(principal.arn()),
-                account_id: Some(principal.account().to_string()),
+                principal_id: Some(principal.user_id().into()),
+                arn: Some(principal.arn().into()),
+                account_id: Some(ShownAccount::Known(principal.account())),
                 access_key_id: Some(clip(access_key_id)),
-                user_name: principal.user_name().map(str::to_owned),
+                user_name: principal.user_name(),
                 account: Some(principal.account()),
                 ..Self::default()
             },
@@ -150,7 +159,7 @@ impl UserIdentity {
 
     /// Adds what temporary credentials stand for: since when, and who they were made for.
     pub fn session(mut self, created: Timestamp, issuer: Option<&SessionIssuer<'_>>) -> Self {
-        self.session_context = Some(SessionContext {
+        self.session_context = Some(Box::new(SessionContext {
             session_issuer: issuer.map(Issuer::of),
             web_id_federation_data: None,
             attributes: Attributes {
@@ -158,7 +167,7 @@ impl UserIdentity {
                 // There are no second factors here.
                 mfa_authenticated: "false",
             },
-        });
+        }));
         self
     }
 
@@ -175,15 +184,15 @@ impl UserIdentity {
 
     /// A service of the deployment; `invokedBy` names it, and the account is the one that it acts
     /// for.
-    fn acting_service(service: &ServicePrincipal) -> Self {
+    fn acting_service(service: &'a ServicePrincipal) -> Self {
         let account = service
             .on_behalf_of
             .as_ref()
             .and_then(|acting| acting.account);
         Self {
             kind: Some("AWSService"),
-            account_id: account.map(|account| account.to_string()),
-            invoked_by: Some(service.name.clone()),
+            account_id: account.map(ShownAccount::Known),
+            invoked_by: Some(&service.name),
             account: account.or(Some(service.account)),
             ..Self::default()
         }
@@ -191,48 +200,48 @@ impl UserIdentity {
 
     /// A verified caller for whom another service acts, by that service's host name. Which access
     /// key signed the call is known where it was made only.
-    pub fn forwarded(principal: &Principal, host: &str) -> Self {
+    pub fn forwarded(principal: &'a Principal, host: &'a str) -> Self {
         Self {
             access_key_id: None,
-            invoked_by: Some(host.to_owned()),
+            invoked_by: Some(host),
             ..Self::verified(principal, "")
         }
     }
 
     /// Adds the service that calls with this identity.
-    pub fn invoked_by(self, service: &str) -> Self {
+    pub fn invoked_by(self, service: &'a str) -> Self {
         Self {
-            invoked_by: Some(service.to_owned()),
+            invoked_by: Some(service),
             ..self
         }
     }
 
     /// Adds the principal of another KMS that a verified service calls for, by that service's word.
-    pub fn on_behalf_of(self, arn: Option<&str>) -> Self {
+    pub fn on_behalf_of(self, arn: Option<&'a str>) -> Self {
         Self {
-            arn: arn.map(clip),
+            arn: arn.map(clip).map(Cow::from),
             ..self
         }
     }
 
     /// A caller whose identity was not established; what it claimed as access key id is recorded,
     /// and proves nothing.
-    pub fn unknown(claimed_access_key_id: Option<&str>) -> Self {
+    pub fn unknown(claimed_access_key_id: Option<&'a str>) -> Self {
         Self {
             kind: Some("AWSAccount"),
-            principal_id: Some(String::new()),
-            account_id: Some(ANONYMOUS.to_owned()),
+            principal_id: Some("".into()),
+            account_id: Some(ShownAccount::Anonymous),
             access_key_id: claimed_access_key_id.map(clip),
             ..Self::default()
         }
     }
 
     /// A caller of another account, as the owner of the key sees it.
-    pub fn foreign(account: AccountId, principal_id: &str) -> Self {
+    pub fn foreign(account: AccountId, principal_id: &'a str) -> Self {
         Self {
             kind: Some("AWSAccount"),
-            principal_id: Some(clip(principal_id)),
-            account_id: Some(account.to_string()),
+            principal_id: Some(clip(principal_id).into()),
+            account_id: Some(ShownAccount::Known(account)),
             account: Some(account),
             ..Self::default()
         }
@@ -242,7 +251,7 @@ impl UserIdentity {
     pub fn service(host: &'static str) -> Self {
         Self {
             kind: Some("AWSService"),
-            invoked_by: Some(host.to_owned()),
+            invoked_by: Some(host),
             ..Self::default()
         }
     }
@@ -250,8 +259,8 @@ impl UserIdentity {
     /// The service itself, acting on a key of this account.
     pub fn internal(account: AccountId) -> Self {
         Self {
-            account_id: Some(account.to_string()),
-            invoked_by: Some(INTERNAL.to_owned()),
+            account_id: Some(ShownAccount::Known(account)),
+            invoked_by: Some(INTERNAL),
             account: Some(account),
             ..Self::default()
         }

@@ -28,7 +28,8 @@ pub use service::{
 };
 pub use shapes::response_json;
 pub use sigv4::{
-    Api, Authenticated, Authenticator, Credential, Credentials, IamScopes, SignatureError, Validity,
+    Api, Authenticated, Authenticator, Caller, Credential, Credentials, IamScopes, SignatureError,
+    Validity,
 };
 pub use target::TargetError;
 pub use trace_context::TraceContext;

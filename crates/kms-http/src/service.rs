@@ -72,7 +72,7 @@ pub trait Admission: Send + Sync {
     /// future ends (invariant G1); if it cannot be, there is no answer.
     fn call(
         self: Box<Self>,
-        call: Authenticated<ApiCall>,
+        call: Box<Authenticated<ApiCall>>,
     ) -> Reply<'static, Result<Answer, AuditFailure>>;
 
     /// The Region that takes changes of identities, as this version knows it; named in answers of

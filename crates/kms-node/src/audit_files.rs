@@ -158,7 +158,7 @@ impl AuditFiles {
         Ok(())
     }
 
-    fn record_of(&self, file: &FullFile) -> Record {
+    fn record_of(&self, file: &FullFile) -> Record<'static> {
         let records = file.records();
         let parameters = json!({
             "file": file.name(),

@@ -5,11 +5,12 @@
 
 use futures::TryFutureExt;
 use kms_audit::{
-    AuditError, AuditLog, Event, Record, RecordBuilder, SessionIssuer, TlsDetails, UserIdentity,
+    AuditError, AuditLog, Event, Record, RecordBuilder, SessionIssuer, Source, TlsDetails,
+    UserIdentity,
 };
 use kms_http::{
-    Admission, Answer, ApiCall, ApiError, AuditFailure, Authenticated, Credentials, IamAnswer,
-    KmsService, Origin, QueryCall, Refused, RefusedCall, Reply, Throttled,
+    Admission, Answer, ApiCall, ApiError, AuditFailure, Authenticated, Caller, Credentials,
+    IamAnswer, KmsService, Origin, QueryCall, Refused, RefusedCall, Reply, Throttled,
 };
 use kms_ops::{
     AuditFacts, Call, Circumstances, CredentialRef, Error, Transport,
@@ -17,8 +18,8 @@ use kms_ops::{
 };
 use kms_state::{AccessKeyUsage, LastUsage, State, UsedService};
 use kms_types::{
-    AliasArn, Entropy, NodeId, Operation, Principal, Region, RequestId, ServicePrincipal,
-    Timestamp, UsageOperation,
+    AliasArn, NodeId, Operation, Principal, Region, RequestId, ServicePrincipal, Timestamp,
+    UsageOperation,
 };
 use serde_json::{Map, Value};
 use std::{sync::Arc, time::Duration};
@@ -29,7 +30,7 @@ use crate::{
     calls::Calls,
     credentials::{ConfiguredCredentials, OpenedCredentials, StateCredentials},
     decide::Decider,
-    entropy::OsEntropy,
+    entropy::id_bytes,
     events, iam_audit,
     metrics::Metrics,
     rates::Rates,
@@ -72,29 +73,6 @@ pub(crate) struct Service {
     pub(crate) issuers: Arc<OidcIssuers>,
 }
 
-/// Who asks, as a call and its record need it.
-struct Asker {
-    identity: UserIdentity,
-    principal: Principal,
-    credential: CredentialRef,
-    via: Option<Arc<ServicePrincipal>>,
-}
-
-impl Asker {
-    fn of<T>(call: &Authenticated<T>) -> Self {
-        let identity = identity(call.principal(), call.credential(), call.access_key_id());
-        Self {
-            identity: match call.via() {
-                Some(service) => identity.invoked_by(&service.name),
-                None => identity,
-            },
-            principal: call.principal().clone(),
-            credential: call.credential().clone(),
-            via: call.via().cloned(),
-        }
-    }
-}
-
 /// A call's view of the state, with the service behind it.
 struct Admitted {
     service: Arc<Service>,
@@ -132,29 +110,20 @@ impl Service {
         &self,
         view: State,
         mut course: Course,
-        call: Authenticated<ApiCall>,
+        call: Box<Authenticated<ApiCall>>,
     ) -> Result<Answer, AuditFailure> {
         course.passed("authenticate");
-        let Asker {
-            identity,
-            principal,
-            credential,
-            via,
-        } = Asker::of(&call);
-        self.note_access_key(&credential, UsedService::Kms);
-        let ApiCall {
-            request,
-            origin,
-            audit_parameters,
-        } = call.into_inner();
-        let operation = request.operation();
+        let (caller, asked) = call.into_parts();
+        self.note_access_key(&caller.credential, UsedService::Kms);
+        let origin = &asked.origin;
+        let operation = asked.request.operation();
         let call = Call {
-            request,
-            caller: principal,
-            credential,
+            request: asked.request,
+            caller: caller.principal.clone(),
+            credential: caller.credential.clone(),
             request_id: origin.request_id,
             node: self.node,
-            circumstances: circumstances(&origin, via, &self.decider.settings),
+            circumstances: circumstances(origin, caller.via.clone(), &self.decider.settings),
         };
         let mut facts = AuditFacts::default();
         let answer = self
@@ -163,10 +132,15 @@ impl Service {
             .await;
         course.passed("decide");
         // Drawn here, because GetKeyLastUsage names the record of the last use.
-        let event_id = fresh_bytes();
+        let event_id = id_bytes();
         let durable = {
-            let record = self.begin(Event::Call(operation), identity, &origin, event_id);
-            let record = record.request_parameters(audit_parameters);
+            let record = self.begin(
+                Event::Call(operation),
+                identity_of(&caller),
+                origin,
+                event_id,
+            );
+            let record = record.request_parameters(asked.audit_parameters);
             self.append(concluded(record, &facts, &answer))
         };
         // The record is durable before the answer leaves, or there is no answer (invariant G1).
@@ -176,7 +150,7 @@ impl Service {
             .as_ref()
             .err()
             .map(|error| ApiError::from(error).code);
-        self.answered(("KMS", operation.name()), &origin, error, course);
+        self.answered(("KMS", operation.name()), origin, error, course);
         // A call whose record failed was not answered, and is no use of the key.
         if answer.is_ok() {
             self.note_use(operation, &facts, origin.request_id, event_id);
@@ -190,18 +164,17 @@ impl Service {
         course: Course,
         call: Authenticated<QueryCall>,
     ) -> Result<IamAnswer, AuditFailure> {
-        let asker = Asker::of(&call);
-        let used = match call.get().action.service() {
+        let (caller, call) = call.into_parts();
+        let used = match call.action.service() {
             "sts" => Some(UsedService::Sts),
             "iam" => Some(UsedService::Iam),
             // Stored records have no word for other services.
             _ => None,
         };
         if let Some(used) = used {
-            self.note_access_key(&asker.credential, used);
+            self.note_access_key(&caller.credential, used);
         }
-        self.answer_query(view, course, asker, call.into_inner())
-            .await
+        self.answer_query(view, course, caller, call).await
     }
 
     /// A call that a token vouches for, and no signature.
@@ -226,13 +199,13 @@ impl Service {
                 return Ok(Err(error));
             }
         };
-        let asker = Asker {
-            identity: UserIdentity::verified(&principal, ""),
+        let caller = Caller {
             credential: CredentialRef::Configured(principal.clone()),
             principal,
             via: None,
+            access_key_id: String::new(),
         };
-        self.answer_query(view, course, asker, call).await
+        self.answer_query(view, course, caller, call).await
     }
 
     /// Whom the token of a call was made for.
@@ -250,29 +223,23 @@ impl Service {
         &self,
         view: State,
         mut course: Course,
-        asker: Asker,
+        caller: Caller,
         call: QueryCall,
     ) -> Result<IamAnswer, AuditFailure> {
-        let Asker {
-            identity,
-            principal: caller,
-            credential,
-            via,
-        } = asker;
         let QueryCall {
             action,
             params,
             origin,
         } = call;
         let parameters = iam_audit::parameters(&params);
-        let circumstances = circumstances(&origin, via, &self.decider.settings);
+        let circumstances = circumstances(&origin, caller.via.clone(), &self.decider.settings);
         let request_id = origin.request_id;
         let node = self.node;
         let call = IamCall {
             action,
             params,
-            caller,
-            credential,
+            caller: caller.principal.clone(),
+            credential: caller.credential.clone(),
             request_id,
             node,
             circumstances,
@@ -294,7 +261,7 @@ impl Service {
             action: action.name(),
         };
         let record = self
-            .begin(event, identity, &origin, fresh_bytes())
+            .begin(event, identity_of(&caller), &origin, id_bytes())
             .request_parameters(parameters);
         let record = match &answer {
             Ok(answer) => match iam_audit::response(action, answer) {
@@ -332,7 +299,10 @@ impl Service {
     }
 
     /// A node whose audit log fails takes no more calls (failure case 28).
-    pub(crate) fn append(&self, record: Record) -> impl Future<Output = Result<(), AuditFailure>> {
+    pub(crate) fn append<'s>(
+        &'s self,
+        record: Record<'_>,
+    ) -> impl Future<Output = Result<(), AuditFailure>> + use<'s> {
         self.audit.append(record).map_err(|error| {
             tracing::error!(%error, "audit record not written; the call fails");
             // A full disk has room again some time; any other failure is for good.
@@ -410,7 +380,7 @@ impl Service {
             (_, id) => UserIdentity::unknown(id.as_deref()),
         };
         let record = self
-            .begin(event, identity, &refused.origin, fresh_bytes())
+            .begin(event, identity, &refused.origin, id_bytes())
             .request_parameters(refused.audit_parameters)
             .error(
                 refused.error.code,
@@ -438,7 +408,7 @@ impl Service {
                     UserIdentity::unknown(None),
                     time,
                     &self.region,
-                    fresh_bytes(),
+                    id_bytes(),
                 );
                 let record = record.error(code, "").refusals_left_out(count);
                 // A log that fails has refused further calls: nobody waits for this one.
@@ -447,17 +417,17 @@ impl Service {
         }
     }
 
-    pub(crate) fn begin(
+    pub(crate) fn begin<'a>(
         &self,
         event: Event,
-        identity: UserIdentity,
-        origin: &Origin,
+        identity: UserIdentity<'a>,
+        origin: &'a Origin,
         event_id: [u8; 16],
-    ) -> RecordBuilder {
+    ) -> RecordBuilder<'a> {
         let time = self.decider.group.record_time();
         let record = Record::builder(event, identity, time, &self.region, event_id)
             .client(
-                &origin.source_ip.to_string(),
+                Source::Address(origin.source_ip),
                 origin.user_agent.as_deref().unwrap_or_default(),
             )
             .request_id(origin.request_id);
@@ -468,12 +438,21 @@ impl Service {
     }
 }
 
-/// The caller as the record shows it, with the session that the credential stands for.
-fn identity(
-    principal: &Principal,
+/// The caller as the record shows it.
+fn identity_of(caller: &Caller) -> UserIdentity<'_> {
+    let identity = identity(&caller.principal, &caller.credential, &caller.access_key_id);
+    match &caller.via {
+        Some(service) => identity.invoked_by(&service.name),
+        None => identity,
+    }
+}
+
+/// With the session that the credential stands for.
+fn identity<'a>(
+    principal: &'a Principal,
     credential: &CredentialRef,
-    access_key_id: &str,
-) -> UserIdentity {
+    access_key_id: &'a str,
+) -> UserIdentity<'a> {
     let verified = UserIdentity::verified(principal, access_key_id);
     let CredentialRef::Session(session) = credential else {
         return verified;
@@ -493,13 +472,13 @@ fn identity(
     }
 }
 
-fn tls_details(origin: &Origin) -> Option<TlsDetails> {
+fn tls_details(origin: &Origin) -> Option<TlsDetails<'_>> {
     let session = origin.tls?;
     Some(TlsDetails {
-        tls_version: session.version.to_owned(),
-        cipher_suite: session.cipher_suite.to_owned(),
-        key_exchange: session.key_exchange.map(str::to_owned),
-        client_provided_host_header: origin.host.clone().unwrap_or_default(),
+        tls_version: session.version,
+        cipher_suite: session.cipher_suite,
+        key_exchange: session.key_exchange,
+        client_provided_host_header: origin.host.as_deref().unwrap_or_default(),
     })
 }
 
@@ -522,12 +501,11 @@ pub(crate) fn circumstances(
     }
 }
 
-pub(crate) fn fresh_bytes() -> [u8; 16] {
-    (&mut OsEntropy as &mut dyn Entropy).array()
-}
-
 /// Adds what the decision has found out.
-pub(crate) fn with_facts(mut record: RecordBuilder, facts: &AuditFacts) -> RecordBuilder {
+pub(crate) fn with_facts<'a>(
+    mut record: RecordBuilder<'a>,
+    facts: &AuditFacts,
+) -> RecordBuilder<'a> {
     for arn in &facts.resources {
         record = record.key(arn);
     }
@@ -563,7 +541,7 @@ pub(crate) fn with_facts(mut record: RecordBuilder, facts: &AuditFacts) -> Recor
 }
 
 /// Adds what came of the call.
-fn concluded(record: RecordBuilder, facts: &AuditFacts, answer: &Answer) -> Record {
+fn concluded<'a>(record: RecordBuilder<'a>, facts: &AuditFacts, answer: &Answer) -> Record<'a> {
     let record = with_facts(record, facts);
     match answer {
         Ok(response) => match facts.response_elements(response) {
@@ -605,7 +583,7 @@ impl KmsService for Service {
     }
 
     fn request_id(&self) -> RequestId {
-        RequestId::from_random(fresh_bytes())
+        RequestId::from_random(id_bytes())
     }
 
     fn ready(&self) -> bool {
@@ -664,7 +642,7 @@ impl Admission for Admitted {
 
     fn call(
         self: Box<Self>,
-        call: Authenticated<ApiCall>,
+        call: Box<Authenticated<ApiCall>>,
     ) -> Reply<'static, Result<Answer, AuditFailure>> {
         Box::pin(async move {
             self.service

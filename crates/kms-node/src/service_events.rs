@@ -85,7 +85,7 @@ impl AuditWriter {
     }
 
     /// All at once, so that they share barriers; true when all are durable.
-    async fn write(&mut self, records: Vec<(ServiceEventId, Record)>) -> bool {
+    async fn write(&mut self, records: Vec<(ServiceEventId, Record<'_>)>) -> bool {
         let audit = &self.audit;
         let appends = records
             .into_iter()

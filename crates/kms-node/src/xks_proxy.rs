@@ -14,7 +14,7 @@ use kms_http::{
     server::{Answered, Protocol, Received},
 };
 use kms_ops::{AuditFacts, Call, CredentialRef, Env, KeyRing};
-use kms_types::{KeyId, KeyIdKind, KeySpec, Operation, RequestId};
+use kms_types::{Entropy, KeyId, KeyIdKind, KeySpec, Operation, RequestId};
 use kms_xks::{
     ErrorName, XksError,
     proxy::{self, Api, Parsed, Route},
@@ -24,8 +24,8 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    entropy::OsEntropy,
-    service::{Service, circumstances, fresh_bytes, with_facts},
+    entropy::{OsEntropy, id_bytes},
+    service::{Service, circumstances, with_facts},
 };
 
 /// How soon other credentials are noticed.
@@ -205,7 +205,10 @@ impl XksProxy {
     /// Health is a real operation, on a key that is no customer's [XKS].
     fn wraps_a_test_key(&self) -> Option<KeyMaterial> {
         let domain = self.service.decider.keyring.current_domain_key()?;
-        let key = KeyId::from_random(KeyIdKind::SingleRegion, fresh_bytes());
+        let key = KeyId::from_random(
+            KeyIdKind::SingleRegion,
+            (&mut OsEntropy as &mut dyn Entropy).array(),
+        );
         let material = KeyMaterial::generate(KeySpec::SymmetricDefault, &mut OsEntropy).ok()?;
         let id = kms_crypto::material_id(&key, &material);
         let wrapped = domain.wrap(&key, &id, &material, &mut OsEntropy);
@@ -233,7 +236,7 @@ impl XksProxy {
             "accessKeyId": request.access_key_id,
             "kmsRequestId": metadata.map(|metadata| &metadata.kms_request_id),
         });
-        let event_id = fresh_bytes();
+        let event_id = id_bytes();
         let event = operation.map_or(Event::Operator(name), Event::Call);
         let mut record = self
             .service

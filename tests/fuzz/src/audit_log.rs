@@ -4,10 +4,11 @@
 //! An input is the end of a file after a crash, and the user agent of a client.
 
 use kms_audit::{
-    Event, Record, UserIdentity,
+    Event, Record, Source, UserIdentity,
     fuzzing::{line, recover},
 };
 use kms_types::{Operation, Principal, Timestamp};
+use std::sync::LazyLock;
 
 use super::{Target, region::OWN};
 
@@ -16,6 +17,10 @@ pub(crate) const TARGET: Target = Target {
     run,
     seeds,
 };
+
+static ROOT: LazyLock<Principal> = LazyLock::new(|| Principal::Root {
+    account: OWN.parse().expect("an account id"),
+});
 
 fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
@@ -40,13 +45,12 @@ fn run(input: &[u8]) {
     assert_eq!(end, longer.len() as u64, "G2: a whole record is cut off");
 }
 
-fn record(user_agent: &str) -> Record {
-    let account = OWN.parse().expect("an account id");
-    let identity = UserIdentity::verified(&Principal::Root { account }, user_agent);
+fn record(user_agent: &str) -> Record<'_> {
+    let identity = UserIdentity::verified(&ROOT, user_agent);
     let region = "us-east-1".parse().expect("a Region");
     let event = Event::Call(Operation::Encrypt);
     Record::builder(event, identity, Timestamp::default(), &region, [1; 16])
-        .client("192.0.2.1", user_agent)
+        .client(Source::Address([192, 0, 2, 1].into()), user_agent)
         .request_parameters(serde_json::json!({ "encryptionContext": { user_agent: user_agent } }))
         .error(user_agent, user_agent)
         .build()

@@ -2,11 +2,16 @@ use super::*;
 use crate::{
     Event, UserIdentity,
     active_file::tests::{on_a_full_disk, rotated_at},
+    queue::{Outcome, Queued},
 };
-use kms_types::Operation;
-use std::fs;
+use kms_types::{Operation, Timestamp};
+use std::{
+    fs,
+    pin::{Pin, pin},
+    task::{Context, Poll, Waker},
+};
 
-fn record(n: u8) -> Record {
+fn record(n: u8) -> Record<'static> {
     let identity = UserIdentity::internal("000000000000".parse().unwrap());
     let time = Timestamp::from_millis(1_770_106_449_000);
     Record::builder(
@@ -47,37 +52,61 @@ async fn g1_record_is_in_the_file_when_append_returns() {
     );
 }
 
+fn push(shared: &Shared, n: u8) -> impl Future<Output = Option<Queued>> {
+    shared
+        .queue
+        .push(encode(&record(n)).unwrap(), record(n).time())
+}
+
+fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
+    future.poll(&mut Context::from_waker(Waker::noop()))
+}
+
+fn queued(shared: &Shared, n: u8) -> Outcome {
+    match poll(pin!(push(shared, n))) {
+        Poll::Ready(Some(queued)) => queued.outcome,
+        _ => panic!("record {n} is not queued"),
+    }
+}
+
+#[test]
+fn h2_behind_a_disk_that_hangs_one_batch_waits_and_further_records_keep_their_turn() {
+    let shared = Shared::new(encode(&record(0)).unwrap().len() as u32);
+    queued(&shared, 1);
+    let mut second = pin!(push(&shared, 2));
+    assert!(poll(second.as_mut()).is_pending());
+    assert_eq!(shared.queue.next(Vec::new()).unwrap().leaves.len(), 1);
+    let mut newcomer = pin!(push(&shared, 3));
+    assert!(poll(newcomer.as_mut()).is_pending());
+    assert!(matches!(poll(second), Poll::Ready(Some(_))));
+    shared.queue.close();
+    assert!(matches!(poll(newcomer), Poll::Ready(None)));
+}
+
+#[test]
+fn records_that_no_writer_will_take_are_answered() {
+    let shared = Shared::new(1 << 20);
+    let taken = queued(&shared, 1);
+    let batch = shared.queue.next(Vec::new());
+    let waiting = queued(&shared, 2);
+    drop(batch);
+    shared.queue.abandon();
+    for outcome in [taken, waiting] {
+        assert!(matches!(outcome.get(), Some(Err(AuditError::Closed))));
+    }
+    assert!(matches!(poll(pin!(push(&shared, 3))), Poll::Ready(None)));
+}
+
 #[test]
 fn records_that_wait_together_share_one_barrier() {
     let directory = tempfile::tempdir().unwrap();
     let file = ActiveFile::open(directory.path(), 1, rotated_at(1 << 20)).unwrap();
-    let (queue, entries) = mpsc::channel(64);
-    let answers: Vec<_> = (0..50)
-        .map(|n| {
-            let (done, answer) = oneshot::channel();
-            let line = encode(&record(n)).unwrap();
-            let time = record(n).time();
-            let leaf = kms_tlog::leaf(&line);
-            queue
-                .try_send(Entry {
-                    line,
-                    leaf,
-                    time,
-                    done,
-                })
-                .ok()
-                .unwrap();
-            answer
-        })
-        .collect();
-    drop(queue);
-    let shared = Shared::default();
-    writer::run(file, entries, &shared);
-    assert!(
-        answers
-            .into_iter()
-            .all(|answer| answer.blocking_recv().unwrap().is_ok())
-    );
+    let shared = Shared::new(1 << 20);
+    let outcomes: Vec<_> = (0..50).map(|n| queued(&shared, n)).collect();
+    shared.queue.close();
+    writer::run(file, &shared);
+    let is_durable = |outcome: &Outcome| matches!(outcome.get(), Some(Ok(())));
+    assert!(outcomes.iter().all(is_durable));
     assert_eq!(
         (shared.records.into_inner(), shared.syncs.into_inner()),
         (50, 1)
@@ -90,7 +119,7 @@ async fn concurrent_appends_through_a_small_queue_and_rotation_lose_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let options = AuditOptions {
         rotate_bytes: 4096,
-        queue_records: 4,
+        batch_bytes: 2048,
         ..AuditOptions::default()
     };
     let log = AuditLog::open_with(directory.path(), 1, options).unwrap();
@@ -203,7 +232,7 @@ async fn file_of_a_closed_log_may_be_moved_away() {
 async fn call_that_is_given_up_keeps_no_other_out_of_a_full_queue() {
     let directory = tempfile::tempdir().unwrap();
     let options = AuditOptions {
-        queue_records: 1,
+        batch_bytes: 1,
         ..AuditOptions::default()
     };
     let log = AuditLog::open_with(directory.path(), 1, options).unwrap();

@@ -2,66 +2,66 @@
 
 use kms_types::{AccountId, AliasArn, GrantId, KeyArn, MaterialId, Region, RequestId, Timestamp};
 use serde_json::{Map, Value};
+use smallvec::SmallVec;
 
-use super::{Arn, Record, Resource, TlsDetails, bounded, clip};
+use super::{Additional, Arn, Record, Resource, Source, TlsDetails, bounded, clip};
 use crate::{Event, UserIdentity, members::shown, user_identity::INTERNAL};
 
 /// A record in the making.
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct RecordBuilder(Record);
+pub struct RecordBuilder<'a>(Record<'a>);
 
 const EVENT_VERSION: &str = "1.11";
 const CATEGORY: &str = "Management";
 const RESOURCE_TYPE: &str = "AWS::KMS::Key";
 
-impl Record {
+impl<'a> Record<'a> {
     /// Starts a record. `event_id_bytes` are 16 fresh random bytes: no two records share an id.
     ///
     /// Address and user agent are the service's own until [`RecordBuilder::client`] names a client.
     pub fn builder(
         event: Event,
-        identity: UserIdentity,
+        identity: UserIdentity<'a>,
         time: Timestamp,
         region: &Region,
         event_id_bytes: [u8; 16],
-    ) -> RecordBuilder {
+    ) -> RecordBuilder<'a> {
         RecordBuilder(Record {
             event_version: EVENT_VERSION,
             recipient_account_id: identity.account(),
             user_identity: identity,
-            event_time: time.to_rfc3339(),
+            event_time: time,
             event_source: event.source(),
             event_name: event.name(),
             aws_region: region.clone(),
-            source_ip_address: INTERNAL.into(),
-            user_agent: INTERNAL.into(),
+            source_ip_address: Source::Service(INTERNAL),
+            user_agent: INTERNAL,
             error_code: None,
             error_message: None,
             request_parameters: Value::Null,
             response_elements: Value::Null,
-            additional_event_data: Map::new(),
+            additional_event_data: Additional::default(),
             request_id: None,
             // A request id is a UUID version 4, and so is an event id.
             event_id: RequestId::from_random(event_id_bytes),
             read_only: event.read_only(),
-            resources: Vec::new(),
+            resources: SmallVec::new(),
             event_type: event.event_type(),
             management_event: true,
             shared_event_id: None,
             event_category: CATEGORY,
             service_event_details: None,
             tls_details: None,
-            time,
         })
     }
 }
 
-impl RecordBuilder {
+impl<'a> RecordBuilder<'a> {
     /// Where the request came from and what sent it.
-    pub fn client(mut self, source_ip: &str, user_agent: &str) -> Self {
-        self.0.source_ip_address = clip(source_ip).into();
-        self.0.user_agent = clip(user_agent).into();
+    pub fn client(mut self, source: Source<'a>, user_agent: &'a str) -> Self {
+        self.0.source_ip_address = source;
+        self.0.user_agent = clip(user_agent);
         self
     }
 
@@ -86,8 +86,8 @@ impl RecordBuilder {
 
     /// The refusal that the caller got.
     pub fn error(mut self, code: &str, message: &str) -> Self {
-        self.0.error_code = Some(clip(code));
-        self.0.error_message = (!message.is_empty()).then(|| clip(message));
+        self.0.error_code = Some(clip(code).to_owned());
+        self.0.error_message = (!message.is_empty()).then(|| clip(message).to_owned());
         self
     }
 
@@ -111,8 +111,9 @@ impl RecordBuilder {
     }
 
     /// The material that a cryptographic call used.
-    pub fn key_material_id(self, id: &MaterialId) -> Self {
-        self.additional("keyMaterialId", id.to_string().into())
+    pub fn key_material_id(mut self, id: &MaterialId) -> Self {
+        self.0.additional_event_data.key_material_id = Some(*id);
+        self
     }
 
     /// The grant that RetireGrant is about.
@@ -138,14 +139,13 @@ impl RecordBuilder {
         self.additional("refusalsLeftOut", count.into())
     }
 
-    fn additional(mut self, name: &str, value: Value) -> Self {
-        self.0.additional_event_data.insert(name.to_owned(), value);
-        self
+    fn additional(self, name: &str, value: Value) -> Self {
+        self.additional_event_data(Map::from_iter([(name.to_owned(), value)]))
     }
 
     /// More members of `additionalEventData`.
     pub fn additional_event_data(mut self, members: Map<String, Value>) -> Self {
-        self.0.additional_event_data.extend(members);
+        self.0.additional_event_data.other.extend(members);
         self
     }
 
@@ -170,13 +170,13 @@ impl RecordBuilder {
     }
 
     /// What the transport negotiated.
-    pub fn tls(mut self, details: TlsDetails) -> Self {
+    pub fn tls(mut self, details: TlsDetails<'a>) -> Self {
         self.0.tls_details = Some(details);
         self
     }
 
     /// The record.
-    pub fn build(self) -> Record {
+    pub fn build(self) -> Record<'a> {
         self.0
     }
 }

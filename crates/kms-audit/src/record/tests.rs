@@ -16,7 +16,7 @@ fn key() -> KeyArn {
         .unwrap()
 }
 
-fn builder(event: Event, identity: UserIdentity) -> RecordBuilder {
+fn builder(event: Event, identity: UserIdentity<'_>) -> RecordBuilder<'_> {
     let time = Timestamp::parse_iso("20260203T081409Z").unwrap();
     Record::builder(
         event,
@@ -27,14 +27,19 @@ fn builder(event: Event, identity: UserIdentity) -> RecordBuilder {
     )
 }
 
-fn root() -> UserIdentity {
-    UserIdentity::verified(&Principal::Root { account: account() }, "AKIAEXAMPLE")
+fn root() -> Principal {
+    Principal::Root { account: account() }
 }
 
 #[test]
 fn decrypt_by_root() {
-    let record = builder(Event::Call(Operation::Decrypt), root())
-        .client("198.51.100.24", "aws-sdk-rust/1.x")
+    let root = root();
+    let identity = UserIdentity::verified(&root, "AKIAEXAMPLE");
+    let record = builder(Event::Call(Operation::Decrypt), identity)
+        .client(
+            Source::Address([198, 51, 100, 24].into()),
+            "aws-sdk-rust/1.x",
+        )
         .request_id(RequestId::from_random([7; 16]))
         .request_parameters(json!({
             "EncryptionAlgorithm": "SYMMETRIC_DEFAULT",
@@ -45,17 +50,18 @@ fn decrypt_by_root() {
         .key_material_id(&MaterialId::from_bytes([0x0b; 32]))
         .key(&key())
         .tls(TlsDetails {
-            tls_version: "TLSv1.3".into(),
-            cipher_suite: "TLS_AES_128_GCM_SHA256".into(),
+            tls_version: "TLSv1.3",
+            cipher_suite: "TLS_AES_128_GCM_SHA256",
             key_exchange: None,
-            client_provided_host_header: "kms.us-east-1.example.net".into(),
+            client_provided_host_header: "kms.us-east-1.example.net",
         })
         .build();
     insta::assert_snapshot!(serde_json::to_string_pretty(&record).unwrap());
 }
 
 /// One identity for every form of caller, with the session context of those that have one.
-fn identities() -> Vec<UserIdentity> {
+#[test]
+fn every_form_of_caller() {
     let user = Principal::User(UserPrincipal {
         account: account(),
         path: "/".into(),
@@ -88,24 +94,24 @@ fn identities() -> Vec<UserIdentity> {
         })
     };
     let created = Timestamp::parse_iso("20260203T080000Z").unwrap();
-    vec![
-        root(),
+    let root = root();
+    let assumed = Principal::AssumedRole(role.clone());
+    let alone = service(None);
+    let acting = service(Some(acting));
+    let identities = [
+        UserIdentity::verified(&root, "AKIAEXAMPLE"),
         UserIdentity::verified(&user, "AKIAEXAMPLE"),
         UserIdentity::verified(&user, "ASIAEXAMPLE").session(created, None),
-        UserIdentity::verified(&Principal::AssumedRole(role.clone()), "ASIAEXAMPLE")
+        UserIdentity::verified(&assumed, "ASIAEXAMPLE")
             .session(created, Some(&SessionIssuer::Role(&role))),
         UserIdentity::verified(&federated, "ASIAEXAMPLE")
             .session(created, Some(&SessionIssuer::Caller(&user))),
-        UserIdentity::verified(&service(None), "SVCEXAMPLE"),
-        UserIdentity::verified(&service(Some(acting)), "SVCEXAMPLE"),
+        UserIdentity::verified(&alone, "SVCEXAMPLE"),
+        UserIdentity::verified(&acting, "SVCEXAMPLE"),
         UserIdentity::internal(account()),
         UserIdentity::unknown(Some("AKIANOBODY")),
-    ]
-}
-
-#[test]
-fn every_form_of_caller() {
-    insta::assert_snapshot!(serde_json::to_string_pretty(&identities()).unwrap());
+    ];
+    insta::assert_snapshot!(serde_json::to_string_pretty(&identities).unwrap());
 }
 
 #[test]
@@ -114,7 +120,7 @@ fn refused_call_of_an_unknown_caller() {
         Event::Call(Operation::CreateKey),
         UserIdentity::unknown(Some("AKIANOBODY")),
     )
-    .client("198.51.100.24", "curl/8")
+    .client(Source::Address([198, 51, 100, 24].into()), "curl/8")
     .request_id(RequestId::from_random([7; 16]))
     .error(
         "UnrecognizedClientException",
@@ -178,7 +184,7 @@ fn text_from_outside_stays_on_one_line_and_is_bounded() {
         Event::Call(Operation::Encrypt),
         UserIdentity::unknown(Some(&hostile)),
     )
-    .client("198.51.100.24", &hostile)
+    .client(Source::Address([198, 51, 100, 24].into()), &hostile)
     .error("ValidationException", &hostile)
     .build();
     let line = serde_json::to_string(&record).unwrap();

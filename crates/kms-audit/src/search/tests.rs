@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Event as Subject, Record, UserIdentity, log::encode};
+use crate::{Event as Subject, Record, Source, UserIdentity, log::encode};
 use kms_types::{AccountId, KeyArn, Operation, Principal, RoleSession, Timestamp, UserPrincipal};
 use serde_json::json;
 use std::fs;
@@ -46,10 +46,11 @@ fn line(call: Call) -> Vec<u8> {
     let time = Timestamp::from_millis(u64::from(START_S + n / 3) * 1000);
     let mut id = [0; 16];
     id[..4].copy_from_slice(&n.wrapping_mul(0x9e37_79b9).to_be_bytes());
-    let identity = UserIdentity::verified(&user(who), "AKIAEXAMPLE");
+    let user = user(who);
+    let identity = UserIdentity::verified(&user, "AKIAEXAMPLE");
     let region = "us-east-1".parse().unwrap();
     let record = Record::builder(Subject::Call(operation), identity, time, &region, id)
-        .client("198.51.100.24", "test")
+        .client(Source::Address([198, 51, 100, 24].into()), "test")
         .request_parameters(json!({
             "KeyId": key(number).to_string(),
             "EncryptionContext": { "tenant": format!("t{}", number % 2) },

@@ -70,8 +70,13 @@ impl Buffer {
 
 /// The longest body that the call may have which the head names. Only policies and attestation
 /// documents are long.
-pub(super) fn most_bytes(head: &Parts, api: Api) -> usize {
-    let operation = match api {
+pub(super) fn most_bytes(head: &Parts, body: &impl Body, api: fn(&Parts) -> Api) -> usize {
+    // Nearly every body is within the lowest bound, and its head is not read for it.
+    let stated = body.size_hint().upper();
+    if stated.is_some_and(|bytes| bytes <= MAX_SHORT_BYTES as u64) {
+        return MAX_SHORT_BYTES;
+    }
+    let operation = match api(head) {
         Api::Kms => target::operation(&head.headers).ok(),
         Api::Iam => return MAX_REQUEST_BYTES,
         Api::Sts | Api::CloudTrail => None,

@@ -136,20 +136,19 @@ async fn api<B: Body<Data = Bytes> + Unpin>(
     request: Request<B>,
 ) -> Handled<Response<Full<Bytes>>> {
     let (head, body) = request.into_parts();
-    let api = claimed_api(&head);
     // The whole body comes first: the signature covers its hash.
-    let most = body::most_bytes(&head, api);
+    let most = body::most_bytes(&head, &body, claimed_api);
     let body = body::read(&calls.bodies, slot, most, body, calls.body_timeout).await?;
     let body = match body {
         Ok(body) => body,
         Err(error) => {
-            let refusal = Refusal::unauthenticated(api, &error);
+            let refusal = Refusal::unauthenticated(claimed_api(&head), &error);
             let answer = Box::pin(refuse(context, origin, &head, *refusal)).await;
             // Bytes of the body are unread, so no other request can follow on this connection.
             return Ok(closing(answer, head.version));
         }
     };
-    let admitted = admit(context, &calls.auth, &origin, &head, &body, api).await;
+    let admitted = admit(context, &calls.auth, &origin, &head, &body).await;
     // Others may need its room while this call is carried out.
     drop(body);
     let is_verified = match &admitted {
@@ -161,7 +160,7 @@ async fn api<B: Body<Data = Bytes> + Unpin>(
         slot.verified();
     }
     Ok(match admitted {
-        Ok(Admitted::Kms(admission, call)) => answer(admission, *call).await,
+        Ok(Admitted::Kms(admission, call)) => answer(admission, call).await,
         Ok(Admitted::Query(admission, call)) => Box::pin(answer_query(admission, *call)).await,
         Ok(Admitted::WebIdentity(admission, call)) => {
             let action = call.action;
@@ -194,7 +193,6 @@ async fn admit(
     origin: &Origin,
     head: &Parts,
     body: &[u8],
-    api: Api,
 ) -> Result<Admitted, Box<Refusal>> {
     if let Some(call) = unsigned_call(origin, head, body) {
         let admission = context.service.clone().admit().await;
@@ -205,7 +203,7 @@ async fn admit(
     // leader (ADR 0004).
     let unverified = auth
         .read(head, body)
-        .map_err(|error| Refusal::unauthenticated(api, &error))?;
+        .map_err(|error| Refusal::unauthenticated(claimed_api(head), &error))?;
     // The time and the credentials are those of the view that decides the call: an access key that
     // another node has deleted a moment ago is unknown (B1, B5).
     let admission = context
@@ -213,9 +211,9 @@ async fn admit(
         .clone()
         .admit()
         .await
-        .map_err(|error| Refusal::unauthenticated(api, &error))?;
+        .map_err(|error| Refusal::unauthenticated(claimed_api(head), &error))?;
     let caller = auth.conclude(unverified, admission.now(), admission.credentials());
-    let caller = caller.map_err(|error| Refusal::unauthenticated(api, &error))?;
+    let caller = caller.map_err(|error| Refusal::unauthenticated(claimed_api(head), &error))?;
     // From here on the API is the one that the signature covers, not the one that was claimed.
     match caller.api() {
         Api::Kms => {
@@ -346,7 +344,7 @@ fn parse_lookup(
 
 async fn answer(
     admission: Box<dyn Admission>,
-    call: Authenticated<ApiCall>,
+    call: Box<Authenticated<ApiCall>>,
 ) -> Response<Full<Bytes>> {
     let id = call.get().origin.request_id;
     match admission.call(call).await {

@@ -8,19 +8,29 @@ use super::{Api, service_caller::Identified};
 /// (invariant B5).
 ///
 /// ```compile_fail
-/// fn forge(principal: kms_types::Principal) -> kms_http::Authenticated<()> {
-///     kms_http::Authenticated { principal, access_key_id: "test".into(), value: () }
+/// fn forge(caller: kms_http::Caller, api: kms_http::Api) -> kms_http::Authenticated<()> {
+///     kms_http::Authenticated { caller, api, value: () }
 /// }
 /// ```
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Authenticated<T> {
-    principal: Principal,
-    credential: CredentialRef,
-    via: Option<Arc<ServicePrincipal>>,
-    access_key_id: String,
+    caller: Caller,
     api: Api,
     value: T,
+}
+
+/// Who calls. Proves nothing by itself.
+#[derive(Debug, Clone)]
+pub struct Caller {
+    /// Whose permissions count.
+    pub principal: Principal,
+    /// The credential that stands for it.
+    pub credential: CredentialRef,
+    /// The service that calls with this identity; none when the caller calls itself.
+    pub via: Option<Arc<ServicePrincipal>>,
+    /// The access key that signed.
+    pub access_key_id: String,
 }
 
 impl Authenticated<()> {
@@ -30,11 +40,14 @@ impl Authenticated<()> {
             reference,
             via,
         } = caller;
-        Self {
+        let caller = Caller {
             principal,
             credential: reference,
             via,
             access_key_id,
+        };
+        Self {
+            caller,
             api,
             value: (),
         }
@@ -44,22 +57,17 @@ impl Authenticated<()> {
 impl<T> Authenticated<T> {
     /// The verified caller.
     pub fn principal(&self) -> &Principal {
-        &self.principal
+        &self.caller.principal
     }
 
     /// The credential that signed.
     pub fn credential(&self) -> &CredentialRef {
-        &self.credential
-    }
-
-    /// The service that calls with the caller's identity; none when the caller calls itself.
-    pub fn via(&self) -> Option<&Arc<ServicePrincipal>> {
-        self.via.as_ref()
+        &self.caller.credential
     }
 
     /// The access key that signed.
     pub fn access_key_id(&self) -> &str {
-        &self.access_key_id
+        &self.caller.access_key_id
     }
 
     /// The service that the request is signed for.
@@ -72,28 +80,17 @@ impl<T> Authenticated<T> {
         &self.value
     }
 
-    /// What the signature covers, without the proof.
-    pub fn into_inner(self) -> T {
-        self.value
+    /// Who has signed and what, without the proof.
+    pub fn into_parts(self) -> (Caller, T) {
+        (self.caller, self.value)
     }
 
     /// The next form of the same request, for example parsed from the bytes that were signed.
     pub fn map<U>(self, next: impl FnOnce(T) -> U) -> Authenticated<U> {
-        let Self {
-            principal,
-            credential,
-            via,
-            access_key_id,
-            api,
-            value,
-        } = self;
         Authenticated {
-            principal,
-            credential,
-            via,
-            access_key_id,
-            api,
-            value: next(value),
+            caller: self.caller,
+            api: self.api,
+            value: next(self.value),
         }
     }
 }

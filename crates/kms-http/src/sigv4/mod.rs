@@ -20,7 +20,7 @@ mod negative_tests;
 #[cfg(test)]
 mod suite_tests;
 
-pub use authenticated::Authenticated;
+pub use authenticated::{Authenticated, Caller};
 pub use authorization::{ClaimedCaller, claimed_caller};
 pub(crate) use authorization::{claimed_access_key_id, claimed_api};
 pub use canonical::PathForm;

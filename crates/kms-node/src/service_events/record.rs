@@ -1,7 +1,7 @@
 //! One service event in CloudTrail's form (section 12 of docs/spec/semantics.md)
 //! [KMS:logging-using-cloudtrail].
 
-use kms_audit::{Event, Record, RecordBuilder, ServiceEvent as Named, UserIdentity};
+use kms_audit::{Event, Record, RecordBuilder, ServiceEvent as Named, Source, UserIdentity};
 use kms_state::{Key, Requested, ServiceAct, ServiceEvent, ServiceEventId, State};
 use kms_types::{KeyArn, Operation, RequestId};
 use serde_json::{Value, json};
@@ -10,7 +10,11 @@ use serde_json::{Value, json};
 const INVOKED_BY: &str = "kms.amazonaws.com";
 
 /// The record; `None` before the Region is bootstrapped, when nothing can have happened.
-pub(super) fn of(state: &State, id: ServiceEventId, event: &ServiceEvent) -> Option<Record> {
+pub(super) fn of<'a>(
+    state: &State,
+    id: ServiceEventId,
+    event: &'a ServiceEvent,
+) -> Option<Record<'a>> {
     let region = state.region()?;
     let incarnation = state.incarnation()?;
     let arn = KeyArn {
@@ -30,9 +34,9 @@ pub(super) fn of(state: &State, id: ServiceEventId, event: &ServiceEvent) -> Opt
     Some(detailed(record, state, id, event)?.build())
 }
 
-fn subject(event: &ServiceEvent) -> (Event, UserIdentity) {
+fn subject<'a>(event: &'a ServiceEvent) -> (Event, UserIdentity<'a>) {
     let internal = |named| (Event::Service(named), UserIdentity::internal(event.account));
-    let forwarded = |operation, requested: &Requested| {
+    let forwarded = |operation, requested: &'a Requested| {
         (
             Event::Call(operation),
             UserIdentity::forwarded(&requested.principal, INVOKED_BY),
@@ -50,12 +54,12 @@ fn subject(event: &ServiceEvent) -> (Event, UserIdentity) {
     }
 }
 
-fn detailed(
-    record: RecordBuilder,
+fn detailed<'a>(
+    record: RecordBuilder<'a>,
     state: &State,
     id: ServiceEventId,
     event: &ServiceEvent,
-) -> Option<RecordBuilder> {
+) -> Option<RecordBuilder<'a>> {
     let region = state.region()?;
     let key_id = event.key.to_string();
     Some(match &event.act {
@@ -107,9 +111,9 @@ fn detailed(
     })
 }
 
-fn forwarded(record: RecordBuilder, requested: &Requested) -> RecordBuilder {
+fn forwarded<'a>(record: RecordBuilder<'a>, requested: &Requested) -> RecordBuilder<'a> {
     record
-        .client(INVOKED_BY, INVOKED_BY)
+        .client(Source::Service(INVOKED_BY), INVOKED_BY)
         .request_id(requested.request)
 }
 

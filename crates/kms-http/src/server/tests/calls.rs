@@ -28,7 +28,7 @@ async fn a_verified_call_reaches_the_service_with_its_origin() {
     assert_eq!(answer, json!({"Plaintext": "BwcH"}));
     let call = server.calls().remove(0);
     assert_eq!(call.principal().arn(), "arn:aws:iam::000000000000:root");
-    let call = call.into_inner();
+    let (_, call) = call.into_parts();
     assert_eq!(call.audit_parameters, json!({"numberOfBytes": 3}));
     assert!(call.origin.source_ip.is_loopback());
     assert_eq!(call.origin.host, Some(server.address.to_string()));

@@ -135,7 +135,7 @@ impl Admission for Admitted {
         call: Authenticated<QueryCall>,
     ) -> Reply<'static, Result<IamAnswer, AuditFailure>> {
         Box::pin(async move {
-            let call = call.into_inner();
+            let (_, call) = call.into_parts();
             Ok(match call.action {
                 Action::GetCallerIdentity => {
                     let account = Tree::Text("000000000000".into());
@@ -160,12 +160,12 @@ impl Admission for Admitted {
 
     fn call(
         self: Box<Self>,
-        call: Authenticated<ApiCall>,
+        call: Box<Authenticated<ApiCall>>,
     ) -> Reply<'static, Result<Answer, AuditFailure>> {
         Box::pin(async move {
             let fake = &self.fake;
-            fake.calls.lock().unwrap().push(call.clone());
-            let call = call.into_inner();
+            fake.calls.lock().unwrap().push((*call).clone());
+            let (_, call) = call.into_parts();
             if fake.audit_broken.load(SeqCst) {
                 return Err(AuditFailure);
             }
