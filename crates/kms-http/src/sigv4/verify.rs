@@ -1,4 +1,4 @@
-use http::{header, request::Parts};
+use http::{HeaderMap, header, request::Parts};
 use kms_crypto::sigv4::SigningSecret;
 use kms_types::{Region, Timestamp, limits::SIGNATURE_WINDOW_MS};
 use subtle::ConstantTimeEq;
@@ -208,7 +208,7 @@ impl<'a, A> Unverified<'a, A> {
             });
         }
         let payload = payload_sha256(&headers, body)?;
-        let token = session_token(&claim, &headers)?;
+        let token = session_token(&claim, &head.headers)?;
         let query = match &claim.form {
             Form::Header => head.uri.query().unwrap_or_default(),
             Form::Query(presigned) => &presigned.covered_query,
@@ -256,19 +256,14 @@ impl<'a, A> Unverified<'a, A> {
 }
 
 /// The token of temporary credentials: in the query of a presigned request, otherwise a header.
-fn session_token(
-    claim: &Claim<'_>,
-    headers: &Headers<'_>,
-) -> Result<Option<String>, SignatureError> {
-    let sent = values(headers, "x-amz-security-token").next();
+fn session_token(claim: &Claim<'_>, headers: &HeaderMap) -> Result<Option<String>, SignatureError> {
+    let sent = headers.get("x-amz-security-token");
     match (&claim.form, sent) {
         (Form::Query(presigned), None) => Ok(presigned.token.clone()),
         (Form::Query(_), Some(_)) => Err(SignatureError::TwoCredentials),
         (Form::Header, None) => Ok(None),
         // A token that is no text belongs to no credential.
-        (Form::Header, Some(value)) => {
-            Ok(Some(str::from_utf8(value).unwrap_or_default().to_owned()))
-        }
+        (Form::Header, Some(value)) => Ok(Some(value.to_str().unwrap_or_default().to_owned())),
     }
 }
 
