@@ -2,7 +2,7 @@ use kms_ops::CredentialRef;
 use kms_types::{Principal, ServicePrincipal};
 use std::sync::Arc;
 
-use super::{Api, service_caller::Identified};
+use super::Api;
 
 /// Proof that the bytes behind `T` carried a valid signature; only the verifier makes one
 /// (invariant B5).
@@ -34,18 +34,7 @@ pub struct Caller {
 }
 
 impl Authenticated<()> {
-    pub(super) fn new(caller: Identified, access_key_id: String, api: Api) -> Self {
-        let Identified {
-            principal,
-            reference,
-            via,
-        } = caller;
-        let caller = Caller {
-            principal,
-            credential: reference,
-            via,
-            access_key_id,
-        };
+    pub(super) fn new(caller: Caller, api: Api) -> Self {
         Self {
             caller,
             api,

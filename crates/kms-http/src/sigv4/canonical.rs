@@ -14,6 +14,14 @@ pub enum PathForm {
     AsSent,
 }
 
+/// Names in lower case, with their values in the order of arrival.
+pub(super) type Headers<'a> = [(&'a str, &'a [u8])];
+
+pub(super) fn values<'a>(headers: &Headers<'a>, name: &str) -> impl Iterator<Item = &'a [u8]> {
+    let named = headers.iter().filter(move |(other, _)| *other == name);
+    named.map(|(_, value)| *value)
+}
+
 /// The parts of a request that a signature covers, borrowed from wherever they live.
 ///
 /// `headers` holds lower-case names, each with its values in the order of arrival.
@@ -54,8 +62,7 @@ impl Canonical<'_> {
 
     fn push_header(&self, name: &str, out: &mut Vec<u8>) {
         out.extend_from_slice(name.as_bytes());
-        let values = self.headers.iter().filter(|(other, _)| *other == name);
-        for (index, (_, value)) in values.enumerate() {
+        for (index, value) in values(&self.headers, name).enumerate() {
             out.push(if index == 0 { b':' } else { b',' });
             push_collapsed(value, out);
         }

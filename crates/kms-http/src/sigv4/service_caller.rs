@@ -12,7 +12,7 @@ use kms_ops::CredentialRef;
 use kms_types::{OnBehalfOf, Principal, ServicePrincipal};
 use std::sync::Arc;
 
-use super::{Credential, Credentials, SignatureError, credential::Validity};
+use super::{Caller, Credential, Credentials, SignatureError, credential::Validity};
 
 /// The beginning of the names.
 pub(super) const PREFIX: &str = "x-meridian-";
@@ -33,20 +33,13 @@ const KNOWN: [&str; 5] = [
 const MOST_BYTES: usize = 2048;
 const MOST_TOKEN_BYTES: usize = 16 * 1024;
 
-/// Who calls.
-pub(super) struct Identified {
-    pub(super) principal: Principal,
-    pub(super) reference: CredentialRef,
-    /// The service that calls with this identity, which is not its own.
-    pub(super) via: Option<Arc<ServicePrincipal>>,
-}
-
 /// The caller with what it says; only a service may say anything.
 pub(super) fn complete(
     known: Credential,
+    access_key_id: String,
     headers: &HeaderMap,
     credentials: &dyn Credentials,
-) -> Result<Identified, SignatureError> {
+) -> Result<Caller, SignatureError> {
     let named = headers
         .keys()
         .find(|name| name.as_str().starts_with(PREFIX));
@@ -64,22 +57,30 @@ pub(super) fn complete(
                 ..service
             };
             if headers.contains_key(CALLER) {
-                return with_identity_of_caller(service, acts_for_callers, headers, credentials);
+                return with_identity_of_caller(
+                    service,
+                    acts_for_callers,
+                    access_key_id,
+                    headers,
+                    credentials,
+                );
             }
             let principal = Principal::Service(service);
             // A service is a configured credential, which is looked up again by the whole
             // principal.
-            Ok(Identified {
-                reference: CredentialRef::Configured(principal.clone()),
+            Ok(Caller {
+                credential: CredentialRef::Configured(principal.clone()),
                 principal,
                 via: None,
+                access_key_id,
             })
         }
         (_, Some(name)) => Err(invalid(name.as_str())),
-        (principal, None) => Ok(Identified {
+        (principal, None) => Ok(Caller {
             principal,
-            reference,
+            credential: reference,
             via: None,
+            access_key_id,
         }),
     }
 }
@@ -93,9 +94,10 @@ fn invalid(name: &str) -> SignatureError {
 fn with_identity_of_caller(
     service: ServicePrincipal,
     acts_for_callers: bool,
+    access_key_id: String,
     headers: &HeaderMap,
     credentials: &dyn Credentials,
-) -> Result<Identified, SignatureError> {
+) -> Result<Caller, SignatureError> {
     let says = service.on_behalf_of.as_ref();
     // Key policies tell such calls from others by the service's host name.
     if !acts_for_callers || says.is_none_or(|says| says.via_service.is_none()) {
@@ -110,10 +112,11 @@ fn with_identity_of_caller(
         (Validity::Over, _) => Err(SignatureError::ExpiredToken),
         // Nobody acts for a service that acts for somebody.
         (Validity::Current, Principal::Service(_)) => Err(invalid(CALLER)),
-        (Validity::Current, principal) => Ok(Identified {
+        (Validity::Current, principal) => Ok(Caller {
             principal,
-            reference: caller.reference,
+            credential: caller.reference,
             via: Some(Arc::new(service)),
+            access_key_id,
         }),
     }
 }

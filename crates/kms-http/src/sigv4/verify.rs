@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 
 use super::{
     Api, Authenticated, Credential, Credentials, PathForm, SignatureError,
-    canonical::{Canonical, string_to_sign},
+    canonical::{Canonical, Headers, string_to_sign, values},
     claim::{Claim, Form},
     credential::Validity,
     scope::Scope,
@@ -112,12 +112,10 @@ impl Authenticator {
         if known.validity == Validity::Over {
             return Err(SignatureError::ExpiredToken);
         }
-        let caller = service_caller::complete(known, &request.head.headers, credentials)?;
-        Ok(Authenticated::new(
-            caller,
-            request.claim.access_key_id.into_owned(),
-            request.api,
-        ))
+        let signed_by = request.claim.access_key_id.into_owned();
+        let headers = &request.head.headers;
+        let caller = service_caller::complete(known, signed_by, headers, credentials)?;
+        Ok(Authenticated::new(caller, request.api))
     }
 
     fn check_scope(&self, scope: &Scope<'_>) -> Result<Api, SignatureError> {
@@ -265,14 +263,6 @@ fn session_token(claim: &Claim<'_>, headers: &HeaderMap) -> Result<Option<String
         // A token that is no text belongs to no credential.
         (Form::Header, Some(value)) => Ok(Some(value.to_str().unwrap_or_default().to_owned())),
     }
-}
-
-/// Names in lower case, with their values in the order of arrival.
-type Headers<'a> = [(&'a str, &'a [u8])];
-
-fn values<'a>(headers: &Headers<'a>, name: &str) -> impl Iterator<Item = &'a [u8]> {
-    let named = headers.iter().filter(move |(other, _)| *other == name);
-    named.map(|(_, value)| *value)
 }
 
 /// The headers as sent, with `:authority` of HTTP/2 in the place of `host`, and what is there under
