@@ -77,7 +77,7 @@ impl FromStr for AliasArn {
 }
 
 /// With the longest name of a Region.
-const MOST_KEY_ARN_BYTES: usize = "arn:aws:kms:::key/".len() + 32 + 12 + 36;
+const MOST_KEY_ARN_BYTES: usize = "arn:aws:kms:::key/".len() + Region::MOST_BYTES + 12 + 36;
 
 impl KeyArn {
     /// In one piece: each call writes several ARNs, and a string would grow four times for each.

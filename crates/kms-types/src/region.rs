@@ -11,6 +11,9 @@ pub struct Region(Arc<str>);
 text_identifier!(Region, |region| region.as_str());
 
 impl Region {
+    /// The length of the longest name.
+    pub(crate) const MOST_BYTES: usize = 32;
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -32,7 +35,7 @@ impl FromStr for Region {
         let number_ok = !number.is_empty() && number.iter().all(u8::is_ascii_digit);
         let words_ok = (2..=3).contains(&words.clone().count())
             && words.all(|word| !word.is_empty() && word.iter().all(u8::is_ascii_lowercase));
-        if number_ok && words_ok && text.len() <= 32 {
+        if number_ok && words_ok && text.len() <= Self::MOST_BYTES {
             Ok(Self(text.into()))
         } else {
             Err(error())
