@@ -24,8 +24,6 @@ pub(crate) struct Batch {
     /// The time of the first.
     pub(crate) first: Option<Timestamp>,
     outcome: Outcome,
-    /// What its lines have taken of [`Queue::room`].
-    permits: usize,
 }
 
 impl Batch {
@@ -77,13 +75,7 @@ impl Queue {
     /// Waits for room. None once the queue is closed.
     pub(crate) async fn push(&self, line: Vec<u8>, time: Timestamp) -> Option<Queued> {
         let leaf = leaf(line.strip_suffix(b"\n").unwrap_or(&line));
-        // A line that is longer than a batch gets one for itself.
-        let bytes = u32::try_from(line.len()).unwrap_or(u32::MAX);
-        let taken = self
-            .room
-            .acquire_many(bytes.min(self.batch_bytes))
-            .await
-            .ok()?;
+        let taken = self.room.acquire_many(self.room_of(&line)).await.ok()?;
         let mut waiting = self.waiting();
         if waiting.is_closed {
             return None;
@@ -92,7 +84,6 @@ impl Queue {
         batch.lines.extend_from_slice(&line);
         batch.leaves.push(leaf);
         batch.first.get_or_insert(time);
-        batch.permits += taken.num_permits();
         taken.forget();
         Some(Queued {
             outcome: batch.outcome.clone(),
@@ -114,7 +105,7 @@ impl Queue {
                 next.lines = buffer;
                 let taken = mem::replace(&mut waiting.batch, next);
                 drop(waiting);
-                self.room.add_permits(taken.permits);
+                self.room.add_permits(self.room_of(&taken.lines) as usize);
                 return Some(taken);
             }
             if waiting.is_closed {
@@ -135,6 +126,13 @@ impl Queue {
     pub(crate) fn abandon(&self) {
         self.close();
         self.waiting().batch = Batch::default();
+    }
+
+    /// A line that is longer than a batch gets one for itself, so that a batch takes what its lines
+    /// take together.
+    fn room_of(&self, lines: &[u8]) -> u32 {
+        let bytes = u32::try_from(lines.len()).unwrap_or(u32::MAX);
+        bytes.min(self.batch_bytes)
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
