@@ -350,7 +350,7 @@ async fn answer(
     match admission.call(call).await {
         // The call may have had its effect, but no success leaves without a record (G1).
         Err(AuditFailure) => failure(&ApiError::from(&TransportError::AuditFailed)),
-        Ok(Ok(response)) => success(shapes::response_json(&response)),
+        Ok(Ok(response)) => success(shapes::response_json(&response).unwrap_or_default()),
         Ok(Err(error)) => {
             // The client gets a general text; the operator finds the reason by the request id.
             if let Error::Internal(reason) = &error {
@@ -391,7 +391,7 @@ fn query_answer(
             let error = ApiError::from(&TransportError::AuditFailed);
             told(api, &query::renamed(&error), id)
         }
-        Ok(Ok(answer)) if api.speaks_json() => success(Some(lookup::answer(&answer))),
+        Ok(Ok(answer)) if api.speaks_json() => success(lookup::answer(&answer).to_string().into()),
         Ok(Ok(answer)) => response(
             StatusCode::OK,
             XML,
@@ -512,13 +512,8 @@ fn query_failure(api: Api, error: &ApiError, id: RequestId) -> Response<Full<Byt
 
 const AWS_JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
 
-fn success(body: Option<Value>) -> Response<Full<Bytes>> {
-    let mut bytes = Vec::with_capacity(512);
-    if let Some(value) = body {
-        // Neither a value nor a vector can fail.
-        let _ = serde_json::to_writer(&mut bytes, &value);
-    }
-    response(StatusCode::OK, AWS_JSON, bytes.into())
+fn success(body: Vec<u8>) -> Response<Full<Bytes>> {
+    response(StatusCode::OK, AWS_JSON, body.into())
 }
 
 fn failure(error: &ApiError) -> Response<Full<Bytes>> {

@@ -2,9 +2,12 @@
 
 use kms_ops::create_custom_key_store::{Request, Response};
 use kms_types::CustomKeyStoreType;
-use serde_json::Value;
 
-use super::{Input, custom_key_store_members, entries::Answer};
+use super::{
+    Input,
+    answer::{Answer, Json},
+    custom_key_store_members,
+};
 use crate::validate::{Members, Text};
 
 pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
@@ -25,7 +28,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with("CustomKeyStoreId", response.custom_key_store_id.as_str())
         .done()

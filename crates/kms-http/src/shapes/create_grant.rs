@@ -3,11 +3,11 @@
 use kms_ops::GrantConstraintMembers;
 use kms_ops::create_grant::{Request, Response};
 use kms_types::GrantOperation;
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, grant_tokens, key_id},
+    answer::{Answer, Json},
+    entries::{grant_tokens, key_id},
 };
 use crate::validate::{Length, Members, Text};
 
@@ -38,7 +38,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with("GrantToken", response.grant_token.as_str())
         .with_text("GrantId", &response.grant_id)

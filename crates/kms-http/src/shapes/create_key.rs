@@ -2,11 +2,11 @@
 
 use kms_ops::create_key::{Request, Response};
 use kms_types::{KeyOrigin, KeySpec, KeyUsage};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_metadata, tags},
+    answer::{Answer, Json},
+    entries::{key_metadata, tags},
 };
 use crate::validate::{Members, Text};
 
@@ -46,7 +46,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     Ok(request)
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with("KeyMetadata", key_metadata(&response.key_metadata))
         .done()

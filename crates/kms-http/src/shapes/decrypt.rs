@@ -2,11 +2,11 @@
 
 use kms_ops::decrypt::{Request, Response};
 use kms_types::DryRunModifier;
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, algorithm, ciphertext, grant_tokens, recipient},
+    answer::{Answer, Json},
+    entries::{algorithm, ciphertext, grant_tokens, recipient},
 };
 use crate::validate::{Length, Members, Text};
 
@@ -31,7 +31,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     Ok(request)
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .with_secret("Plaintext", &response.plaintext)

@@ -1,11 +1,11 @@
 //! [KMS:DeleteImportedKeyMaterial]
 
 use kms_ops::delete_imported_key_material::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, key_material_id},
+    answer::{Answer, Json},
+    entries::{key_id, key_material_id},
 };
 use crate::validate::Members;
 
@@ -16,7 +16,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .with_some(

@@ -2,11 +2,11 @@
 
 use kms_ops::derive_shared_secret::{Request, Response};
 use kms_types::KeyAgreementAlgorithm;
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, PUBLIC_KEY, grant_tokens, key_id, recipient},
+    answer::{Answer, Json},
+    entries::{PUBLIC_KEY, grant_tokens, key_id, recipient},
 };
 use crate::validate::Members;
 
@@ -30,7 +30,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .with_secret("SharedSecret", &response.shared_secret)

@@ -4,11 +4,11 @@ use kms_ops::{
     Backend, KeyStore, XksProxy,
     describe_custom_key_stores::{Request, Response},
 };
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, page, time},
+    answer::{Answer, Json},
+    entries::{page, time},
 };
 use crate::validate::{Members, Text};
 
@@ -24,7 +24,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with(
             "CustomKeyStores",
@@ -32,13 +32,13 @@ pub(super) fn render(response: &Response) -> Value {
                 .custom_key_stores
                 .iter()
                 .map(entry)
-                .collect::<Value>(),
+                .collect::<Json>(),
         )
         .with_page(response.truncated, response.next_marker.as_deref())
         .done()
 }
 
-fn entry(store: &KeyStore) -> Value {
+fn entry(store: &KeyStore) -> Json {
     let answer = Answer::default()
         .with_text("CustomKeyStoreId", &store.id)
         .with_text("CustomKeyStoreName", &store.name)
@@ -57,7 +57,7 @@ fn entry(store: &KeyStore) -> Value {
     }
 }
 
-fn configuration(proxy: &XksProxy) -> Value {
+fn configuration(proxy: &XksProxy) -> Json {
     let service = proxy.vpc_service.as_ref();
     Answer::default()
         .with_text("Connectivity", &proxy.connectivity())

@@ -1,11 +1,11 @@
 //! [KMS:DescribeKey]
 
 use kms_ops::describe_key::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, grant_tokens, key_id, key_metadata},
+    answer::{Answer, Json},
+    entries::{grant_tokens, key_id, key_metadata},
 };
 use crate::validate::Members;
 
@@ -16,7 +16,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with("KeyMetadata", key_metadata(&response.key_metadata))
         .done()

@@ -1,11 +1,11 @@
 //! [KMS:Encrypt]
 
 use kms_ops::encrypt::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, algorithm, grant_tokens, key_id},
+    answer::{Answer, Json},
+    entries::{algorithm, grant_tokens, key_id},
 };
 use crate::validate::{Length, Members};
 
@@ -23,7 +23,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_blob("CiphertextBlob", &response.ciphertext_blob)
         .with_text("KeyId", &response.key_id)

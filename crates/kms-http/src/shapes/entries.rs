@@ -1,14 +1,13 @@
 //! Members that several shapes share.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_ops::{
     ContextConstraint, GrantConstraints, GrantEntry, KeyMetadata, MultiRegionConfiguration,
-    MultiRegionKey, Recipient, Secret, ShownPrincipal, Tag,
+    MultiRegionKey, Recipient, Tag,
 };
 use kms_types::{EncryptionAlgorithm, MacAlgorithm, MaterialId, MessageType, Timestamp};
-use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
+use super::answer::{Answer, Json};
 use crate::validate::{Length, Members, SerializationError, Text};
 
 type Read<T> = Result<T, SerializationError>;
@@ -110,71 +109,23 @@ pub(super) fn recipient(members: &mut Members<'_>) -> Read<Option<Recipient>> {
     })
 }
 
-/// An answer's object under construction; members without a value are left out, never null.
-#[derive(Default)]
-pub(super) struct Answer(Map<String, Value>);
-
-impl Answer {
-    pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
-        self.0.insert(name.into(), value.into());
-        self
-    }
-
-    pub(super) fn with_some(self, name: &str, value: Option<impl Into<Value>>) -> Self {
-        match value {
-            Some(value) => self.with(name, value),
-            None => self,
-        }
-    }
-
-    pub(super) fn with_text(self, name: &str, value: &impl ToString) -> Self {
-        self.with(name, value.to_string())
-    }
-
-    pub(super) fn with_blob(self, name: &str, bytes: &[u8]) -> Self {
-        self.with(name, STANDARD.encode(bytes))
-    }
-
-    /// Under the first name an identity, under the second a service.
-    fn with_principal(self, [identity, service]: [&str; 2], principal: &ShownPrincipal) -> Self {
-        match principal {
-            ShownPrincipal::Identity(name) => self.with(identity, name.as_str()),
-            ShownPrincipal::Service(name) => self.with(service, name.as_str()),
-        }
-    }
-
-    /// A secret in the clear under `name`, or in its envelope.
-    pub(super) fn with_secret(self, name: &str, secret: &Secret) -> Self {
-        match secret {
-            Secret::Plaintext(bytes) => self.with_blob(name, bytes),
-            Secret::ForRecipient(envelope) => self.with_blob("CiphertextForRecipient", envelope),
-        }
-    }
-
-    /// `Truncated` always, `NextMarker` only when there is more.
-    pub(super) fn with_page(self, truncated: bool, next_marker: Option<&str>) -> Self {
-        self.with("Truncated", truncated)
-            .with_some("NextMarker", next_marker)
-    }
-
-    pub(super) fn done(self) -> Value {
-        Value::Object(self.0)
-    }
-}
-
 /// Epoch seconds with a fraction.
-pub(super) fn time(stamp: Timestamp) -> Value {
-    stamp.as_secs_f64().into()
+pub(super) fn time(stamp: Timestamp) -> f64 {
+    stamp.as_secs_f64()
 }
 
-pub(super) fn tag_list(tags: &[Tag]) -> Value {
-    tags.iter()
-        .map(|tag| json!({"TagKey": tag.tag_key, "TagValue": tag.tag_value}))
-        .collect()
+pub(super) fn tag_list(tags: &[Tag]) -> Json {
+    let entry = |tag: &Tag| {
+        Answer::default()
+            .with("TagKey", &tag.tag_key)
+            .with("TagValue", &tag.tag_value)
+            .done()
+    };
+    tags.iter().map(entry).collect()
 }
 
 /// `KeyMetadata`, with the presence rules of its optional members.
-pub(super) fn key_metadata(key: &KeyMetadata) -> Value {
+pub(super) fn key_metadata(key: &KeyMetadata) -> Json {
     let store = key.key_store.as_ref();
     let external_key = store.and_then(|store| store.xks_key_id.as_ref());
     Answer::default()
@@ -195,7 +146,7 @@ pub(super) fn key_metadata(key: &KeyMetadata) -> Value {
         )
         .with_some(
             "XksKeyConfiguration",
-            external_key.map(|id| json!({ "Id": id })),
+            external_key.map(|id| Answer::default().with("Id", id).done()),
         )
         .with_text("KeyManager", &key.key_manager)
         // The deprecated name repeats the spec (section 2.5).
@@ -223,14 +174,19 @@ pub(super) fn key_metadata(key: &KeyMetadata) -> Value {
         .done()
 }
 
-fn multi_region(configuration: &MultiRegionConfiguration) -> Value {
-    let member =
-        |key: &MultiRegionKey| json!({"Arn": key.arn.to_string(), "Region": key.region.as_str()});
-    json!({
-        "MultiRegionKeyType": configuration.multi_region_key_type.as_str(),
-        "PrimaryKey": member(&configuration.primary_key),
-        "ReplicaKeys": configuration.replica_keys.iter().map(member).collect::<Value>(),
-    })
+fn multi_region(configuration: &MultiRegionConfiguration) -> Json {
+    let member = |key: &MultiRegionKey| {
+        Answer::default()
+            .with_text("Arn", &key.arn)
+            .with_text("Region", &key.region)
+            .done()
+    };
+    let replicas: Json = configuration.replica_keys.iter().map(member).collect();
+    Answer::default()
+        .with_text("MultiRegionKeyType", &configuration.multi_region_key_type)
+        .with("PrimaryKey", member(&configuration.primary_key))
+        .with("ReplicaKeys", replicas)
+        .done()
 }
 
 /// A page of `GrantListEntry`.
@@ -238,14 +194,14 @@ pub(super) fn grant_list(
     grants: &[GrantEntry],
     truncated: bool,
     next_marker: Option<&str>,
-) -> Value {
+) -> Json {
     Answer::default()
-        .with("Grants", grants.iter().map(grant).collect::<Value>())
+        .with("Grants", grants.iter().map(grant).collect::<Json>())
         .with_page(truncated, next_marker)
         .done()
 }
 
-fn grant(entry: &GrantEntry) -> Value {
+fn grant(entry: &GrantEntry) -> Json {
     let operations: Vec<&str> = entry.operations.iter().map(|o| o.as_str()).collect();
     let answer = Answer::default()
         .with_text("KeyId", &entry.key_id)
@@ -270,17 +226,17 @@ fn grant(entry: &GrantEntry) -> Value {
 }
 
 /// `None` without any: an answer has no empty structure.
-fn constraints(constraints: &GrantConstraints) -> Option<Value> {
+fn constraints(constraints: &GrantConstraints) -> Option<Json> {
     let GrantConstraints {
         encryption_context,
         source_arn,
     } = constraints;
     let answer = match encryption_context {
         Some(ContextConstraint::Equals(c)) => {
-            Answer::default().with("EncryptionContextEquals", json!(c.pairs()))
+            Answer::default().with("EncryptionContextEquals", c.pairs())
         }
         Some(ContextConstraint::Subset(c)) => {
-            Answer::default().with("EncryptionContextSubset", json!(c.pairs()))
+            Answer::default().with("EncryptionContextSubset", c.pairs())
         }
         None => Answer::default(),
     };

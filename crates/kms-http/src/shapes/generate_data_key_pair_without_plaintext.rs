@@ -2,11 +2,11 @@
 
 use kms_ops::generate_data_key_pair_without_plaintext::{Request, Response};
 use kms_types::DataKeyPairSpec;
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, grant_tokens, key_id},
+    answer::{Answer, Json},
+    entries::{grant_tokens, key_id},
 };
 use crate::validate::Members;
 
@@ -28,7 +28,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_blob(
             "PrivateKeyCiphertextBlob",

@@ -1,11 +1,11 @@
 //! [KMS:GenerateMac]
 
 use kms_ops::generate_mac::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, MAC_ALGORITHMS, grant_tokens, key_id, message},
+    answer::{Answer, Json},
+    entries::{MAC_ALGORITHMS, grant_tokens, key_id, message},
 };
 use crate::validate::Members;
 
@@ -27,7 +27,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_blob("Mac", &response.mac)
         .with_text("MacAlgorithm", &response.mac_algorithm)

@@ -1,11 +1,11 @@
 //! [KMS:GenerateRandom]
 
 use kms_ops::generate_random::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, recipient},
+    answer::{Answer, Json},
+    entries::recipient,
 };
 use crate::validate::{Members, Text};
 
@@ -21,7 +21,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_secret("Plaintext", &response.plaintext)
         .done()

@@ -4,11 +4,11 @@ use kms_ops::{
     LastUsage,
     get_key_last_usage::{Request, Response},
 };
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, time},
+    answer::{Answer, Json},
+    entries::{key_id, time},
 };
 use crate::validate::Members;
 
@@ -19,7 +19,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
 }
 
 /// A key that was never used has an empty `KeyLastUsage`.
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     let last = response
         .key_last_usage
         .as_ref()
@@ -32,7 +32,7 @@ pub(super) fn render(response: &Response) -> Value {
         .done()
 }
 
-fn usage(last: &LastUsage) -> Value {
+fn usage(last: &LastUsage) -> Json {
     Answer::default()
         .with_text("Operation", &last.operation)
         .with("Timestamp", time(last.at))

@@ -1,11 +1,11 @@
 //! [KMS:GetKeyPolicy]
 
 use kms_ops::get_key_policy::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id},
+    answer::{Answer, Json},
+    entries::key_id,
 };
 use crate::validate::{Members, Text};
 
@@ -19,7 +19,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with("Policy", response.policy.as_str())
         .with("PolicyName", response.policy_name.as_str())

@@ -1,11 +1,11 @@
 //! [KMS:GetKeyRotationStatus]
 
 use kms_ops::get_key_rotation_status::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, time},
+    answer::{Answer, Json},
+    entries::{key_id, time},
 };
 use crate::validate::Members;
 
@@ -15,7 +15,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with("KeyRotationEnabled", response.key_rotation_enabled)
         .with_text("KeyId", &response.key_id)

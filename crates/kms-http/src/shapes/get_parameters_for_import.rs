@@ -2,11 +2,11 @@
 
 use kms_ops::get_parameters_for_import::{Request, Response};
 use kms_types::{WrappingAlgorithm, WrappingKeySpec};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, time},
+    answer::{Answer, Json},
+    entries::{key_id, time},
 };
 use crate::validate::Members;
 
@@ -26,7 +26,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     }
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .with_blob("ImportToken", &response.import_token)

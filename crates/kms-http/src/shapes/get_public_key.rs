@@ -1,11 +1,11 @@
 //! [KMS:GetPublicKey]
 
 use kms_ops::get_public_key::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, grant_tokens, key_id},
+    answer::{Answer, Json},
+    entries::{grant_tokens, key_id},
 };
 use crate::validate::Members;
 
@@ -16,7 +16,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .with_blob("PublicKey", &response.public_key)

@@ -2,11 +2,11 @@
 
 use kms_ops::import_key_material::{Request, Response};
 use kms_types::{ExpirationModel, ImportType};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, CIPHERTEXT, key_id, key_material_id},
+    answer::{Answer, Json},
+    entries::{CIPHERTEXT, key_id, key_material_id},
 };
 use crate::validate::{Members, Text};
 
@@ -32,7 +32,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     Ok(request)
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .with_some(

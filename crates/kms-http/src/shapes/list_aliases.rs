@@ -2,11 +2,11 @@
 
 use kms_ops::AliasEntry;
 use kms_ops::list_aliases::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, page, time},
+    answer::{Answer, Json},
+    entries::{page, time},
 };
 use crate::validate::{Members, Text};
 
@@ -20,17 +20,17 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with(
             "Aliases",
-            response.aliases.iter().map(entry).collect::<Value>(),
+            response.aliases.iter().map(entry).collect::<Json>(),
         )
         .with_page(response.truncated, response.next_marker.as_deref())
         .done()
 }
 
-fn entry(alias: &AliasEntry) -> Value {
+fn entry(alias: &AliasEntry) -> Json {
     Answer::default()
         .with_text("AliasName", &alias.alias_name)
         .with_text("AliasArn", &alias.alias_arn)

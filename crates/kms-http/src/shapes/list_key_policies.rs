@@ -1,11 +1,11 @@
 //! [KMS:ListKeyPolicies]
 
 use kms_ops::list_key_policies::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, page},
+    answer::{Answer, Json},
+    entries::{key_id, page},
 };
 use crate::validate::Members;
 
@@ -19,7 +19,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with("PolicyNames", response.policy_names.as_slice())
         .with_page(response.truncated, response.next_marker.as_deref())

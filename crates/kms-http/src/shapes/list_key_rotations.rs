@@ -3,11 +3,11 @@
 use kms_ops::RotationEntry;
 use kms_ops::list_key_rotations::{Request, Response};
 use kms_types::IncludeKeyMaterial;
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, page, time},
+    answer::{Answer, Json},
+    entries::{key_id, page, time},
 };
 use crate::validate::Members;
 
@@ -23,17 +23,17 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with(
             "Rotations",
-            response.rotations.iter().map(entry).collect::<Value>(),
+            response.rotations.iter().map(entry).collect::<Json>(),
         )
         .with_page(response.truncated, response.next_marker.as_deref())
         .done()
 }
 
-fn entry(rotation: &RotationEntry) -> Value {
+fn entry(rotation: &RotationEntry) -> Json {
     let imported = rotation.imported.as_ref();
     Answer::default()
         .with_text("KeyId", &rotation.key_id)

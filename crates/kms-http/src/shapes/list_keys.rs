@@ -2,11 +2,11 @@
 
 use kms_ops::list_keys::{Request, Response};
 use kms_types::{KeyArn, ResourceOwner};
-use serde_json::{Value, json};
 
 use super::{
     Input,
-    entries::{Answer, page},
+    answer::{Answer, Json},
+    entries::page,
 };
 use crate::validate::{Length, Members};
 
@@ -21,10 +21,15 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
-    let entry = |arn: &KeyArn| json!({"KeyId": arn.key.to_string(), "KeyArn": arn.to_string()});
+pub(super) fn render(response: &Response) -> Json {
+    let entry = |arn: &KeyArn| {
+        Answer::default()
+            .with_text("KeyId", &arn.key)
+            .with_text("KeyArn", arn)
+            .done()
+    };
     Answer::default()
-        .with("Keys", response.keys.iter().map(entry).collect::<Value>())
+        .with("Keys", response.keys.iter().map(entry).collect::<Json>())
         .with_page(response.truncated, response.next_marker.as_deref())
         .done()
 }

@@ -1,11 +1,11 @@
 //! [KMS:ListResourceTags]
 
 use kms_ops::list_resource_tags::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, page, tag_list},
+    answer::{Answer, Json},
+    entries::{key_id, page, tag_list},
 };
 use crate::validate::Members;
 
@@ -19,7 +19,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with("Tags", tag_list(&response.tags))
         .with_page(response.truncated, response.next_marker.as_deref())

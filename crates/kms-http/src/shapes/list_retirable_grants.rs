@@ -1,10 +1,10 @@
 //! [KMS:ListRetirableGrants]
 
 use kms_ops::list_retirable_grants::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
+    answer::Json,
     entries::{grant_list, page},
 };
 use crate::validate::{Members, Text};
@@ -22,7 +22,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     grant_list(
         &response.grants,
         response.truncated,

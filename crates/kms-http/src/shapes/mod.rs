@@ -3,6 +3,7 @@
 //!
 //! Deliberately absent: any rule that the API model does not state for a single member.
 
+mod answer;
 mod cancel_key_deletion;
 mod connect_custom_key_store;
 mod create_alias;
@@ -73,6 +74,7 @@ use crate::{
     target::TargetError,
     validate::{InputError, Members},
 };
+use answer::{Answer, Json};
 
 /// What an operation's `parse` gives.
 type Input<T> = Result<T, InputError>;
@@ -91,8 +93,11 @@ macro_rules! shapes {
         }
 
         /// The JSON of an answer; operations without an output shape answer an empty body.
-        pub fn response_json(response: &Response) -> Option<Value> {
-            match response { $(Response::$operation(response) => $file::render(response).into()),+ }
+        pub fn response_json(response: &Response) -> Option<Vec<u8>> {
+            let json: Option<Json> = match response {
+                $(Response::$operation(response) => $file::render(response).into()),+
+            };
+            json.map(Vec::from)
         }
     };
 }
@@ -130,11 +135,11 @@ fn read<R: Into<Request>>(
 }
 
 /// What an operation without an output shape renders.
-fn no_output<R>(_: &R) -> Option<Value> {
+fn no_output<R>(_: &R) -> Option<Json> {
     None
 }
 
 /// What an operation whose output shape has no members renders.
-fn empty_output<R>(_: &R) -> Value {
-    entries::Answer::default().done()
+fn empty_output<R>(_: &R) -> Json {
+    Answer::default().done()
 }

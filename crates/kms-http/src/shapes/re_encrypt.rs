@@ -2,11 +2,11 @@
 
 use kms_ops::re_encrypt::{Request, Response};
 use kms_types::DryRunModifier;
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, algorithm, ciphertext, grant_tokens},
+    answer::{Answer, Json},
+    entries::{algorithm, ciphertext, grant_tokens},
 };
 use crate::validate::{Length, Members, Text};
 
@@ -33,7 +33,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     Ok(request)
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_blob("CiphertextBlob", &response.ciphertext_blob)
         .with_text("SourceKeyId", &response.source_key_id)

@@ -1,11 +1,11 @@
 //! [KMS:ReplicateKey]
 
 use kms_ops::replicate_key::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, key_metadata, tag_list, tags},
+    answer::{Answer, Json},
+    entries::{key_id, key_metadata, tag_list, tags},
 };
 use crate::validate::{Members, Text};
 
@@ -31,7 +31,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with(
             "ReplicaKeyMetadata",

@@ -1,11 +1,11 @@
 //! [KMS:RotateKeyOnDemand]
 
 use kms_ops::rotate_key_on_demand::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id},
+    answer::{Answer, Json},
+    entries::key_id,
 };
 use crate::validate::Members;
 
@@ -15,7 +15,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .done()

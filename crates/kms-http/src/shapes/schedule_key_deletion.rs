@@ -1,11 +1,11 @@
 //! [KMS:ScheduleKeyDeletion]
 
 use kms_ops::schedule_key_deletion::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, key_id, time},
+    answer::{Answer, Json},
+    entries::{key_id, time},
 };
 use crate::validate::Members;
 
@@ -23,7 +23,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .with_some("DeletionDate", response.deletion_date.map(time))

@@ -2,11 +2,11 @@
 
 use kms_ops::sign::{Request, Response};
 use kms_types::SigningAlgorithm;
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, grant_tokens, key_id, message, message_type},
+    answer::{Answer, Json},
+    entries::{grant_tokens, key_id, message, message_type},
 };
 use crate::validate::Members;
 
@@ -30,7 +30,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         .with_blob("Signature", &response.signature)

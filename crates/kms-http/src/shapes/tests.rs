@@ -863,11 +863,16 @@ fn responses() -> Vec<(&'static str, Response)> {
     ]
 }
 
+/// Read as strictly as a request: no member stands twice.
+fn answered(response: &Response) -> Option<Map<String, Value>> {
+    response_json(response).map(|text| crate::validate::parse_object(&text).unwrap())
+}
+
 #[test]
 fn answers_have_the_members_that_the_model_names() {
     let table: BTreeMap<_, _> = responses()
         .into_iter()
-        .map(|(name, r)| (name, response_json(&r)))
+        .map(|(name, r)| (name, answered(&r)))
         .collect();
     insta::assert_json_snapshot!("responses", table);
 }

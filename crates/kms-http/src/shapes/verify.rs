@@ -2,11 +2,11 @@
 
 use kms_ops::verify::{Request, Response};
 use kms_types::SigningAlgorithm;
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, CIPHERTEXT, grant_tokens, key_id, message, message_type},
+    answer::{Answer, Json},
+    entries::{CIPHERTEXT, grant_tokens, key_id, message, message_type},
 };
 use crate::validate::Members;
 
@@ -32,7 +32,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         // Never false: a signature that does not verify is an error (section 2.2).

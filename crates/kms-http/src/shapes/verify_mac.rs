@@ -1,11 +1,11 @@
 //! [KMS:VerifyMac]
 
 use kms_ops::verify_mac::{Request, Response};
-use serde_json::Value;
 
 use super::{
     Input,
-    entries::{Answer, CIPHERTEXT, MAC_ALGORITHMS, grant_tokens, key_id, message},
+    answer::{Answer, Json},
+    entries::{CIPHERTEXT, MAC_ALGORITHMS, grant_tokens, key_id, message},
 };
 use crate::validate::Members;
 
@@ -29,7 +29,7 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
     })
 }
 
-pub(super) fn render(response: &Response) -> Value {
+pub(super) fn render(response: &Response) -> Json {
     Answer::default()
         .with_text("KeyId", &response.key_id)
         // Never false: a MAC that does not verify is an error (section 2.2).

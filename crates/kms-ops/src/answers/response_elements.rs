@@ -11,7 +11,11 @@ use crate::{KeyMetadata, MultiRegionConfiguration, MultiRegionKey, Response};
 pub(crate) fn of(response: &Response, key: Option<&KeyArn>) -> Option<Value> {
     use Response as R;
     match response {
-        R::CreateKey(r) => Some(json!({ "keyMetadata": metadata(&r.key_metadata) })),
+        // Not by `json!`, which would copy it member by member.
+        R::CreateKey(r) => Some(Value::from_iter([(
+            "keyMetadata",
+            metadata(&r.key_metadata),
+        )])),
         R::ReplicateKey(r) => Some(json!({
             "replicaKeyMetadata": metadata(&r.replica_key_metadata),
             "replicaPolicy": r.replica_policy,

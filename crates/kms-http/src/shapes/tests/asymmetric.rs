@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
 use super::{arn, full_body, material, parsed};
-use crate::shapes::{Request, Response, response_json};
+use crate::shapes::{Request, Response};
 
 /// A body with every member, for an operation that this file is about.
 pub(super) fn body(operation: Operation) -> Option<Value> {
@@ -253,7 +253,7 @@ fn responses() -> Vec<(&'static str, Response)> {
 fn answers_have_the_members_that_the_model_names() {
     let table: BTreeMap<_, _> = responses()
         .into_iter()
-        .map(|(name, r)| (name, response_json(&r)))
+        .map(|(name, r)| (name, super::answered(&r)))
         .collect();
     insta::assert_json_snapshot!("asymmetric_responses", table);
 }
