@@ -12,10 +12,10 @@ import boto3
 import pytest
 from botocore import UNSIGNED
 from botocore.config import Config
-from botocore.exceptions import ConnectionClosedError, ReadTimeoutError
+from botocore.exceptions import ClientError, ConnectionClosedError, ReadTimeoutError
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
-from harness import clients, settings
+from harness import audit, clients, settings
 from harness.clients import refused
 from harness.cluster import Cluster, wait_until
 from harness.fixtures import serve
@@ -173,6 +173,11 @@ def test_a_service_calls_as_whoever_called_it(reached):
     service = {"aws_access_key_id": "ec2.amazonaws.com", "aws_secret_access_key": "test"}
     says = {"x-meridian-caller": ann["aws_access_key_id"], "x-meridian-via-service": f"ec2.{HOME}.amazonaws.com"}
     assert with_headers(reached, says, service).encrypt(KeyId=key, Plaintext=b"a")["CiphertextBlob"]
+    # The record names the service, also of a call that is refused before it is decided.
+    with pytest.raises(ClientError, match="ValidationException") as invalid:
+        with_headers(reached, says, service).encrypt(KeyId=key, Plaintext=bytes(5_000))
+    [record] = audit.by_request(reached)[invalid.value.response["ResponseMetadata"]["RequestId"]]
+    assert record["userIdentity"]["invokedBy"] == "ec2.amazonaws.com"
     # Nobody else says such things.
     refused(lambda: with_headers(reached, says, ann).encrypt(KeyId=key, Plaintext=b"a"), "InvalidSignatureException")
 

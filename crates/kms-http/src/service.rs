@@ -3,14 +3,14 @@
 //! Deliberately absent: any implementation; the protocol never decides about keys.
 
 use kms_ops::{
-    CredentialRef, Request, Response,
+    Request, Response,
     iam::{Action, IamError, Params},
 };
 use kms_types::{Operation, Principal, Region, RequestId, Timestamp};
 use serde_json::{Map, Value};
 use std::{future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
-use crate::{ApiError, Authenticated, Credentials, TraceContext, tls::TlsSession};
+use crate::{ApiError, Authenticated, Caller, Credentials, TraceContext, tls::TlsSession};
 
 /// A future that the service answers with.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -166,10 +166,10 @@ pub struct Refused {
     pub origin: Origin,
     /// What was asked.
     pub call: RefusedCall,
-    /// The verified caller and its credential; absent when the signature is what failed.
-    pub caller: Option<(Principal, CredentialRef)>,
-    /// The access key id that the request claims, verified only together with `caller`.
-    pub access_key_id: Option<String>,
+    /// The verified caller; absent when the signature is what failed.
+    pub caller: Option<Caller>,
+    /// The access key id that the request claims; nothing proves it.
+    pub claimed_access_key_id: Option<String>,
     /// What the client is told.
     pub error: ApiError,
     /// `requestParameters`, as far as the body was read.

@@ -191,7 +191,7 @@ impl Service {
                     origin: call.origin,
                     call: RefusedCall::Action(call.action),
                     caller: None,
-                    access_key_id: None,
+                    claimed_access_key_id: None,
                     error: ApiError::from(&error),
                     audit_parameters: iam_audit::parameters(&call.params),
                 };
@@ -375,9 +375,9 @@ impl Service {
                 action: action.name(),
             },
         };
-        let identity = match (&refused.caller, &refused.access_key_id) {
-            (Some((principal, credential)), Some(id)) => identity(principal, credential, id),
-            (_, id) => UserIdentity::unknown(id.as_deref()),
+        let identity = match &refused.caller {
+            Some(caller) => identity_of(caller),
+            None => UserIdentity::unknown(refused.claimed_access_key_id.as_deref()),
         };
         let record = self
             .begin(event, identity, &refused.origin, id_bytes())
@@ -440,7 +440,7 @@ impl Service {
 
 /// The caller as the record shows it.
 fn identity_of(caller: &Caller) -> UserIdentity<'_> {
-    let identity = identity(&caller.principal, &caller.credential, &caller.access_key_id);
+    let identity = with_session(caller);
     match &caller.via {
         Some(service) => identity.invoked_by(&service.name),
         None => identity,
@@ -448,13 +448,10 @@ fn identity_of(caller: &Caller) -> UserIdentity<'_> {
 }
 
 /// With the session that the credential stands for.
-fn identity<'a>(
-    principal: &'a Principal,
-    credential: &CredentialRef,
-    access_key_id: &'a str,
-) -> UserIdentity<'a> {
-    let verified = UserIdentity::verified(principal, access_key_id);
-    let CredentialRef::Session(session) = credential else {
+fn with_session(caller: &Caller) -> UserIdentity<'_> {
+    let principal = &caller.principal;
+    let verified = UserIdentity::verified(principal, &caller.access_key_id);
+    let CredentialRef::Session(session) = &caller.credential else {
         return verified;
     };
     let issuer = match principal {

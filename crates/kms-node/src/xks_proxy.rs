@@ -129,7 +129,7 @@ impl XksProxy {
             origin: origin.clone(),
             call: RefusedCall::Unknown,
             caller: None,
-            access_key_id: None,
+            claimed_access_key_id: None,
             error: ApiError {
                 status: 400,
                 code: error.name.as_str(),

@@ -437,12 +437,8 @@ async fn refuse(
         } else {
             call
         },
-        access_key_id: match &caller {
-            Some(proof) => Some(proof.access_key_id().to_owned()),
-            // Nothing proves this one, which the record shows by having no caller.
-            None => sigv4::claimed_access_key_id(head),
-        },
-        caller: caller.map(|proof| (proof.principal().clone(), proof.credential().clone())),
+        claimed_access_key_id: sigv4::claimed_access_key_id(head),
+        caller: caller.map(|proof| proof.into_parts().0),
         error: error.clone(),
         audit_parameters,
     };

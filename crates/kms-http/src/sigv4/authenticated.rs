@@ -21,7 +21,7 @@ pub struct Authenticated<T> {
 }
 
 /// Who calls. Proves nothing by itself.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Caller {
     /// Whose permissions count.
     pub principal: Principal,
@@ -47,11 +47,6 @@ impl<T> Authenticated<T> {
     /// The verified caller.
     pub fn principal(&self) -> &Principal {
         &self.caller.principal
-    }
-
-    /// The credential that signed.
-    pub fn credential(&self) -> &CredentialRef {
-        &self.caller.credential
     }
 
     /// The access key that signed.

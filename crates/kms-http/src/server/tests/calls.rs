@@ -90,7 +90,7 @@ async fn bad_signatures_are_refused_recorded_and_never_reach_the_service() {
             RefusedCall::Operation(Operation::GenerateRandom)
         );
         assert_eq!(refusal.caller, None);
-        assert_eq!(refusal.access_key_id.as_deref(), Some("test"));
+        assert_eq!(refusal.claimed_access_key_id.as_deref(), Some("test"));
     }
 }
 
