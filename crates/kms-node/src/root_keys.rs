@@ -113,7 +113,8 @@ impl KeyFiles {
     pub(crate) fn alarm(&self, state: &State, config: &NodeConfig) -> Option<String> {
         let is_lost_with_the_nodes =
             || config.local.is_none() && config.backup_recipients.is_empty() && self.is_clear();
-        alarm(state, &self.keyring).or_else(|| {
+        let of_file = alarm(state, &self.keyring).or_else(|| lacking_alarm(state, &self.keyring));
+        of_file.or_else(|| {
             (self.root_key.is_some() && is_lost_with_the_nodes()).then(|| {
                 format!(
                     "NOBODY OUTSIDE ITS NODES CAN OPEN `{}`: what their disks lose is lost. Name \
@@ -255,6 +256,19 @@ pub(crate) fn alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     })
 }
 
+/// A file does not say whose it is, and any new key in it is enrolled: so a Region whose files were
+/// all written over can still restart. But then whoever else has that key opens the Region.
+fn lacking_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
+    let keys = keyring.root_keys()?;
+    let mut enrolled = state.root_keys().into_iter();
+    let lacking = enrolled.find(|name| keys.find(*name).is_none())?;
+    Some(format!(
+        "root key {lacking} opens the Region and is not in the file of this node. Unless a newer \
+         file is on its way here, a node has had one that is not this Region's: put the right one \
+         on every node, then `meridian root-key retire`"
+    ))
+}
+
 fn closed_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     // A witness has no domain keys.
     if keyring.root_keys().is_none() && !state.domain_versions().is_empty() {
@@ -363,6 +377,26 @@ mod tests {
         log.run(Command::RetireRootKeys { keep: newest });
         assert!(!opens(&log, &before) && opens(&log, &after));
         assert!(opens(&log, &after.newest_alone()));
+    }
+
+    #[test]
+    fn a_key_from_elsewhere_is_an_alarm_until_it_is_retired() {
+        let own = RootKeys::one(RootKey::generate(&mut OsEntropy));
+        let foreign = RootKeys::one(RootKey::generate(&mut OsEntropy));
+        let mut log = region(own.newest());
+        let running = ring(&own);
+        running.follow(&log.state);
+        log.run(enrollment(&log.state, &running, 1, foreign.newest()).unwrap());
+        for (has, lacks) in [(&own, &foreign), (&foreign, &own)] {
+            let alarm = lacking_alarm(&log.state, &ring(has)).unwrap();
+            assert!(alarm.contains(&lacks.newest().recipient().to_string()));
+        }
+        let keep = own.newest().recipient();
+        log.run(Command::RetireRootKeys { keep });
+        assert_eq!(lacking_alarm(&log.state, &running), None);
+        let rotated = own.followed_by(RootKey::generate(&mut OsEntropy));
+        round(&mut log, 1, &rotated);
+        assert_eq!(lacking_alarm(&log.state, &ring(&rotated)), None);
     }
 
     #[test]
