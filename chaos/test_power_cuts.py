@@ -81,7 +81,7 @@ def cut(region: Cluster, disk: Disk):
 
 
 def unrecorded(region: Cluster, requests: list[str]) -> list[str]:
-    text = b"".join(path.read_bytes() for path in audit.files(region)).decode(errors="replace")
+    text = b"".join(map(audit.content, audit.files(region))).decode(errors="replace")
     found = {part[:36] for part in text.split('"requestID":"')}
     return [request for request in requests if request not in found]
 

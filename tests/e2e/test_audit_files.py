@@ -2,17 +2,18 @@
 
 import contextlib
 import json
+import secrets
 
 import pytest
 from harness import settings
-from harness.audit import whole_lines
+from harness.audit import files_in, whole_lines
 from harness.clients import node
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 
 HOME, OTHER = settings.REGIONS[:2]
-# Some 6 KB a record: 180 of them fill a file.
-CONTEXT = {"order": "x" * 5_000}
+# Some 6 KB a record: 180 of them fill a file, of which more than 0.4 MiB are left when it is compressed.
+CONTEXT_BYTES = 2_500
 CALLS = 1_000
 
 
@@ -25,7 +26,7 @@ def archive(tmp_path_factory):
 def cluster(binary, archive, tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
-        patch.setenv("MERIDIAN_AUDIT_KEEP_MIB", "2")
+        patch.setenv("MERIDIAN_AUDIT_KEEP_MIB", "1")
         patch.setenv("MERIDIAN_AUDIT_ARCHIVE", str(archive))
         yield from serve(Cluster(tmp_path_factory.mktemp("files") / "data", (HOME, OTHER), nodes="3,1"))
 
@@ -36,19 +37,19 @@ def key(cluster, archive):
     kms = node(cluster, HOME, 1)
     key = kms.create_key()["KeyMetadata"]["KeyId"]
     for _ in range(CALLS):
-        kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext=CONTEXT)
-    wait_until(lambda: len(list(archive.glob(f"{HOME}-audit-1-*.jsonl"))) >= 5, "full files are archived")
+        kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={"order": secrets.token_hex(CONTEXT_BYTES)})
+    wait_until(lambda: len(list(archive.glob(f"{HOME}-audit-1-*.jsonl.zst"))) >= 5, "full files are archived")
     return key
 
 
 def full_files(directory) -> list:
-    return sorted(path.name for path in directory.glob("audit-1-*.jsonl"))
+    return [path.name for path in files_in(directory, "audit-1-*")]
 
 
 def recorded_deletions(directory) -> set[str]:
     """The files whose deletion is on record in this folder."""
     lines = []
-    for path in directory.glob("*audit-1*.jsonl"):
+    for path in files_in(directory, "*audit-1*"):
         # It is in the archive by then.
         with contextlib.suppress(FileNotFoundError):
             lines += whole_lines(path)
@@ -66,14 +67,14 @@ def verified(cluster) -> dict:
 def test_old_files_are_deleted_once_they_are_archived_and_the_rest_verifies(cluster, archive, key):
     own = cluster.data_dir / HOME / "node-1" / "data" / "audit"
     wait_until(lambda: len(full_files(own)) <= 2, "what is too much is deleted")
-    archived = {path.name.removeprefix(f"{HOME}-") for path in archive.iterdir()}
+    archived = {path.name.removeprefix(f"{HOME}-") for path in files_in(archive, "*")}
     assert set(full_files(own)) < archived
     said = verified(cluster)
     assert said["problems"] == [] and said["deletedUntil"] > 300
     deleted = meridian("audit", "tail", "--event", "DeleteAuditRecords", "--data-dir", cluster.data_dir).stdout
     assert "DeleteAuditRecords" in deleted
     # How many of these records the node still has depends on how fast its files were filled.
-    gone = {name for name in archived - set(full_files(own)) if name.endswith(".jsonl")}
+    gone = archived - set(full_files(own))
     assert len(gone) >= 3 and gone <= recorded_deletions(own) | recorded_deletions(archive)
 
 
@@ -109,3 +110,39 @@ def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key):
     assert unseen["node"] == 1 and "from a copy" in unseen["why"]
     verdict = meridian("key", "safe-to-delete", key, "--data-dir", cluster.data_dir, "--json", check=False)
     assert json.loads(verdict.stdout)["verdict"] != "safe"
+
+
+@pytest.fixture
+def alone(binary, tmp_path, monkeypatch):
+    """One node that is told not to compress, and archives into `tmp_path`."""
+    monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
+    monkeypatch.setenv("MERIDIAN_AUDIT_KEEP_MIB", "10")
+    monkeypatch.setenv("MERIDIAN_AUDIT_COMPRESS", "false")
+    monkeypatch.setenv("MERIDIAN_AUDIT_ARCHIVE", str(tmp_path))
+    yield from serve(Cluster(tmp_path / "data", (HOME,), nodes=1))
+
+
+def test_plain_files_of_earlier_times_are_compressed_and_lose_nothing(alone, tmp_path, monkeypatch):
+    own = alone.data_dir / HOME / "node-1" / "data" / "audit"
+    key = node(alone, HOME, 1).create_key()["KeyMetadata"]["KeyId"]
+
+    def fill_a_file():
+        kms = node(alone, HOME, 1)
+        for _ in range(200):
+            kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={"order": "x" * 5_000})
+
+    fill_a_file()
+    [archived] = wait_until(lambda: files_in(tmp_path, "*"), "a full file is archived")
+    [full] = files_in(own, "audit-1-*")
+    assert archived.read_bytes() == full.read_bytes()
+
+    alone.down()
+    monkeypatch.delenv("MERIDIAN_AUDIT_COMPRESS")
+    alone.up()
+    wait_until(lambda: not full.exists(), "it is compressed")
+    assert whole_lines(full) == whole_lines(archived)
+    assert full.with_suffix(".jsonl.zst").stat().st_size < archived.stat().st_size / 20
+    assert sum(use["done"].get("Encrypt", 0) for use in audit(alone, "who", key)["uses"]) == 200
+    fill_a_file()
+    wait_until(lambda: len(files_in(tmp_path, "*")) == 2, "the next one is archived")
+    assert len(list(tmp_path.glob("*.zst"))) == 1, "the first is archived a second time"

@@ -137,7 +137,7 @@ def figure(pid: int, file: str, name: str) -> int:
 
 def test_strangers_fill_neither_disk_nor_memory(cluster):
     address, pid = cluster.api(HOME, 1), cluster.nodes(HOME)[0]["pid"]
-    recorded = lambda: sum(path.stat().st_size for path in audit.files(cluster))  # noqa: E731
+    recorded = lambda: sum(len(audit.content(path)) for path in audit.files(cluster))  # noqa: E731
     before, pool = recorded(), urllib3.PoolManager()
     for _ in range(20_000):
         assert pool.request("POST", address, body=b"{}", headers={"X-Amz-Target": "TrentService.ListKeys"}).status == 400

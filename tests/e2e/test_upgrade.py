@@ -17,14 +17,15 @@ from harness.load import Load
 from harness.machines import Machines
 
 REGION = "us-east-1"
-NEXT_LEVEL = 3
+NEXT_LEVEL = 4
 NODES = [f"{REGION}-node-{number}" for number in (1, 2, 3)]
 PREVIOUS = pathlib.Path(os.environ.get("MERIDIAN_PREVIOUS", settings.BINARY))
 
 
 @pytest.fixture
-def machines(binary, tmp_path):
+def machines(binary, tmp_path, monkeypatch):
     """A Region of three nodes of the previous release."""
+    monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
     machines = Machines(tmp_path / "deployment", "--region", f"{REGION}=127.0.79.1,127.0.79.2,127.0.79.3")
     for node in NODES:
         machines.configure(node, "[local]\nknows_level = 1")
@@ -89,7 +90,13 @@ def test_a_release_comes_in_node_by_node_and_goes_until_its_level_is_raised(mach
     # Nothing is written that the previous release could not read.
     create_store = lambda: machines.kms(NODES[0]).create_custom_key_store(**external("new"))  # noqa: E731
     assert "region upgrade" in str(refused(create_store, "LimitExceededException"))
+    for _ in range(200):
+        clients[0].encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={"order": "x" * 5_000})
+    found = lambda pattern: list(machines.output.glob(f"*/data/{pattern}"))  # noqa: E731
+    wait_until(lambda: found("audit-copies/*/*.jsonl"), "a full audit file is looked after")
+    assert not found("audit/*.zst")
     assert levels(machines, "--confirm", REGION)["level"] == NEXT_LEVEL
+    wait_until(lambda: found("audit/*.zst"), "it is compressed")
     refused(create_store, "XksProxyUriUnreachableException")
     # There is no way back from here: the previous release says why it does not start, and touches nothing.
     change(machines, NODES[0], "previous")

@@ -3,17 +3,34 @@
 import json
 import pathlib
 
+import zstandard
+
 from harness.cluster import Cluster
+
+
+def files_in(folder: pathlib.Path, pattern: str = "audit-*") -> list[pathlib.Path]:
+    """Files of records, by the names that they had before they were compressed."""
+    found = (path.with_name(path.name.removesuffix(".zst")) for path in folder.glob(f"{pattern}.jsonl*"))
+    return sorted({path for path in found if path.suffix == ".jsonl"})
 
 
 def files(cluster: Cluster) -> list[pathlib.Path]:
     """Every file of records of every node."""
-    return sorted(cluster.data_dir.glob("*/node-*/data/audit/audit-*.jsonl"))
+    return files_in(cluster.data_dir, "*/node-*/data/audit/audit-*")
+
+
+def content(path: pathlib.Path) -> bytes:
+    """Compressed or not."""
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        with path.with_name(f"{path.name}.zst").open("rb") as file:
+            return zstandard.ZstdDecompressor().stream_reader(file, read_across_frames=True).read()
 
 
 def whole_lines(path: pathlib.Path) -> list[str]:
     """Without one that its node is still writing, and has not acknowledged."""
-    return [line.decode() for line in path.read_bytes().split(b"\n")[:-1]]
+    return [line.decode() for line in content(path).split(b"\n")[:-1]]
 
 
 def records(cluster: Cluster) -> list[dict]:

@@ -4,7 +4,8 @@
 //! ```text
 //! audit-<node>.jsonl                     appended to
 //! audit-<node>.journal                   its newest lines once more: see journal.rs
-//! audit-<node>-<first time>.jsonl        full, never touched again
+//! audit-<node>-<first time>.jsonl        full, never changed again
+//! audit-<node>-<first time>.jsonl.zst    the same, compressed: see full_file.rs
 //! audit-<node>-<first time>.index        beside it: see search.rs
 //! audit-<node>-<first time>.tree         beside it: see record_tree.rs
 //! audit-<node>.jsonl.<offset>.torn       what a crash left behind the last whole record; was never acknowledged
@@ -28,7 +29,9 @@ use std::{
 };
 
 use crate::{
-    AuditError, AuditOptions, full_file::full_files, record_tree::RecordTree,
+    AuditError, AuditOptions,
+    full_file::{self, full_files},
+    record_tree::RecordTree,
     search::index_full_file,
 };
 use journal::{JOURNAL_BYTES, Journal, Journaled};
@@ -122,7 +125,7 @@ impl ActiveFile {
             options,
         };
         // Those of an earlier release, and the last one before a crash.
-        index_full_files(full);
+        index_full_files(full, options.reserve_bytes);
         Ok(opened)
     }
 
@@ -231,7 +234,7 @@ impl ActiveFile {
         self.length_bytes = 0;
         self.first = None;
         tracing::info!(path = %full.display(), "rotated the audit log");
-        index_full_files(vec![full]);
+        index_full_files(vec![full], self.options.reserve_bytes);
         Ok(())
     }
 }
@@ -255,7 +258,7 @@ fn log_id(path: &Path, new: [u8; 8]) -> io::Result<String> {
 
 /// In a thread of its own, behind everything else that the processor has to do: records are found
 /// without an index, too, but slowly.
-fn index_full_files(files: Vec<PathBuf>) {
+fn index_full_files(files: Vec<PathBuf>, reserve_bytes: u64) {
     if files.is_empty() {
         return;
     }
@@ -263,7 +266,7 @@ fn index_full_files(files: Vec<PathBuf>) {
         // Of this thread alone, as Linux counts.
         let _ = rustix::process::nice(INDEXING_NICENESS);
         for path in files.iter().rev() {
-            if let Err(error) = index_full_file(path) {
+            if let Err(error) = index_full_file(path, reserve_bytes) {
                 tracing::debug!(%error, path = %path.display(), "an audit file is not indexed");
             }
         }
@@ -303,7 +306,7 @@ fn open_regular(path: &Path, how: &mut OpenOptions) -> Result<File, AuditError> 
     Ok(file)
 }
 
-fn private() -> OpenOptions {
+pub(crate) fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(MODE);
     options
@@ -404,7 +407,7 @@ fn write_beside(
 fn free_name(name: impl Fn(u32) -> PathBuf) -> io::Result<PathBuf> {
     (1..=MOST_SIBLINGS)
         .map(name)
-        .find(|path| fs::symlink_metadata(path).is_err())
+        .find(|path| fs::symlink_metadata(path).is_err() && !full_file::exists(path))
         .ok_or_else(|| io::Error::from(io::ErrorKind::AlreadyExists))
 }
 

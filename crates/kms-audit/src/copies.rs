@@ -4,6 +4,8 @@
 //! ```text
 //! <node>/audit-<node>-<first time>.jsonl        whole, never touched again
 //! <node>/audit-<node>-<first time>.part         as far as it has come
+//! <node>/audit-<node>-<first time>.jsonl.zst    the same two, of a file that came compressed
+//! <node>/audit-<node>-<first time>.jsonl.part
 //! ```
 
 use kms_types::{NodeId, Timestamp};
@@ -18,11 +20,12 @@ use std::{
 use crate::{
     Answer, Question, Retention, Search,
     active_file::{MODE, has_room, sync_directory},
-    full_file::FullFile,
+    compressed::Decompressor,
+    full_file::{self, COMPRESSED, FullFile, MOST_FILE_BYTES, PLAIN, stem_of},
 };
 
-/// A file of another node is never larger: it is closed at 64 MiB, and one record may still come.
-const MOST_BYTES: u64 = 128 << 20;
+/// What the name of a copy ends with until it is whole.
+const PART: &str = "part";
 
 /// The copies, in one directory.
 #[derive(Debug)]
@@ -77,56 +80,90 @@ impl Copies {
     /// Takes a piece of a file of this node, if it is the next one. How much of the file is here
     /// then: all of it is durable.
     pub fn take(&self, node: NodeId, part: Part<'_>, now: Timestamp) -> Result<u64, CopyError> {
-        if !is_full_file_of(node, part.file) || part.length_bytes > MOST_BYTES {
-            return Err(CopyError::NotItsFile(part.file.to_owned()));
-        }
-        let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        let not_its_file = || CopyError::NotItsFile(part.file.to_owned());
+        let stem = stem_of_full_file(node, part.file);
+        let stem = stem.filter(|_| part.length_bytes <= MOST_FILE_BYTES);
         let directory = self.of(node);
-        let whole = directory.join(part.file);
-        if whole.exists() {
+        let plain = directory
+            .join(stem.ok_or_else(not_its_file)?)
+            .with_extension(PLAIN);
+        let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        // In either form: whoever has taken the machine over must not put one before the other.
+        if full_file::exists(&plain) {
             return Ok(part.length_bytes);
         }
-        let unfinished = whole.with_extension("part");
-        let here = fs::metadata(&unfinished).map_or(0, |found| found.len());
+        let whole = directory.join(part.file);
+        let here = self.append(&whole.with_extension(PART), part)?;
+        // Also without a piece: a crash may have come before the name.
+        if here == part.length_bytes && here > 0 {
+            if !finish(&whole, &plain)? {
+                return Err(not_its_file());
+            }
+            self.delete_outdated(node, now)?;
+        }
+        Ok(here)
+    }
+
+    /// How much is there afterwards.
+    fn append(&self, unfinished: &Path, part: Part<'_>) -> Result<u64, CopyError> {
+        let here = fs::metadata(unfinished).map_or(0, |found| found.len());
         let data_bytes = part.data.len() as u64;
         let end = part.offset_bytes.saturating_add(data_bytes);
         if part.data.is_empty() || part.offset_bytes != here || end > part.length_bytes {
             return Ok(here);
         }
-        fs::create_dir_all(&directory)?;
+        let directory = unfinished.parent().unwrap_or(&self.directory);
+        fs::create_dir_all(directory)?;
         // A node refuses calls on a full disk, and copies are no reason for that.
-        if !has_room(&directory, data_bytes, self.reserve_bytes)? {
+        if !has_room(directory, data_bytes, self.reserve_bytes)? {
             return Err(CopyError::NoRoom);
         }
-        let mut file = options().open(&unfinished)?;
+        let mut file = options().open(unfinished)?;
         file.write_all(part.data)?;
-        if end == part.length_bytes {
-            file.sync_all()?;
-            fs::rename(&unfinished, &whole)?;
-            sync_directory(&directory)?;
-            self.delete_outdated(node, now)?;
-        }
+        // After a power cut the sender goes on behind what is there.
+        file.sync_data()?;
         Ok(end)
     }
 
     /// What the copies of a node's files say; none when there are none.
     pub fn answer(&self, node: NodeId, question: &Question) -> io::Result<Option<Answer>> {
-        let directory = self.of(node);
-        if FullFile::all(&directory, &stem(node)).is_ok_and(|files| !files.is_empty()) {
-            return Search::new(directory).answer(question).map(Some);
+        if self.files_of(node).is_ok_and(|files| !files.is_empty()) {
+            let search = Search::new(self.of(node)).with_reserve(self.reserve_bytes);
+            return search.answer(question).map(Some);
         }
         Ok(None)
     }
 
     fn delete_outdated(&self, node: NodeId, now: Timestamp) -> io::Result<()> {
-        let files = FullFile::all(&self.of(node), &stem(node))?;
-        let outdated = self.retention.outdated(files, now)?;
+        let outdated = self.retention.outdated(self.files_of(node)?, now);
         outdated.iter().try_for_each(FullFile::remove)
+    }
+
+    fn files_of(&self, node: NodeId) -> io::Result<Vec<FullFile>> {
+        FullFile::all(&self.of(node), &stem(node), self.reserve_bytes)
     }
 
     fn of(&self, node: NodeId) -> PathBuf {
         self.directory.join(node.to_string())
     }
+}
+
+/// Gives a copy that has all come its name. False for a compressed one that cannot be opened, which
+/// would stand in the way of every question.
+fn finish(whole: &Path, plain: &Path) -> io::Result<bool> {
+    let unfinished = whole.with_extension(PART);
+    let file = File::open(&unfinished)?;
+    file.sync_all()?;
+    if whole != plain && Decompressor::open(file).is_err() {
+        return fs::remove_file(&unfinished).map(|()| false);
+    }
+    fs::rename(&unfinished, whole)?;
+    // What had come of its other form.
+    for ending in [PLAIN, COMPRESSED] {
+        let _ = fs::remove_file(plain.with_extension(ending).with_extension(PART));
+    }
+    sync_directory(whole.parent().unwrap_or(Path::new(".")))?;
+    Ok(true)
 }
 
 fn options() -> OpenOptions {
@@ -140,13 +177,11 @@ fn stem(node: NodeId) -> String {
 }
 
 /// The name becomes a path.
-fn is_full_file_of(node: NodeId, name: &str) -> bool {
-    let time = name
-        .strip_prefix(&format!("{}-", stem(node)))
-        .and_then(|rest| rest.strip_suffix(".jsonl"));
-    time.is_some_and(|time| {
-        !time.is_empty() && time.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
-    }) && Path::new(name).file_name() == Some(name.as_ref())
+fn stem_of_full_file(node: NodeId, name: &str) -> Option<&str> {
+    let found = stem_of(name)?;
+    let time = found.strip_prefix(&format!("{}-", stem(node)))?;
+    let is_harmless = time.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+    (is_harmless && !time.is_empty()).then_some(found)
 }
 
 #[cfg(test)]
@@ -185,6 +220,17 @@ mod tests {
     }
 
     #[test]
+    fn a_copy_that_had_all_come_before_a_crash_gets_its_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let whole = directory.path().join("2").join(FILE);
+        fs::create_dir(directory.path().join("2")).unwrap();
+        fs::write(whole.with_extension(PART), b"0123456789").unwrap();
+        let copies = Copies::new(directory.path().into(), Retention::default(), 0);
+        assert_eq!(copies.take(2, part(0, b""), NOW).unwrap(), 10);
+        assert_eq!(fs::read(&whole).unwrap(), b"0123456789");
+    }
+
+    #[test]
     fn a_node_has_its_own_files_copied_and_nothing_else() {
         let directory = tempfile::tempdir().unwrap();
         let copies = Copies::new(directory.path().into(), Retention::default(), 0);
@@ -207,6 +253,29 @@ mod tests {
         let full = Copies::new(directory.path().into(), Retention::default(), u64::MAX);
         let refused = full.take(2, part(0, b"0"), NOW);
         assert!(matches!(refused, Err(CopyError::NoRoom)));
+    }
+
+    #[test]
+    fn a_compressed_copy_is_checked_and_hides_no_other() {
+        let name = format!("{FILE}.zst");
+        let compressed = crate::compressed::compress(&b"other\n"[..]).unwrap();
+        let whole = |data| Part {
+            file: &name,
+            length_bytes: <[u8]>::len(data) as u64,
+            ..part(0, data)
+        };
+        for (before, kept) in [(&b"01234"[..], name.as_str()), (b"0123456789", FILE)] {
+            let directory = tempfile::tempdir().unwrap();
+            let copies = Copies::new(directory.path().into(), Retention::default(), 0);
+            let refused = copies.take(2, whole(&compressed[1..]), NOW);
+            assert!(matches!(refused, Err(CopyError::NotItsFile(_))));
+            copies.take(2, part(0, before), NOW).unwrap();
+            copies.take(2, whole(&compressed), NOW).unwrap();
+            copies.take(2, part(0, b"xxxxxxxxxx"), NOW).unwrap();
+            let found = fs::read_dir(directory.path().join("2")).unwrap();
+            let found: Vec<_> = found.map(|entry| entry.unwrap().file_name()).collect();
+            assert_eq!(found, [kept]);
+        }
     }
 
     #[test]

@@ -1,30 +1,53 @@
-//! Audit files that are full: how long they stay, and which records go with them.
+//! Audit files that are full: how they are stored, how long they stay, and which records go with
+//! them.
+//!
+//! Each is known by the path that it got when it was full, also once it is compressed.
 
 use kms_types::Timestamp;
 use std::{
-    fs, io,
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{self, BufRead, BufReader, Read, Seek, Write},
     ops::Range,
     path::{Path, PathBuf},
 };
 
 use crate::{
+    active_file::{has_room, private, sync_directory},
+    compressed::{Decompressor, compress},
     record_tree::TREE,
     search::{INDEX, newest_s},
     tree_file::TreePart,
 };
 
+/// No file has more: it is closed at 64 MiB, and one batch may still come.
+pub(crate) const MOST_FILE_BYTES: u64 = 128 << 20;
+/// What the name of a file of records ends with.
+pub(crate) const PLAIN: &str = "jsonl";
+/// The same once it is compressed.
+pub(crate) const COMPRESSED: &str = "jsonl.zst";
+const UNFINISHED: &str = "jsonl.zst-new";
+/// All that lies on the disk for the sake of one file. The records last: without them nobody would
+/// find the rest again.
+const ENDINGS: [&str; 5] = [INDEX, TREE, UNFINISHED, PLAIN, COMPRESSED];
 const DAY_S: u64 = 86_400;
 
-/// A file of a log that never changes any more.
+/// A file of a log whose records never change any more.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FullFile {
     path: PathBuf,
+    /// Free space that nothing takes which is made of it.
+    reserve_bytes: u64,
 }
+
+/// The lines of a file, however they are stored.
+pub(crate) trait Lines: Read + Seek {}
+impl<T: Read + Seek> Lines for T {}
 
 /// How much of a log stays; all of it unless something is said.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// The newest full files, together.
+    /// The newest full files together, as they are stored, with their indexes and hashes.
     pub most_bytes: Option<u64>,
     /// For how long a record stays at least.
     pub days: Option<u32>,
@@ -33,35 +56,109 @@ pub struct Retention {
 /// Oldest first: their names have the time of their first record.
 pub(crate) fn full_files(directory: &Path, stem: &str) -> io::Result<Vec<PathBuf>> {
     let start = format!("{stem}-");
-    let is_full = |name: &str| name.starts_with(&start) && name.ends_with(".jsonl");
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        let name = path.file_name().and_then(|name| name.to_str());
-        if name.is_some_and(is_full) {
-            found.push(path);
+    let mut found = files_of_records(directory)?;
+    found.retain(|path| name_of(path).starts_with(&start));
+    Ok(found)
+}
+
+/// Of any node, full or not, in the order of their names.
+pub(crate) fn files_of_records(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut stems = BTreeSet::new();
+    // A listing can miss both names of a file that is compressed meanwhile; the next has the new one.
+    for _ in 0..2 {
+        for entry in fs::read_dir(directory)? {
+            let name = entry?.file_name();
+            stems.extend(name.to_str().and_then(stem_of).map(str::to_owned));
         }
     }
-    found.sort_by_cached_key(|path| path.with_extension(""));
-    Ok(found)
+    let paths = stems.into_iter().map(|stem| directory.join(stem));
+    Ok(paths.map(|path| path.with_added_extension(PLAIN)).collect())
+}
+
+/// What the names of a file of records have in common; none for any other file.
+pub(crate) fn stem_of(name: &str) -> Option<&str> {
+    let stem = [PLAIN, COMPRESSED]
+        .iter()
+        .find_map(|ending| name.strip_suffix(ending)?.strip_suffix('.'));
+    stem.filter(|stem| stem.starts_with("audit-"))
+}
+
+fn name_of(path: &Path) -> &str {
+    let name = path.file_name().and_then(|name| name.to_str());
+    name.unwrap_or_default()
+}
+
+/// True if the file is there, compressed or not.
+pub(crate) fn exists(path: &Path) -> bool {
+    path.exists() || path.with_extension(COMPRESSED).exists()
+}
+
+/// Opens a file of records, compressed or not.
+pub(crate) fn open(path: &Path) -> io::Result<Box<dyn Lines>> {
+    // In this order: the plain file goes only when the other one is there.
+    let plain = File::open(path);
+    // Where there are both, somebody may be unpacking it.
+    match (open_compressed(&path.with_extension(COMPRESSED)), plain) {
+        (Ok(compressed), _) => Ok(Box::new(compressed)),
+        (Err(error), Err(absent)) if absent.kind() == io::ErrorKind::NotFound => Err(error),
+        (Err(_), plain) => Ok(Box::new(plain?)),
+    }
+}
+
+/// Each line of a file of records, without its end.
+pub(crate) fn each_line(
+    path: &Path,
+) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>> + use<>> {
+    Ok(buffered(open(path)?).split(b'\n'))
+}
+
+fn buffered(lines: impl Read) -> impl BufRead {
+    BufReader::with_capacity(1 << 16, lines)
+}
+
+fn open_compressed(path: &Path) -> io::Result<Decompressor> {
+    Decompressor::open(File::open(path)?).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData => io::Error::other(format!(
+            "`{}` is damaged at its end, or no node has compressed it: unpack it with `zstdcat`, \
+             and move it out of the folder",
+            path.display()
+        )),
+        _ => error,
+    })
 }
 
 impl FullFile {
     /// Oldest first.
-    pub(crate) fn all(directory: &Path, stem: &str) -> io::Result<Vec<Self>> {
+    pub(crate) fn all(directory: &Path, stem: &str, reserve_bytes: u64) -> io::Result<Vec<Self>> {
         let paths = full_files(directory, stem)?.into_iter();
-        Ok(paths.map(|path| Self { path }).collect())
+        Ok(paths
+            .map(|path| Self {
+                path,
+                reserve_bytes,
+            })
+            .collect())
     }
 
-    /// Where it is.
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// What it is called, here and in copies.
+    /// What it was called when it was full. Records of its deletion say so.
     pub fn name(&self) -> &str {
-        let name = self.path.file_name().and_then(|name| name.to_str());
-        name.unwrap_or_default()
+        name_of(&self.path)
+    }
+
+    /// What it, or a copy of it, may be called.
+    pub fn names(&self) -> [String; 2] {
+        [PLAIN, COMPRESSED].map(|ending| name_of(&self.path.with_extension(ending)).to_owned())
+    }
+
+    /// What it is called now, and the file as it is stored: for copies.
+    pub fn stored(&self) -> io::Result<(String, File)> {
+        let [plain, compressed] = self.names();
+        let is_compressed = open_compressed(&self.path.with_file_name(&compressed)).is_ok();
+        let name = match is_compressed || !self.path.exists() {
+            true => compressed,
+            false => plain,
+        };
+        let file = File::open(self.path.with_file_name(&name))?;
+        Ok((name, file))
     }
 
     /// Which records of the log it has, from 0; none for a file of a release without a tree.
@@ -71,96 +168,135 @@ impl FullFile {
         Some(first..first + part.leaves.len() as u64)
     }
 
+    /// Compresses it, unless that is done; takes a tenth of a second. Releases below feature level 4
+    /// no longer find its records then. `StorageFull` without room for both forms.
+    pub fn compress(&self) -> io::Result<()> {
+        // No node has closed a file without hashes beside it: somebody may still be copying it here.
+        match self.path.exists() && self.path.with_extension(TREE).exists() {
+            true => self.replace_plain(),
+            false => Ok(()),
+        }
+    }
+
+    /// The plain file goes once the other is durable and has been read back.
+    pub(crate) fn replace_plain(&self) -> io::Result<()> {
+        let directory = self.path.parent().unwrap_or(Path::new("."));
+        let compressed = self.path.with_extension(COMPRESSED);
+        // After a crash, or of somebody who has unpacked it: never written over.
+        if compressed.exists() {
+            check_same(&self.path, &compressed)?;
+        } else {
+            let content = compress(buffered(File::open(&self.path)?))?;
+            if !has_room(directory, content.len() as u64, self.reserve_bytes)? {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.write_checked(&content, &compressed)?;
+        }
+        File::open(&compressed)?.sync_all()?;
+        sync_directory(directory)?;
+        fs::remove_file(&self.path)
+    }
+
+    fn write_checked(&self, content: &[u8], to: &Path) -> io::Result<()> {
+        let unfinished = self.path.with_extension(UNFINISHED);
+        let mut file = private().create(true).truncate(true).open(&unfinished)?;
+        let written = file.write_all(content).and_then(|()| file.sync_all());
+        let checked = written.and_then(|()| check_same(&self.path, &unfinished));
+        if checked.is_err() {
+            // It would take the room that it lacked.
+            let _ = fs::remove_file(&unfinished);
+        }
+        checked.and_then(|()| fs::rename(&unfinished, to))
+    }
+
     /// Deletes it with what lies beside it.
     pub fn remove(&self) -> io::Result<()> {
-        // First: without its records nobody would find them again.
-        let _ = fs::remove_file(self.path.with_extension(INDEX));
-        let _ = fs::remove_file(self.path.with_extension(TREE));
-        fs::remove_file(&self.path)
+        let remove = |ending| match fs::remove_file(self.path.with_extension(ending)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        };
+        ENDINGS.into_iter().try_for_each(remove)
+    }
+
+    /// With what lies beside it, which may be more than its compressed records.
+    fn stored_bytes(&self) -> u64 {
+        let found = ENDINGS.map(|ending| fs::metadata(self.path.with_extension(ending)));
+        found.iter().flatten().map(fs::Metadata::len).sum()
+    }
+}
+
+/// An error for a file that is there in both forms, with different records: a person might read the
+/// one, and a check the other.
+pub(crate) fn check_unambiguous(path: &Path) -> io::Result<()> {
+    match check_same(path, &path.with_extension(COMPRESSED)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        checked => checked,
+    }
+}
+
+fn check_same(plain: &Path, compressed: &Path) -> io::Result<()> {
+    match has_same_bytes(File::open(plain)?, open_compressed(compressed)?)? {
+        true => Ok(()),
+        false => Err(io::Error::other(format!(
+            "`{}` has other records than `{}`: move the wrong one out of the folder",
+            compressed.display(),
+            name_of(plain)
+        ))),
+    }
+}
+
+/// Whether two files, or whatever else is read, have the same bytes up to their ends.
+pub fn has_same_bytes(one: impl Read, other: impl Read) -> io::Result<bool> {
+    let mut one = buffered(one);
+    let mut other = buffered(other);
+    loop {
+        let ahead = (one.fill_buf()?, other.fill_buf()?);
+        let length = ahead.0.len().min(ahead.1.len());
+        if length == 0 || ahead.0.get(..length) != ahead.1.get(..length) {
+            return Ok(ahead.0.is_empty() && ahead.1.is_empty());
+        }
+        one.consume(length);
+        other.consume(length);
     }
 }
 
 impl Retention {
     /// Those of the files, which are all of a log, that need not stay at this time. The oldest.
-    pub fn outdated(&self, mut files: Vec<FullFile>, now: Timestamp) -> io::Result<Vec<FullFile>> {
-        let too_large = self.too_large(&files)?;
-        let too_old = self.too_old(&files, now)?;
-        files.truncate(too_large.max(too_old));
-        Ok(files)
+    pub fn outdated(&self, mut files: Vec<FullFile>, now: Timestamp) -> Vec<FullFile> {
+        files.truncate(self.too_large(&files).max(self.too_old(&files, now)));
+        files
     }
 
-    fn too_large(&self, files: &[FullFile]) -> io::Result<usize> {
+    fn too_large(&self, files: &[FullFile]) -> usize {
         let Some(most_bytes) = self.most_bytes else {
-            return Ok(0);
+            return 0;
         };
         let mut newer_bytes = 0;
         for (older, file) in files.iter().enumerate().rev() {
-            newer_bytes += fs::metadata(&file.path)?.len();
+            newer_bytes += file.stored_bytes();
             if newer_bytes > most_bytes {
-                return Ok(older + 1);
+                return older + 1;
             }
         }
-        Ok(0)
+        0
     }
 
-    fn too_old(&self, files: &[FullFile], now: Timestamp) -> io::Result<usize> {
+    fn too_old(&self, files: &[FullFile], now: Timestamp) -> usize {
         let Some(days) = self.days else {
-            return Ok(0);
+            return 0;
         };
         let end_s = (now.as_millis() / 1000).saturating_sub(u64::from(days) * DAY_S);
-        for (older, file) in files.iter().enumerate() {
-            if u64::from(newest_s(&file.path)?) >= end_s {
-                return Ok(older);
+        let is_old = |file: &&FullFile| match newest_s(&file.path, file.reserve_bytes) {
+            Ok(newest_s) => u64::from(newest_s) < end_s,
+            Err(error) => {
+                let file = file.name();
+                tracing::warn!(%error, file, "audit files from this one on do not go by their age");
+                false
             }
-        }
-        Ok(files.len())
+        };
+        files.iter().take_while(is_old).count()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const DAY: Timestamp = Timestamp::from_millis(1_766_000_000_000);
-
-    /// One record for each of some days, 1,000 bytes long.
-    fn files(directory: &Path, days: u64) -> Vec<FullFile> {
-        for day in 0..days {
-            let time = DAY.plus_days(day);
-            let path = directory.join(format!("audit-7-{}.jsonl", time.to_iso_basic()));
-            let line = format!(
-                r#"{{"eventTime":"{}","eventID":"{day}"}}"#,
-                time.to_rfc3339()
-            );
-            fs::write(path, format!("{line:999}\n")).unwrap();
-        }
-        FullFile::all(directory, "audit-7").unwrap()
-    }
-
-    #[test]
-    fn the_oldest_files_go_by_size_and_by_age() {
-        let directory = tempfile::tempdir().unwrap();
-        fs::write(directory.path().join("audit-70-1.jsonl"), "").unwrap();
-        fs::write(directory.path().join("audit-7.jsonl"), "").unwrap();
-        let all = files(directory.path(), 6);
-        assert_eq!(all.len(), 6);
-        let now = DAY.plus_days(5);
-        for (most_bytes, days, gone) in [
-            (None, None, 0),
-            (Some(6_000), None, 0),
-            (Some(5_999), None, 1),
-            (Some(1_000), None, 5),
-            (Some(0), None, 6),
-            (None, Some(5), 0),
-            (None, Some(4), 1),
-            (None, Some(0), 5),
-            (Some(3_000), Some(4), 3),
-            (Some(5_000), Some(2), 3),
-        ] {
-            let retention = Retention { most_bytes, days };
-            let outdated = retention.outdated(all.clone(), now).unwrap();
-            assert_eq!(outdated, all[..gone], "{retention:?}");
-        }
-        assert_eq!(Retention::default().outdated(Vec::new(), now).unwrap(), []);
-    }
-}
+mod tests;

@@ -1,6 +1,9 @@
-//! Doors for `tests/fuzz`: a record as it is written, and a file as a start finds it.
+//! Doors for `tests/fuzz`: a record as it is written, a file as a start finds it, and a compressed
+//! one.
 
-use crate::{Record, active_file::scan::Scan, log::encode};
+use std::{fs::File, io::Read};
+
+use crate::{Record, active_file::scan::Scan, compressed, log::encode};
 
 /// The line of a record.
 pub fn line(record: &Record<'_>) -> Option<Vec<u8>> {
@@ -11,4 +14,14 @@ pub fn line(record: &Record<'_>) -> Option<Vec<u8>> {
 pub fn recover(file: &[u8]) -> Option<(u64, u64)> {
     let scan = Scan::of(file).ok()?;
     Some((scan.whole_bytes, scan.damaged_lines))
+}
+
+/// Lines as a full file stores them.
+pub fn compress(lines: &[u8]) -> Option<Vec<u8>> {
+    compressed::compress(lines).ok()
+}
+
+/// The lines of such a file, unless it is refused.
+pub fn decompress(file: File) -> Option<impl Read> {
+    compressed::Decompressor::open(file).ok()
 }

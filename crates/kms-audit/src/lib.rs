@@ -4,6 +4,7 @@
 //! Does not decide what is recorded and for whom: `kms-node` builds one record per call.
 
 mod active_file;
+mod compressed;
 mod copies;
 mod error;
 mod event;
@@ -26,7 +27,7 @@ mod writer;
 pub use copies::{Copies, CopyError, Part};
 pub use error::AuditError;
 pub use event::{Event, ServiceEvent};
-pub use full_file::{FullFile, Retention};
+pub use full_file::{FullFile, Retention, has_same_bytes};
 pub use log::{AuditLog, AuditOptions, AuditStats};
 pub use members::human_date;
 pub use memory::{Memory, MemoryError};

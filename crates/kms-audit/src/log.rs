@@ -63,6 +63,7 @@ struct Handle {
     id: String,
     directory: PathBuf,
     stem: String,
+    reserve_bytes: u64,
     tree: SharedTree,
     shared: Arc<Shared>,
     writer: Option<JoinHandle<()>>,
@@ -131,6 +132,7 @@ impl AuditLog {
             id,
             directory,
             stem,
+            reserve_bytes: options.reserve_bytes,
             tree,
             shared,
             writer: Some(writer),
@@ -204,7 +206,12 @@ impl AuditLog {
 
     /// The files that are full, the oldest first.
     pub fn full_files(&self) -> io::Result<Vec<FullFile>> {
-        FullFile::all(&self.0.directory, &self.0.stem)
+        FullFile::all(&self.0.directory, &self.0.stem, self.0.reserve_bytes)
+    }
+
+    /// How many records have gone into full files: moves whenever there is a new one.
+    pub fn records_in_full_files(&self) -> u64 {
+        self.lock_tree().before_active()
     }
 
     /// The tree over all durable records.

@@ -5,13 +5,12 @@ use kms_tlog::{Checkpoint, Frontier, Hash, Note, Proof, Tree, leaf};
 use kms_types::NodeId;
 use serde::Deserialize;
 use std::{
-    fs::{self, File},
-    io::{self, BufRead, BufReader},
+    fs, io,
     path::{Path, PathBuf},
 };
 
 use crate::{
-    full_file::full_files,
+    full_file::{check_unambiguous, each_line, full_files},
     memory::{CHECKPOINT, files},
     tree_file::TreePart,
 };
@@ -28,6 +27,8 @@ pub struct LogText {
     files: Vec<(PathBuf, usize)>,
     /// Up to which record the node says that it has deleted the oldest.
     pub deleted_until: u64,
+    /// What is wrong with files as a whole. The others are read all the same.
+    pub unreadable: Vec<String>,
 }
 
 /// A record of [`DELETED`].
@@ -62,15 +63,23 @@ impl LogText {
     pub fn read(directory: &Path, node: NodeId) -> io::Result<Self> {
         let mut text = Self::default();
         for path in all_files(directory, node)? {
-            let lines = BufReader::with_capacity(1 << 16, File::open(&path)?).split(b'\n');
-            text.files.push((path, text.leaves.len()));
-            for line in lines {
-                let line = line?;
-                text.leaves.push(leaf(&line));
-                text.deleted_until = text.deleted_until.max(deletion(&line).unwrap_or_default());
+            let checked = check_unambiguous(&path);
+            if let Err(error) = text.read_file(path).and(checked) {
+                text.unreadable.push(error.to_string());
             }
         }
         Ok(text)
+    }
+
+    fn read_file(&mut self, path: PathBuf) -> io::Result<()> {
+        let lines = each_line(&path)?;
+        self.files.push((path, self.leaves.len()));
+        for line in lines {
+            let line = line?;
+            self.leaves.push(leaf(&line));
+            self.deleted_until = self.deleted_until.max(deletion(&line).unwrap_or_default());
+        }
+        Ok(())
     }
 
     /// In which file a line stands, and which line of it that is, from 1.
@@ -142,7 +151,7 @@ impl RememberedLog {
 pub fn find_record(directory: &Path, node: NodeId, event_id: &str) -> io::Result<Option<Vec<u8>>> {
     let wanted = format!("\"eventID\":\"{event_id}\"");
     for path in all_files(directory, node)? {
-        for line in BufReader::with_capacity(1 << 16, File::open(&path)?).split(b'\n') {
+        for line in each_line(&path)? {
             let line = line?;
             if contains(&line, wanted.as_bytes()) {
                 return Ok(Some(line));

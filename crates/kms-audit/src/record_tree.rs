@@ -3,12 +3,11 @@
 
 use kms_tlog::{Frontier, Hash, leaf};
 use std::{
-    fs::File,
-    io::{self, BufRead, BufReader},
+    io,
     path::{Path, PathBuf},
 };
 
-use crate::tree_file::TreePart;
+use crate::{full_file::each_line, tree_file::TreePart};
 
 /// Beside a full file.
 pub(crate) const TREE: &str = "tree";
@@ -60,6 +59,11 @@ impl RecordTree {
 
     pub(crate) fn now(&self) -> &Frontier {
         &self.now
+    }
+
+    /// How many records there were before those of the active file.
+    pub(crate) fn before_active(&self) -> u64 {
+        self.active.before.size()
     }
 
     /// At most `most` records from `from` on, as far as the active file has them.
@@ -122,8 +126,7 @@ fn after_all(full: &[PathBuf]) -> io::Result<Frontier> {
 
 /// A hash for each line.
 pub(crate) fn leaves_of(path: &Path) -> io::Result<Vec<Hash>> {
-    let lines = BufReader::with_capacity(1 << 16, File::open(path)?).split(b'\n');
-    lines.map(|line| Ok(leaf(&line?))).collect()
+    each_line(path)?.map(|line| Ok(leaf(&line?))).collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! and ten million records answer in a fraction of a second (docs/measurements.md).
 //!
 //! ```text
-//! audit-<node>-<first time>.jsonl   the records
+//! audit-<node>-<first time>.jsonl   the records, perhaps compressed
 //! audit-<node>-<first time>.index   what is found where; made anew if it is missing
 //! ```
 
@@ -21,23 +21,27 @@ pub use uses::{Use, Uses};
 
 use std::{
     fs::{self, File},
-    io,
+    io::{self, SeekFrom},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
 };
 
+use crate::{
+    active_file::has_room,
+    full_file::{self, Lines, files_of_records},
+};
 use index::{Builder, Head, Index};
 
 /// What the name of an index ends with.
 pub(crate) const INDEX: &str = "index";
-/// What the name of a file of records ends with.
-const RECORDS: &str = "jsonl";
 
 /// The audit files of one folder.
 #[derive(Debug)]
 pub struct Search {
     directory: PathBuf,
+    /// Free space that indexes never take.
+    reserve_bytes: u64,
     /// Of the files that still grow.
     growing: Mutex<Vec<Growing>>,
 }
@@ -59,6 +63,7 @@ type Opened = (File, Arc<Vec<u8>>);
 /// One file of records. There may be thousands, so that full ones are opened when it is their turn.
 struct Segment {
     path: PathBuf,
+    reserve_bytes: u64,
     head: Head,
     /// Opened together: the name of the file may pass to another one at any time.
     growing: Option<Opened>,
@@ -66,13 +71,13 @@ struct Segment {
 
 impl Segment {
     /// None if retention has deleted it since the folder was read.
-    fn open(&self) -> io::Result<Option<(Index, File)>> {
+    fn open(&self) -> io::Result<Option<(Index, Box<dyn Lines>)>> {
         if let Some((file, index)) = &self.growing {
             let index = Index::in_memory(index.clone());
-            return Ok(Some((index, file.try_clone()?)));
+            return Ok(Some((index, Box::new(file.try_clone()?))));
         }
-        let index = full_index(&self.path);
-        match index.and_then(|index| Ok((index, File::open(&self.path)?))) {
+        let index = full_index(&self.path, self.reserve_bytes);
+        match index.and_then(|index| Ok((index, full_file::open(&self.path)?))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             opened => opened.map(Some),
         }
@@ -84,7 +89,17 @@ impl Search {
     pub fn new(directory: impl Into<PathBuf>) -> Self {
         Self {
             directory: directory.into(),
+            reserve_bytes: 0,
             growing: Mutex::default(),
+        }
+    }
+
+    /// The same, which keeps no index that would leave less of the disk free than this.
+    #[must_use]
+    pub fn with_reserve(self, reserve_bytes: u64) -> Self {
+        Self {
+            reserve_bytes,
+            ..self
         }
     }
 
@@ -109,18 +124,15 @@ impl Search {
     /// Newest first.
     fn segments(&self) -> io::Result<Vec<Segment>> {
         let mut found = Vec::new();
-        for entry in fs::read_dir(&self.directory)? {
-            let path = entry?.path();
-            if !is_of_records(&path) {
-                continue;
-            }
+        for path in files_of_records(&self.directory)? {
             let opened = match is_full(&path) {
-                true => full_index(&path).map(|index| (index.head(), None)),
+                true => full_index(&path, self.reserve_bytes).map(|index| (index.head(), None)),
                 false => self.growing(&path),
             };
             match opened {
                 Ok((head, growing)) => found.push(Segment {
                     path,
+                    reserve_bytes: self.reserve_bytes,
                     head,
                     growing,
                 }),
@@ -159,18 +171,19 @@ impl Search {
 }
 
 /// Indexes a file that is full, unless it is indexed.
-pub(crate) fn index_full_file(path: &Path) -> io::Result<()> {
-    full_index(path).map(|_| ())
+pub(crate) fn index_full_file(path: &Path, reserve_bytes: u64) -> io::Result<()> {
+    full_index(path, reserve_bytes).map(|_| ())
 }
 
 /// The time of the newest record of a full file, in seconds since 1970.
-pub(crate) fn newest_s(path: &Path) -> io::Result<u32> {
-    full_index(path).map(|index| index.head().last_s)
+pub(crate) fn newest_s(path: &Path, reserve_bytes: u64) -> io::Result<u32> {
+    full_index(path, reserve_bytes).map(|index| index.head().last_s)
 }
 
-fn full_index(path: &Path) -> io::Result<Index> {
+fn full_index(path: &Path, reserve_bytes: u64) -> io::Result<Index> {
     let beside = path.with_extension(INDEX);
-    let length = fs::metadata(path)?.len();
+    let mut lines = full_file::open(path)?;
+    let length = lines.seek(SeekFrom::End(0))?;
     if let Ok(Some(index)) = Index::open(&beside, length) {
         return Ok(index);
     }
@@ -182,21 +195,26 @@ fn full_index(path: &Path) -> io::Result<Index> {
         return Ok(index);
     }
     let mut builder = Builder::default();
-    builder.read_on(&File::open(path)?)?;
+    builder.read_on(lines)?;
     let bytes = builder.encode();
     // Without room, or in a folder that is only read, it is made anew the next time.
-    if let Err(error) = write_index(&beside, &bytes) {
+    if let Err(error) = write_index(&beside, &bytes, reserve_bytes) {
         tracing::debug!(%error, path = %beside.display(), "an index of the audit log is not kept");
     }
     // Retention may have deleted the records meanwhile.
-    if !path.exists() {
+    if !full_file::exists(path) {
         let _ = fs::remove_file(&beside);
     }
     Ok(Index::in_memory(Arc::new(bytes)))
 }
 
 /// Under its name it is whole: it appears by renaming.
-fn write_index(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_index(path: &Path, bytes: &[u8], reserve_bytes: u64) -> io::Result<()> {
+    // That of a copy can be a thousand times what the other node has sent.
+    let directory = path.parent().unwrap_or(Path::new("."));
+    if !has_room(directory, bytes.len() as u64, reserve_bytes)? {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
     let unfinished = path.with_extension(format!("{INDEX}.{}", std::process::id()));
     let written = fs::write(&unfinished, bytes).and_then(|()| fs::rename(&unfinished, path));
     if written.is_err() {
@@ -204,12 +222,6 @@ fn write_index(path: &Path, bytes: &[u8]) -> io::Result<()> {
         let _ = fs::remove_file(&unfinished);
     }
     written
-}
-
-fn is_of_records(path: &Path) -> bool {
-    let name = path.file_stem().and_then(|name| name.to_str());
-    path.extension().is_some_and(|end| end == RECORDS)
-        && name.is_some_and(|name| name.starts_with("audit-"))
 }
 
 /// Full files have the time of their first record in their name, behind the node's number.

@@ -4,6 +4,7 @@
 //! Nothing beside the records is believed: neither their places nor the tree that lies beside them.
 
 use kms_tlog::Hash;
+use smallvec::SmallVec;
 use std::collections::{HashMap, HashSet};
 
 /// What became of one record.
@@ -42,6 +43,8 @@ pub struct Verdict {
     pub genuine: u64,
     /// The newest, which nobody remembers yet.
     pub not_covered: u64,
+    /// The oldest, which nobody remembers any more.
+    pub forgotten: u64,
     /// In the order of the log.
     pub problems: Vec<Problem>,
 }
@@ -58,22 +61,14 @@ struct Known {
 /// deleted them: `deleted_until`. One that is missing behind a record that is there did not go by
 /// its age.
 pub fn verify(found: &[Hash], remembered: &[Hash], first: u64, deleted_until: u64) -> Verdict {
-    let read: HashSet<&Hash> = found.iter().collect();
-    let deleted = remembered.iter().zip(first..deleted_until);
-    let deleted = deleted.take_while(|(hash, _)| !read.contains(hash)).count();
+    // So many may stand before what is remembered.
+    let older = usize::try_from(first.saturating_sub(deleted_until)).unwrap_or(usize::MAX);
+    let announced = usize::try_from(deleted_until.saturating_sub(first)).unwrap_or(usize::MAX);
+    let deleted = count_deleted(found, remembered, announced);
     let (_, remembered) = remembered.split_at(deleted);
     let first = first + deleted as u64;
-    let places: HashMap<&Hash, usize> = remembered.iter().zip(0..).collect();
-    let mut seen = HashSet::new();
-    let known: Vec<Known> = found
-        .iter()
-        .enumerate()
-        .filter_map(|(found, hash)| {
-            let place = *places.get(hash)?;
-            // A second copy is no record of its own.
-            seen.insert(place).then_some(Known { found, place })
-        })
-        .collect();
+    let known = known_among(found, remembered);
+    let seen: HashSet<usize> = known.iter().map(|known| known.place).collect();
     let in_order = longest_rise(&known);
     let record = |place: usize| first + place as u64;
     let moved = known
@@ -92,7 +87,12 @@ pub fn verify(found: &[Hash], remembered: &[Hash], first: u64, deleted_until: u6
         .iter()
         .enumerate()
         .filter(|(at, _)| in_order.contains(at));
-    let mut next = (0, 0);
+    // Unknown texts before all others, but for those in the places of records that are gone.
+    let oldest = known.first();
+    let forgotten = oldest.map_or(0, |known| {
+        known.found.saturating_sub(known.place).min(older)
+    });
+    let mut next = (0, forgotten);
     for (_, known) in fixed {
         let gone = (next.0..known.place).filter(|place| !seen.contains(place));
         let unknown = (next.1..known.found).filter(|found| !is_known.contains(found));
@@ -110,8 +110,36 @@ pub fn verify(found: &[Hash], remembered: &[Hash], first: u64, deleted_until: u6
     Verdict {
         genuine: in_order.len() as u64,
         not_covered: newer.len() as u64,
+        forgotten: forgotten as u64,
         problems,
     }
+}
+
+/// How many of the oldest are gone, of as many as the node has announced.
+fn count_deleted(found: &[Hash], remembered: &[Hash], announced: usize) -> usize {
+    let (old, kept) = remembered.split_at(announced.min(remembered.len()));
+    // A text that a later record has as well does not show that the older one is there.
+    let mut spare: HashMap<&Hash, i64> = old.iter().map(|hash| (hash, 0)).collect();
+    for (hashes, each) in [(found, 1), (kept, -1)] {
+        for hash in hashes {
+            spare.entry(hash).and_modify(|count| *count += each);
+        }
+    }
+    let is_gone = |hash: &&Hash| spare.get(hash).is_none_or(|count| *count <= 0);
+    old.iter().take_while(is_gone).count()
+}
+
+/// Records with the same text are taken in their order. One more of them is no record of its own.
+fn known_among(found: &[Hash], remembered: &[Hash]) -> Vec<Known> {
+    let mut places: HashMap<&Hash, SmallVec<[usize; 2]>> = HashMap::new();
+    for (place, hash) in remembered.iter().enumerate().rev() {
+        places.entry(hash).or_default().push(place);
+    }
+    let known = found.iter().enumerate().filter_map(|(found, hash)| {
+        let place = places.get_mut(hash)?.pop()?;
+        Some(Known { found, place })
+    });
+    known.collect()
 }
 
 /// A text in the place of a record is that record, changed.
@@ -244,6 +272,39 @@ mod tests {
         assert_eq!(judge("bdef", 13), (vec![gone(12)], 0));
         let added = vec![Problem::Added { found: 0 }];
         assert_eq!(judge("Xbcdef", 13), (added, 0));
+    }
+
+    /// A change that is forwarded again within a second has the same record.
+    #[test]
+    fn records_with_the_same_text_count_each_for_itself() {
+        let judge = |found: &str, deleted_until| {
+            verify(&log(found), &log("abbcbd"), 0, deleted_until).problems
+        };
+        assert_eq!(judge("abbcbd", 0), []);
+        assert_eq!(judge("bcbd", 2), []);
+        assert_eq!(judge("bd", 4), []);
+        assert_eq!(judge("abbcd", 0), [Problem::Dropped { record: 4 }]);
+        assert_eq!(judge("abbcbbd", 0), [Problem::Added { found: 5 }]);
+        // Which of them went cannot be told, and the last is named.
+        for (found, deleted_until) in [("abcbd", 0), ("bcbd", 1)] {
+            assert!(judge(found, deleted_until).contains(&Problem::Dropped { record: 4 }));
+        }
+    }
+
+    #[test]
+    fn records_that_are_older_than_all_memory_are_counted_and_not_judged() {
+        let judge = |found: &str, deleted_until| {
+            let verdict = verify(&log(found), &log("def"), 3, deleted_until);
+            (verdict.problems, verdict.forgotten)
+        };
+        assert_eq!(judge("abcdef", 0), (vec![], 3));
+        assert_eq!(judge("cdef", 2), (vec![], 1));
+        assert_eq!(judge("bcdef", 2), (vec![Problem::Added { found: 1 }], 1));
+        let changed = Problem::Changed {
+            record: 3,
+            found: 3,
+        };
+        assert_eq!(judge("abcXef", 0), (vec![changed], 3));
     }
 
     /// A thousand random deletions, edits and reorderings: each record that was touched is named,

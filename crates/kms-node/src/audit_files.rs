@@ -1,23 +1,26 @@
-//! What becomes of full audit files. Another node of the Region gets a copy of each, the place that
-//! the operator has named gets one, and the oldest are deleted when they are more, or older, than
-//! is to stay. Each deletion is a record, so that what is left still verifies (G2).
+//! What becomes of full audit files. Each is compressed, another node of the Region gets a copy,
+//! the place that the operator has named gets one, and the oldest are deleted when they are more,
+//! or older, than is to stay. Each deletion is a record, so that what is left still verifies (G2).
 
-use kms_archive::{Archive, ArchiveError, BoxError, Content};
-use kms_audit::{AuditError, AuditLog, DELETED, Event, FullFile, Record, Retention, UserIdentity};
+use kms_archive::{Archive, BoxError, Content};
+use kms_audit::{
+    AuditError, AuditLog, DELETED, Event, FullFile, Record, Retention, UserIdentity, has_same_bytes,
+};
 use kms_raft::blocking;
+use kms_state::Level;
 use kms_types::{Entropy, NodeId, Region};
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::File,
-    io::{self, Read, Write},
-    path::PathBuf,
+    io::{self, Read, Seek, Write},
     time::Duration,
 };
+use tokio::time::Instant;
 
 use crate::{entropy::OsEntropy, group::Group, rounds::next_round};
 
-/// Between two looks at what is full.
+/// Between two looks at whether there is something to do.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Looks after the full files of this node's log.
@@ -27,68 +30,123 @@ pub(crate) struct AuditFiles {
     pub(crate) region: Region,
     pub(crate) retention: Retention,
     pub(crate) archive: Option<Archive>,
+    pub(crate) is_compressing: bool,
 }
 
 /// What was done since the process began; what was done before is found out again.
 #[derive(Default)]
 struct Done {
     /// Who has a copy of each file.
-    copied: BTreeMap<PathBuf, NodeId>,
+    copied: BTreeMap<FullFile, NodeId>,
     /// What the archive has; not known before it was asked.
     archived: Option<BTreeSet<String>>,
+}
+
+/// While this stays the same, nothing new is to be done. There may be many thousands of files.
+#[derive(PartialEq)]
+struct Occasion {
+    records_in_full_files: u64,
+    members: Vec<NodeId>,
+    level: Level,
+    /// Of Region time: files grow old, and people move them.
+    minute: u64,
 }
 
 impl AuditFiles {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
         let mut done = Done::default();
+        let mut finished = None;
         loop {
             next_round(INTERVAL).await;
-            let audit = self.audit.clone();
-            let Ok(Ok(files)) = blocking(move || audit.full_files()).await else {
-                continue;
-            };
-            // A copy is gone with the machine that had it.
-            done.copied.retain(|path, node| {
-                let is_there = files.iter().any(|file| file.path() == path);
-                is_there && self.group.has_member(*node)
-            });
-            for file in &files {
-                self.copy(file, &mut done).await;
-            }
-            if let Some(archive) = &self.archive
-                && let Err(error) = self.keep_all(archive, &files, &mut done).await
-            {
-                tracing::warn!(
-                    %error,
-                    to = %archive.location(),
-                    "full audit files are not archived yet"
-                );
-            }
-            if let Err(error) = self.delete_outdated(files, &done).await {
-                tracing::warn!(%error, "old audit files stay");
+            let occasion = Some(self.occasion());
+            if finished != occasion && self.look_after_all(&mut done).await {
+                finished = occasion;
             }
         }
     }
 
-    async fn copy(&self, file: &FullFile, done: &mut Done) {
-        if done.copied.contains_key(file.path()) {
-            return;
+    fn occasion(&self) -> Occasion {
+        let state = &self.group.applied().state;
+        Occasion {
+            records_in_full_files: self.audit.records_in_full_files(),
+            members: self.group.member_ids(),
+            level: state.level(),
+            minute: state.region_time().as_millis() / 60_000,
         }
-        match self.group.copy_audit_file(file).await {
-            Ok(Some(node)) => {
-                done.copied.insert(file.path().to_owned(), node);
+    }
+
+    /// False if something is left for the next round.
+    async fn look_after_all(&self, done: &mut Done) -> bool {
+        let audit = self.audit.clone();
+        let Ok(Ok(files)) = blocking(move || audit.full_files()).await else {
+            return false;
+        };
+        let is_compressed = self.compress_all(&files).await;
+        let is_copied = self.copy_all(&files, done).await;
+        let archived = match &self.archive {
+            Some(archive) => self
+                .keep_all(archive, &files, done)
+                .await
+                .inspect_err(|error| {
+                    let to = archive.location();
+                    tracing::warn!(%error, %to, "full audit files are not archived yet");
+                }),
+            None => Ok(()),
+        };
+        let deleted = self.delete_outdated(files, done).await;
+        let deleted = deleted.inspect_err(|error| tracing::warn!(%error, "old audit files stay"));
+        is_compressed && is_copied && archived.is_ok() && deleted.is_ok()
+    }
+
+    /// False if the round was too short. The newest first: after an upgrade there may be thousands,
+    /// for which no new copy is to wait.
+    async fn compress_all(&self, files: &[FullFile]) -> bool {
+        let level = self.group.applied().state.level();
+        if !self.is_compressing || level < Level::COMPRESSED_AUDIT {
+            return true;
+        }
+        let mut files = files.to_vec();
+        let until = Instant::now() + INTERVAL;
+        let compress = move || {
+            while let Some(file) = files.pop_if(|_| Instant::now() < until) {
+                let Err(error) = file.compress() else {
+                    continue;
+                };
+                let file = file.name();
+                tracing::warn!(%error, file, "an audit file is not compressed yet");
+                // The others would be compressed in vain as well.
+                if error.kind() == io::ErrorKind::StorageFull {
+                    return true;
+                }
             }
-            // A Region of one node has no other place for it.
-            Ok(None) => {}
-            Err(error) => {
-                tracing::debug!(
-                    %error,
-                    file = file.name(),
-                    "no other node has a copy of an audit file yet"
-                );
+            files.is_empty()
+        };
+        blocking(compress).await.unwrap_or_default()
+    }
+
+    /// False if a file has no copy yet.
+    async fn copy_all(&self, files: &[FullFile], done: &mut Done) -> bool {
+        let there: BTreeSet<&FullFile> = files.iter().collect();
+        // A copy is gone with the machine that had it.
+        done.copied
+            .retain(|file, node| there.contains(file) && self.group.has_member(*node));
+        let mut is_done = true;
+        for file in files {
+            if done.copied.contains_key(file) {
+                continue;
+            }
+            match self.group.copy_audit_file(file).await {
+                // A Region of one node has no other place for it.
+                Ok(node) => done.copied.extend(node.map(|node| (file.clone(), node))),
+                Err(error) => {
+                    let file = file.name();
+                    tracing::debug!(%error, file, "no other node has a copy of an audit file yet");
+                    is_done = false;
+                }
             }
         }
+        is_done
     }
 
     async fn keep_all(
@@ -96,7 +154,7 @@ impl AuditFiles {
         archive: &Archive,
         files: &[FullFile],
         done: &mut Done,
-    ) -> Result<(), ArchiveError> {
+    ) -> Result<(), BoxError> {
         let archived = match &mut done.archived {
             Some(archived) => archived,
             None => {
@@ -106,30 +164,35 @@ impl AuditFiles {
             }
         };
         for file in files {
-            let name = self.archived_name(file);
-            if !archived.contains(&name) {
-                archive.keep(&name, FileContent(file.clone())).await?;
+            if !self.is_among(archived, file) {
+                let file = file.clone();
+                let (name, file) = blocking(move || file.stored()).await??;
+                let name = self.archived_name(&name);
+                archive.keep(&name, FileContent(file)).await?;
                 archived.insert(name);
             }
         }
         Ok(())
     }
 
+    /// Compressed or not.
+    fn is_among(&self, archived: &BTreeSet<String>, file: &FullFile) -> bool {
+        let mut names = file.names().into_iter();
+        names.any(|name| archived.contains(&self.archived_name(&name)))
+    }
+
     /// Nodes of several Regions may share one place.
-    fn archived_name(&self, file: &FullFile) -> String {
-        format!("{}-{}", self.region, file.name())
+    fn archived_name(&self, name: &str) -> String {
+        format!("{}-{name}", self.region)
     }
 
     async fn delete_outdated(&self, files: Vec<FullFile>, done: &Done) -> io::Result<()> {
         let now = self.group.applied().state.region_time();
         let retention = self.retention;
         let outdated = blocking(move || retention.outdated(files, now)).await;
-        for file in outdated.map_err(io::Error::other)?? {
-            let name = self.archived_name(&file);
-            let is_archived = done
-                .archived
-                .as_ref()
-                .is_some_and(|all| all.contains(&name));
+        for file in outdated.map_err(io::Error::other)? {
+            let archived = done.archived.as_ref();
+            let is_archived = archived.is_some_and(|all| self.is_among(all, &file));
             if self.archive.is_some() && !is_archived {
                 return Ok(());
             }
@@ -177,28 +240,20 @@ impl AuditFiles {
 }
 
 /// A full file as it goes to an archive.
-struct FileContent(FullFile);
+struct FileContent(File);
 
 impl Content for FileContent {
     fn write(&mut self, out: &mut dyn Write) -> Result<(), BoxError> {
-        io::copy(&mut File::open(self.0.path())?, out)?;
+        self.0.rewind()?;
+        io::copy(&mut self.0, out)?;
         Ok(())
     }
 
     fn check(&mut self, input: &mut dyn Read) -> Result<(), BoxError> {
-        let mut own = File::open(self.0.path())?;
-        let mut expected = vec![0; 1 << 20];
-        let mut found = Vec::new();
-        loop {
-            let length = own.read(&mut expected)?;
-            found.clear();
-            input.take(length.max(1) as u64).read_to_end(&mut found)?;
-            if expected.get(..length) != Some(&found) {
-                return Err("what was read back is not the audit file".into());
-            }
-            if length == 0 {
-                return Ok(());
-            }
+        self.0.rewind()?;
+        match has_same_bytes(&self.0, input)? {
+            true => Ok(()),
+            false => Err("what was read back is not the audit file".into()),
         }
     }
 }
@@ -206,16 +261,12 @@ impl Content for FileContent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kms_audit::AuditOptions;
 
     #[test]
     fn what_an_archive_has_is_compared_to_its_end() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("audit-1-20261224T120000Z.jsonl");
         let text = vec![b'x'; (1 << 20) + 7];
-        std::fs::write(path, &text).unwrap();
-        let audit = AuditLog::open_with(directory.path(), 1, AuditOptions::default()).unwrap();
-        let mut content = FileContent(audit.full_files().unwrap().remove(0));
+        let mut content = FileContent(tempfile::tempfile().unwrap());
+        content.0.write_all(&text).unwrap();
         let mut written = Vec::new();
         content.write(&mut written).unwrap();
         assert_eq!(written, text);

@@ -128,6 +128,9 @@ pub struct NodeConfig {
     /// When a file of the audit log is full, in MiB.
     #[serde(default = "default_audit_file")]
     pub audit_file_mib: u64,
+    /// False to keep full files of the audit log as plain lines, for a program that ships them.
+    #[serde(default = "default_audit_compress")]
+    pub audit_compress: bool,
     /// Where full files of the audit log are kept as well. None is deleted here before it is there.
     #[serde(default)]
     pub audit_archive: Option<ArchiveConfig>,
@@ -151,6 +154,10 @@ pub struct NodeConfig {
     /// then a majority confirms every call (docs/adr/0057-serving-leases.md).
     #[serde(default = "default_serving_leases")]
     pub serving_leases: bool,
+}
+
+fn default_audit_compress() -> bool {
+    true
 }
 
 fn default_serving_leases() -> bool {

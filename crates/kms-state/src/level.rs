@@ -19,10 +19,12 @@ impl Level {
     /// Serving leases, which every new leader has to wait for. Also promotions of many keys in one
     /// entry.
     pub const SERVING_LEASES: Self = Self(3);
+    /// Compressed audit files, on a node and in the copies that others keep of them.
+    pub const COMPRESSED_AUDIT: Self = Self(4);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.
-    pub const NEWEST: Self = Self::SERVING_LEASES;
+    pub const NEWEST: Self = Self::COMPRESSED_AUDIT;
 
     /// Its number, from 1.
     pub const fn number(self) -> u32 {

@@ -138,6 +138,10 @@ pub struct ServerArgs {
     /// When an audit file is full, in MiB; overrides the file.
     #[arg(long, value_name = "MIB", env = "MERIDIAN_AUDIT_FILE_MIB")]
     pub audit_file_mib: Option<u64>,
+    /// Whether full audit files are compressed, as they are unless this says `false`; overrides the
+    /// file.
+    #[arg(long, value_name = "BOOL", env = "MERIDIAN_AUDIT_COMPRESS")]
+    pub audit_compress: Option<bool>,
     /// Where full audit files are kept as well, a folder or s3://BUCKET/PREFIX; overrides the file.
     #[arg(long, value_name = "PLACE", env = "MERIDIAN_AUDIT_ARCHIVE")]
     pub audit_archive: Option<Location>,
@@ -331,6 +335,7 @@ fn override_audit(config: &mut NodeConfig, args: &ServerArgs) {
     config.audit_keep_mib = args.audit_keep_mib.or(config.audit_keep_mib);
     config.audit_keep_days = args.audit_keep_days.or(config.audit_keep_days);
     config.audit_file_mib = args.audit_file_mib.unwrap_or(config.audit_file_mib);
+    config.audit_compress = args.audit_compress.unwrap_or(config.audit_compress);
     if let Some(to) = &args.audit_archive {
         match &mut config.audit_archive {
             Some(archive) => archive.to = to.clone(),

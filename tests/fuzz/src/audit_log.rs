@@ -1,14 +1,18 @@
 //! The audit log: whatever a client says of itself stays inside its own record, and a start finds
 //! the end of a file where it is (G2).
 //!
-//! An input is the end of a file after a crash, and the user agent of a client.
+//! An input is the end of a file after a crash, the user agent of a client, and the compressed
+//! copy that another node sends.
 
 use kms_audit::{
     Event, Record, Source, UserIdentity,
-    fuzzing::{line, recover},
+    fuzzing::{compress, decompress, line, recover},
 };
 use kms_types::{Operation, Principal, Timestamp};
-use std::sync::LazyLock;
+use std::{
+    io::{Read, Write},
+    sync::LazyLock,
+};
 
 use super::{Target, region::OWN};
 
@@ -43,6 +47,28 @@ fn run(input: &[u8]) {
     let longer = [input, b"\n", &record].concat();
     let (end, _) = recover(&longer).expect("memory can be read");
     assert_eq!(end, longer.len() as u64, "G2: a whole record is cut off");
+    let stored = compress(input).expect("memory can be read");
+    let is_kept = lines_of(&stored).is_some_and(|lines| lines == beginning(input));
+    assert!(is_kept, "G2: compression changes records");
+    lines_of(input);
+}
+
+/// A few bytes may stand for 128 MiB.
+const MOST_READ_BYTES: usize = 2 << 20;
+
+fn beginning(lines: &[u8]) -> &[u8] {
+    &lines[..lines.len().min(MOST_READ_BYTES)]
+}
+
+fn lines_of(stored: &[u8]) -> Option<Vec<u8>> {
+    let mut file = tempfile::tempfile().expect("a file");
+    file.write_all(stored).expect("room for it");
+    let mut lines = Vec::new();
+    let read = decompress(file)?
+        .take(MOST_READ_BYTES as u64)
+        .read_to_end(&mut lines);
+    read.expect("G2: what was opened can be read");
+    Some(lines)
 }
 
 fn record(user_agent: &str) -> Record<'_> {
@@ -61,6 +87,7 @@ fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let torn = line.get(..60).unwrap_or_default();
     vec![
         ("whole", line.clone()),
+        ("compressed", compress(&line).expect("memory can be read")),
         ("torn", [&line[..], b"not a record\n", &line, torn].concat()),
     ]
 }

@@ -16,9 +16,9 @@
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     fs::File,
-    io::{self, BufRead, BufReader, Read, Seek, SeekFrom},
+    io::{self, BufRead, BufReader, Read, SeekFrom},
     os::unix::fs::FileExt,
     path::Path,
     sync::Arc,
@@ -29,6 +29,7 @@ use super::{
     facts::Facts,
     uses::{Tally, Use},
 };
+use crate::full_file::Lines;
 
 const MAGIC: [u8; 8] = *b"MKAIDX01";
 const HEAD_BYTES: usize = 40;
@@ -59,9 +60,50 @@ pub(super) struct Builder {
     indexed_bytes: u64,
     damaged: u32,
     records: Vec<(u32, u32)>,
-    /// Most terms are the id of one event.
-    terms: HashMap<u64, SmallVec<[u32; 4]>>,
+    terms: Postings,
     uses: Tally,
+}
+
+/// The numbers of the records that have each term.
+#[derive(Debug, Default)]
+struct Postings {
+    /// Each with its hash. Most terms are the id of one event.
+    lists: Vec<(u64, SmallVec<[u32; 4]>)>,
+    /// Which list each hash has.
+    places: HashMap<u64, usize>,
+    /// The terms of the record before, with their lists. The next has mostly the same in the same
+    /// order, and to hash them was half the work.
+    recent: Vec<(TermKind, String, usize)>,
+}
+
+impl Postings {
+    /// The `nth` term of a record, counted from 0.
+    fn add(&mut self, record: u32, nth: usize, kind: TermKind, value: &str) {
+        let place = match self.recent.get(nth) {
+            Some((was, text, place)) if *was == kind && text == value => *place,
+            _ => self.look_up(nth, kind, value),
+        };
+        // One record may have a term twice, as when a context is on both sides.
+        if let Some((_, list)) = self.lists.get_mut(place)
+            && list.last() != Some(&record)
+        {
+            list.push(record);
+        }
+    }
+
+    fn look_up(&mut self, nth: usize, kind: TermKind, value: &str) -> usize {
+        let hash = hash(kind, value);
+        let place = *self.places.entry(hash).or_insert_with(|| {
+            self.lists.push((hash, SmallVec::new()));
+            self.lists.len() - 1
+        });
+        let term = (kind, value.to_owned(), place);
+        match self.recent.get_mut(nth) {
+            Some(earlier) => *earlier = term,
+            None => self.recent.push(term),
+        }
+        place
+    }
 }
 
 impl Builder {
@@ -71,7 +113,7 @@ impl Builder {
     }
 
     /// Takes the whole lines that have come since the last time.
-    pub(super) fn read_on(&mut self, mut file: &File) -> io::Result<()> {
+    pub(super) fn read_on(&mut self, mut file: impl Lines) -> io::Result<()> {
         file.seek(SeekFrom::Start(self.indexed_bytes))?;
         let mut reader = BufReader::with_capacity(1 << 16, file);
         let mut line = Vec::new();
@@ -104,12 +146,10 @@ impl Builder {
             return;
         };
         self.records.push((offset, time_s));
+        let mut nth = 0;
         facts.each_term(|kind, value| {
-            let found = self.terms.entry(hash(kind, value)).or_default();
-            // One record may have a term twice, as when a context is on both sides.
-            if found.last() != Some(&number) {
-                found.push(number);
-            }
+            self.terms.add(number, nth, kind, value);
+            nth += 1;
         });
         facts.count_uses(time_s, |_| true, &mut self.uses);
     }
@@ -117,13 +157,12 @@ impl Builder {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut texts = Vec::new();
         let mut places = Vec::new();
-        let mut of_uses: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
+        let mut of_uses: HashMap<u64, SmallVec<[u32; 4]>> = HashMap::new();
         for (found, number) in self.uses.iter().zip(0_u32..) {
             let start = texts.len();
             // A use is maps of texts: it always encodes.
-            let text = serde_json::to_vec(found).unwrap_or_default();
-            texts.extend_from_slice(&text);
-            places.push((start, text.len()));
+            let _ = serde_json::to_writer(&mut texts, found);
+            places.push((start, texts.len() - start));
             for hash in [
                 use_hash(TermKind::Key, key_id(&found.key)),
                 use_hash(TermKind::Caller, &found.caller),
@@ -131,7 +170,8 @@ impl Builder {
                 of_uses.entry(hash).or_default().push(number);
             }
         }
-        let of_records = self.terms.iter().map(|(hash, found)| (*hash, &found[..]));
+        let of_records = self.terms.lists.iter();
+        let of_records = of_records.map(|(hash, found)| (*hash, &found[..]));
         let of_uses = of_uses.iter().map(|(hash, found)| (*hash, &found[..]));
         let mut terms: Vec<(u64, &[u32])> = of_records.chain(of_uses).collect();
         terms.sort_unstable_by_key(|(hash, _)| *hash);

@@ -1,10 +1,7 @@
 //! Questions to the files of a log, and their answers.
 
 use serde::{Deserialize, Serialize};
-use std::{
-    fs::File,
-    io::{self, BufRead, BufReader, Read, Seek, SeekFrom},
-};
+use std::io::{self, BufRead, BufReader, Read, SeekFrom};
 
 use super::{
     Segment,
@@ -12,6 +9,7 @@ use super::{
     index::{Head, Index, Place},
     uses::{Tally, Uses},
 };
+use crate::full_file::Lines;
 
 /// Records are written in about the order of their times: a later one may be older by so much.
 const DISORDER_S: u32 = 60;
@@ -121,7 +119,7 @@ pub struct Coverage {
     pub until_s: Option<u32>,
     /// Records.
     pub records: u64,
-    /// Lines that are no records.
+    /// Lines that are no records: when their file was indexed, or when this question read them.
     pub damaged_lines: u64,
 }
 
@@ -213,6 +211,13 @@ impl Coverage {
         coverage
     }
 
+    /// Of a line that was a record when it was indexed.
+    fn facts_of<'a>(&mut self, line: &'a [u8]) -> Option<Facts<'a>> {
+        let facts = Facts::of(line);
+        self.damaged_lines += u64::from(facts.is_none());
+        facts
+    }
+
     /// Adds what was looked at elsewhere.
     pub fn add(&mut self, other: &Self) {
         self.since_s = self.since_s.into_iter().chain(other.since_s).min();
@@ -270,6 +275,7 @@ fn common(one: &[u32], other: &[u32]) -> Vec<u32> {
 
 pub(super) fn events(segments: &[Segment], filter: &Filter, page: &Page) -> io::Result<Events> {
     let mut found: Vec<Event> = Vec::new();
+    let mut coverage = Coverage::of(segments);
     let until_s = page.before.as_ref().map(|before| before.time_s);
     let filter = Filter {
         until_s: until_s.into_iter().chain(filter.until_s).min(),
@@ -283,7 +289,7 @@ pub(super) fn events(segments: &[Segment], filter: &Filter, page: &Page) -> io::
             continue;
         }
         if filter.may_meet(&segment.head) {
-            events_of(segment, &filter, page, &mut found)?;
+            events_of(segment, &filter, page, &mut found, &mut coverage)?;
         }
     }
     let mut is_cut = found.len() >= page.limit;
@@ -301,7 +307,7 @@ pub(super) fn events(segments: &[Segment], filter: &Filter, page: &Page) -> io::
     Ok(Events {
         events: found,
         is_cut,
-        coverage: Coverage::of(segments),
+        coverage,
     })
 }
 
@@ -311,6 +317,7 @@ fn events_of(
     filter: &Filter,
     page: &Page,
     found: &mut Vec<Event>,
+    coverage: &mut Coverage,
 ) -> io::Result<()> {
     let Some((index, mut file)) = segment.open()? else {
         return Ok(());
@@ -325,7 +332,10 @@ fn events_of(
             continue;
         }
         let line = read_line(&mut file, place)?;
-        let Some(facts) = Facts::of(&line).filter(|facts| filter.allows(facts)) else {
+        let Some(facts) = coverage
+            .facts_of(&line)
+            .filter(|facts| filter.allows(facts))
+        else {
             continue;
         };
         let position = Position {
@@ -351,6 +361,7 @@ fn events_of(
 
 pub(super) fn uses(segments: &[Segment], filter: &Filter) -> io::Result<Uses> {
     let mut tally = Tally::default();
+    let mut coverage = Coverage::of(segments);
     let met = segments
         .iter()
         .filter(|segment| filter.may_meet(&segment.head));
@@ -364,7 +375,7 @@ pub(super) fn uses(segments: &[Segment], filter: &Filter) -> io::Result<Uses> {
         };
         match added_up {
             Some(uses) => uses.into_iter().for_each(|found| tally.add(found)),
-            None => add_up(&index, &mut file, filter, &mut tally)?,
+            None => add_up(&index, &mut file, filter, &mut tally, &mut coverage)?,
         }
         if tally.len() > MOST_USES {
             return Err(io::Error::other(format!(
@@ -374,7 +385,7 @@ pub(super) fn uses(segments: &[Segment], filter: &Filter) -> io::Result<Uses> {
     }
     Ok(Uses {
         uses: tally.into_uses(),
-        coverage: Coverage::of(segments),
+        coverage,
     })
 }
 
@@ -405,7 +416,13 @@ fn added_up(index: &Index, filter: &Filter) -> io::Result<Option<Vec<super::Use>
 }
 
 /// Record by record.
-fn add_up(index: &Index, file: &mut File, filter: &Filter, tally: &mut Tally) -> io::Result<()> {
+fn add_up(
+    index: &Index,
+    file: &mut dyn Lines,
+    filter: &Filter,
+    tally: &mut Tally,
+    coverage: &mut Coverage,
+) -> io::Result<()> {
     let keys: Vec<&Term> = filter
         .terms
         .iter()
@@ -417,7 +434,10 @@ fn add_up(index: &Index, file: &mut File, filter: &Filter, tally: &mut Tally) ->
             continue;
         }
         let line = read_line(file, place)?;
-        let Some(facts) = Facts::of(&line).filter(|facts| filter.allows(facts)) else {
+        let Some(facts) = coverage
+            .facts_of(&line)
+            .filter(|facts| filter.allows(facts))
+        else {
             continue;
         };
         // ReEncrypt is about two keys, and one may have been asked for.
@@ -427,7 +447,7 @@ fn add_up(index: &Index, file: &mut File, filter: &Filter, tally: &mut Tally) ->
     Ok(())
 }
 
-fn read_line(file: &mut File, place: Place) -> io::Result<Vec<u8>> {
+fn read_line(file: &mut dyn Lines, place: Place) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(place.offset))?;
     let mut line = Vec::new();
     BufReader::with_capacity(4096, file)

@@ -92,6 +92,9 @@ fn folder(calls: &[Call]) -> tempfile::TempDir {
         let lines: Vec<u8> = part.iter().copied().flat_map(line).collect();
         fs::write(folder.path().join(format!("{name}.jsonl")), lines).unwrap();
     }
+    // One of each kind: compressed, full, growing.
+    let full = crate::FullFile::all(folder.path(), "audit-1", 0).unwrap();
+    full[1].replace_plain().unwrap();
     folder
 }
 
@@ -322,7 +325,7 @@ fn questions_at_the_same_time_index_a_file_once() {
     let lines: Vec<u8> = calls().into_iter().flat_map(line).collect();
     fs::write(&path, lines.repeat(5)).unwrap();
     let ask = || {
-        index_full_file(&path).unwrap();
+        index_full_file(&path, 0).unwrap();
         let index = fs::metadata(path.with_extension(INDEX)).unwrap();
         (index.ino(), index.modified().unwrap())
     };
@@ -332,4 +335,25 @@ fn questions_at_the_same_time_index_a_file_once() {
             .map(|asker| asker.join().unwrap())
     });
     assert_eq!(seen, [seen[0]; 8]);
+}
+
+#[test]
+fn damage_that_came_after_the_index_is_counted_where_a_question_meets_it() {
+    let folder = folder(&calls());
+    let search = Search::new(folder.path());
+    assert_eq!(all(&search, &by(&[]), 1000).len(), 300);
+    let path = folder.path().join("audit-1-b.jsonl.zst");
+    let mut stored = fs::read(&path).unwrap();
+    stored[100] ^= 1;
+    fs::write(&path, stored).unwrap();
+    let page = Page {
+        limit: 1000,
+        before: None,
+    };
+    let found = search.events(&by(&[]), &page).unwrap();
+    let lost = found.coverage.damaged_lines;
+    assert!((1..100).contains(&lost), "{lost}");
+    assert_eq!(found.events.len() as u64 + lost, 300);
+    let uses = search.uses(&by(&[(TermKind::SourceIp, "198.51.100.24")]));
+    assert_eq!(uses.unwrap().coverage.damaged_lines, lost);
 }

@@ -1,7 +1,7 @@
 //! Who used a key, for what: records of one key and caller, added up.
 
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Contexts and addresses that are shown of each use.
 const MOST_EXAMPLES: usize = 4;
@@ -69,11 +69,11 @@ impl Use {
     }
 
     pub(super) fn done(&mut self, event: &str) {
-        *entry(&mut self.done, event, || 0) += 1;
+        count(&mut self.done, event);
     }
 
     pub(super) fn refused(&mut self, code: &str) {
-        *entry(&mut self.refused, code, || 0) += 1;
+        count(&mut self.refused, code);
     }
 
     pub(super) fn came_from(&mut self, source: &str) {
@@ -112,22 +112,21 @@ fn add_example(examples: &mut BTreeSet<String>, example: &str) {
     }
 }
 
-/// As `entry().or_insert_with()`, without a copy of a name that is there.
-#[expect(clippy::expect_used, reason = "it has just been put there")]
-fn entry<'a, V>(
-    map: &'a mut BTreeMap<String, V>,
-    name: &str,
-    new: impl FnOnce() -> V,
-) -> &'a mut V {
-    if !map.contains_key(name) {
-        map.insert(name.to_owned(), new());
+/// Without a copy of a name that is there.
+fn count(counts: &mut BTreeMap<String, u64>, name: &str) {
+    match counts.get_mut(name) {
+        Some(count) => *count += 1,
+        None => drop(counts.insert(name.to_owned(), 1)),
     }
-    map.get_mut(name).expect("the name is in the map")
 }
 
-/// Adds up uses by key and caller.
+/// Adds up uses by key and caller. A file may have as many of them as records.
 #[derive(Debug, Default)]
-pub(super) struct Tally(BTreeMap<String, BTreeMap<String, Use>>);
+pub(super) struct Tally {
+    uses: Vec<Use>,
+    /// By key and caller, with a byte between them that no text has.
+    places: HashMap<Vec<u8>, usize>,
+}
 
 impl Tally {
     pub(super) fn add(&mut self, found: Use) {
@@ -137,29 +136,31 @@ impl Tally {
 
     /// What a caller did with a key, which includes a call at `time_s`.
     pub(super) fn at(&mut self, key: &str, caller: &str, time_s: u32) -> &mut Use {
-        let of_key = entry(&mut self.0, key, BTreeMap::new);
-        let found = entry(of_key, caller, || Use::new(key, caller, time_s));
+        let name = [key.as_bytes(), &[0xff], caller.as_bytes()].concat();
+        let place = *self.places.entry(name).or_insert_with(|| {
+            self.uses.push(Use::new(key, caller, time_s));
+            self.uses.len() - 1
+        });
+        #[expect(clippy::indexing_slicing, reason = "no use is ever taken out")]
+        let found = &mut self.uses[place];
         found.first_s = found.first_s.min(time_s);
         found.last_s = found.last_s.max(time_s);
         found
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Use> {
-        self.0.values().flat_map(BTreeMap::values)
+        self.uses.iter()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.values().map(BTreeMap::len).sum()
+        self.uses.len()
     }
 
-    /// Newest last call first.
-    pub(super) fn into_uses(self) -> Vec<Use> {
-        let mut uses: Vec<Use> = self
-            .0
-            .into_values()
-            .flat_map(BTreeMap::into_values)
-            .collect();
-        uses.sort_by_key(|found| std::cmp::Reverse(found.last_s));
-        uses
+    /// Newest last call first; then by key and caller.
+    pub(super) fn into_uses(mut self) -> Vec<Use> {
+        self.uses.sort_by(|one, other| {
+            (other.last_s, &one.key, &one.caller).cmp(&(one.last_s, &other.key, &other.caller))
+        });
+        self.uses
     }
 }

@@ -10,7 +10,6 @@ use openraft::{async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
 use std::{
     fs::File,
     io::{self, Read, Seek, SeekFrom},
-    path::PathBuf,
     time::Duration,
 };
 
@@ -94,7 +93,10 @@ impl Group {
 
     async fn copy_to(&self, node: NodeId, file: &FullFile) -> io::Result<()> {
         let peer = self.core.peer(node).ok_or(io::ErrorKind::NotFound)?;
-        let length_bytes = file.path().metadata()?.len();
+        let file = file.clone();
+        let stored = blocking(move || file.stored()).await;
+        let (name, file) = stored.map_err(io::Error::other)??;
+        let length_bytes = file.metadata()?.len();
         let mut kept = None;
         loop {
             let offset_bytes = kept.unwrap_or_default();
@@ -102,13 +104,13 @@ impl Group {
                 // A part of it may be there.
                 None => Vec::new(),
                 Some(_) => {
-                    let path = file.path().to_owned();
-                    let piece = blocking(move || read_piece(path, offset_bytes)).await;
+                    let file = file.try_clone()?;
+                    let piece = blocking(move || read_piece(file, offset_bytes)).await;
                     piece.map_err(io::Error::other)??
                 }
             };
             let piece = KeepAuditRequest {
-                file: file.name().to_owned(),
+                file: name.clone(),
                 length_bytes,
                 offset_bytes,
                 data: data.into(),
@@ -147,8 +149,7 @@ impl Group {
     }
 }
 
-fn read_piece(path: PathBuf, offset_bytes: u64) -> io::Result<Vec<u8>> {
-    let mut file = File::open(path)?;
+fn read_piece(mut file: File, offset_bytes: u64) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(offset_bytes))?;
     let mut piece = Vec::new();
     file.take(PIECE_BYTES).read_to_end(&mut piece)?;

@@ -194,6 +194,7 @@ impl Node {
             region: self.config.region.clone(),
             retention: audit_retention(&self.config),
             archive: self.audit_archive.clone(),
+            is_compressing: self.config.audit_compress,
         };
         tasks.add_endless(audit_files.run());
 

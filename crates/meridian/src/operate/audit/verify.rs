@@ -82,7 +82,8 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
             say!("No other Region remembers any of these logs.");
         }
     });
-    let is_genuine = judged.iter().all(|log| log.verdict.problems.is_empty());
+    let is_sound = |log: &Judged| log.verdict.problems.is_empty() && log.text.unreadable.is_empty();
+    let is_genuine = judged.iter().all(is_sound);
     match is_genuine && !judged.is_empty() {
         true => Ok(()),
         false => Err(Failure::NotGenuine),
@@ -207,6 +208,7 @@ fn print(log: &Judged) {
     let Verdict {
         genuine,
         not_covered,
+        forgotten,
         problems,
     } = verdict;
     let all = remembered.leaves.len();
@@ -214,6 +216,9 @@ fn print(log: &Judged) {
         "{name}: {genuine} of {all} remembered records are as they were; {not_covered} newer ones \
          are not covered yet"
     );
+    if *forgotten > 0 {
+        say!("  {forgotten} older ones are not remembered any more, and were not checked");
+    }
     if text.deleted_until > remembered.first {
         say!(
             "  the log says that the node has deleted the records before {}",
@@ -222,6 +227,9 @@ fn print(log: &Judged) {
     }
     if let Some(signers) = signers {
         say!("  signed by {signers}");
+    }
+    for why in &text.unreadable {
+        say!("  {why}");
     }
     for problem in problems.iter().take(MOST_SHOWN) {
         say!("  {}", sentence(log, *problem));
@@ -246,11 +254,19 @@ fn sentence(log: &Judged, problem: Problem) -> String {
 
 fn shown(log: &Judged) -> Value {
     let problems = log.verdict.problems.iter();
-    let problems: Vec<String> = problems.map(|problem| sentence(log, *problem)).collect();
+    let problems = problems.map(|problem| sentence(log, *problem));
+    let problems: Vec<String> = log
+        .text
+        .unreadable
+        .iter()
+        .cloned()
+        .chain(problems)
+        .collect();
     json!({
         "log": log.name,
         "genuine": log.verdict.genuine,
         "notCovered": log.verdict.not_covered,
+        "forgotten": log.verdict.forgotten,
         "deletedUntil": log.text.deleted_until,
         "signedBy": log.signers.as_ref().map(|signers| &signers.regions),
         "problems": problems,
