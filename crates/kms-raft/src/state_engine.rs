@@ -99,11 +99,11 @@ struct SledTree {
 
 impl SledTree {
     fn open(dir: &Path, found: &mut dyn FnMut(StateRecord)) -> io::Result<Self> {
-        let db = sled::Config::new()
+        let config = sled::Config::new()
             .path(dir)
             .cache_capacity(CACHE_BYTES)
-            .flush_every_ms(Some(TIDY_EVERY_MS))
-            .open()?;
+            .flush_every_ms(Some(TIDY_EVERY_MS));
+        let db = with_timer_slack(|| config.open())?;
         let tree = db.open_tree("applied")?;
         let opened = Self {
             db,
@@ -116,6 +116,27 @@ impl SledTree {
         }
         Ok(opened)
     }
+}
+
+/// sled starts seven threads that wake every second to find nothing, and has no setting for it.
+/// They inherit by how much the kernel may put off their timers (`PR_SET_TIMERSLACK`), as does the
+/// one that tidies up. Work wakes them as soon as ever.
+#[cfg(target_os = "linux")]
+fn with_timer_slack<T>(start_threads: impl FnOnce() -> T) -> T {
+    use rustix::thread::set_current_timer_slack;
+    const SLACK_NS: u64 = 6_000_000_000;
+
+    // Where a sandbox refuses it, they wake more often.
+    let _ = set_current_timer_slack(std::num::NonZeroU64::new(SLACK_NS));
+    let started = catch_unwind(AssertUnwindSafe(start_threads));
+    // Also after a panic: this thread goes on to other work.
+    let _ = set_current_timer_slack(None);
+    started.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn with_timer_slack<T>(start_threads: impl FnOnce() -> T) -> T {
+    start_threads()
 }
 
 impl StateTree for SledTree {
