@@ -64,7 +64,7 @@ pub(crate) fn full_files(directory: &Path, stem: &str) -> io::Result<Vec<PathBuf
 /// Of any node, full or not, in the order of their names.
 pub(crate) fn files_of_records(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut stems = BTreeSet::new();
-    // A listing can miss both names of a file that is compressed meanwhile; the next has the new one.
+    // A listing can miss both names of a file that is compressed meanwhile, the next cannot.
     for _ in 0..2 {
         for entry in fs::read_dir(directory)? {
             let name = entry?.file_name();
@@ -168,10 +168,10 @@ impl FullFile {
         Some(first..first + part.leaves.len() as u64)
     }
 
-    /// Compresses it, unless that is done; takes a tenth of a second. Releases below feature level 4
-    /// no longer find its records then. `StorageFull` without room for both forms.
+    /// Compresses it, unless that is done; takes a tenth of a second. Releases below feature level
+    /// 4 no longer find its records then. `StorageFull` without room for both forms.
     pub fn compress(&self) -> io::Result<()> {
-        // No node has closed a file without hashes beside it: somebody may still be copying it here.
+        // Without hashes beside it, no node has closed it: somebody may still be copying it here.
         match self.path.exists() && self.path.with_extension(TREE).exists() {
             true => self.replace_plain(),
             false => Ok(()),
