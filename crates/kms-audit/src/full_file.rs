@@ -9,6 +9,7 @@ use std::{
     fs::{self, File},
     io::{self, BufRead, BufReader, Read, Seek, Write},
     ops::Range,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -93,6 +94,18 @@ pub(crate) fn exists(path: &Path) -> bool {
     path.exists() || path.with_extension(COMPRESSED).exists()
 }
 
+/// When it was last written, moved or put in another one's place, in either form.
+pub(crate) fn changed_at(path: &Path) -> Option<(i64, i64)> {
+    let forms = [PLAIN, COMPRESSED].map(|ending| inode_changed_at(&path.with_extension(ending)));
+    forms.into_iter().max()?
+}
+
+/// Seconds and nanoseconds; a copy does not keep it.
+pub(crate) fn inode_changed_at(path: &Path) -> Option<(i64, i64)> {
+    let file = fs::metadata(path).ok()?;
+    Some((file.ctime(), file.ctime_nsec()))
+}
+
 /// Opens a file of records, compressed or not.
 pub(crate) fn open(path: &Path) -> io::Result<Box<dyn Lines>> {
     // In this order: the plain file goes only when the other one is there.
@@ -119,8 +132,9 @@ fn buffered(lines: impl Read) -> impl BufRead {
 fn open_compressed(path: &Path) -> io::Result<Decompressor> {
     Decompressor::open(File::open(path)?).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => io::Error::other(format!(
-            "`{}` is damaged at its end, or no node has compressed it: unpack it with `zstdcat`, \
-             and move it out of the folder",
+            "`{}` is damaged at its end, or no node has compressed it: put the copy that another \
+             node has below `audit-copies` in its place. Without one, put what `zstdcat` prints \
+             of it beside it as `.jsonl`, then move it away",
             path.display()
         )),
         _ => error,

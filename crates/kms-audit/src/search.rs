@@ -184,14 +184,14 @@ fn full_index(path: &Path, reserve_bytes: u64) -> io::Result<Index> {
     let beside = path.with_extension(INDEX);
     let mut lines = full_file::open(path)?;
     let length = lines.seek(SeekFrom::End(0))?;
-    if let Ok(Some(index)) = Index::open(&beside, length) {
+    if let Some(index) = kept_index(path, length) {
         return Ok(index);
     }
     // One at a time: who asks again after a time-out would otherwise index the same files beside
     // the earlier question, and make both slower.
     static INDEXING: Mutex<()> = Mutex::new(());
     let _alone = INDEXING.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Ok(Some(index)) = Index::open(&beside, length) {
+    if let Some(index) = kept_index(path, length) {
         return Ok(index);
     }
     let mut builder = Builder::default();
@@ -206,6 +206,14 @@ fn full_index(path: &Path, reserve_bytes: u64) -> io::Result<Index> {
         let _ = fs::remove_file(&beside);
     }
     Ok(Index::in_memory(Arc::new(bytes)))
+}
+
+/// Not one that has met damage in a file which may have been mended since.
+fn kept_index(path: &Path, length_bytes: u64) -> Option<Index> {
+    let beside = path.with_extension(INDEX);
+    let index = Index::open(&beside, length_bytes).ok()??;
+    let is_newer = || full_file::inode_changed_at(&beside) > full_file::changed_at(path);
+    (index.head().damaged == 0 || is_newer()).then_some(index)
 }
 
 /// Under its name it is whole: it appears by renaming.

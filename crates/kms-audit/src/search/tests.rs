@@ -345,7 +345,7 @@ fn damage_that_came_after_the_index_is_counted_where_a_question_meets_it() {
     let path = folder.path().join("audit-1-b.jsonl.zst");
     let mut stored = fs::read(&path).unwrap();
     stored[100] ^= 1;
-    fs::write(&path, stored).unwrap();
+    fs::write(&path, &stored).unwrap();
     let page = Page {
         limit: 1000,
         before: None,
@@ -356,4 +356,11 @@ fn damage_that_came_after_the_index_is_counted_where_a_question_meets_it() {
     assert_eq!(found.events.len() as u64 + lost, 300);
     let uses = search.uses(&by(&[(TermKind::SourceIp, "198.51.100.24")]));
     assert_eq!(uses.unwrap().coverage.damaged_lines, lost);
+
+    // An index that is made of the damage does not outlast it.
+    fs::remove_file(folder.path().join("audit-1-b.index")).unwrap();
+    assert_eq!(all(&search, &by(&[]), 1000).len() as u64, 300 - lost);
+    stored[100] ^= 1;
+    fs::write(&path, &stored).unwrap();
+    assert_eq!(all(&search, &by(&[]), 1000).len(), 300);
 }
