@@ -66,6 +66,11 @@ def test_the_owner_of_a_region_changes_no_record_unseen(cluster):
         assert len(problems) == 1 and f"record {at} " in problems[0] and kind in problems[0], (at, kind, problems)
         assert all(not logs[f"{HOME}-{other}"]["problems"] for other in NODES if other != number)
         records(cluster, number).write_text("".join(genuine[number]))
+    whole = records(cluster, 3).parent
+    away = whole.rename(whole.with_name("away"))
+    [unseen] = json.loads(meridian("audit", "verify", "--data-dir", cluster.data_dir, "--json").stdout)["unseen"]
+    assert unseen.startswith(f"{HOME}-3-")
+    away.rename(whole)
     records(cluster, 1).write_text("".join(genuine[1][:10] + genuine[1][11:]))
     # The node starts with what is there, and the others do not go along.
     cluster.up()

@@ -265,7 +265,7 @@ fn lacking_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     Some(format!(
         "root key {lacking} opens the Region and is not in the file of this node. Unless a newer \
          file is on its way here, a node has had one that is not this Region's: put the right one \
-         on every node, then `meridian root-key retire`"
+         on every node, then `meridian root-key retire` and `meridian domain-key rotate`"
     ))
 }
 

@@ -56,7 +56,10 @@ pub enum Failure {
     #[error("what other Regions remember is not signed: {0}")]
     Unsigned(String),
     /// An event id of no record.
-    #[error("no log that other Regions remember has a record `{0}`")]
+    #[error(
+        "no record `{0}` is in the nodes' own logs that other Regions remember; copies and archives \
+         are not read"
+    )]
     NoRecord(String),
     /// A record that is too new, or that somebody has changed.
     #[error(

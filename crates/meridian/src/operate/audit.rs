@@ -474,8 +474,9 @@ impl Asked {
                 let answer = match answer {
                     Ok(answer) => Some(answer),
                     Err(error) => {
-                        let (why, copied) = self.ask_copies(question, key, region, *node).await;
-                        found.miss(region, *node, why.unwrap_or_else(|| error.explain()));
+                        let (until, copied) = self.ask_copies(question, key, region, *node).await;
+                        let why: Vec<String> = until.into_iter().chain([error.explain()]).collect();
+                        found.miss(region, *node, why.join("; "));
                         first_error.get_or_insert(error);
                         copied
                     }
@@ -542,7 +543,7 @@ impl Asked {
                 Answer::Uses(found) => &found.coverage,
             };
             let until = coverage.until_s.map(table::date).unwrap_or_default();
-            let why = format!("it does not answer: its records until {until} are from a copy");
+            let why = format!("its records until {until} are from a copy");
             return (Some(why), Some(answer));
         }
         (None, None)

@@ -88,7 +88,8 @@ pub(super) fn coverage(coverage: &Coverage, unseen: &[Unseen]) {
         }
     }
     if coverage.damaged_lines > 0 {
-        say!("{} lines are no records.", coverage.damaged_lines);
+        let places = coverage.damaged_lines;
+        say!("Records are damaged in {places} places: `meridian audit verify` names them.");
     }
     match super::since(coverage) {
         Some(since) => say!("{} records, the oldest of {since}.", coverage.records),

@@ -7,6 +7,7 @@ use kms_types::NodeId;
 use meridian_local::say;
 use serde_json::{Value, json};
 use std::{
+    collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
 };
@@ -76,12 +77,22 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
         judged.push(judge(known, keys.as_ref())?);
     }
     let answer: Vec<Value> = judged.iter().map(shown).collect();
-    say::answer(args.json, &json!({ "logs": answer }), || {
-        judged.iter().for_each(print);
-        if judged.is_empty() {
-            say!("No other Region remembers any of these logs.");
-        }
-    });
+    let unseen = args.logs.unseen()?;
+    say::answer(
+        args.json,
+        &json!({ "logs": answer, "unseen": unseen }),
+        || {
+            judged.iter().for_each(print);
+            for log in &unseen {
+                say!("Not seen: the log {log}, which another Region remembers.");
+            }
+            if judged.is_empty() {
+                say!(
+                    "No other Region remembers any of these logs. A log is known by its `.id` file."
+                );
+            }
+        },
+    );
     let is_sound = |log: &Judged| log.verdict.problems.is_empty() && log.text.unreadable.is_empty();
     let is_genuine = judged.iter().all(is_sound);
     match is_genuine && !judged.is_empty() {
@@ -93,13 +104,7 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
 impl Logs {
     /// Those of which somebody remembers something, each with who remembers most.
     pub(super) fn known(&self) -> io::Result<Vec<Known>> {
-        let (logs, remembered) = match self.log.is_empty() {
-            true => (
-                directories(&self.data_dir, "audit")?,
-                directories(&self.data_dir, "remembered")?,
-            ),
-            false => (self.log.clone(), self.remembered.clone()),
-        };
+        let (logs, remembered) = self.directories()?;
         let known = logs.into_iter().map(|log| find(log, &remembered));
         Ok(known
             .collect::<io::Result<Vec<_>>>()?
@@ -107,6 +112,38 @@ impl Logs {
             .flatten()
             .collect())
     }
+
+    /// Those that somebody remembers and that are not there: `<region>-<node>-<id>`.
+    fn unseen(&self) -> io::Result<BTreeSet<String>> {
+        let (logs, remembered) = self.directories()?;
+        let mut unseen = BTreeSet::new();
+        for directory in remembered {
+            for known in fs::read_dir(directory)? {
+                unseen.insert(known?.file_name().to_string_lossy().into_owned());
+            }
+        }
+        for log in logs {
+            if let Some((node, id)) = name_of(&log)? {
+                unseen.retain(|name| !is_memory_of(name, node, &id));
+            }
+        }
+        Ok(unseen)
+    }
+
+    /// Of the logs, and of what is remembered.
+    fn directories(&self) -> io::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
+        Ok(match self.log.is_empty() {
+            true => (
+                directories(&self.data_dir, "audit")?,
+                directories(&self.data_dir, "remembered")?,
+            ),
+            false => (self.log.clone(), self.remembered.clone()),
+        })
+    }
+}
+
+fn is_memory_of(name: &str, node: NodeId, id: &str) -> bool {
+    name.ends_with(&format!("-{node}-{id}"))
 }
 
 /// `<region>/node-<n>/data/<name>` of a local cluster.
@@ -137,7 +174,7 @@ fn find(log: PathBuf, remembered: &[PathBuf]) -> io::Result<Option<Known>> {
             let name = known
                 .file_name()
                 .map(|name| name.to_string_lossy().into_owned());
-            let Some(name) = name.filter(|name| name.ends_with(&format!("-{node}-{id}"))) else {
+            let Some(name) = name.filter(|name| is_memory_of(name, node, &id)) else {
                 continue;
             };
             let known = RememberedLog::read(&known)?;
