@@ -38,7 +38,7 @@ use journal::{JOURNAL_BYTES, Journal, Journaled};
 use scan::Scan;
 
 /// Only the owner reads an audit log: it names keys, callers and encryption contexts.
-pub(crate) const MODE: u32 = 0o600;
+const MODE: u32 = 0o600;
 const INDEXING_NICENESS: i32 = 10;
 /// How many files of one name are tried before giving up.
 const MOST_SIBLINGS: u32 = 10_000;

@@ -10,16 +10,15 @@
 
 use kms_types::{NodeId, Timestamp};
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
 };
 
 use crate::{
     Answer, Question, Retention, Search,
-    active_file::{MODE, has_room, sync_directory},
+    active_file::{has_room, private, sync_directory},
     compressed::Decompressor,
     full_file::{self, COMPRESSED, FullFile, MOST_FILE_BYTES, PLAIN, stem_of},
 };
@@ -118,7 +117,7 @@ impl Copies {
         if !has_room(directory, data_bytes, self.reserve_bytes)? {
             return Err(CopyError::NoRoom);
         }
-        let mut file = options().open(unfinished)?;
+        let mut file = private().create(true).append(true).open(unfinished)?;
         file.write_all(part.data)?;
         // After a power cut the sender goes on behind what is there.
         file.sync_data()?;
@@ -164,12 +163,6 @@ fn finish(whole: &Path, plain: &Path) -> io::Result<bool> {
     }
     sync_directory(whole.parent().unwrap_or(Path::new(".")))?;
     Ok(true)
-}
-
-fn options() -> OpenOptions {
-    let mut options = File::options();
-    options.create(true).append(true).mode(MODE);
-    options
 }
 
 fn stem(node: NodeId) -> String {

@@ -199,6 +199,7 @@ impl FullFile {
         // After a crash, or of somebody who has unpacked it: never written over.
         if compressed.exists() {
             check_same(&self.path, &compressed)?;
+            File::open(&compressed)?.sync_all()?;
         } else {
             let content = compress(buffered(File::open(&self.path)?))?;
             if !has_room(directory, content.len() as u64, self.reserve_bytes)? {
@@ -206,7 +207,6 @@ impl FullFile {
             }
             self.write_checked(&content, &compressed)?;
         }
-        File::open(&compressed)?.sync_all()?;
         sync_directory(directory)?;
         fs::remove_file(&self.path)
     }

@@ -9,14 +9,14 @@
 
 use kms_tlog::{Frontier, Hash};
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, BufReader, Read, Write},
-    os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
+use crate::active_file::private;
+
 const MAGIC: &[u8; 16] = b"meridian tree 1\n";
-const MODE: u32 = 0o600;
 
 /// Some records that follow each other.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl TreePart {
     /// Writes all of it to a new file, durably, in place of one of this name.
     pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
         let unfinished = path.with_extension("tree-new");
-        let mut file = create(&unfinished)?;
+        let mut file = private().create(true).truncate(true).open(&unfinished)?;
         let head = self.before.size().to_be_bytes();
         let hashes = self.before.peaks().iter().chain(&self.leaves).flatten();
         let bytes: Vec<u8> = MAGIC.iter().chain(&head).chain(hashes).copied().collect();
@@ -67,15 +67,6 @@ impl TreePart {
             leaves: hashes.get(peaks..).unwrap_or_default().to_vec(),
         })
     }
-}
-
-fn create(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(MODE)
-        .open(path)
 }
 
 #[cfg(test)]
