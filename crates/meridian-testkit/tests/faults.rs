@@ -135,10 +135,12 @@ async fn a_lost_segment_arrives_after_a_retransmission_timeout() {
     let cluster = cluster(&[US, EU]).await;
     let timeout = ms(200);
     agreement_is(&cluster, "less than a timeout", |took| took < timeout).await;
-    cluster.loss(US, EU, 30).await.unwrap();
+    // Each loss in a row doubles the timeout. At 30 %, one segment in 400 takes longer than a call
+    // waits for Regions, and the SDK repeats a change that was made.
+    cluster.loss(US, EU, 10).await.unwrap();
     assert_eq!(
         cluster.faults().await.unwrap(),
-        ["loss 30%  us-east-1 <-> eu-west-1"]
+        ["loss 10%  us-east-1 <-> eu-west-1"]
     );
     agreement_is(&cluster, "a timeout", |took| took >= timeout).await;
     cluster.heal_between(US, EU).await.unwrap();
