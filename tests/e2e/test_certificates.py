@@ -61,7 +61,7 @@ def test_a_hangup_ends_no_node(cluster):
         os.kill(pid, signal.SIGHUP)
     wait_until(lambda: all("SIGHUP" in log(cluster, node) for node in pids), "it is in the logs")
     assert "levels are `warn,meridian=info`" in log(cluster, 2)
-    assert "levels are `info,openraft=error`" in log(cluster, 1)
+    assert "levels are `info,openraft=error,openraft::raft::api::management=off`" in log(cluster, 1)
     assert {node["id"]: node["pid"] for node in cluster.nodes(REGION)} == pids
     assert gateway(cluster, REGION).create_key()["KeyMetadata"]["KeyId"]
 

@@ -6,8 +6,9 @@ use tracing_subscriber::{EnvFilter, fmt, reload};
 use crate::failure::Failure;
 
 /// What is logged unless somebody says otherwise. The consensus library has a line for every
-/// message that fails.
-const DEFAULT: &str = "info,openraft=error";
+/// message that fails, and one for each change of members that it refuses to our code, which tries
+/// again or says so itself.
+const DEFAULT: &str = "info,openraft=error,openraft::raft::api::management=off";
 
 /// Changes what is logged.
 type SetFilter = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
