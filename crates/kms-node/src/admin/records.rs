@@ -1,9 +1,10 @@
 //! `meridian audit`: what this node has recorded. Whoever asks adds up what all nodes say.
 
 use kms_audit::{Filter, Question, Term, TermKind};
-use kms_state::State;
+use kms_state::{Alias, State};
 use kms_transport::{AdminError, admin_messages as pb};
-use kms_types::{KeyArn, KeyId};
+use kms_types::{KeyId, KeyRef};
+use std::sync::Arc;
 
 use crate::group::Group;
 
@@ -48,30 +49,27 @@ fn narrow(filter: &mut Filter, key: &str) {
 
 /// An alias may be in several accounts; an operator names none.
 fn find_key(state: &State, text: &str) -> Result<KeyId, AdminError> {
-    if let Ok(id) = text.parse::<KeyId>() {
+    let (name, account) = match text.parse() {
         // Also one that is gone: its records are not.
-        return Ok(id);
-    }
-    if let Ok(arn) = text.parse::<KeyArn>() {
-        return Ok(arn.key);
-    }
-    let is_named = |alias: &str| alias == text || text.ends_with(&format!(":{alias}"));
-    let named = state.keys().filter(|key| {
-        let mut aliases = state.aliases_of_key(key.id);
-        let account = key.account.to_string();
-        let is_of_account = !text.starts_with("arn:") || text.contains(&format!(":{account}:"));
-        is_of_account && aliases.any(|alias| is_named(&alias.to_string()))
-    });
-    let found: Vec<(KeyId, String)> = named.map(|key| (key.id, key.account.to_string())).collect();
+        Ok(KeyRef::Id(id)) => return Ok(id),
+        Ok(KeyRef::Arn(arn)) => return Ok(arn.key),
+        Ok(KeyRef::Alias(name)) => (Some(name), None),
+        Ok(KeyRef::AliasArn(arn)) => (Some(arn.alias), Some(arn.account)),
+        Err(_) => (None, None),
+    };
+    let is_meant = |alias: &&Arc<Alias>| {
+        Some(&alias.name) == name.as_ref() && account.is_none_or(|only| only == alias.account)
+    };
+    let found: Vec<&Arc<Alias>> = state.aliases().filter(is_meant).collect();
     match found.as_slice() {
-        [(id, _)] => Ok(*id),
+        [alias] => Ok(alias.target),
         [] => Err(AdminError::Invalid(format!(
             "no key is called `{text}` here: name it by key id, key ARN, `alias/...` or alias ARN"
         ))),
         several => {
-            let accounts: Vec<&str> = several
+            let accounts: Vec<String> = several
                 .iter()
-                .map(|(_, account)| account.as_str())
+                .map(|alias| alias.account.to_string())
                 .collect();
             Err(AdminError::Invalid(format!(
                 "`{text}` is in the accounts {}: name it by its ARN",

@@ -83,6 +83,11 @@ impl State {
         self.tables.aliases.rows.get(&(account, name.clone()))
     }
 
+    /// All aliases, by account and name.
+    pub fn aliases(&self) -> impl Iterator<Item = &Arc<Alias>> + '_ {
+        self.tables.aliases.rows.values()
+    }
+
     /// All aliases of an account, in name order.
     pub fn aliases_of(&self, account: AccountId) -> impl Iterator<Item = &Arc<Alias>> + '_ {
         let first = Included((account, AliasName::first()));
