@@ -50,6 +50,11 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations: {summary: A token does not open the root key. With the last one the Region would not start again.}
+      - alert: MeridianAuditFileDamaged
+        expr: meridian_audit_files_damaged > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: An audit file is damaged. Replace it while another node has its records.}
       - alert: MeridianAuditNotRemembered
         expr: meridian_audit_lag_seconds > 3600
         for: 5m

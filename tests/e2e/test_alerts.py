@@ -37,6 +37,7 @@ WELL = {
     "meridian_region_directory_proposed": "0+0",
     "meridian_access_key_days_left": "88+0",
     "meridian_audit_lag_seconds": "1+0",
+    "meridian_audit_files_damaged": "0+0",
     "meridian_root_keys": "1+0",
     "meridian_root_key_tokens_failing": "0+0",
 }
@@ -57,6 +58,7 @@ ILL = {
     "MeridianClocksDisagree": {"meridian_region_time_held_back_seconds": "3601+0"},
     "MeridianDirectoryUndecided": {"meridian_region_directory_proposed": "1+0"},
     "MeridianAuditNotRemembered": {"meridian_audit_lag_seconds": "3601+0"},
+    "MeridianAuditFileDamaged": {"meridian_audit_files_damaged": "1+0"},
     "MeridianAccessKeysAge": {"meridian_access_key_days_left": "59+0"},
     "MeridianTokenFails": {"meridian_root_key_tokens_failing": "1+0"},
     "MeridianRootKeysOpen": {"meridian_root_keys": "2+0"},

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import secrets
+import shutil
 
 import pytest
 from harness import settings
@@ -96,7 +97,7 @@ def test_a_record_is_proven_to_somebody_who_sees_nothing_else(cluster, key, tmp_
     assert "has not signed it" in meridian(*check, check=False).stderr
 
 
-def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key):
+def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key, tmp_path):
     before = audit(cluster, "who", key)
     assert before["unseen"] == []
     own = cluster.data_dir / HOME / "node-1" / "data" / "audit"
@@ -110,6 +111,16 @@ def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key):
     assert unseen["node"] == 1 and "from a copy" in unseen["why"]
     verdict = meridian("key", "safe-to-delete", key, "--data-dir", cluster.data_dir, "--json", check=False)
     assert json.loads(verdict.stdout)["verdict"] != "safe"
+    assert "Not seen: what node 1" in meridian("audit", "tail", "--data-dir", cluster.data_dir, "--json").stderr
+
+    copy = max((cluster.data_dir / HOME).glob("*/data/audit-copies/1"), key=lambda path: len(full_files(path)))
+    event = json.loads(whole_lines(files_in(copy)[-1])[0])["eventID"]
+    shutil.rmtree(own)
+    meridian("audit", "prove", event, "--out", tmp_path, "--data-dir", cluster.data_dir)
+    remembered = cluster.data_dir / OTHER / "node-1" / "data" / "remembered"
+    [log] = audit(cluster, "verify", "--log", copy, "--remembered", remembered, check=False)["logs"]
+    assert log["log"] == f"{HOME}-1" and log["genuine"] > 100
+    assert all(problem.endswith(" gone") for problem in log["problems"]), "what was not copied, or not any more"
 
 
 @pytest.fixture
@@ -146,3 +157,21 @@ def test_plain_files_of_earlier_times_are_compressed_and_lose_nothing(alone, tmp
     fill_a_file()
     wait_until(lambda: len(files_in(tmp_path, "*")) == 2, "the next one is archived")
     assert len(list(tmp_path.glob("*.zst"))) == 1, "the first is archived a second time"
+
+
+def test_files_that_nobody_asks_for_grow_old_and_their_damage_is_found(alone, monkeypatch):
+    data = alone.data_dir / HOME / "node-1" / "data"
+    alone.down()
+    old = data / "audit-copies" / "7" / "audit-7-20200101T000000Z.jsonl"
+    old.parent.mkdir(parents=True)
+    old.write_text('{"eventTime":"2020-01-01T00:00:00Z","eventID":"1"}\n')
+    damaged = data / "audit-copies" / "8" / "audit-8-20200101T000000Z.jsonl.zst"
+    damaged.parent.mkdir()
+    damaged.write_bytes(bytes(100))
+    monkeypatch.setenv("MERIDIAN_AUDIT_KEEP_DAYS", "30")
+    alone.up()
+    status = lambda: meridian("region", "status", "--data-dir", alone.data_dir, check=False).stdout  # noqa: E731
+    wait_until(lambda: not old.exists(), "the copy from a node that is long gone is deleted")
+    wait_until(lambda: f"{damaged}` is damaged" in status(), "an alarm", every_s=0.5)
+    damaged.unlink()
+    wait_until(lambda: "is damaged" not in status(), "the alarm ends", every_s=0.5)

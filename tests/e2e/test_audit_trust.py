@@ -66,14 +66,37 @@ def test_the_owner_of_a_region_changes_no_record_unseen(cluster):
         assert len(problems) == 1 and f"record {at} " in problems[0] and kind in problems[0], (at, kind, problems)
         assert all(not logs[f"{HOME}-{other}"]["problems"] for other in NODES if other != number)
         records(cluster, number).write_text("".join(genuine[number]))
+    records(cluster, 2).write_text("".join(genuine[2][:10] + genuine[2][20:]))
+    assert verify(cluster, 1)[f"{HOME}-2"]["problems"] == ["records 10 to 19 are gone"]
+    excuse = {"eventName": "DeleteAuditRecords", "requestParameters": {"deletedUntil": 99_999}}
+    records(cluster, 2).write_text(json.dumps(excuse) + "\n")
+    assert verify(cluster, 1)[f"{HOME}-2"]["deletedUntil"] == 0
+    records(cluster, 2).write_text("".join(genuine[2]))
+    for name in ("x", "02", "2.old", "9"):
+        planted = records(cluster, 2).with_name(f"audit-{name}.jsonl")
+        planted.write_text(genuine[2][0])
+        verify(cluster, 1)
+        planted.unlink()
+    verify(cluster, 0)
     whole = records(cluster, 3).parent
     away = whole.rename(whole.with_name("away"))
-    [unseen] = json.loads(meridian("audit", "verify", "--data-dir", cluster.data_dir, "--json").stdout)["unseen"]
-    assert unseen.startswith(f"{HOME}-3-")
-    away.rename(whole)
+    everything = ("audit", "verify", "--data-dir", cluster.data_dir, "--json")
+    gone = meridian(*everything, check=False)
+    [missing] = json.loads(gone.stdout)["missing"]
+    assert gone.returncode == 1 and missing.startswith(f"{HOME}-3-")
+    assert json.loads(meridian(*everything, "--lost", missing).stdout)["unseen"] == [missing]
+    keepers = [word for path in cluster.data_dir.glob("*/*/data/remembered") for word in ("--remembered", path)]
+    assert "Not seen" in meridian("audit", "verify", "--log", away, *keepers).stdout
+    assert str(whole) in meridian("audit", "verify", "--log", whole, *keepers, check=False).stderr
     records(cluster, 1).write_text("".join(genuine[1][:10] + genuine[1][11:]))
     # The node starts with what is there, and the others do not go along.
     cluster.up()
     node(cluster, HOME, 1).generate_random(NumberOfBytes=8)
     logs = lambda: "".join(path.read_text() for path in cluster.log_files())  # noqa: E731
     wait_until(lambda: "is not countersigned" in logs() or "lacks records" in logs(), "an alarm")
+
+    # Node 3 has begun another log, which does not stand for the one before.
+    node(cluster, HOME, 3).generate_random(NumberOfBytes=8)
+    alone = lambda: meridian("audit", "verify", "--log", whole, *keepers, "--json", check=False)  # noqa: E731
+    wait_until(lambda: json.loads(alone().stdout or "{}").get("logs"), "the new log is remembered", every_s=0.5)
+    assert alone().returncode == 1 and json.loads(alone().stdout)["missing"] == [missing]

@@ -218,12 +218,11 @@ impl ActiveFile {
     fn rotate(&mut self) -> io::Result<()> {
         self.checkpoint()?;
         let time = self.first.unwrap_or_default().to_iso_basic();
-        let full = free_name(|n| match n {
-            1 => self.directory.join(format!("{}-{time}.jsonl", self.stem)),
-            n => self
-                .directory
-                .join(format!("{}-{time}-{n}.jsonl", self.stem)),
-        })?;
+        let name = |n| match n {
+            1 => format!("{}-{time}.jsonl", self.stem),
+            n => format!("{}-{time}-{n}.jsonl", self.stem),
+        };
+        let full = free_name(|n| self.directory.join(name(n)), full_file::exists)?;
         self.lock_tree().close(&full)?;
         // A crash right after this leaves no active file, and the next start makes one.
         fs::rename(&self.path, &full)?;
@@ -391,10 +390,11 @@ fn write_beside(
     kind: &str,
     content: &mut impl Read,
 ) -> io::Result<PathBuf> {
-    let side = free_name(|n| match n {
+    let name = |n| match n {
         1 => path.with_added_extension(format!("{offset}.{kind}")),
         n => path.with_added_extension(format!("{offset}-{n}.{kind}")),
-    })?;
+    };
+    let side = free_name(name, Path::exists)?;
     let mut copy = private().create_new(true).open(&side)?;
     io::copy(content, &mut copy)?;
     copy.sync_all()?;
@@ -404,10 +404,10 @@ fn write_beside(
 
 /// The first name of a numbered series that does not exist; a rename would silently replace what
 /// does.
-fn free_name(name: impl Fn(u32) -> PathBuf) -> io::Result<PathBuf> {
+fn free_name(name: impl Fn(u32) -> PathBuf, exists: fn(&Path) -> bool) -> io::Result<PathBuf> {
     (1..=MOST_SIBLINGS)
         .map(name)
-        .find(|path| fs::symlink_metadata(path).is_err() && !full_file::exists(path))
+        .find(|path| !path.is_symlink() && !exists(path))
         .ok_or_else(|| io::Error::from(io::ErrorKind::AlreadyExists))
 }
 

@@ -117,19 +117,31 @@ impl Decompressor {
         })
     }
 
-    fn load(&mut self, frame: Frame) -> io::Result<()> {
+    /// Reads every frame; false if one is damaged.
+    pub(crate) fn is_whole(&mut self) -> io::Result<bool> {
+        for frame in self.frames.clone() {
+            if !self.load(frame)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// False for a damaged frame.
+    fn load(&mut self, frame: Frame) -> io::Result<bool> {
         let stored = read_range(&self.file, frame.stored)?;
         let length = (frame.lines.end - frame.lines.start) as usize;
         self.lines.resize(length, 0);
         let context = self.context.get_or_insert_with(DCtx::create);
-        if context.decompress(self.lines.as_mut_slice(), &stored) != Ok(length) {
+        let is_whole = context.decompress(self.lines.as_mut_slice(), &stored) == Ok(length);
+        if !is_whole {
             self.context = None;
             self.lines.clear();
             self.lines.resize(length.saturating_sub(1), 0);
             self.lines.push(b'\n');
         }
         self.lines_at = frame.lines;
-        Ok(())
+        Ok(is_whole)
     }
 }
 
@@ -137,10 +149,10 @@ impl Read for Decompressor {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if !self.lines_at.contains(&self.position) {
             let is_before = |frame: &Frame| frame.lines.end <= self.position;
-            match self.frames.get(self.frames.partition_point(is_before)) {
-                Some(frame) => self.load(frame.clone())?,
-                None => return Ok(0),
-            }
+            let Some(frame) = self.frames.get(self.frames.partition_point(is_before)) else {
+                return Ok(0);
+            };
+            self.load(frame.clone())?;
         }
         let passed = (self.position - self.lines_at.start) as usize;
         let read = self.lines.get(passed..).unwrap_or_default().read(into)?;

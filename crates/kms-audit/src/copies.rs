@@ -12,6 +12,7 @@ use kms_types::{NodeId, Timestamp};
 use std::{
     fs::{self, File},
     io::{self, Write},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
 };
@@ -98,7 +99,7 @@ impl Copies {
             if !finish(&whole, &plain)? {
                 return Err(not_its_file());
             }
-            self.delete_outdated(node, now)?;
+            self.delete_outdated_of(node, now)?;
         }
         Ok(here)
     }
@@ -133,9 +134,56 @@ impl Copies {
         Ok(None)
     }
 
-    fn delete_outdated(&self, node: NodeId, now: Timestamp) -> io::Result<()> {
+    /// The whole copies of all nodes' files.
+    pub fn files(&self) -> io::Result<Vec<FullFile>> {
+        let of_each = self.nodes()?.into_iter().map(|node| self.files_of(node));
+        Ok(of_each.collect::<io::Result<Vec<_>>>()?.concat())
+    }
+
+    /// Deletes what need not stay at this time, also of nodes that send nothing any more.
+    pub fn delete_outdated(&self, now: Timestamp) -> io::Result<()> {
+        let mut deleted = Ok(());
+        for node in self.nodes()? {
+            let of_node = self.delete_outdated_of(node, now);
+            deleted = deleted.and(of_node).and(self.delete_old_parts(node, now));
+        }
+        deleted
+    }
+
+    fn delete_outdated_of(&self, node: NodeId, now: Timestamp) -> io::Result<()> {
         let outdated = self.retention.outdated(self.files_of(node)?, now);
-        outdated.iter().try_for_each(FullFile::remove)
+        outdated.iter().try_for_each(|file| {
+            tracing::info!(file = file.name(), "deleting an old copy of an audit file");
+            file.remove()
+        })
+    }
+
+    /// A part's records are older than its last piece. A sender that still has them begins anew.
+    fn delete_old_parts(&self, node: NodeId, now: Timestamp) -> io::Result<()> {
+        let Some(oldest_s) = self.retention.oldest_s(now) else {
+            return Ok(());
+        };
+        // Not between the length of a part and its next piece.
+        let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        for entry in fs::read_dir(self.of(node))? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|ending| ending == PART)
+                && fs::metadata(&path)?.mtime() < oldest_s.cast_signed()
+            {
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn nodes(&self) -> io::Result<Vec<NodeId>> {
+        let entries = match fs::read_dir(&self.directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?.collect::<io::Result<Vec<_>>>()?,
+        };
+        let node = |entry: &fs::DirEntry| entry.file_name().to_str()?.parse().ok();
+        let folders = entries.iter().filter(|entry| entry.path().is_dir());
+        Ok(folders.filter_map(node).collect())
     }
 
     fn files_of(&self, node: NodeId) -> io::Result<Vec<FullFile>> {
@@ -181,6 +229,7 @@ fn stem_of_full_file(node: NodeId, name: &str) -> Option<&str> {
 mod tests {
     use super::*;
     use crate::{Filter, Page};
+    use std::time::{Duration, UNIX_EPOCH};
 
     const FILE: &str = "audit-2-20261224T120000Z.jsonl";
     const NOW: Timestamp = Timestamp::from_millis(1_766_000_000_000);
@@ -191,6 +240,15 @@ mod tests {
             length_bytes: 10,
             offset_bytes,
             data,
+        }
+    }
+
+    /// A whole file with a record of [`NOW`].
+    fn one_record() -> Part<'static> {
+        let record = b"{\"eventTime\":\"2025-12-17T19:33:20Z\",\"eventID\":\"1\"}\n";
+        Part {
+            length_bytes: record.len() as u64,
+            ..part(0, record)
         }
     }
 
@@ -272,6 +330,32 @@ mod tests {
     }
 
     #[test]
+    fn what_a_node_has_left_goes_by_its_age_although_nothing_comes_after_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let retention = Retention {
+            most_bytes: None,
+            days: Some(7),
+        };
+        let copies = Copies::new(directory.path().join("copies"), retention, 0);
+        copies.delete_outdated(NOW).unwrap();
+        copies.take(2, one_record(), NOW).unwrap();
+        let half = Part {
+            file: "audit-2-b.jsonl",
+            ..part(0, b"01234")
+        };
+        copies.take(2, half, NOW).unwrap();
+        let half = File::open(copies.of(2).join("audit-2-b.part")).unwrap();
+        let then = UNIX_EPOCH + Duration::from_millis(NOW.as_millis());
+        half.set_modified(then).unwrap();
+
+        copies.delete_outdated(NOW.plus_days(7)).unwrap();
+        assert_eq!(copies.files().unwrap().len(), 1);
+        assert!(copies.of(2).join("audit-2-b.part").exists());
+        copies.delete_outdated(NOW.plus_days(8)).unwrap();
+        assert_eq!(fs::read_dir(copies.of(2)).unwrap().count(), 0);
+    }
+
+    #[test]
     fn copies_answer_for_their_node() {
         let directory = tempfile::tempdir().unwrap();
         let copies = Copies::new(directory.path().into(), Retention::default(), 0);
@@ -281,14 +365,7 @@ mod tests {
         };
         let question = Question::Events(Filter::default(), page);
         assert_eq!(copies.answer(2, &question).unwrap(), None);
-        let record = "{\"eventTime\":\"2025-12-17T19:33:20Z\",\"eventID\":\"1\"}\n";
-        let whole = Part {
-            file: FILE,
-            length_bytes: record.len() as u64,
-            offset_bytes: 0,
-            data: record.as_bytes(),
-        };
-        copies.take(2, whole, NOW).unwrap();
+        copies.take(2, one_record(), NOW).unwrap();
         let Some(Answer::Events(found)) = copies.answer(2, &question).unwrap() else {
             panic!("no events");
         };

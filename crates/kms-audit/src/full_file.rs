@@ -4,6 +4,7 @@
 //! Each is known by the path that it got when it was full, also once it is compressed.
 
 use kms_types::Timestamp;
+use rustix::io::Errno;
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -94,6 +95,20 @@ pub(crate) fn exists(path: &Path) -> bool {
     path.exists() || path.with_extension(COMPRESSED).exists()
 }
 
+/// The form that is read.
+pub(crate) fn stored_path(path: &Path) -> PathBuf {
+    let compressed = path.with_extension(COMPRESSED);
+    match open_compressed(&compressed).is_ok() || !path.exists() {
+        true => compressed,
+        false => path.to_owned(),
+    }
+}
+
+/// Which records of the log a full file had when it was closed.
+pub(crate) fn records_of(path: &Path) -> Option<Range<u64>> {
+    TreePart::read_range(&path.with_extension(TREE)).ok()
+}
+
 /// When it was last written, moved or put in another one's place, in either form.
 pub(crate) fn changed_at(path: &Path) -> Option<(i64, i64)> {
     let forms = [PLAIN, COMPRESSED].map(|ending| inode_changed_at(&path.with_extension(ending)));
@@ -165,21 +180,40 @@ impl FullFile {
 
     /// What it is called now, and the file as it is stored: for copies.
     pub fn stored(&self) -> io::Result<(String, File)> {
-        let [plain, compressed] = self.names();
-        let is_compressed = open_compressed(&self.path.with_file_name(&compressed)).is_ok();
-        let name = match is_compressed || !self.path.exists() {
-            true => compressed,
-            false => plain,
+        let path = stored_path(&self.path);
+        Ok((name_of(&path).to_owned(), File::open(&path)?))
+    }
+
+    /// Where it lies once it is compressed.
+    pub fn compressed_path(&self) -> PathBuf {
+        self.path.with_extension(COMPRESSED)
+    }
+
+    /// When it was last written, moved or put in another one's place; none if it is gone.
+    pub(crate) fn changed_at(&self) -> Option<(i64, i64)> {
+        changed_at(&self.path)
+    }
+
+    /// Reads all of it, in a twentieth of a second: true if that or a checksum fails. A plain
+    /// file has no checksums.
+    pub(crate) fn is_damaged(&self) -> bool {
+        // Plain, deleted meanwhile, or the process has too many files open.
+        let says_nothing = |error: &io::Error| {
+            let number = Errno::from_io_error(error);
+            matches!(number, Some(Errno::NOENT | Errno::MFILE | Errno::NFILE))
         };
-        let file = File::open(self.path.with_file_name(&name))?;
-        Ok((name, file))
+        let opened = match File::open(self.compressed_path()) {
+            Err(error) if says_nothing(&error) => return false,
+            file => file.and_then(Decompressor::open),
+        };
+        !opened
+            .and_then(|mut file| file.is_whole())
+            .unwrap_or_default()
     }
 
     /// Which records of the log it has, from 0; none for a file of a release without a tree.
     pub fn records(&self) -> Option<Range<u64>> {
-        let part = TreePart::read(&self.path.with_extension(TREE)).ok()?;
-        let first = part.before.size();
-        Some(first..first + part.leaves.len() as u64)
+        records_of(&self.path)
     }
 
     /// Compresses it, unless that is done; takes a tenth of a second. Releases below feature level
@@ -195,7 +229,7 @@ impl FullFile {
     /// The plain file goes once the other is durable and has been read back.
     pub(crate) fn replace_plain(&self) -> io::Result<()> {
         let directory = self.path.parent().unwrap_or(Path::new("."));
-        let compressed = self.path.with_extension(COMPRESSED);
+        let compressed = self.compressed_path();
         // After a crash, or of somebody who has unpacked it: never written over.
         if compressed.exists() {
             check_same(&self.path, &compressed)?;
@@ -281,6 +315,11 @@ impl Retention {
         files
     }
 
+    /// The time of the oldest record that has to stay, in seconds since 1970.
+    pub(crate) fn oldest_s(&self, now: Timestamp) -> Option<u64> {
+        Some((now.as_millis() / 1000).saturating_sub(u64::from(self.days?) * DAY_S))
+    }
+
     fn too_large(&self, files: &[FullFile]) -> usize {
         let Some(most_bytes) = self.most_bytes else {
             return 0;
@@ -296,12 +335,11 @@ impl Retention {
     }
 
     fn too_old(&self, files: &[FullFile], now: Timestamp) -> usize {
-        let Some(days) = self.days else {
+        let Some(oldest_s) = self.oldest_s(now) else {
             return 0;
         };
-        let end_s = (now.as_millis() / 1000).saturating_sub(u64::from(days) * DAY_S);
         let is_old = |file: &&FullFile| match newest_s(&file.path, file.reserve_bytes) {
-            Ok(newest_s) => u64::from(newest_s) < end_s,
+            Ok(newest_s) => u64::from(newest_s) < oldest_s,
             Err(error) => {
                 let file = file.name();
                 tracing::warn!(%error, file, "audit files from this one on do not go by their age");

@@ -18,6 +18,7 @@ mod queue;
 mod read_back;
 mod record;
 mod record_tree;
+mod scrub;
 mod search;
 mod tree_file;
 mod user_identity;
@@ -31,9 +32,10 @@ pub use full_file::{FullFile, Retention, has_same_bytes};
 pub use log::{AuditLog, AuditOptions, AuditStats};
 pub use members::human_date;
 pub use memory::{Memory, MemoryError};
-pub use read_back::{DELETED, LogText, RememberedLog, find_record};
+pub use read_back::{DELETED, LogText, RememberedLog, find_record, logs_in};
 pub use record::{Record, RecordBuilder, Source, TlsDetails};
 pub use record_tree::Growth;
+pub use scrub::Scrub;
 pub use search::{
     Answer, Coverage, Event as FoundEvent, Events, Filter, Page, Position, Question, Search, Term,
     TermKind, Use, Uses,

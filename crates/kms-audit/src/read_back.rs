@@ -5,12 +5,13 @@ use kms_tlog::{Checkpoint, Frontier, Hash, Note, Proof, Tree, leaf};
 use kms_types::NodeId;
 use serde::Deserialize;
 use std::{
+    collections::{BTreeMap, HashMap},
     fs, io,
     path::{Path, PathBuf},
 };
 
 use crate::{
-    full_file::{check_unambiguous, each_line, full_files},
+    full_file::{check_unambiguous, each_line, files_of_records, full_files, stored_path},
     memory::{CHECKPOINT, files},
     tree_file::TreePart,
 };
@@ -25,8 +26,8 @@ pub struct LogText {
     pub leaves: Vec<Hash>,
     /// The files, and which line of all is their first.
     files: Vec<(PathBuf, usize)>,
-    /// Up to which record the node says that it has deleted the oldest.
-    pub deleted_until: u64,
+    /// The hash of each record of a deletion, and up to which record it goes.
+    deletions: HashMap<Hash, u64>,
     /// What is wrong with files as a whole. The others are read all the same.
     pub unreadable: Vec<String>,
 }
@@ -68,18 +69,43 @@ impl LogText {
                 text.unreadable.push(error.to_string());
             }
         }
+        for path in files_of_records(directory)? {
+            if node_of(&path).is_none() {
+                let path = stored_path(&path);
+                let why = format!("`{}` is of no node, and questions read it", path.display());
+                text.unreadable.push(why);
+            }
+        }
         Ok(text)
     }
 
     fn read_file(&mut self, path: PathBuf) -> io::Result<()> {
         let lines = each_line(&path)?;
-        self.files.push((path, self.leaves.len()));
+        self.files.push((stored_path(&path), self.leaves.len()));
         for line in lines {
             let line = line?;
-            self.leaves.push(leaf(&line));
-            self.deleted_until = self.deleted_until.max(deletion(&line).unwrap_or_default());
+            let hash = leaf(&line);
+            self.leaves.push(hash);
+            self.deletions
+                .extend(deletion(&line).map(|until| (hash, until)));
         }
         Ok(())
+    }
+
+    /// Up to which record the log says that the node has deleted the oldest.
+    pub fn said_deleted_until(&self) -> u64 {
+        self.deletions.values().copied().max().unwrap_or_default()
+    }
+
+    /// How much of that counts: anybody can write such a line, and only one that is remembered
+    /// excuses records that are.
+    pub fn deleted_until(&self, remembered: &RememberedLog) -> u64 {
+        let known = remembered
+            .leaves
+            .iter()
+            .filter_map(|hash| self.deletions.get(hash));
+        let forgotten = self.said_deleted_until().min(remembered.first);
+        known.copied().fold(forgotten, u64::max)
     }
 
     /// In which file a line stands, and which line of it that is, from 1.
@@ -145,6 +171,32 @@ impl RememberedLog {
             checkpoint: self.checkpoint.clone(),
         })
     }
+}
+
+/// The nodes whose logs a directory has files of, each with the id of its log. Copies have none.
+pub fn logs_in(directory: &Path) -> io::Result<BTreeMap<NodeId, Option<String>>> {
+    let mut logs = BTreeMap::new();
+    for node in files_of_records(directory)?.iter().filter_map(node_of) {
+        logs.insert(node, None);
+    }
+    // Also where all records were deleted.
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if let Some(node) = node_of(&path)
+            && path.extension().is_some_and(|ending| ending == "id")
+        {
+            logs.insert(node, Some(fs::read_to_string(path)?.trim().to_owned()));
+        }
+    }
+    Ok(logs)
+}
+
+/// Of a name as nodes give them: `audit-<node>.<ending>` or `audit-<node>-<time>.<ending>`.
+fn node_of(path: impl AsRef<Path>) -> Option<NodeId> {
+    let stem = path.as_ref().file_stem()?.to_str()?;
+    let number = stem.strip_prefix("audit-")?.split('-').next()?;
+    let node: NodeId = number.parse().ok()?;
+    (node.to_string() == number).then_some(node)
 }
 
 /// The line of the record with this event id, as it stands there.

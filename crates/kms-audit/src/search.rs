@@ -76,11 +76,16 @@ impl Segment {
             let index = Index::in_memory(index.clone());
             return Ok(Some((index, Box::new(file.try_clone()?))));
         }
-        let index = full_index(&self.path, self.reserve_bytes);
-        match index.and_then(|index| Ok((index, full_file::open(&self.path)?))) {
+        match open_full(&self.path, self.reserve_bytes) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             opened => opened.map(Some),
         }
+    }
+
+    /// How many lines fewer it has than when it was closed.
+    fn missing_lines(&self) -> u64 {
+        let had = full_file::records_of(&self.path).map_or(0, |had| had.end - had.start);
+        had.saturating_sub(self.head.records as u64 + u64::from(self.head.damaged))
     }
 }
 
@@ -126,7 +131,7 @@ impl Search {
         let mut found = Vec::new();
         for path in files_of_records(&self.directory)? {
             let opened = match is_full(&path) {
-                true => full_index(&path, self.reserve_bytes).map(|index| (index.head(), None)),
+                true => open_full(&path, self.reserve_bytes).map(|(index, _)| (index.head(), None)),
                 false => self.growing(&path),
             };
             match opened {
@@ -172,17 +177,21 @@ impl Search {
 
 /// Indexes a file that is full, unless it is indexed.
 pub(crate) fn index_full_file(path: &Path, reserve_bytes: u64) -> io::Result<()> {
-    full_index(path, reserve_bytes).map(|_| ())
+    open_full(path, reserve_bytes).map(|_| ())
 }
 
 /// The time of the newest record of a full file, in seconds since 1970.
 pub(crate) fn newest_s(path: &Path, reserve_bytes: u64) -> io::Result<u32> {
-    full_index(path, reserve_bytes).map(|index| index.head().last_s)
+    open_full(path, reserve_bytes).map(|(index, _)| index.head().last_s)
 }
 
-fn full_index(path: &Path, reserve_bytes: u64) -> io::Result<Index> {
-    let beside = path.with_extension(INDEX);
+fn open_full(path: &Path, reserve_bytes: u64) -> io::Result<(Index, Box<dyn Lines>)> {
     let mut lines = full_file::open(path)?;
+    Ok((index_of(path, &mut lines, reserve_bytes)?, lines))
+}
+
+fn index_of(path: &Path, lines: &mut dyn Lines, reserve_bytes: u64) -> io::Result<Index> {
+    let beside = path.with_extension(INDEX);
     let length = lines.seek(SeekFrom::End(0))?;
     if let Some(index) = kept_index(path, length) {
         return Ok(index);

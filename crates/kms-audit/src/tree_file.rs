@@ -11,12 +11,14 @@ use kms_tlog::{Frontier, Hash};
 use std::{
     fs::{self, File},
     io::{self, BufReader, Read, Write},
+    ops::Range,
     path::Path,
 };
 
 use crate::active_file::private;
 
 const MAGIC: &[u8; 16] = b"meridian tree 1\n";
+const HEAD_BYTES: u64 = MAGIC.len() as u64 + 8;
 
 /// Some records that follow each other.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,23 +52,35 @@ impl TreePart {
     /// What is there in whole hashes; a torn one at the end was never answered for.
     pub(crate) fn read(path: &Path) -> io::Result<Self> {
         let mut file = BufReader::new(File::open(path)?);
-        let mut magic = [0; MAGIC.len()];
-        file.read_exact(&mut magic)?;
-        let mut size = [0; 8];
-        file.read_exact(&mut size)?;
-        let size = u64::from_be_bytes(size);
+        let size = read_size(&mut file)?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         let (hashes, _) = bytes.as_chunks();
         let peaks = usize::try_from(size.count_ones()).unwrap_or(usize::MAX);
         let before = hashes.get(..peaks).map(<[Hash]>::to_vec);
         let before = before.and_then(|peaks| Frontier::new(size, peaks));
-        let before = before.filter(|_| magic == *MAGIC);
         Ok(Self {
             before: before.ok_or(io::ErrorKind::InvalidData)?,
             leaves: hashes.get(peaks..).unwrap_or_default().to_vec(),
         })
     }
+
+    /// Which records of the log a file has hashes of, from 0, without reading these.
+    pub(crate) fn read_range(path: &Path) -> io::Result<Range<u64>> {
+        let mut file = File::open(path)?;
+        let size = read_size(&mut file)?;
+        let hashes = file.metadata()?.len().saturating_sub(HEAD_BYTES) / size_of::<Hash>() as u64;
+        let leaves = hashes.checked_sub(size.count_ones().into());
+        let end = leaves.and_then(|leaves| size.checked_add(leaves));
+        Ok(size..end.ok_or(io::ErrorKind::InvalidData)?)
+    }
+}
+
+fn read_size(file: &mut impl Read) -> io::Result<u64> {
+    let mut head = [0; HEAD_BYTES as usize];
+    file.read_exact(&mut head)?;
+    let size = head.strip_prefix(MAGIC).and_then(<[u8]>::first_chunk);
+    Ok(u64::from_be_bytes(*size.ok_or(io::ErrorKind::InvalidData)?))
 }
 
 #[cfg(test)]
@@ -75,7 +89,7 @@ mod tests {
     use kms_tlog::leaf;
 
     fn part(before: u8, records: u8) -> TreePart {
-        let leaves = |numbers: std::ops::Range<u8>| numbers.map(|n| leaf(&[n])).collect();
+        let leaves = |numbers: Range<u8>| numbers.map(|n| leaf(&[n])).collect();
         let start = TreePart {
             before: Frontier::default(),
             leaves: leaves(0..before),
@@ -113,8 +127,9 @@ mod tests {
                 Ok(read) => {
                     assert_eq!(read.before, whole.before);
                     assert_eq!(read.leaves, whole.leaves[..(cut - head) / 32]);
+                    assert_eq!(TreePart::read_range(&path).unwrap(), 3..read.after().size());
                 }
-                Err(_) => assert!(cut < head, "{cut}"),
+                Err(_) => assert!(cut < head && TreePart::read_range(&path).is_err(), "{cut}"),
             }
         }
     }

@@ -26,6 +26,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     access_keys::{self, AccessKeys},
+    audit_scrub::AuditScrub,
     backup::BackupPlan,
     certificates::Certificates,
     config::{NodeConfig, Role},
@@ -46,6 +47,7 @@ pub(crate) struct Admin {
     pub(crate) group: Group,
     pub(crate) region: RegionHandle,
     pub(crate) audit: AuditLog,
+    pub(crate) audit_scrub: Arc<AuditScrub>,
     pub(crate) space: Arc<Space>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) backups: Option<Arc<BackupPlan>>,
@@ -169,6 +171,7 @@ impl Admin {
         self.space
             .alarm()
             .into_iter()
+            .chain(self.audit_scrub.alarm())
             .chain(self.certificates.alarms())
             .chain(self.key_files.unusable.alarm())
             .chain(self.group.clock_error_ms().and_then(clock::own_alarm))

@@ -4,16 +4,18 @@
 
 use kms_archive::{Archive, BoxError, Content};
 use kms_audit::{
-    AuditError, AuditLog, DELETED, Event, FullFile, Record, Retention, UserIdentity, has_same_bytes,
+    AuditError, AuditLog, Copies, DELETED, Event, FullFile, Record, Retention, UserIdentity,
+    has_same_bytes,
 };
 use kms_raft::blocking;
 use kms_state::Level;
-use kms_types::{Entropy, NodeId, Region};
+use kms_types::{Entropy, NodeId, Region, Timestamp};
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, Read, Seek, Write},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -23,9 +25,10 @@ use crate::{entropy::OsEntropy, group::Group, rounds::next_round};
 /// Between two looks at whether there is something to do.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Looks after the full files of this node's log.
+/// Looks after the full files of this node's log, and after its copies of others'.
 pub(crate) struct AuditFiles {
     pub(crate) audit: AuditLog,
+    pub(crate) copies: Arc<Copies>,
     pub(crate) group: Group,
     pub(crate) region: Region,
     pub(crate) retention: Retention,
@@ -55,6 +58,26 @@ struct Occasion {
 impl AuditFiles {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
+        // Side by side: to learn the age of a thousand copies takes minutes.
+        tokio::join!(self.look_after_own(), self.look_after_copies());
+    }
+
+    async fn look_after_copies(&self) {
+        let mut finished = None;
+        loop {
+            next_round(INTERVAL).await;
+            let now = self.group.applied().state.region_time();
+            if finished.replace(minute(now)) == Some(minute(now)) {
+                continue;
+            }
+            let copies = self.copies.clone();
+            if let Ok(Err(error)) = blocking(move || copies.delete_outdated(now)).await {
+                tracing::warn!(%error, "old copies of audit files stay");
+            }
+        }
+    }
+
+    async fn look_after_own(&self) {
         let mut done = Done::default();
         let mut finished = None;
         loop {
@@ -72,7 +95,7 @@ impl AuditFiles {
             records_in_full_files: self.audit.records_in_full_files(),
             members: self.group.member_ids(),
             level: state.level(),
-            minute: state.region_time().as_millis() / 60_000,
+            minute: minute(state.region_time()),
         }
     }
 
@@ -237,6 +260,10 @@ impl AuditFiles {
             .request_parameters(parameters)
             .build()
     }
+}
+
+fn minute(time: Timestamp) -> u64 {
+    time.as_millis() / 60_000
 }
 
 /// A full file as it goes to an archive.

@@ -6,6 +6,7 @@
 mod access_keys;
 mod admin;
 mod audit_files;
+mod audit_scrub;
 pub mod backup;
 mod bootstrap;
 mod calls;

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, fmt::Write, sync::Arc};
 use tokio::time::Instant;
 
 use crate::{
+    audit_scrub::AuditScrub,
     backup::{BackupPlan, BackupWatch},
     calls::{BOUNDS_S, Calls, Figures},
     certificates::Certificates,
@@ -27,6 +28,7 @@ pub(crate) struct Metrics {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) unidentified: Arc<UnidentifiedRefusals>,
     pub(crate) calls: Arc<Calls>,
+    pub(crate) audit_scrub: Arc<AuditScrub>,
     pub(crate) space: Arc<Space>,
     pub(crate) covered: Arc<Covered>,
     pub(crate) root_tokens: Arc<RootTokens>,
@@ -105,6 +107,11 @@ impl Metrics {
             "meridian_root_key_tokens_failing",
             "PKCS#11 tokens of the configuration that do not open the root key.",
             whole(self.root_tokens.alarms().len() as u64),
+        );
+        page.gauge(
+            "meridian_audit_files_damaged",
+            "Compressed audit files on this node, copies among them, that were found damaged.",
+            whole(self.audit_scrub.damaged_count() as u64),
         );
         if let Some(lag) = self.covered.lag() {
             page.gauge(

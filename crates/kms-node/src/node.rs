@@ -9,7 +9,7 @@ pub(crate) use open::read_signing_keys;
 
 use futures::future::BoxFuture;
 use kms_archive::Archive;
-use kms_audit::{AuditError, AuditLog};
+use kms_audit::{AuditError, AuditLog, Copies};
 use kms_crypto::{RecoveryKey, SelfTestError, self_test};
 use kms_http::{
     ApiPort,
@@ -25,6 +25,7 @@ use tokio::{net::TcpListener, sync::mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    audit_scrub::AuditScrub,
     backup::{BackupPlan, BoxError},
     bootstrap::{BootstrapError, bootstrap},
     certificates::Certificates,
@@ -211,6 +212,8 @@ struct Node {
     invitation: Option<Invitation>,
     audit: AuditLog,
     audit_archive: Option<Archive>,
+    audit_copies: Arc<Copies>,
+    audit_scrub: Arc<AuditScrub>,
     covered: Arc<Covered>,
     traces: Option<Traces>,
     space: Arc<Space>,

@@ -46,6 +46,25 @@ pub enum Failure {
     /// Files that were named cannot be read.
     #[error("the files of the audit logs")]
     AuditFiles(#[from] std::io::Error),
+    /// A directory of records, or of what is remembered of them.
+    #[error("cannot read `{}`", directory.display())]
+    AuditDirectory {
+        /// Which.
+        directory: std::path::PathBuf,
+        /// Why.
+        source: std::io::Error,
+    },
+    /// A directory that was named as a log.
+    #[error("`{}` has no audit files: name `audit` below a node's data directory", .0.display())]
+    NoLog(std::path::PathBuf),
+    /// A name of no key, as far as Regions answer.
+    #[error("{regions} did not answer, and may have the key; the others say")]
+    KeyUnseen {
+        /// Those that are silent.
+        regions: String,
+        /// What the first other one says.
+        source: Box<Failure>,
+    },
     /// Records are not as other Regions remember them, or none does.
     #[error("the audit records are not proven to be as they were written")]
     NotGenuine,
@@ -56,10 +75,7 @@ pub enum Failure {
     #[error("what other Regions remember is not signed: {0}")]
     Unsigned(String),
     /// An event id of no record.
-    #[error(
-        "no record `{0}` is in the nodes' own logs that other Regions remember; copies and archives \
-         are not read"
-    )]
+    #[error("no record `{0}` is in the nodes' logs or their copies; archives are not read")]
     NoRecord(String),
     /// A record that is too new, or that somebody has changed.
     #[error(

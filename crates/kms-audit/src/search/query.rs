@@ -121,6 +121,10 @@ pub struct Coverage {
     pub records: u64,
     /// Lines that are no records: when their file was indexed, or when this question read them.
     pub damaged_lines: u64,
+    /// Records that full files had when they were closed, and that are not even such lines now.
+    /// Not known of copies.
+    #[serde(default)]
+    pub missing_records: u64,
 }
 
 /// Events, newest first.
@@ -200,12 +204,14 @@ impl Events {
 impl Coverage {
     fn of(segments: &[Segment]) -> Self {
         let mut coverage = Self::default();
-        for Segment { head, .. } in segments {
+        for segment in segments {
+            let head = &segment.head;
             coverage.add(&Self {
                 since_s: (head.records > 0).then_some(head.first_s),
                 until_s: (head.records > 0).then_some(head.last_s),
                 records: head.records as u64,
                 damaged_lines: head.damaged.into(),
+                missing_records: segment.missing_lines(),
             });
         }
         coverage
@@ -224,6 +230,7 @@ impl Coverage {
         self.until_s = self.until_s.max(other.until_s);
         self.records += other.records;
         self.damaged_lines += other.damaged_lines;
+        self.missing_records += other.missing_records;
     }
 }
 

@@ -364,3 +364,20 @@ fn damage_that_came_after_the_index_is_counted_where_a_question_meets_it() {
     fs::write(&path, &stored).unwrap();
     assert_eq!(all(&search, &by(&[]), 1000).len(), 300);
 }
+
+#[test]
+fn records_that_a_repair_has_not_brought_back_are_counted() {
+    let calls = calls();
+    let folder = folder(&calls);
+    let path = folder.path().join("audit-1-a.jsonl");
+    let closed = crate::tree_file::TreePart {
+        leaves: crate::record_tree::leaves_of(&path).unwrap(),
+        ..Default::default()
+    };
+    closed.write(&path.with_extension("tree")).unwrap();
+    let coverage = || Search::new(folder.path()).uses(&by(&[])).unwrap().coverage;
+    assert_eq!(coverage().missing_records, 0);
+    let left: Vec<u8> = calls[..60].iter().copied().flat_map(line).collect();
+    fs::write(&path, left).unwrap();
+    assert_eq!((coverage().records, coverage().missing_records), (260, 40));
+}

@@ -24,6 +24,7 @@ use zeroize::Zeroizing;
 
 use super::{Inlets, Node, NodeError};
 use crate::{
+    audit_scrub::AuditScrub,
     backup::BackupPlan,
     certificates::{Certificates, renew_own},
     clock::{Clock, SkewedClock, SystemClock},
@@ -98,6 +99,7 @@ impl Node {
         })?;
         let space = Arc::new(space);
         let audit = open_audit(&config, &space)?;
+        let audit_copies = Arc::new(copies_of_others(&config, &space));
         let options = StorageOptions {
             knows: config.release().knows,
             ..StorageOptions::default()
@@ -115,7 +117,7 @@ impl Node {
             region_inbox,
             audit: audit.clone(),
             search: Search::new(audit_directory(&config)).with_reserve(space.audit_reserve_bytes()),
-            copies: copies_of_others(&config, &space),
+            copies: audit_copies.clone(),
             memory: open_memory(&config, &space)?,
             signing: signing.clone(),
         };
@@ -165,8 +167,10 @@ impl Node {
             link: Arc::new(TonicRegionLink::new(config.peer_regions(), &dialer)),
             config,
             group,
+            audit_scrub: Arc::new(AuditScrub::new(audit.clone(), audit_copies.clone())),
             audit,
             audit_archive,
+            audit_copies,
             covered: Arc::default(),
             traces,
             clock,
@@ -189,7 +193,7 @@ struct Outside<'a> {
     region_inbox: mpsc::Sender<RegionInput>,
     audit: AuditLog,
     search: Search,
-    copies: Copies,
+    copies: Arc<Copies>,
     memory: Memory,
     signing: Arc<SigningKeys>,
 }
@@ -236,7 +240,7 @@ async fn join_group(
         audit,
         remembered: Arc::new(RememberedLogs { memory, signing }),
         search: Arc::new(search),
-        copies: Arc::new(copies),
+        copies,
         region: config.region.clone(),
         applied: storage.applied.clone(),
     };

@@ -193,10 +193,12 @@ impl Node {
             group: self.group.clone(),
             region: self.config.region.clone(),
             retention: audit_retention(&self.config),
+            copies: self.audit_copies.clone(),
             archive: self.audit_archive.clone(),
             is_compressing: self.config.audit_compress,
         };
         tasks.add_endless(audit_files.run());
+        tasks.add_endless(self.audit_scrub.clone().run());
 
         // The API comes last: what calls need is running by now.
         let service = Arc::new(self.service(region.handle, access_keys.configured.clone()));
@@ -346,6 +348,7 @@ impl Node {
             group: self.group.clone(),
             region,
             audit: self.audit.clone(),
+            audit_scrub: self.audit_scrub.clone(),
             space: self.space.clone(),
             certificates: self.certificates.clone(),
             backups: self.backups.clone(),
@@ -363,6 +366,7 @@ impl Node {
             readiness: self.readiness.clone(),
             unidentified: unidentified.clone(),
             calls: calls.clone(),
+            audit_scrub: self.audit_scrub.clone(),
             space: self.space.clone(),
             covered: self.covered.clone(),
             certificates: self.certificates.clone(),

@@ -3,6 +3,7 @@
 //!
 //! Each node has the records of the calls that it answered, so that an answer says whose it lacks.
 
+mod logs;
 mod prove;
 mod signers;
 mod table;
@@ -22,6 +23,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     time::Duration,
 };
 
@@ -34,6 +36,8 @@ use crate::{
 const LATE_S: u32 = 5;
 /// How often `tail --follow` asks.
 const FOLLOW_PAUSE: Duration = Duration::from_secs(1);
+/// After so long, people are told why nothing comes.
+const PATIENCE: Duration = Duration::from_secs(3);
 /// Most events that are asked for at a time.
 const PAGE: usize = 500;
 
@@ -62,6 +66,7 @@ pub enum AuditCommand {
     /// Whether records were changed, dropped, moved or added, by what other Regions remember.
     #[command(after_help = "Examples:
   meridian audit verify                                  every node of the local cluster
+  meridian audit verify --lost us-east-1-3-9f2c41d07be35a68      after node 3 has lost its disk
   meridian audit verify --log copies/node-1/audit --remembered copies/witness/remembered")]
     Verify(verify::VerifyArgs),
     /// Writes a record and the proof that the log has it, for somebody who sees nothing else.
@@ -208,6 +213,9 @@ async fn who(args: &WhoArgs) -> Result<(), Failure> {
         }
         table::coverage(&uses.coverage, &unseen);
     });
+    if args.place.json {
+        warn(&table::gaps(&uses.coverage, &unseen), &[]);
+    }
     Ok(())
 }
 
@@ -240,6 +248,10 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
     filter.terms.extend(terms);
     let found = asked.newest(&filter, args.limit).await?;
     let json = args.place.json;
+    let mut gaps = table::gaps(&found.events.coverage, &found.unseen);
+    if json || follow {
+        warn(&gaps, &[]);
+    }
     if !follow {
         let records: Vec<Value> = found.events.events.iter().map(record).collect();
         let answer = json!({
@@ -265,12 +277,22 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
         let from_s = last_s.saturating_sub(LATE_S);
         filter.from_s = Some(from_s);
         let found = asked.newest(&filter, usize::MAX).await?;
+        let gaps_now = table::gaps(&found.events.coverage, &found.unseen);
+        warn(&gaps_now, &gaps);
+        gaps = gaps_now;
         let new = found.events.events.iter().rev();
         new.filter(|event| !shown.contains_key(&event.position.event_id))
             .for_each(print);
         shown.retain(|_, time_s| *time_s >= from_s);
         shown.extend(positions(&found.events));
         last_s = shown.values().copied().max().unwrap_or(last_s).max(last_s);
+    }
+}
+
+/// For who reads no table with the gaps below it: on standard error, those that were not told.
+fn warn(gaps: &[String], told: &[String]) {
+    for gap in gaps.iter().filter(|gap| !told.contains(gap)) {
+        eprintln!("{gap}");
     }
 }
 
@@ -443,10 +465,17 @@ impl Asked {
                 }
             }
         }
-        match first_error.filter(|_| self.keys.is_empty()) {
-            Some(error) => Err(error),
-            None => Ok(()),
-        }
+        let Some(error) = first_error.filter(|_| self.keys.is_empty()) else {
+            return Ok(());
+        };
+        let silent: Vec<&str> = self.unseen.iter().map(|unseen| &*unseen.region).collect();
+        Err(match silent.is_empty() {
+            true => error,
+            false => Failure::KeyUnseen {
+                regions: silent.join(", "),
+                source: error.into(),
+            },
+        })
     }
 
     /// Asks all nodes. An error only if nobody answers.
@@ -497,6 +526,7 @@ impl Asked {
         for coverage in [&mut found.events.coverage, &mut found.uses.coverage] {
             coverage.records /= keys.len() as u64;
             coverage.damaged_lines /= keys.len() as u64;
+            coverage.missing_records /= keys.len() as u64;
         }
         Ok(found)
     }
@@ -510,7 +540,12 @@ impl Asked {
             .nodes
             .iter()
             .map(|(_, _, address)| self.ask_node(address, request(question, key, None)));
-        join_all(asked).await
+        let mut answers = pin!(join_all(asked));
+        if let Ok(answers) = tokio::time::timeout(PATIENCE, &mut answers).await {
+            return answers;
+        }
+        eprintln!("Waiting for nodes; a first question has them index files that have no index.");
+        answers.await
     }
 
     async fn ask_node(

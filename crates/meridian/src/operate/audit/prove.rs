@@ -8,7 +8,10 @@ use meridian_local::say;
 use serde_json::json;
 use std::{fs, path::PathBuf};
 
-use super::{signers::Keys, verify::Logs};
+use super::{
+    logs::{Log, Logs, Memories, unreadable},
+    signers::Keys,
+};
 use crate::failure::Failure;
 
 /// Flags of `audit prove`.
@@ -42,24 +45,48 @@ pub struct CheckArgs {
 }
 
 pub(super) fn prove(args: &ProveArgs) -> Result<(), Failure> {
-    for known in args.logs.known()? {
-        let Some(record) = find_record(&known.directory, known.node, &args.event)? else {
-            continue;
-        };
-        let proof = known.remembered.prove(&record);
-        let proof = proof.ok_or_else(|| Failure::NotRemembered(args.event.clone()))?;
-        let to = |end: &str| args.out.join(format!("{}.{end}", args.event));
-        let record_file = to("json");
-        let proof_file = to("tlog-proof");
-        fs::write(&record_file, record)?;
-        fs::write(&proof_file, proof.to_string())?;
-        let answer = json!({ "record": record_file, "proof": proof_file });
-        say::answer(args.json, &answer, || {
-            say!("{} and {}", record_file.display(), proof_file.display());
-        });
-        return Ok(());
+    let (record, proof) = find(args)?;
+    let to = |end: &str| args.out.join(format!("{}.{end}", args.event));
+    let record_file = to("json");
+    let proof_file = to("tlog-proof");
+    fs::write(&record_file, record)?;
+    fs::write(&proof_file, proof.to_string())?;
+    let answer = json!({ "record": record_file, "proof": proof_file });
+    say::answer(args.json, &answer, || {
+        say!("{} and {}", record_file.display(), proof_file.display());
+    });
+    Ok(())
+}
+
+/// Goes on behind a log that fails: a copy may have what a node has lost or changed.
+fn find(args: &ProveArgs) -> Result<(Vec<u8>, Proof), Failure> {
+    let memories = args.logs.memories()?;
+    let mut failure = None;
+    for log in args.logs.logs()?.into_iter().chain(args.logs.copies()?) {
+        match find_in(&log, &args.event, &memories) {
+            Ok(Some(found)) => return Ok(found),
+            Ok(None) => {}
+            Err(error) => failure = failure.or(Some(error)),
+        }
     }
-    Err(Failure::NoRecord(args.event.clone()))
+    Err(failure.unwrap_or_else(|| Failure::NoRecord(args.event.clone())))
+}
+
+fn find_in(
+    log: &Log,
+    event: &str,
+    memories: &Memories,
+) -> Result<Option<(Vec<u8>, Proof)>, Failure> {
+    let found = find_record(&log.directory, log.node, event);
+    let Some(record) = found.map_err(unreadable(&log.directory))? else {
+        return Ok(None);
+    };
+    for name in memories.names_of(log) {
+        if let Some(proof) = memories.read(name)?.and_then(|known| known.prove(&record)) {
+            return Ok(Some((record, proof)));
+        }
+    }
+    Err(Failure::NotRemembered(event.to_owned()))
 }
 
 pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {

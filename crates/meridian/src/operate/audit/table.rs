@@ -79,22 +79,36 @@ pub(super) fn event(found: &FoundEvent) {
     );
 }
 
-/// What an answer cannot know.
+/// What an answer cannot know, and what it is made of.
 pub(super) fn coverage(coverage: &Coverage, unseen: &[Unseen]) {
-    for Unseen { region, node, why } in unseen {
-        match node {
-            Some(node) => say!("Not seen: what node {node} of {region} has recorded ({why})."),
-            None => say!("Not seen: what {region} has recorded ({why})."),
-        }
-    }
-    if coverage.damaged_lines > 0 {
-        let places = coverage.damaged_lines;
-        say!("Records are damaged in {places} places: `meridian audit verify` names them.");
+    for gap in gaps(coverage, unseen) {
+        say!("{gap}");
     }
     match super::since(coverage) {
         Some(since) => say!("{} records, the oldest of {since}.", coverage.records),
         None => say!("There are no records."),
     }
+}
+
+/// What an answer cannot know, in sentences.
+pub(super) fn gaps(coverage: &Coverage, unseen: &[Unseen]) -> Vec<String> {
+    let of_unseen = unseen
+        .iter()
+        .map(|Unseen { region, node, why }| match node {
+            Some(node) => format!("Not seen: what node {node} of {region} has recorded ({why})."),
+            None => format!("Not seen: what {region} has recorded ({why})."),
+        });
+    let mut gaps: Vec<String> = of_unseen.collect();
+    let named = "`meridian audit verify` names them";
+    if let places @ 1.. = coverage.damaged_lines {
+        gaps.push(format!("Records are damaged in {places} places: {named}."));
+    }
+    if let records @ 1.. = coverage.missing_records {
+        gaps.push(format!(
+            "{records} records are missing from their files: {named}."
+        ));
+    }
+    gaps
 }
 
 /// `role/checkout` of `arn:aws:iam::111122223333:role/checkout`, with the account behind it.

@@ -3,20 +3,20 @@
 
 use clap::Args;
 use kms_audit::{LogText, Problem, RememberedLog, Verdict, verify};
-use kms_types::NodeId;
 use meridian_local::say;
 use serde_json::{Value, json};
-use std::{
-    collections::BTreeSet,
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::{path::PathBuf, thread, time::Duration};
 
-use super::signers::{Keys, Signers};
+use super::{
+    logs::{Log, LogName, Logs, Memories, unreadable},
+    signers::{Keys, Signers},
+};
 use crate::failure::Failure;
 
 /// Most problems of one log that are printed.
 const MOST_SHOWN: usize = 100;
+/// Other Regions remember a record within a second.
+const UNTIL_REMEMBERED: Duration = Duration::from_secs(3);
 
 /// Flags of `audit verify`.
 #[derive(Debug, Args)]
@@ -27,208 +27,142 @@ pub struct VerifyArgs {
     /// signed with them.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
+    /// A log that is known to be gone, as with the disk of its node; repeat for more.
+    #[arg(long, value_name = "REGION-NODE-ID")]
+    lost: Vec<LogName>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
 }
 
-/// Which files are read.
-#[derive(Debug, Args)]
-pub(super) struct Logs {
-    /// The `audit` directory of a node, or a copy; repeat for more [default: those of the local
-    /// cluster].
-    #[arg(long, value_name = "DIR", requires = "remembered")]
-    log: Vec<PathBuf>,
-    /// The `remembered` directory of a node of another Region, or a copy; repeat for more.
-    #[arg(long, value_name = "DIR", requires = "log")]
-    remembered: Vec<PathBuf>,
-    /// The cluster's directory.
-    #[arg(
-        long,
-        env = "MERIDIAN_DATA_DIR",
-        default_value = ".meridian/local",
-        value_name = "DIR"
-    )]
-    data_dir: PathBuf,
-}
-
-/// The log of a node, and what others remember of it.
-pub(super) struct Known {
-    /// Region and number of the node.
-    name: String,
-    pub(super) directory: PathBuf,
-    pub(super) node: NodeId,
-    pub(super) remembered: RememberedLog,
+/// All that was found.
+#[derive(Default)]
+struct Report {
+    judged: Vec<Judged>,
+    /// Where there are records that no other Region remembers.
+    not_remembered: Vec<PathBuf>,
+    /// Remembered, and neither read nor expected.
+    unseen: Vec<LogName>,
+    /// Remembered, and not where they should be.
+    missing: Vec<LogName>,
 }
 
 /// A log that somebody remembers, and what it is worth.
 struct Judged {
-    name: String,
+    name: LogName,
+    directory: PathBuf,
     text: LogText,
+    deleted_until: u64,
     remembered: RememberedLog,
     verdict: Verdict,
     signers: Option<Signers>,
 }
 
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
-    let keys = args.keys.as_deref().map(Keys::read).transpose()?;
-    let mut judged = Vec::new();
-    for known in args.logs.known()? {
-        judged.push(judge(known, keys.as_ref())?);
-    }
-    let answer: Vec<Value> = judged.iter().map(shown).collect();
-    let unseen = args.logs.unseen()?;
-    say::answer(
-        args.json,
-        &json!({ "logs": answer, "unseen": unseen }),
-        || {
-            judged.iter().for_each(print);
-            for log in &unseen {
-                say!("Not seen: the log {log}, which another Region remembers.");
-            }
-            if judged.is_empty() {
-                say!(
-                    "No other Region remembers any of these logs. A log is known by its `.id` file."
-                );
-            }
-        },
-    );
+    let report = Report::of(args)?;
+    say::answer(args.json, &report.as_json(), || report.print());
     let is_sound = |log: &Judged| log.verdict.problems.is_empty() && log.text.unreadable.is_empty();
-    let is_genuine = judged.iter().all(is_sound);
-    match is_genuine && !judged.is_empty() {
+    let is_planted = |log: &Judged| report.not_remembered.contains(&log.directory);
+    // In a whole cluster, a node that has just begun is not remembered yet. No node has two logs.
+    let is_answered = match args.logs.are_all() {
+        true => !report.judged.is_empty() && !report.judged.iter().any(is_planted),
+        false => report.not_remembered.is_empty(),
+    };
+    match is_answered && report.missing.is_empty() && report.judged.iter().all(is_sound) {
         true => Ok(()),
         false => Err(Failure::NotGenuine),
     }
 }
 
-impl Logs {
-    /// Those of which somebody remembers something, each with who remembers most.
-    pub(super) fn known(&self) -> io::Result<Vec<Known>> {
-        let (logs, remembered) = self.directories()?;
-        let known = logs.into_iter().map(|log| find(log, &remembered));
-        Ok(known
-            .collect::<io::Result<Vec<_>>>()?
-            .into_iter()
-            .flatten()
-            .collect())
-    }
-
-    /// Those that somebody remembers and that are not there: `<region>-<node>-<id>`.
-    fn unseen(&self) -> io::Result<BTreeSet<String>> {
-        let (logs, remembered) = self.directories()?;
-        let mut unseen = BTreeSet::new();
-        for directory in remembered {
-            for known in fs::read_dir(directory)? {
-                unseen.insert(known?.file_name().to_string_lossy().into_owned());
+impl Report {
+    fn of(args: &VerifyArgs) -> Result<Self, Failure> {
+        let keys = args.keys.as_deref().map(Keys::read).transpose()?;
+        // Before the logs, which only grow: a log that begins meanwhile is not missing.
+        let memories = args.logs.memories()?;
+        let mut report = Self::default();
+        for log in args.logs.logs()? {
+            match judge(&log, &memories, keys.as_ref())? {
+                Some(judged) => report.judged.push(judged),
+                None => report.not_remembered.push(log.directory),
             }
         }
-        for log in logs {
-            if let Some((node, id)) = name_of(&log)? {
-                unseen.retain(|name| !is_memory_of(name, node, &id));
-            }
-        }
-        Ok(unseen)
+        let read = || report.judged.iter().map(|log| &log.name);
+        // Whoever deletes a whole log gets a new one with the next start.
+        let is_expected = |name: &LogName| {
+            let has_successor = read().any(|other| other.writer() == name.writer());
+            (args.logs.are_all() || has_successor) && !args.lost.contains(name)
+        };
+        let absent = memories
+            .names()
+            .filter(|name| read().all(|read| read != *name));
+        (report.missing, report.unseen) = absent.cloned().partition(is_expected);
+        Ok(report)
     }
 
-    /// Of the logs, and of what is remembered.
-    fn directories(&self) -> io::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
-        Ok(match self.log.is_empty() {
-            true => (
-                directories(&self.data_dir, "audit")?,
-                directories(&self.data_dir, "remembered")?,
-            ),
-            false => (self.log.clone(), self.remembered.clone()),
+    fn print(&self) {
+        self.judged.iter().for_each(print);
+        for directory in &self.not_remembered {
+            let directory = directory.display();
+            say!("Not checked: `{directory}` has a log that no other Region remembers.");
+        }
+        for log in &self.unseen {
+            say!("Not seen: the log {log}, which another Region remembers.");
+        }
+        for log in &self.missing {
+            say!(
+                "The log {log} is gone, and another Region remembers it. If it went with its \
+                 node's disk, say so: --lost {log}"
+            );
+        }
+    }
+
+    fn as_json(&self) -> Value {
+        let names = |logs: &[LogName]| logs.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let directories = self.not_remembered.iter();
+        json!({
+            "logs": self.judged.iter().map(shown).collect::<Vec<_>>(),
+            "notRemembered": directories.map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
+            "unseen": names(&self.unseen),
+            "missing": names(&self.missing),
         })
     }
 }
 
-fn is_memory_of(name: &str, node: NodeId, id: &str) -> bool {
-    name.ends_with(&format!("-{node}-{id}"))
-}
-
-/// `<region>/node-<n>/data/<name>` of a local cluster.
-fn directories(data_dir: &Path, name: &str) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for region in fs::read_dir(data_dir)? {
-        let region = region?.path();
-        let Ok(nodes) = fs::read_dir(region) else {
+/// None if nobody remembers it.
+fn judge(log: &Log, memories: &Memories, keys: Option<&Keys>) -> Result<Option<Judged>, Failure> {
+    for name in memories.names_of(log) {
+        // Before the records, so that all that is remembered was written when they are read.
+        let Some(remembered) = memories.read(name)? else {
             continue;
         };
-        for node in nodes {
-            let directory = node?.path().join("data").join(name);
-            found.extend(Some(directory).filter(|directory| directory.is_dir()));
+        let text = LogText::read(&log.directory, log.node).map_err(unreadable(&log.directory))?;
+        let mut deleted_until = text.deleted_until(&remembered);
+        // The node may have deleted a file just now.
+        if deleted_until < text.said_deleted_until() {
+            thread::sleep(UNTIL_REMEMBERED);
+            let later = memories.read(name)?;
+            deleted_until = later.map_or(deleted_until, |later| text.deleted_until(&later));
         }
-    }
-    found.sort();
-    Ok(found)
-}
-
-fn find(log: PathBuf, remembered: &[PathBuf]) -> io::Result<Option<Known>> {
-    let Some((node, id)) = name_of(&log)? else {
-        return Ok(None);
-    };
-    let mut best: Option<(String, RememberedLog)> = None;
-    for directory in remembered {
-        for known in fs::read_dir(directory)? {
-            let known = known?.path();
-            let name = known
-                .file_name()
-                .map(|name| name.to_string_lossy().into_owned());
-            let Some(name) = name.filter(|name| is_memory_of(name, node, &id)) else {
-                continue;
-            };
-            let known = RememberedLog::read(&known)?;
-            let end = |log: &RememberedLog| log.first + log.leaves.len() as u64;
-            if best
-                .as_ref()
-                .is_none_or(|(_, best)| end(best) < end(&known))
-            {
-                best = Some((name, known));
-            }
+        let verdict = verify(
+            &text.leaves,
+            &remembered.leaves,
+            remembered.first,
+            deleted_until,
+        );
+        // Every record has random ids: one that is remembered tells whose the files are.
+        if log.id.is_none() && verdict.genuine == 0 {
+            continue;
         }
-    }
-    Ok(best.map(|(name, remembered)| Known {
-        name: name.trim_end_matches(&format!("-{id}")).to_owned(),
-        directory: log,
-        node,
-        remembered,
-    }))
-}
-
-fn judge(known: Known, keys: Option<&Keys>) -> Result<Judged, Failure> {
-    let Known {
-        name,
-        directory,
-        node,
-        remembered,
-    } = known;
-    let signers = match keys {
-        Some(keys) => Some(keys.signers(&remembered.checkpoint)?),
-        None => None,
-    };
-    let text = LogText::read(&directory, node)?;
-    let RememberedLog { first, leaves, .. } = &remembered;
-    let verdict = verify(&text.leaves, leaves, *first, text.deleted_until);
-    Ok(Judged {
-        name,
-        text,
-        remembered,
-        verdict,
-        signers,
-    })
-}
-
-/// Which node's log lies there, and what it is called.
-fn name_of(log: &Path) -> io::Result<Option<(NodeId, String)>> {
-    for entry in fs::read_dir(log)? {
-        let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let node = name
-            .strip_prefix("audit-")
-            .and_then(|name| name.strip_suffix(".id"));
-        if let Some(node) = node.and_then(|node| node.parse().ok()) {
-            return Ok(Some((node, fs::read_to_string(&path)?)));
-        }
+        let signers = keys.map(|keys| keys.signers(&remembered.checkpoint));
+        return Ok(Some(Judged {
+            name: name.clone(),
+            signers: signers.transpose()?,
+            directory: log.directory.clone(),
+            text,
+            deleted_until,
+            remembered,
+            verdict,
+        }));
     }
     Ok(None)
 }
@@ -240,14 +174,16 @@ fn print(log: &Judged) {
         verdict,
         signers,
         text,
+        deleted_until,
         ..
     } = log;
     let Verdict {
         genuine,
         not_covered,
         forgotten,
-        problems,
+        ..
     } = verdict;
+    let name = name.writer();
     let all = remembered.leaves.len();
     say!(
         "{name}: {genuine} of {all} remembered records are as they were; {not_covered} newer ones \
@@ -256,56 +192,61 @@ fn print(log: &Judged) {
     if *forgotten > 0 {
         say!("  {forgotten} older ones are not remembered any more, and were not checked");
     }
-    if text.deleted_until > remembered.first {
-        say!(
-            "  the log says that the node has deleted the records before {}",
-            text.deleted_until
-        );
+    if *deleted_until > remembered.first {
+        say!("  the log says that the node has deleted the records before {deleted_until}");
+    }
+    if *deleted_until < text.said_deleted_until() {
+        let until = text.said_deleted_until();
+        say!("  no other Region remembers its deletion of the records before {until}");
     }
     if let Some(signers) = signers {
         say!("  signed by {signers}");
     }
-    for why in &text.unreadable {
-        say!("  {why}");
-    }
+    let problems = sentences(log);
     for problem in problems.iter().take(MOST_SHOWN) {
-        say!("  {}", sentence(log, *problem));
+        say!("  {problem}");
     }
     if let Some(more @ 1..) = problems.len().checked_sub(MOST_SHOWN) {
         say!("  and {more} more");
     }
 }
 
-fn sentence(log: &Judged, problem: Problem) -> String {
+/// Records that are gone together are one sentence.
+fn sentences(log: &Judged) -> Vec<String> {
+    let follows = |one: &Problem, next: &Problem| match (one, next) {
+        (Problem::Dropped { record }, Problem::Dropped { record: next }) => record + 1 == *next,
+        _ => false,
+    };
+    let runs = log.verdict.problems.chunk_by(follows);
+    let of_records = runs.filter_map(|run| Some(sentence(log, *run.first()?, run.len() as u64)));
+    let of_files = log.text.unreadable.iter().cloned();
+    of_files.chain(of_records).collect()
+}
+
+fn sentence(log: &Judged, first: Problem, count: u64) -> String {
     let at = |found| match log.text.place(found) {
         Some((path, line)) => format!("{}:{line}", path.display()),
         None => String::new(),
     };
-    match problem {
+    match first {
         Problem::Changed { record, found } => format!("record {record} was changed: {}", at(found)),
-        Problem::Dropped { record } => format!("record {record} is gone"),
+        Problem::Dropped { record } if count == 1 => format!("record {record} is gone"),
+        Problem::Dropped { record } => {
+            format!("records {record} to {} are gone", record + count - 1)
+        }
         Problem::Moved { record, found } => format!("record {record} was moved: {}", at(found)),
         Problem::Added { found } => format!("a record was added: {}", at(found)),
     }
 }
 
 fn shown(log: &Judged) -> Value {
-    let problems = log.verdict.problems.iter();
-    let problems = problems.map(|problem| sentence(log, *problem));
-    let problems: Vec<String> = log
-        .text
-        .unreadable
-        .iter()
-        .cloned()
-        .chain(problems)
-        .collect();
     json!({
-        "log": log.name,
+        "log": log.name.writer(),
         "genuine": log.verdict.genuine,
         "notCovered": log.verdict.not_covered,
         "forgotten": log.verdict.forgotten,
-        "deletedUntil": log.text.deleted_until,
+        "deletedUntil": log.deleted_until,
         "signedBy": log.signers.as_ref().map(|signers| &signers.regions),
-        "problems": problems,
+        "problems": sentences(log),
     })
 }
