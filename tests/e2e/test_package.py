@@ -93,3 +93,12 @@ def test_the_sums_are_right_and_the_bill_names_what_is_in_it(made):
 def test_the_same_bytes_twice(made, tmp_path):
     run(PACKAGE, "--binary", settings.BINARY, "--level", 1, "--output", tmp_path)
     assert (tmp_path / "SHA256SUMS").read_text() == (made / "SHA256SUMS").read_text()
+
+
+@pytest.mark.parametrize(
+    "words, advice",
+    [(["--optimize", "--llvm-profdata", "true"], "add llvm-tools"), (["--profile", "absent"], "--optimize writes one")],
+)
+def test_what_an_optimized_build_lacks_is_said_before_anything_is_built(words, advice, tmp_path):
+    result = subprocess.run([PACKAGE, *words, "--output", tmp_path], capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 2 and advice in result.stderr and "building" not in result.stderr
