@@ -6,9 +6,10 @@ import secrets
 import shutil
 
 import pytest
+from botocore.config import Config
 from harness import settings
 from harness.audit import files_in, whole_lines
-from harness.clients import node
+from harness.clients import CREDENTIALS, client, node
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 
@@ -124,6 +125,52 @@ def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key, tmp_path
 
 
 @pytest.fixture
+def three(binary, tmp_path, monkeypatch):
+    monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
+    yield from serve(Cluster(tmp_path / "data", (HOME,)))
+
+
+def fill_a_file(cluster, number: int, key: str):
+    kms = node(cluster, HOME, number)
+    for _ in range(200):
+        kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={"order": "x" * 5_000})
+
+
+def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(three):
+    data = lambda number: three.data_dir / HOME / f"node-{number}" / "data"  # noqa: E731
+    copies = lambda holder, folder: files_in(data(holder) / "audit-copies", f"{folder}/audit-*")  # noqa: E731
+    key = node(three, HOME, 2).create_key()["KeyMetadata"]["KeyId"]
+    calls = lambda: sum(use["done"].get("Encrypt", 0) for use in audit(three, "who", key)["uses"])  # noqa: E731
+    for number in (1, 3):
+        fill_a_file(three, number, key)
+    wait_until(lambda: copies(2, 1) and copies(1, 3), "the next node has a copy")
+    assert calls() == 400
+    lines = whole_lines(copies(2, 1)[0])
+    copied = sum('"eventName":"Encrypt"' in line for line in lines)
+
+    three.kill(f"{HOME}/1")
+    shutil.rmtree(data(1))
+    three.local("start", f"{HOME}/1", check=False)
+    meridian("node", "replace", 1, "--in", HOME, "--data-dir", three.data_dir)
+    three.wait_ready()
+    assert calls() == 200 + copied
+    [unseen] = audit(three, "who", key)["unseen"]
+    assert (unseen["node"], unseen["former"]) == (1, True)
+    trail = client("cloudtrail", three.gateway(), HOME, CREDENTIALS, Config())
+    wanted = {"AttributeKey": "EventId", "AttributeValue": json.loads(lines[-1])["eventID"]}
+    assert len(trail.lookup_events(LookupAttributes=[wanted])["Events"]) == 1
+    wait_until(lambda: copies(1, 3), "the new node gets the copies that the old one had")
+
+    fill_a_file(three, 1, key)
+    wait_until(lambda: copies(2, "1-*") and copies(2, 1), "the two logs of node 1 lie apart")
+    assert calls() == 400 + copied
+    meridian("node", "remove", 3, "--in", HOME, "--confirm", f"{HOME}/3", "--data-dir", three.data_dir)
+    of_third = sum('"eventName":"Encrypt"' in line for line in whole_lines(copies(1, 3)[0]))
+    three.kill(f"{HOME}/3")
+    assert calls() == 200 + copied + of_third
+
+
+@pytest.fixture
 def alone(binary, tmp_path, monkeypatch):
     """One node that is told not to compress, and archives into `tmp_path`."""
     monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
@@ -136,13 +183,7 @@ def alone(binary, tmp_path, monkeypatch):
 def test_plain_files_of_earlier_times_are_compressed_and_lose_nothing(alone, tmp_path, monkeypatch):
     own = alone.data_dir / HOME / "node-1" / "data" / "audit"
     key = node(alone, HOME, 1).create_key()["KeyMetadata"]["KeyId"]
-
-    def fill_a_file():
-        kms = node(alone, HOME, 1)
-        for _ in range(200):
-            kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={"order": "x" * 5_000})
-
-    fill_a_file()
+    fill_a_file(alone, 1, key)
     [archived] = wait_until(lambda: files_in(tmp_path, "*"), "a full file is archived")
     [full] = files_in(own, "audit-1-*")
     assert archived.read_bytes() == full.read_bytes()
@@ -154,7 +195,7 @@ def test_plain_files_of_earlier_times_are_compressed_and_lose_nothing(alone, tmp
     assert whole_lines(full) == whole_lines(archived)
     assert full.with_suffix(".jsonl.zst").stat().st_size < archived.stat().st_size / 20
     assert sum(use["done"].get("Encrypt", 0) for use in audit(alone, "who", key)["uses"]) == 200
-    fill_a_file()
+    fill_a_file(alone, 1, key)
     wait_until(lambda: len(files_in(tmp_path, "*")) == 2, "the next one is archived")
     assert len(list(tmp_path.glob("*.zst"))) == 1, "the first is archived a second time"
 

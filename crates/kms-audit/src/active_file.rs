@@ -239,7 +239,7 @@ impl ActiveFile {
 }
 
 /// The name that the log has, or gets now.
-fn log_id(path: &Path, new: [u8; 8]) -> io::Result<String> {
+pub(crate) fn log_id(path: &Path, new: [u8; 8]) -> io::Result<String> {
     match fs::read_to_string(path) {
         Ok(known) if known.len() == 16 => Ok(known),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -6,6 +6,8 @@
 //! <node>/audit-<node>-<first time>.part         as far as it has come
 //! <node>/audit-<node>-<first time>.jsonl.zst    the same two, of a file that came compressed
 //! <node>/audit-<node>-<first time>.jsonl.part
+//! <node>/audit-<node>.id                        which log of that node they are of
+//! <node>-<id>/                                  the same, once the node has begun another log
 //! ```
 
 use kms_types::{NodeId, Timestamp};
@@ -18,14 +20,17 @@ use std::{
 };
 
 use crate::{
-    Answer, Question, Retention, Search,
-    active_file::{has_room, private, sync_directory},
+    Answer, CopiedLog, Question, Retention, Search,
+    active_file::{has_room, log_id, private, sync_directory},
     compressed::Decompressor,
     full_file::{self, COMPRESSED, FullFile, MOST_FILE_BYTES, PLAIN, stem_of},
 };
 
 /// What the name of a copy ends with until it is whole.
 const PART: &str = "part";
+/// Of one node. It begins another log when it has lost its disk; whoever has its keys could begin
+/// as many as it likes.
+const MOST_LOGS: usize = 16;
 
 /// The copies, in one directory.
 #[derive(Debug)]
@@ -41,6 +46,8 @@ pub struct Copies {
 /// A piece of a full file.
 #[derive(Debug, Clone, Copy)]
 pub struct Part<'a> {
+    /// Of the log; earlier releases name none.
+    pub log_id: Option<u64>,
     /// The file's name.
     pub file: &'a str,
     /// How long the file is.
@@ -60,9 +67,32 @@ pub enum CopyError {
     /// The disk is for other things.
     #[error("there is no room for copies")]
     NoRoom,
+    /// No more logs of one node are kept.
+    #[error("there are copies of {MOST_LOGS} logs of that node already")]
+    TooManyLogs,
     /// The disk failed.
     #[error("a copy of an audit file")]
     Io(#[from] io::Error),
+}
+
+/// The copies of one log.
+#[derive(Debug)]
+struct Folder {
+    node: NodeId,
+    path: PathBuf,
+}
+
+impl Folder {
+    fn id_path(&self) -> PathBuf {
+        self.path.join(stem(self.node)).with_extension("id")
+    }
+
+    fn log(&self) -> CopiedLog {
+        CopiedLog {
+            node: self.node,
+            id: fs::read_to_string(self.id_path()).ok(),
+        }
+    }
 }
 
 impl Copies {
@@ -83,25 +113,55 @@ impl Copies {
         let not_its_file = || CopyError::NotItsFile(part.file.to_owned());
         let stem = stem_of_full_file(node, part.file);
         let stem = stem.filter(|_| part.length_bytes <= MOST_FILE_BYTES);
-        let directory = self.of(node);
-        let plain = directory
+        let folder = self.present(node);
+        let plain = folder
+            .path
             .join(stem.ok_or_else(not_its_file)?)
             .with_extension(PLAIN);
         let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(id) = part.log_id {
+            self.make_present(node, id)?;
+        }
         // In either form: whoever has taken the machine over must not put one before the other.
         if full_file::exists(&plain) {
             return Ok(part.length_bytes);
         }
-        let whole = directory.join(part.file);
+        let whole = folder.path.join(part.file);
         let here = self.append(&whole.with_extension(PART), part)?;
         // Also without a piece: a crash may have come before the name.
         if here == part.length_bytes && here > 0 {
             if !finish(&whole, &plain)? {
                 return Err(not_its_file());
             }
-            self.delete_outdated_of(node, now)?;
+            self.delete_outdated_of(&folder, now)?;
         }
         Ok(here)
+    }
+
+    /// Sets the files of another log of this node aside: its node no longer answers for them.
+    fn make_present(&self, node: NodeId, id: u64) -> Result<(), CopyError> {
+        let present = self.present(node);
+        let aside = |id: &str| self.directory.join(format!("{node}-{id}"));
+        let name = format!("{id:016x}");
+        match present.log().id {
+            Some(known) if known == name => return Ok(()),
+            Some(known) => {
+                let folders = self.folders()?.into_iter();
+                if folders.filter(|folder| folder.node == node).count() >= MOST_LOGS {
+                    return Err(CopyError::TooManyLogs);
+                }
+                fs::rename(&present.path, aside(&known))?;
+            }
+            None => {}
+        }
+        // A disk may come back.
+        if aside(&name).exists() && !present.path.exists() {
+            fs::rename(aside(&name), &present.path)?;
+        }
+        fs::create_dir_all(&present.path)?;
+        log_id(&present.id_path(), id.to_be_bytes())?;
+        sync_directory(&present.path)?;
+        Ok(sync_directory(&self.directory)?)
     }
 
     /// How much is there afterwards.
@@ -125,73 +185,106 @@ impl Copies {
         Ok(end)
     }
 
-    /// What the copies of a node's files say; none when there are none.
-    pub fn answer(&self, node: NodeId, question: &Question) -> io::Result<Option<Answer>> {
-        if self.files_of(node).is_ok_and(|files| !files.is_empty()) {
-            let search = Search::new(self.of(node)).with_reserve(self.reserve_bytes);
-            return search.answer(question).map(Some);
+    /// The logs that there are copies of.
+    pub fn logs(&self) -> io::Result<Vec<CopiedLog>> {
+        Ok(self.folders()?.iter().map(Folder::log).collect())
+    }
+
+    /// The log of a node that the last piece was of.
+    pub fn present_log(&self, node: NodeId) -> CopiedLog {
+        self.present(node).log()
+    }
+
+    /// What the copies of a log say; none when there are none.
+    pub fn answer(&self, log: &CopiedLog, question: &Question) -> io::Result<Option<Answer>> {
+        let mut folders = self.folders()?.into_iter();
+        let Some(folder) = folders.find(|folder| folder.log() == *log) else {
+            return Ok(None);
+        };
+        if self.files_of(&folder)?.is_empty() {
+            return Ok(None);
         }
-        Ok(None)
+        let search = Search::new(folder.path).with_reserve(self.reserve_bytes);
+        search.answer(question).map(Some)
     }
 
     /// The whole copies of all nodes' files.
     pub fn files(&self) -> io::Result<Vec<FullFile>> {
-        let of_each = self.nodes()?.into_iter().map(|node| self.files_of(node));
-        Ok(of_each.collect::<io::Result<Vec<_>>>()?.concat())
+        let mut files = Vec::new();
+        for folder in self.folders()? {
+            files.extend(self.files_of(&folder)?);
+        }
+        Ok(files)
     }
 
     /// Deletes what need not stay at this time, also of nodes that send nothing any more.
     pub fn delete_outdated(&self, now: Timestamp) -> io::Result<()> {
         let mut deleted = Ok(());
-        for node in self.nodes()? {
-            let of_node = self.delete_outdated_of(node, now);
-            deleted = deleted.and(of_node).and(self.delete_old_parts(node, now));
+        for folder in self.folders()? {
+            let of_log = self.delete_outdated_of(&folder, now);
+            deleted = deleted.and(of_log).and(self.delete_leftovers(&folder, now));
         }
         deleted
     }
 
-    fn delete_outdated_of(&self, node: NodeId, now: Timestamp) -> io::Result<()> {
-        let outdated = self.retention.outdated(self.files_of(node)?, now);
+    fn delete_outdated_of(&self, folder: &Folder, now: Timestamp) -> io::Result<()> {
+        let outdated = self.retention.outdated(self.files_of(folder)?, now);
         outdated.iter().try_for_each(|file| {
             tracing::info!(file = file.name(), "deleting an old copy of an audit file");
             file.remove()
         })
     }
 
-    /// A part's records are older than its last piece. A sender that still has them begins anew.
-    fn delete_old_parts(&self, node: NodeId, now: Timestamp) -> io::Result<()> {
-        let Some(oldest_s) = self.retention.oldest_s(now) else {
-            return Ok(());
-        };
+    /// Old parts, and a folder that has nothing but its id.
+    fn delete_leftovers(&self, folder: &Folder, now: Timestamp) -> io::Result<()> {
+        let oldest_s = self.retention.oldest_s(now).unwrap_or_default();
         // Not between the length of a part and its next piece.
         let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
-        for entry in fs::read_dir(self.of(node))? {
+        let mut is_empty = true;
+        for entry in fs::read_dir(&folder.path)? {
             let path = entry?.path();
+            // Its records are older than its last piece. A sender that has them begins anew.
             if path.extension().is_some_and(|ending| ending == PART)
                 && fs::metadata(&path)?.mtime() < oldest_s.cast_signed()
             {
                 fs::remove_file(path)?;
+            } else if path != folder.id_path() {
+                is_empty = false;
             }
         }
-        Ok(())
+        match is_empty {
+            true => fs::remove_dir_all(&folder.path),
+            false => Ok(()),
+        }
     }
 
-    fn nodes(&self) -> io::Result<Vec<NodeId>> {
+    fn folders(&self) -> io::Result<Vec<Folder>> {
         let entries = match fs::read_dir(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?.collect::<io::Result<Vec<_>>>()?,
         };
-        let node = |entry: &fs::DirEntry| entry.file_name().to_str()?.parse().ok();
-        let folders = entries.iter().filter(|entry| entry.path().is_dir());
-        Ok(folders.filter_map(node).collect())
+        let folder = |entry: &fs::DirEntry| {
+            let node = entry
+                .file_name()
+                .to_str()?
+                .split('-')
+                .next()?
+                .parse()
+                .ok()?;
+            let path = entry.path();
+            path.is_dir().then_some(Folder { node, path })
+        };
+        Ok(entries.iter().filter_map(folder).collect())
     }
 
-    fn files_of(&self, node: NodeId) -> io::Result<Vec<FullFile>> {
-        FullFile::all(&self.of(node), &stem(node), self.reserve_bytes)
+    fn files_of(&self, folder: &Folder) -> io::Result<Vec<FullFile>> {
+        FullFile::all(&folder.path, &stem(folder.node), self.reserve_bytes)
     }
 
-    fn of(&self, node: NodeId) -> PathBuf {
-        self.directory.join(node.to_string())
+    /// Where the pieces of a node go.
+    fn present(&self, node: NodeId) -> Folder {
+        let path = self.directory.join(node.to_string());
+        Folder { node, path }
     }
 }
 
@@ -236,6 +329,7 @@ mod tests {
 
     fn part(offset_bytes: u64, data: &[u8]) -> Part<'_> {
         Part {
+            log_id: None,
             file: FILE,
             length_bytes: 10,
             offset_bytes,
@@ -344,15 +438,40 @@ mod tests {
             ..part(0, b"01234")
         };
         copies.take(2, half, NOW).unwrap();
-        let half = File::open(copies.of(2).join("audit-2-b.part")).unwrap();
+        let half = File::open(copies.present(2).path.join("audit-2-b.part")).unwrap();
         let then = UNIX_EPOCH + Duration::from_millis(NOW.as_millis());
         half.set_modified(then).unwrap();
 
         copies.delete_outdated(NOW.plus_days(7)).unwrap();
         assert_eq!(copies.files().unwrap().len(), 1);
-        assert!(copies.of(2).join("audit-2-b.part").exists());
+        assert!(copies.present(2).path.join("audit-2-b.part").exists());
         copies.delete_outdated(NOW.plus_days(8)).unwrap();
-        assert_eq!(fs::read_dir(copies.of(2)).unwrap().count(), 0);
+        assert_eq!(copies.logs().unwrap(), []);
+    }
+
+    #[test]
+    fn each_log_of_a_node_has_its_own_copies() {
+        let directory = tempfile::tempdir().unwrap();
+        let copies = Copies::new(directory.path().into(), Retention::default(), 0);
+        let take = |log_id, part| copies.take(2, Part { log_id, ..part }, NOW);
+        let asking = Part {
+            data: b"",
+            ..one_record()
+        };
+        let whole = take(None, one_record()).unwrap();
+        assert_eq!(take(Some(0), asking).unwrap(), whole, "after an upgrade");
+        assert_eq!(take(Some(1), asking).unwrap(), 0, "after a lost disk");
+        let first = CopiedLog {
+            node: 2,
+            id: Some("0".repeat(16)),
+        };
+        let question = Question::Uses(Filter::default());
+        let answer = copies.answer(&first, &question).unwrap().unwrap();
+        assert_eq!(answer.coverage().records, 1);
+        assert_eq!(take(Some(0), asking).unwrap(), whole, "the disk is back");
+        assert_eq!(copies.logs().unwrap().len(), 2);
+        let taken = (2..100).take_while(|id| take(Some(*id), one_record()).is_ok());
+        assert_eq!(taken.count(), MOST_LOGS - 2);
     }
 
     #[test]
@@ -364,9 +483,13 @@ mod tests {
             before: None,
         };
         let question = Question::Events(Filter::default(), page);
-        assert_eq!(copies.answer(2, &question).unwrap(), None);
+        assert_eq!(
+            copies.answer(&copies.present_log(2), &question).unwrap(),
+            None
+        );
         copies.take(2, one_record(), NOW).unwrap();
-        let Some(Answer::Events(found)) = copies.answer(2, &question).unwrap() else {
+        let Some(Answer::Events(found)) = copies.answer(&copies.present_log(2), &question).unwrap()
+        else {
             panic!("no events");
         };
         assert_eq!(found.events.len(), 1);

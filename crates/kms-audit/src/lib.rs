@@ -37,8 +37,8 @@ pub use record::{Record, RecordBuilder, Source, TlsDetails};
 pub use record_tree::Growth;
 pub use scrub::Scrub;
 pub use search::{
-    Answer, Coverage, Event as FoundEvent, Events, Filter, Page, Position, Question, Search, Term,
-    TermKind, Use, Uses,
+    Answer, CopiedLog, Coverage, Event as FoundEvent, Events, Filter, Holdings, Page, Position,
+    Question, Search, Term, TermKind, Use, Uses, unanswered_logs,
 };
 pub use user_identity::{SessionIssuer, UserIdentity};
 pub use verify::{Problem, Verdict, verify};

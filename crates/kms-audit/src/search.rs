@@ -10,10 +10,12 @@
 //! ```
 
 mod facts;
+mod holdings;
 mod index;
 mod query;
 mod uses;
 
+pub use holdings::{CopiedLog, Holdings, unanswered_logs};
 pub use query::{
     Answer, Coverage, Event, Events, Filter, Page, Position, Question, Term, TermKind,
 };

@@ -7,7 +7,7 @@ use kms_audit::{
     AuditError, AuditLog, Copies, DELETED, Event, FullFile, Record, Retention, UserIdentity,
     has_same_bytes,
 };
-use kms_raft::blocking;
+use kms_raft::{NodeIncarnation, blocking};
 use kms_state::Level;
 use kms_types::{Entropy, NodeId, Region, Timestamp};
 use serde_json::json;
@@ -40,7 +40,7 @@ pub(crate) struct AuditFiles {
 #[derive(Default)]
 struct Done {
     /// Who has a copy of each file.
-    copied: BTreeMap<FullFile, NodeId>,
+    copied: BTreeMap<FullFile, (NodeId, NodeIncarnation)>,
     /// What the archive has; not known before it was asked.
     archived: Option<BTreeSet<String>>,
 }
@@ -49,7 +49,7 @@ struct Done {
 #[derive(PartialEq)]
 struct Occasion {
     records_in_full_files: u64,
-    members: Vec<NodeId>,
+    members: BTreeMap<NodeId, NodeIncarnation>,
     level: Level,
     /// Of Region time: files grow old, and people move them.
     minute: u64,
@@ -93,7 +93,7 @@ impl AuditFiles {
         let state = &self.group.applied().state;
         Occasion {
             records_in_full_files: self.audit.records_in_full_files(),
-            members: self.group.member_ids(),
+            members: self.group.member_incarnations(),
             level: state.level(),
             minute: minute(state.region_time()),
         }
@@ -151,17 +151,22 @@ impl AuditFiles {
     /// False if a file has no copy yet.
     async fn copy_all(&self, files: &[FullFile], done: &mut Done) -> bool {
         let there: BTreeSet<&FullFile> = files.iter().collect();
-        // A copy is gone with the machine that had it.
+        let members = self.group.member_incarnations();
+        let holder = |node: NodeId| Some((node, *members.get(&node)?));
+        // A copy is gone with the disk that had it.
         done.copied
-            .retain(|file, node| there.contains(file) && self.group.has_member(*node));
+            .retain(|file, known| there.contains(file) && holder(known.0) == Some(*known));
         let mut is_done = true;
         for file in files {
             if done.copied.contains_key(file) {
                 continue;
             }
-            match self.group.copy_audit_file(file).await {
+            match self.group.copy_audit_file(self.audit.id(), file).await {
                 // A Region of one node has no other place for it.
-                Ok(node) => done.copied.extend(node.map(|node| (file.clone(), node))),
+                Ok(node) => {
+                    let known = node.and_then(holder);
+                    done.copied.extend(known.map(|known| (file.clone(), known)));
+                }
                 Err(error) => {
                     let file = file.name();
                     tracing::debug!(%error, file, "no other node has a copy of an audit file yet");

@@ -60,6 +60,7 @@ fn question(lookup: &Lookup, account: AccountId) -> Option<Question> {
         from_s: Some(lookup.from_s),
         until_s: lookup.until_s,
         terms,
+        copied: None,
     };
     let before = lookup.after.as_ref().and_then(|last| {
         let (time_s, event_id) = last.split_once(' ')?;
@@ -80,10 +81,7 @@ async fn search(group: &Group, question: &Question, most: usize) -> Result<Event
             "The records of a node of this Region cannot be read at present. Retry.",
         ));
     }
-    let events = found.answers.into_iter().filter_map(|answer| match answer {
-        Answer::Events(events) => Some(events),
-        Answer::Uses(_) => None,
-    });
+    let events = found.answers.into_iter().filter_map(Answer::into_events);
     Ok(Events::joined(events, most))
 }
 

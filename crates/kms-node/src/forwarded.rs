@@ -5,7 +5,9 @@
 //! The node that verified a call records it as well, with everything that CloudTrail has. This
 //! record is of what arrived: a member whose files were stolen writes no record of its own.
 
-use kms_audit::{Answer, AuditLog, Copies, Event, Part, Question, Record, Search, UserIdentity};
+use kms_audit::{
+    Answer, AuditLog, Copies, Event, Holdings, Part, Question, Record, Search, UserIdentity,
+};
 use kms_raft::{Applied, blocking};
 use kms_state::{Command, Origin, Proposal};
 use kms_transport::{
@@ -57,15 +59,26 @@ impl AuditRecords for ForwardedChanges {
         }
     }
 
-    async fn search(&self, question: Question) -> io::Result<Answer> {
+    async fn search(&self, mut question: Question) -> io::Result<Answer> {
         let search = self.search.clone();
-        let found = blocking(move || search.answer(&question)).await;
-        found.map_err(io::Error::other)?
+        let copies = self.copies.clone();
+        let own = self.audit.id().to_owned();
+        let found = blocking(move || {
+            if let Some(log) = question.filter_mut().copied.take() {
+                let found = copies.answer(&log, &question)?;
+                return Ok(found.unwrap_or_else(|| question.empty_answer()));
+            }
+            let mut answer = search.answer(&question)?;
+            let copies = copies.logs()?;
+            answer.coverage_mut().holdings = Some(Holdings { own, copies });
+            Ok(answer)
+        });
+        found.await.map_err(io::Error::other)?
     }
 
     async fn search_copies(&self, of: NodeId, question: Question) -> io::Result<Option<Answer>> {
         let copies = self.copies.clone();
-        let found = blocking(move || copies.answer(of, &question)).await;
+        let found = blocking(move || copies.answer(&copies.present_log(of), &question)).await;
         found.map_err(io::Error::other)?
     }
 
@@ -74,6 +87,7 @@ impl AuditRecords for ForwardedChanges {
         let copies = self.copies.clone();
         let kept = blocking(move || {
             let part = Part {
+                log_id: piece.log_id,
                 file: &piece.file,
                 length_bytes: piece.length_bytes,
                 offset_bytes: piece.offset_bytes,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, BufReader, Read, SeekFrom};
 
 use super::{
-    Segment,
+    CopiedLog, Holdings, Segment,
     facts::Facts,
     index::{Head, Index, Place},
     uses::{Tally, Uses},
@@ -79,6 +79,9 @@ pub struct Filter {
     pub until_s: Option<u32>,
     /// What records must have.
     pub terms: Vec<Term>,
+    /// The copies of this log are asked, and not the node's own. Only of a node that has named it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied: Option<CopiedLog>,
 }
 
 /// The place of an event among all: by time and, within a second, by id. Files of several nodes
@@ -125,6 +128,9 @@ pub struct Coverage {
     /// Not known of copies.
     #[serde(default)]
     pub missing_records: u64,
+    /// In the answer of one node for its own log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holdings: Option<Holdings>,
 }
 
 /// Events, newest first.
@@ -154,6 +160,52 @@ pub enum Answer {
     Events(Events),
     /// To [`Question::Uses`].
     Uses(Uses),
+}
+
+impl Question {
+    /// What is looked for.
+    pub fn filter_mut(&mut self) -> &mut Filter {
+        let (Self::Events(filter, _) | Self::Uses(filter)) = self;
+        filter
+    }
+
+    /// What a log without records says.
+    pub fn empty_answer(&self) -> Answer {
+        match self {
+            Self::Events(..) => Answer::Events(Events::default()),
+            Self::Uses(_) => Answer::Uses(Uses::default()),
+        }
+    }
+
+    /// The same, to the copies of a log.
+    #[must_use]
+    pub fn to_copies_of(&self, log: &CopiedLog) -> Self {
+        let mut question = self.clone();
+        question.filter_mut().copied = Some(log.clone());
+        question
+    }
+}
+
+impl Answer {
+    /// What was looked at.
+    pub fn coverage(&self) -> &Coverage {
+        let (Self::Events(Events { coverage, .. }) | Self::Uses(Uses { coverage, .. })) = self;
+        coverage
+    }
+
+    /// The same, to add to it.
+    pub fn coverage_mut(&mut self) -> &mut Coverage {
+        let (Self::Events(Events { coverage, .. }) | Self::Uses(Uses { coverage, .. })) = self;
+        coverage
+    }
+
+    /// None for the answer to another question.
+    pub fn into_events(self) -> Option<Events> {
+        match self {
+            Self::Events(events) => Some(events),
+            Self::Uses(_) => None,
+        }
+    }
 }
 
 impl Event {
@@ -212,6 +264,7 @@ impl Coverage {
                 records: head.records as u64,
                 damaged_lines: head.damaged.into(),
                 missing_records: segment.missing_lines(),
+                holdings: None,
             });
         }
         coverage

@@ -18,8 +18,7 @@ pub(super) async fn search(
     if !request.key.is_empty() {
         let state = &group.applied().state;
         let key = find_key(state, &request.key)?;
-        let (Question::Events(filter, _) | Question::Uses(filter)) = &mut question;
-        narrow(filter, &key.to_string());
+        narrow(question.filter_mut(), &key.to_string());
         reply = pb::SearchAuditReply {
             answer: Vec::new(),
             key: key.to_string(),

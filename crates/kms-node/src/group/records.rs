@@ -2,12 +2,13 @@
 //! that it answered, and another one a copy of what is full.
 
 use futures::future::join_all;
-use kms_audit::{Answer, FullFile, Question};
-use kms_raft::{TypeConfig, blocking};
+use kms_audit::{Answer, FullFile, Question, unanswered_logs};
+use kms_raft::{NodeIncarnation, TypeConfig, blocking};
 use kms_transport::KeepAuditRequest;
 use kms_types::NodeId;
 use openraft::{async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
 use std::{
+    collections::BTreeMap,
     fs::File,
     io::{self, Read, Seek, SeekFrom},
     time::Duration,
@@ -32,21 +33,44 @@ pub struct Found {
 }
 
 impl Group {
-    /// Asks every node of the Region.
+    /// Asks every node of the Region, and the copies of logs that none of them answers for.
     pub async fn search_audit(&self, question: &Question) -> Found {
-        let members = self.member_ids();
-        let asked = members.iter().map(|node| self.search_one(*node, question));
         let mut found = Found::default();
-        for (node, answer) in members.iter().zip(join_all(asked).await) {
+        let members = self.member_ids();
+        let own = self
+            .search_each(&members, question, &mut found.unseen)
+            .await;
+        for (log, holders) in unanswered_logs(&own) {
+            let question = question.to_copies_of(&log);
+            let copies = self
+                .search_each(&holders, &question, &mut found.unseen)
+                .await;
+            found
+                .answers
+                .extend(Answer::of_copies(copies.into_values().collect()));
+        }
+        found.answers.extend(own.into_values());
+        found
+    }
+
+    async fn search_each(
+        &self,
+        nodes: &[NodeId],
+        question: &Question,
+        unseen: &mut Vec<NodeId>,
+    ) -> BTreeMap<NodeId, Answer> {
+        let asked = nodes.iter().map(|node| self.search_one(*node, question));
+        let mut answers = BTreeMap::new();
+        for (node, answer) in nodes.iter().zip(join_all(asked).await) {
             match answer {
-                Ok(answer) => found.answers.push(answer),
+                Ok(answer) => drop(answers.insert(*node, answer)),
                 Err(error) => {
                     tracing::warn!(node, error, "audit records of a node are not seen");
-                    found.unseen.push(*node);
+                    unseen.push(*node);
                 }
             }
         }
-        found
+        answers
     }
 
     /// Asks this node alone.
@@ -65,7 +89,11 @@ impl Group {
 
     /// Has another node keep a copy of a full file of this one: the next by its number that can.
     /// None where there is no other.
-    pub async fn copy_audit_file(&self, file: &FullFile) -> io::Result<Option<NodeId>> {
+    pub async fn copy_audit_file(
+        &self,
+        log_id: &str,
+        file: &FullFile,
+    ) -> io::Result<Option<NodeId>> {
         let members = self.member_ids();
         let own = self.core.node;
         let (before, after): (Vec<NodeId>, Vec<NodeId>) =
@@ -73,7 +101,7 @@ impl Group {
         let others = after.into_iter().chain(before);
         let mut failure = None;
         for node in others.filter(|node| *node != own) {
-            match self.copy_to(node, file).await {
+            match self.copy_to(node, log_id, file).await {
                 Ok(()) => return Ok(Some(node)),
                 Err(error) => failure = Some(error),
             }
@@ -86,12 +114,15 @@ impl Group {
         members(&self.core.raft.server_metrics().borrow_watched())
     }
 
-    /// True for a node of this Region.
-    pub fn has_member(&self, node: NodeId) -> bool {
-        self.core.peer(node).is_some()
+    /// The same, each with its present life: a node that was replaced has another.
+    pub fn member_incarnations(&self) -> BTreeMap<NodeId, NodeIncarnation> {
+        let members = self.core.members().into_iter();
+        members
+            .map(|(node, peer)| (node, peer.incarnation))
+            .collect()
     }
 
-    async fn copy_to(&self, node: NodeId, file: &FullFile) -> io::Result<()> {
+    async fn copy_to(&self, node: NodeId, log_id: &str, file: &FullFile) -> io::Result<()> {
         let peer = self.core.peer(node).ok_or(io::ErrorKind::NotFound)?;
         let file = file.clone();
         let stored = blocking(move || file.stored()).await;
@@ -110,6 +141,7 @@ impl Group {
                 }
             };
             let piece = KeepAuditRequest {
+                log_id: u64::from_str_radix(log_id, 16).ok(),
                 file: name.clone(),
                 length_bytes,
                 offset_bytes,

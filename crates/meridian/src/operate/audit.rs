@@ -15,6 +15,7 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 use kms_audit::{
     Answer, Coverage, Events, Filter, FoundEvent, Page, Question, Term, TermKind, Uses,
+    unanswered_logs,
 };
 use kms_transport::admin_messages as messages;
 use kms_types::{NodeId, Region};
@@ -208,8 +209,12 @@ async fn who(args: &WhoArgs) -> Result<(), Failure> {
     });
     say::answer(args.place.json, &answer, || {
         match uses.uses.is_empty() {
-            true => say!("No record of {} there.", args.what),
+            true => say!("No record of {} among those that were seen.", args.what),
             false => table::uses(&uses.uses, is_key, asked.now_s),
+        }
+        if args.what.contains("alias/") && !asked.keys.is_empty() {
+            let keys = asked.keys.join(", ");
+            say!("About what the alias names now, by whatever name it was used: {keys}.");
         }
         table::coverage(&uses.coverage, &unseen);
     });
@@ -314,6 +319,8 @@ pub(super) struct Unseen {
     /// None for a whole Region.
     pub(super) node: Option<NodeId>,
     pub(super) why: String,
+    /// The log is of a machine that was removed or replaced: nobody will ever answer for it.
+    pub(super) former: bool,
 }
 
 /// Whom to ask.
@@ -399,6 +406,7 @@ impl Asked {
             region,
             node: None,
             why: "no node there was asked, or none answers".to_owned(),
+            former: false,
         });
         let latest = |view: &NodeView| view.region_time_ms;
         let now_ms = views.iter().map(latest).max().unwrap_or_default();
@@ -420,7 +428,7 @@ impl Asked {
         Filter {
             from_s: place.since.map(ago),
             until_s: place.until.map(ago),
-            terms: Vec::new(),
+            ..Filter::default()
         }
     }
 
@@ -439,7 +447,10 @@ impl Asked {
             let mut found = self.ask(&question, most).await?;
             let is_done = !found.events.is_cut || found.events.events.len() >= missing;
             all.events.events.append(&mut found.events.events);
+            // Each page counts the damage that it has met, and what the indexes know of.
+            let damaged = all.events.coverage.damaged_lines;
             all.events.coverage = found.events.coverage;
+            all.events.coverage.damaged_lines = all.events.coverage.damaged_lines.max(damaged);
             all.unseen = found.unseen;
             if is_done {
                 return Ok(all);
@@ -489,36 +500,41 @@ impl Asked {
             unseen: self.unseen.clone(),
             ..Found::default()
         };
-        let mut events = Vec::new();
-        let mut uses = Vec::new();
+        let mut answers = Vec::new();
         let mut first_error = None;
         for key in keys {
-            let answers = self.ask_nodes(question, key).await;
-            for ((region, node, _), answer) in self.nodes.iter().zip(answers) {
-                let answer = answer.and_then(|reply| {
-                    let answer = read(&reply)?;
-                    found.keys.push(reply);
-                    Ok(answer)
-                });
-                let answer = match answer {
-                    Ok(answer) => Some(answer),
-                    Err(error) => {
-                        let (until, copied) = self.ask_copies(question, key, region, *node).await;
-                        let why: Vec<String> = until.into_iter().chain([error.explain()]).collect();
-                        found.miss(region, *node, why.join("; "));
-                        first_error.get_or_insert(error);
-                        copied
+            let mut own: BTreeMap<&str, BTreeMap<NodeId, Answer>> = BTreeMap::new();
+            let replies = self.ask_nodes(question, key).await;
+            for ((region, node, _), reply) in self.nodes.iter().zip(replies) {
+                match reply.and_then(|reply| Ok((read(&reply)?, reply))) {
+                    Ok((answer, reply)) => {
+                        own.entry(region).or_default().insert(*node, answer);
+                        found.keys.push(reply);
                     }
-                };
-                match answer {
-                    Some(Answer::Events(part)) => events.push(part),
-                    Some(Answer::Uses(part)) => uses.push(part),
-                    None => {}
+                    Err(error) => {
+                        found.miss(region, *node, error.explain());
+                        first_error.get_or_insert(error);
+                    }
                 }
             }
+            for (region, own) in own {
+                answers.extend(
+                    self.ask_copies(question, key, region, &own, &mut found)
+                        .await,
+                );
+                answers.extend(own.into_values());
+            }
         }
-        if let Some(error) = first_error.filter(|_| events.is_empty() && uses.is_empty()) {
+        if let Some(error) = first_error.filter(|_| answers.is_empty()) {
             return Err(error);
+        }
+        let mut events = Vec::new();
+        let mut uses = Vec::new();
+        for answer in answers {
+            match answer {
+                Answer::Events(part) => events.push(part),
+                Answer::Uses(part) => uses.push(part),
+            }
         }
         found.events = Events::joined(events, limit);
         found.uses = Uses::joined(uses);
@@ -539,7 +555,7 @@ impl Asked {
         let asked = self
             .nodes
             .iter()
-            .map(|(_, _, address)| self.ask_node(address, request(question, key, None)));
+            .map(|(_, _, address)| self.ask_node(address, request(question, key)));
         let mut answers = pin!(join_all(asked));
         if let Ok(answers) = tokio::time::timeout(PATIENCE, &mut answers).await {
             return answers;
@@ -557,44 +573,45 @@ impl Asked {
         Ok(node.search_audit(request).await?)
     }
 
-    /// What another node of its Region has of the files of one that does not answer, and what is
-    /// missing all the same.
+    /// What the nodes of a Region have of the logs that none of them has answered for.
     async fn ask_copies(
         &self,
         question: &Question,
         key: &str,
         region: &str,
-        of: NodeId,
-    ) -> (Option<String>, Option<Answer>) {
-        let others = self.nodes.iter();
-        let others = others.filter(|(place, node, _)| place == region && *node != of);
-        for (_, _, address) in others {
-            let reply = self.ask_node(address, request(question, key, Some(of)));
-            let Ok(answer) = reply.await.and_then(|reply| read(&reply)) else {
-                continue;
-            };
-            let coverage = match &answer {
-                Answer::Events(found) => &found.coverage,
-                Answer::Uses(found) => &found.coverage,
-            };
-            let until = coverage.until_s.map(table::date).unwrap_or_default();
-            let why = format!("its records until {until} are from a copy");
-            return (Some(why), Some(answer));
+        own: &BTreeMap<NodeId, Answer>,
+        found: &mut Found,
+    ) -> Vec<Answer> {
+        let mut answers = Vec::new();
+        for (log, holders) in unanswered_logs(own) {
+            let mut copies = Vec::new();
+            let nodes = self.nodes.iter().filter(|(place, _, _)| place == region);
+            for (_, holder, address) in nodes.filter(|(_, node, _)| holders.contains(node)) {
+                let reply = self.ask_node(address, request(&question.to_copies_of(&log), key));
+                match reply.await.and_then(|reply| read(&reply)) {
+                    Ok(answer) => copies.push(answer),
+                    Err(error) => {
+                        let why = format!("its copy of node {}: {}", log.node, error.explain());
+                        found.miss(region, *holder, why);
+                    }
+                }
+            }
+            let answer = Answer::of_copies(copies);
+            if let Some(until_s) = answer.as_ref().and_then(|answer| answer.coverage().until_s) {
+                found.note_copy(region, log.node, until_s);
+            }
+            answers.extend(answer);
         }
-        (None, None)
+        answers
     }
 }
 
-fn request(
-    question: &Question,
-    key: &str,
-    copies_of: Option<NodeId>,
-) -> messages::SearchAuditRequest {
+fn request(question: &Question, key: &str) -> messages::SearchAuditRequest {
     messages::SearchAuditRequest {
         // A question is texts and numbers: it always encodes.
         question: serde_json::to_vec(question).unwrap_or_default(),
         key: key.to_owned(),
-        copies_of,
+        copies_of: None,
     }
 }
 
@@ -605,14 +622,39 @@ fn read(reply: &messages::SearchAuditReply) -> Result<Answer, Failure> {
 
 impl Found {
     fn miss(&mut self, region: &str, node: NodeId, why: String) {
-        let is_known = |unseen: &Unseen| unseen.region == region && unseen.node == Some(node);
-        if !self.unseen.iter().any(is_known) {
+        if self.silent(region, node).is_none() {
             self.unseen.push(Unseen {
                 region: region.to_owned(),
                 node: Some(node),
                 why,
+                former: false,
             });
         }
+    }
+
+    /// A copy lacks what was not full yet.
+    fn note_copy(&mut self, region: &str, node: NodeId, until_s: u32) {
+        let copied = format!("its records until {} are from a copy", table::date(until_s));
+        if let Some(silent) = self.silent(region, node) {
+            if !silent.why.contains(&copied) {
+                silent.why = format!("{copied}; {}", silent.why);
+            }
+            return;
+        }
+        let former = Unseen {
+            region: region.to_owned(),
+            node: Some(node),
+            why: format!("{copied}; it was removed or replaced"),
+            former: true,
+        };
+        if !self.unseen.contains(&former) {
+            self.unseen.push(former);
+        }
+    }
+
+    fn silent(&mut self, region: &str, node: NodeId) -> Option<&mut Unseen> {
+        let mut members = self.unseen.iter_mut().filter(|unseen| !unseen.former);
+        members.find(|unseen| unseen.region == region && unseen.node == Some(node))
     }
 }
 

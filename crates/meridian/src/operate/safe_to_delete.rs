@@ -81,6 +81,8 @@ impl Report {
         let mut doubts: Vec<String> = found
             .unseen
             .iter()
+            // What a former machine knew of the last use, its Region remembers.
+            .filter(|unseen| !unseen.former)
             .map(|unseen| match unseen.node {
                 Some(node) => format!(
                     "node {node} of {} was not seen: {}",

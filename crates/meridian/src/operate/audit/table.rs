@@ -29,6 +29,9 @@ pub(super) fn uses(uses: &[Use], is_about_key: bool, now_s: u32) {
             ago(now_s.saturating_sub(found.last_s)),
             counts(&found.done, &found.refused),
         );
+        if is_about_key && uses.iter().any(|other| other.key != found.key) {
+            say!("{:width$}  of {}", "", found.key);
+        }
         if !found.contexts.is_empty() {
             let contexts: Vec<&str> = found.contexts.iter().map(String::as_str).collect();
             say!("{:width$}  with {}", "", contexts.join(", "));
@@ -86,18 +89,21 @@ pub(super) fn coverage(coverage: &Coverage, unseen: &[Unseen]) {
     }
     match super::since(coverage) {
         Some(since) => say!("{} records, the oldest of {since}.", coverage.records),
-        None => say!("There are no records."),
+        None if unseen.is_empty() => say!("There are no records."),
+        None => {}
     }
 }
 
 /// What an answer cannot know, in sentences.
 pub(super) fn gaps(coverage: &Coverage, unseen: &[Unseen]) -> Vec<String> {
-    let of_unseen = unseen
-        .iter()
-        .map(|Unseen { region, node, why }| match node {
+    let of_unseen = unseen.iter().map(
+        |Unseen {
+             region, node, why, ..
+         }| match node {
             Some(node) => format!("Not seen: what node {node} of {region} has recorded ({why})."),
             None => format!("Not seen: what {region} has recorded ({why})."),
-        });
+        },
+    );
     let mut gaps: Vec<String> = of_unseen.collect();
     let named = "`meridian audit verify` names them";
     if let places @ 1.. = coverage.damaged_lines {

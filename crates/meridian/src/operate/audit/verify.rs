@@ -110,8 +110,8 @@ impl Report {
         }
         for log in &self.missing {
             say!(
-                "The log {log} is gone, and another Region remembers it. If it went with its \
-                 node's disk, say so: --lost {log}"
+                "The log {log} is not here, and another Region remembers it. If it is elsewhere, \
+                 or went with its node's disk, say so: --lost {log}"
             );
         }
     }
