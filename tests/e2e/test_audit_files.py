@@ -137,8 +137,7 @@ def fill_a_file(cluster, number: int, key: str):
 
 
 def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(three):
-    data = lambda number: three.data_dir / HOME / f"node-{number}" / "data"  # noqa: E731
-    copies = lambda holder, folder: files_in(data(holder) / "audit-copies", f"{folder}/audit-*")  # noqa: E731
+    copies = lambda holder, folder: files_in(three.data_dir / HOME, f"node-{holder}/data/audit-copies/{folder}/*")  # noqa: E731
     key = node(three, HOME, 2).create_key()["KeyMetadata"]["KeyId"]
     calls = lambda: sum(use["done"].get("Encrypt", 0) for use in audit(three, "who", key)["uses"])  # noqa: E731
     for number in (1, 3):
@@ -149,7 +148,7 @@ def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(
     copied = sum('"eventName":"Encrypt"' in line for line in lines)
 
     three.kill(f"{HOME}/1")
-    shutil.rmtree(data(1))
+    shutil.rmtree(three.data_dir / HOME / "node-1" / "data")
     three.local("start", f"{HOME}/1", check=False)
     meridian("node", "replace", 1, "--in", HOME, "--data-dir", three.data_dir)
     three.wait_ready()
@@ -159,13 +158,13 @@ def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(
     trail = client("cloudtrail", three.gateway(), HOME, CREDENTIALS, Config())
     wanted = {"AttributeKey": "EventId", "AttributeValue": json.loads(lines[-1])["eventID"]}
     assert len(trail.lookup_events(LookupAttributes=[wanted])["Events"]) == 1
-    wait_until(lambda: copies(1, 3), "the new node gets the copies that the old one had")
+    wait_until(lambda: copies("*", 3), "what the old node had a copy of has one again")
 
     fill_a_file(three, 1, key)
     wait_until(lambda: copies(2, "1-*") and copies(2, 1), "the two logs of node 1 lie apart")
     assert calls() == 400 + copied
     meridian("node", "remove", 3, "--in", HOME, "--confirm", f"{HOME}/3", "--data-dir", three.data_dir)
-    of_third = sum('"eventName":"Encrypt"' in line for line in whole_lines(copies(1, 3)[0]))
+    of_third = sum('"eventName":"Encrypt"' in line for line in whole_lines(copies("*", 3)[0]))
     three.kill(f"{HOME}/3")
     assert calls() == 200 + copied + of_third
 

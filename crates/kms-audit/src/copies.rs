@@ -205,7 +205,7 @@ impl Copies {
             return Ok(None);
         }
         let search = Search::new(folder.path).with_reserve(self.reserve_bytes);
-        search.answer(question).map(Some)
+        search.of_copies().answer(question).map(Some)
     }
 
     /// The whole copies of all nodes' files.
@@ -488,11 +488,13 @@ mod tests {
             None
         );
         copies.take(2, one_record(), NOW).unwrap();
+        let cut_short = copies.present(2).path.join("audit-2-b.jsonl.zst");
+        fs::write(cut_short, [0; 100]).unwrap();
         let Some(Answer::Events(found)) = copies.answer(&copies.present_log(2), &question).unwrap()
         else {
             panic!("no events");
         };
-        assert_eq!(found.events.len(), 1);
+        assert_eq!((found.events.len(), found.coverage.damaged_lines), (1, 1));
         assert_eq!(found.coverage.until_s, Some(1_766_000_000));
     }
 }

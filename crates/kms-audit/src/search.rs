@@ -44,6 +44,8 @@ pub struct Search {
     directory: PathBuf,
     /// Free space that indexes never take.
     reserve_bytes: u64,
+    /// Nobody may have another to put in the place of one that cannot be opened.
+    is_of_copies: bool,
     /// Of the files that still grow.
     growing: Mutex<Vec<Growing>>,
 }
@@ -72,8 +74,11 @@ struct Segment {
 }
 
 impl Segment {
-    /// None if retention has deleted it since the folder was read.
+    /// None without records, or if retention has deleted it since the folder was read.
     fn open(&self) -> io::Result<Option<(Index, Box<dyn Lines>)>> {
+        if self.head.records == 0 {
+            return Ok(None);
+        }
         if let Some((file, index)) = &self.growing {
             let index = Index::in_memory(index.clone());
             return Ok(Some((index, Box::new(file.try_clone()?))));
@@ -97,6 +102,7 @@ impl Search {
         Self {
             directory: directory.into(),
             reserve_bytes: 0,
+            is_of_copies: false,
             growing: Mutex::default(),
         }
     }
@@ -106,6 +112,14 @@ impl Search {
     pub fn with_reserve(self, reserve_bytes: u64) -> Self {
         Self {
             reserve_bytes,
+            ..self
+        }
+    }
+
+    /// The same, which counts a file that cannot be opened as damage and goes on.
+    pub(crate) fn of_copies(self) -> Self {
+        Self {
+            is_of_copies: true,
             ..self
         }
     }
@@ -136,6 +150,10 @@ impl Search {
                 true => open_full(&path, self.reserve_bytes).map(|(index, _)| (index.head(), None)),
                 false => self.growing(&path),
             };
+            let opened = opened.or_else(|error| match error.kind() {
+                io::ErrorKind::Other if self.is_of_copies => Ok((Head::of_damaged_file(), None)),
+                _ => Err(error),
+            });
             match opened {
                 Ok((head, growing)) => found.push(Segment {
                     path,

@@ -3,9 +3,12 @@
 
 use kms_types::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use super::{Answer, Events};
+use super::{Answer, Events, Use, Uses};
 
 /// Of one node's copies, so many are asked: it says itself which it has.
 const MOST_COPIES: usize = 64;
@@ -28,9 +31,9 @@ pub struct Holdings {
     pub copies: Vec<CopiedLog>,
 }
 
-/// The logs that none of these answers, of the nodes of one Region, is of; each with the nodes that
-/// have copies.
-pub fn unanswered_logs(answers: &BTreeMap<NodeId, Answer>) -> BTreeMap<CopiedLog, Vec<NodeId>> {
+/// The logs that none of these answers, of the nodes of one Region, is of. For each, the nodes that
+/// have copies, and what these call it.
+pub fn unanswered_logs(answers: &BTreeMap<NodeId, Answer>) -> Vec<Vec<(NodeId, CopiedLog)>> {
     let is_answered = |log: &CopiedLog| {
         let Some(answer) = answers.get(&log.node) else {
             return false;
@@ -38,38 +41,76 @@ pub fn unanswered_logs(answers: &BTreeMap<NodeId, Answer>) -> BTreeMap<CopiedLog
         let ids = answer.coverage().holdings.as_ref().zip(log.id.as_ref());
         ids.is_none_or(|(holdings, id)| holdings.own == *id)
     };
-    let mut unanswered: BTreeMap<CopiedLog, Vec<NodeId>> = BTreeMap::new();
+    let mut held = BTreeSet::new();
     for (holder, answer) in answers {
         let holdings = answer.coverage().holdings.iter();
         let copies = holdings.flat_map(|holdings| &holdings.copies);
-        for log in copies.filter(|log| !is_answered(log)).take(MOST_COPIES) {
-            unanswered.entry(log.clone()).or_default().push(*holder);
-        }
+        let unanswered = copies.filter(|log| !is_answered(log)).take(MOST_COPIES);
+        held.extend(unanswered.map(|log| (log.clone(), *holder)));
     }
-    unanswered
+    let held: Vec<_> = held
+        .into_iter()
+        .map(|(log, holder)| (holder, log))
+        .collect();
+    // One without an id comes first, and is taken for the next: none of its records counts twice.
+    let is_same = |(_, one): &(NodeId, CopiedLog), (_, next): &(NodeId, CopiedLog)| {
+        one.node == next.node && (one.id.is_none() || one.id == next.id)
+    };
+    held.chunk_by(is_same).map(<[_]>::to_vec).collect()
 }
 
 impl Answer {
-    /// One answer of what several copies of the same log say. Events are of all; uses cannot be
-    /// told apart, and are of the copy that has most.
-    pub fn of_copies(mut copies: Vec<Self>) -> Option<Self> {
-        copies.sort_by_key(|answer| answer.coverage().records);
-        let coverage = match copies.last()? {
-            Self::Events(largest) => largest.coverage.clone(),
-            Self::Uses(_) => return copies.pop(),
-        };
-        let parts = copies.into_iter().filter_map(Self::into_events);
-        Some(Self::Events(Events {
-            coverage,
-            ..Events::joined(parts, usize::MAX)
-        }))
+    /// One answer of what several copies of the same log say. Calls cannot be told apart in a sum:
+    /// each caller has the largest that a copy has for it, and no copy takes anything from another.
+    pub fn of_copies(copies: Vec<Self>) -> Option<Self> {
+        let coverages = copies.iter().map(Self::coverage);
+        let coverage = coverages.max_by_key(|coverage| coverage.records)?.clone();
+        let mut events = Vec::new();
+        let mut uses = Vec::new();
+        for copy in copies {
+            match copy {
+                Self::Events(part) => events.push(part),
+                Self::Uses(part) => uses.extend(part.uses),
+            }
+        }
+        Some(match events.is_empty() {
+            true => Self::Uses(Uses {
+                uses: largest_of_each(uses),
+                coverage,
+            }),
+            false => Self::Events(Events {
+                coverage,
+                ..Events::joined(events, usize::MAX)
+            }),
+        })
     }
+}
+
+fn largest_of_each(mut uses: Vec<Use>) -> Vec<Use> {
+    let calls = |found: &Use| {
+        let counts = found.done.values().chain(found.refused.values());
+        counts.copied().fold(0, u64::saturating_add)
+    };
+    uses.sort_by_cached_key(|found| {
+        (
+            found.key.clone(),
+            found.caller.clone(),
+            Reverse(calls(found)),
+        )
+    });
+    uses.dedup_by(|other, largest| {
+        let is_same = (&other.key, &other.caller) == (&largest.key, &largest.caller);
+        if is_same {
+            largest.last_s = largest.last_s.max(other.last_s);
+        }
+        is_same
+    });
+    uses
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Uses;
 
     fn log(node: NodeId, id: Option<&str>) -> CopiedLog {
         let id = id.map(str::to_owned);
@@ -88,27 +129,41 @@ mod tests {
     #[test]
     fn copies_are_asked_where_no_node_has_answered_for_their_log() {
         let replaced = log(1, Some("old"));
-        let gone = log(4, None);
+        let gone = log(4, Some("d"));
+        let gone_unnamed = log(4, None);
         let answered = [log(1, Some("a")), log(1, None), log(3, Some("c"))];
         let held = [&answered[..], &[replaced.clone(), gone.clone()]].concat();
         let earlier_release = Answer::Uses(Uses::default());
         let answers = BTreeMap::from([
-            (1, answer("a", std::slice::from_ref(&gone))),
+            (1, answer("a", std::slice::from_ref(&gone_unnamed))),
             (2, answer("b", &held)),
             (3, earlier_release),
         ]);
-        let expected = BTreeMap::from([(replaced, vec![2]), (gone, vec![1, 2])]);
+        let expected = [vec![(2, replaced)], vec![(1, gone_unnamed), (2, gone)]];
         assert_eq!(unanswered_logs(&answers), expected);
     }
 
     #[test]
-    fn two_copies_count_once() {
-        let of = |records| {
-            let mut answer = answer("a", &[]);
+    fn two_copies_count_once_and_none_hides_another() {
+        let of = |records, callers: &[(&str, u64)]| {
+            let used = |(caller, calls): &(&str, u64)| Use {
+                done: [("Encrypt".to_owned(), *calls)].into(),
+                ..Use::new("key", caller, 0)
+            };
+            let mut answer = Answer::Uses(Uses {
+                uses: callers.iter().map(used).collect(),
+                ..Uses::default()
+            });
             answer.coverage_mut().records = records;
             answer
         };
-        assert_eq!(Answer::of_copies(vec![of(7), of(9), of(8)]), Some(of(9)));
+        let copies = vec![
+            of(7, &[("ann", 5), ("bob", 2)]),
+            of(99, &[]),
+            of(8, &[("bob", 8)]),
+        ];
+        let all = of(99, &[("ann", 5), ("bob", 8)]);
+        assert_eq!(Answer::of_copies(copies), Some(all));
         assert_eq!(Answer::of_copies(Vec::new()), None);
     }
 }

@@ -257,6 +257,15 @@ pub(super) struct Head {
     pub(super) last_s: u32,
 }
 
+impl Head {
+    pub(super) fn of_damaged_file() -> Self {
+        Self {
+            damaged: 1,
+            ..Self::default()
+        }
+    }
+}
+
 /// A record's place in its file, and its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {

@@ -36,18 +36,18 @@ impl Group {
     /// Asks every node of the Region, and the copies of logs that none of them answers for.
     pub async fn search_audit(&self, question: &Question) -> Found {
         let mut found = Found::default();
-        let members = self.member_ids();
-        let own = self
-            .search_each(&members, question, &mut found.unseen)
-            .await;
-        for (log, holders) in unanswered_logs(&own) {
-            let question = question.to_copies_of(&log);
-            let copies = self
-                .search_each(&holders, &question, &mut found.unseen)
-                .await;
-            found
-                .answers
-                .extend(Answer::of_copies(copies.into_values().collect()));
+        let members = self.member_ids().into_iter();
+        let asked = members.map(|node| (node, question.clone())).collect();
+        let own = self.search_each(asked, &mut found.unseen).await;
+        let own: BTreeMap<NodeId, Answer> = own.into_iter().collect();
+        for holders in unanswered_logs(&own) {
+            let asked = holders.iter();
+            let asked = asked
+                .map(|(holder, log)| (*holder, question.to_copies_of(log)))
+                .collect();
+            let copies = self.search_each(asked, &mut found.unseen).await;
+            let copies = copies.into_iter().map(|(_, answer)| answer).collect();
+            found.answers.extend(Answer::of_copies(copies));
         }
         found.answers.extend(own.into_values());
         found
@@ -55,15 +55,16 @@ impl Group {
 
     async fn search_each(
         &self,
-        nodes: &[NodeId],
-        question: &Question,
+        asked: Vec<(NodeId, Question)>,
         unseen: &mut Vec<NodeId>,
-    ) -> BTreeMap<NodeId, Answer> {
-        let asked = nodes.iter().map(|node| self.search_one(*node, question));
-        let mut answers = BTreeMap::new();
-        for (node, answer) in nodes.iter().zip(join_all(asked).await) {
+    ) -> Vec<(NodeId, Answer)> {
+        let searches = asked
+            .iter()
+            .map(|(node, question)| self.search_one(*node, question));
+        let mut answers = Vec::new();
+        for ((node, _), answer) in asked.iter().zip(join_all(searches).await) {
             match answer {
-                Ok(answer) => drop(answers.insert(*node, answer)),
+                Ok(answer) => answers.push((*node, answer)),
                 Err(error) => {
                     tracing::warn!(node, error, "audit records of a node are not seen");
                     unseen.push(*node);

@@ -583,11 +583,16 @@ impl Asked {
         found: &mut Found,
     ) -> Vec<Answer> {
         let mut answers = Vec::new();
-        for (log, holders) in unanswered_logs(own) {
+        for holders in unanswered_logs(own) {
             let mut copies = Vec::new();
-            let nodes = self.nodes.iter().filter(|(place, _, _)| place == region);
-            for (_, holder, address) in nodes.filter(|(_, node, _)| holders.contains(node)) {
-                let reply = self.ask_node(address, request(&question.to_copies_of(&log), key));
+            for (holder, log) in &holders {
+                let mut nodes = self.nodes.iter();
+                let Some((_, _, address)) =
+                    nodes.find(|(place, node, _)| place == region && node == holder)
+                else {
+                    continue;
+                };
+                let reply = self.ask_node(address, request(&question.to_copies_of(log), key));
                 match reply.await.and_then(|reply| read(&reply)) {
                     Ok(answer) => copies.push(answer),
                     Err(error) => {
@@ -597,7 +602,8 @@ impl Asked {
                 }
             }
             let answer = Answer::of_copies(copies);
-            if let Some(until_s) = answer.as_ref().and_then(|answer| answer.coverage().until_s) {
+            let until_s = answer.as_ref().and_then(|answer| answer.coverage().until_s);
+            if let Some(((_, log), until_s)) = holders.first().zip(until_s) {
                 found.note_copy(region, log.node, until_s);
             }
             answers.extend(answer);

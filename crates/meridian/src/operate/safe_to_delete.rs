@@ -81,7 +81,8 @@ impl Report {
         let mut doubts: Vec<String> = found
             .unseen
             .iter()
-            // What a former machine knew of the last use, its Region remembers.
+            // Or no key would ever be safe again. Its Region has heard of its uses, but for the
+            // last 30 s of a machine that was killed.
             .filter(|unseen| !unseen.former)
             .map(|unseen| match unseen.node {
                 Some(node) => format!(
