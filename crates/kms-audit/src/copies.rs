@@ -24,13 +24,11 @@ use crate::{
     active_file::{has_room, log_id, private, sync_directory},
     compressed::Decompressor,
     full_file::{self, COMPRESSED, FullFile, MOST_FILE_BYTES, PLAIN, stem_of},
+    memory::MOST_LOGS,
 };
 
 /// What the name of a copy ends with until it is whole.
 const PART: &str = "part";
-/// Of one node. It begins another log when it has lost its disk; whoever has its keys could begin
-/// as many as it likes.
-const MOST_LOGS: usize = 16;
 
 /// The copies, in one directory.
 #[derive(Debug)]
@@ -143,19 +141,20 @@ impl Copies {
         let present = self.present(node);
         let aside = |id: &str| self.directory.join(format!("{node}-{id}"));
         let name = format!("{id:016x}");
+        // A disk may come back.
+        let is_back = aside(&name).exists();
         match present.log().id {
             Some(known) if known == name => return Ok(()),
             Some(known) => {
                 let folders = self.folders()?.into_iter();
-                if folders.filter(|folder| folder.node == node).count() >= MOST_LOGS {
+                if !is_back && folders.filter(|folder| folder.node == node).count() >= MOST_LOGS {
                     return Err(CopyError::TooManyLogs);
                 }
                 fs::rename(&present.path, aside(&known))?;
             }
             None => {}
         }
-        // A disk may come back.
-        if aside(&name).exists() && !present.path.exists() {
+        if is_back && !present.path.exists() {
             fs::rename(aside(&name), &present.path)?;
         }
         fs::create_dir_all(&present.path)?;
@@ -195,15 +194,12 @@ impl Copies {
         self.present(node).log()
     }
 
-    /// What the copies of a log say; none when there are none.
+    /// What the copies of a log say; none for a log that is not known here.
     pub fn answer(&self, log: &CopiedLog, question: &Question) -> io::Result<Option<Answer>> {
         let mut folders = self.folders()?.into_iter();
         let Some(folder) = folders.find(|folder| folder.log() == *log) else {
             return Ok(None);
         };
-        if self.files_of(&folder)?.is_empty() {
-            return Ok(None);
-        }
         let search = Search::new(folder.path).with_reserve(self.reserve_bytes);
         search.of_copies().answer(question).map(Some)
     }
@@ -472,6 +468,7 @@ mod tests {
         assert_eq!(copies.logs().unwrap().len(), 2);
         let taken = (2..100).take_while(|id| take(Some(*id), one_record()).is_ok());
         assert_eq!(taken.count(), MOST_LOGS - 2);
+        assert_eq!(take(Some(0), asking).unwrap(), whole, "it needs no folder");
     }
 
     #[test]

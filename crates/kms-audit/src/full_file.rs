@@ -6,7 +6,6 @@
 use kms_types::Timestamp;
 use rustix::io::Errno;
 use std::{
-    collections::BTreeSet,
     fs::{self, File},
     io::{self, BufRead, BufReader, Read, Seek, Write},
     ops::Range,
@@ -17,6 +16,7 @@ use std::{
 use crate::{
     active_file::{has_room, private, sync_directory},
     compressed::{Decompressor, compress},
+    listing::files_of_records,
     record_tree::TREE,
     search::{INDEX, newest_s},
     tree_file::TreePart,
@@ -61,20 +61,6 @@ pub(crate) fn full_files(directory: &Path, stem: &str) -> io::Result<Vec<PathBuf
     let mut found = files_of_records(directory)?;
     found.retain(|path| name_of(path).starts_with(&start));
     Ok(found)
-}
-
-/// Of any node, full or not, in the order of their names.
-pub(crate) fn files_of_records(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut stems = BTreeSet::new();
-    // A listing can miss both names of a file that is compressed meanwhile, the next cannot.
-    for _ in 0..2 {
-        for entry in fs::read_dir(directory)? {
-            let name = entry?.file_name();
-            stems.extend(name.to_str().and_then(stem_of).map(str::to_owned));
-        }
-    }
-    let paths = stems.into_iter().map(|stem| directory.join(stem));
-    Ok(paths.map(|path| path.with_added_extension(PLAIN)).collect())
 }
 
 /// What the names of a file of records have in common; none for any other file.
@@ -140,7 +126,7 @@ pub(crate) fn each_line(
     Ok(buffered(open(path)?).split(b'\n'))
 }
 
-fn buffered(lines: impl Read) -> impl BufRead {
+pub(crate) fn buffered(lines: impl Read) -> impl BufRead {
     BufReader::with_capacity(1 << 16, lines)
 }
 

@@ -11,6 +11,7 @@ mod event;
 mod full_file;
 #[doc(hidden)]
 pub mod fuzzing;
+mod listing;
 mod log;
 mod members;
 mod memory;

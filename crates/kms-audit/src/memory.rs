@@ -23,7 +23,7 @@ pub(crate) const CHECKPOINT: &str = "checkpoint";
 const RECORDS_PER_FILE: usize = 1 << 20;
 /// Of one node. It begins another log when it has lost its disk, which is rare; whoever has its
 /// keys could begin as many as it likes.
-const MOST_LOGS: usize = 16;
+pub(crate) const MOST_LOGS: usize = 16;
 
 /// The remembered logs, in one directory.
 #[derive(Debug)]

@@ -11,13 +11,16 @@ use std::{
 };
 
 use crate::{
-    full_file::{check_unambiguous, each_line, files_of_records, full_files, stored_path},
+    full_file::{check_unambiguous, stored_path},
+    listing::{Listed, files_of_records, if_there, snapshot},
     memory::{CHECKPOINT, files},
     tree_file::TreePart,
 };
 
 /// The event of a node that deletes its oldest records, as it was told to.
 pub const DELETED: &str = "DeleteAuditRecords";
+/// Of a log whose node deletes files before it is their turn.
+const MOST_READINGS: usize = 5;
 
 /// The records of a log as they lie there now.
 #[derive(Debug, Clone, Default)]
@@ -30,6 +33,8 @@ pub struct LogText {
     deletions: HashMap<Hash, u64>,
     /// What is wrong with files as a whole. The others are read all the same.
     pub unreadable: Vec<String>,
+    /// One was gone when it was its turn.
+    lacks_file: bool,
 }
 
 /// A record of [`DELETED`].
@@ -60,28 +65,42 @@ pub struct RememberedLog {
 }
 
 impl LogText {
-    /// Reads all files of a node's log.
+    /// Reads all files of a node's log, also while the node runs.
     pub fn read(directory: &Path, node: NodeId) -> io::Result<Self> {
-        let mut text = Self::default();
-        for path in all_files(directory, node)? {
-            let checked = check_unambiguous(&path);
-            if let Err(error) = text.read_file(path).and(checked) {
-                text.unreadable.push(error.to_string());
+        for _ in 1..MOST_READINGS {
+            let text = Self::read_once(directory, node)?;
+            // The record of a deletion may be in a later file than those that were read.
+            if !text.lacks_file {
+                return Ok(text);
             }
         }
-        for path in files_of_records(directory)? {
-            if node_of(&path).is_none() {
+        Self::read_once(directory, node)
+    }
+
+    fn read_once(directory: &Path, node: NodeId) -> io::Result<Self> {
+        let mut text = Self::default();
+        for file in snapshot(directory)? {
+            let path = file.path.clone();
+            let Some(of) = node_of(&path) else {
                 let path = stored_path(&path);
                 let why = format!("`{}` is of no node, and questions read it", path.display());
                 text.unreadable.push(why);
+                continue;
+            };
+            if of == node
+                && let Err(error) = text.read_file(file).and(check_unambiguous(&path))
+            {
+                text.lacks_file |= error.kind() == io::ErrorKind::NotFound;
+                text.unreadable.push(error.to_string());
             }
         }
         Ok(text)
     }
 
-    fn read_file(&mut self, path: PathBuf) -> io::Result<()> {
-        let lines = each_line(&path)?;
-        self.files.push((stored_path(&path), self.leaves.len()));
+    fn read_file(&mut self, file: Listed) -> io::Result<()> {
+        let path = stored_path(&file.path);
+        let lines = file.lines()?;
+        self.files.push((path, self.leaves.len()));
         for line in lines {
             let line = line?;
             let hash = leaf(&line);
@@ -173,7 +192,8 @@ impl RememberedLog {
     }
 }
 
-/// The nodes whose logs a directory has files of, each with the id of its log. Copies have none.
+/// The nodes whose logs a directory has files of, each with the id of its log. Copies from
+/// earlier releases have none.
 pub fn logs_in(directory: &Path) -> io::Result<BTreeMap<NodeId, Option<String>>> {
     let mut logs = BTreeMap::new();
     for node in files_of_records(directory)?.iter().filter_map(node_of) {
@@ -202,8 +222,9 @@ fn node_of(path: impl AsRef<Path>) -> Option<NodeId> {
 /// The line of the record with this event id, as it stands there.
 pub fn find_record(directory: &Path, node: NodeId, event_id: &str) -> io::Result<Option<Vec<u8>>> {
     let wanted = format!("\"eventID\":\"{event_id}\"");
-    for path in all_files(directory, node)? {
-        for line in each_line(&path)? {
+    let files = snapshot(directory)?.into_iter();
+    for file in files.filter(|file| node_of(&file.path) == Some(node)) {
+        for line in if_there(file.lines())?.into_iter().flatten() {
             let line = line?;
             if contains(&line, wanted.as_bytes()) {
                 return Ok(Some(line));
@@ -211,16 +232,6 @@ pub fn find_record(directory: &Path, node: NodeId, event_id: &str) -> io::Result
         }
     }
     Ok(None)
-}
-
-/// Oldest first, the one that still grows last.
-fn all_files(directory: &Path, node: NodeId) -> io::Result<Vec<PathBuf>> {
-    let stem = format!("audit-{node}");
-    let mut paths = full_files(directory, &stem)?;
-    // Somebody may have deleted it.
-    let active = directory.join(format!("{stem}.jsonl"));
-    paths.extend(Some(active).filter(|path| path.exists()));
-    Ok(paths)
 }
 
 fn deletion(line: &[u8]) -> Option<u64> {

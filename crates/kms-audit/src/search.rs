@@ -31,7 +31,8 @@ use std::{
 
 use crate::{
     active_file::has_room,
-    full_file::{self, Lines, files_of_records},
+    full_file::{self, Lines},
+    listing::{Listed, if_there, snapshot},
 };
 use index::{Builder, Head, Index};
 
@@ -83,10 +84,7 @@ impl Segment {
             let index = Index::in_memory(index.clone());
             return Ok(Some((index, Box::new(file.try_clone()?))));
         }
-        match open_full(&self.path, self.reserve_bytes) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            opened => opened.map(Some),
-        }
+        if_there(open_full(&self.path, self.reserve_bytes))
     }
 
     /// How many lines fewer it has than when it was closed.
@@ -145,33 +143,28 @@ impl Search {
     /// Newest first.
     fn segments(&self) -> io::Result<Vec<Segment>> {
         let mut found = Vec::new();
-        for path in files_of_records(&self.directory)? {
-            let opened = match is_full(&path) {
-                true => open_full(&path, self.reserve_bytes).map(|(index, _)| (index.head(), None)),
-                false => self.growing(&path),
+        for Listed { path, growing } in snapshot(&self.directory)? {
+            let opened = match growing {
+                None => open_full(&path, self.reserve_bytes).map(|(index, _)| (index.head(), None)),
+                Some(file) => self.growing(&path, file),
             };
             let opened = opened.or_else(|error| match error.kind() {
                 io::ErrorKind::Other if self.is_of_copies => Ok((Head::of_damaged_file(), None)),
                 _ => Err(error),
             });
-            match opened {
-                Ok((head, growing)) => found.push(Segment {
-                    path,
-                    reserve_bytes: self.reserve_bytes,
-                    head,
-                    growing,
-                }),
-                // Retention has deleted it since the folder was read.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
+            // Retention may have deleted it since the folder was read.
+            found.extend(if_there(opened)?.map(|(head, growing)| Segment {
+                path,
+                reserve_bytes: self.reserve_bytes,
+                head,
+                growing,
+            }));
         }
         found.sort_by_key(|segment| std::cmp::Reverse(segment.head.first_s));
         Ok(found)
     }
 
-    fn growing(&self, path: &Path) -> io::Result<(Head, Option<Opened>)> {
-        let file = File::open(path)?;
+    fn growing(&self, path: &Path, file: File) -> io::Result<(Head, Option<Opened>)> {
         let inode = file.metadata()?.ino();
         let mut growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
         growing.retain(|known| known.path != *path || known.inode == inode);
@@ -259,12 +252,6 @@ fn write_index(path: &Path, bytes: &[u8], reserve_bytes: u64) -> io::Result<()> 
         let _ = fs::remove_file(&unfinished);
     }
     written
-}
-
-/// Full files have the time of their first record in their name, behind the node's number.
-fn is_full(path: &Path) -> bool {
-    let name = path.file_stem().and_then(|name| name.to_str());
-    name.is_some_and(|name| name.matches('-').count() > 1)
 }
 
 #[cfg(test)]

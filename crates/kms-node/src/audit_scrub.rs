@@ -4,6 +4,7 @@
 use kms_audit::{AuditLog, Copies, FullFile, Scrub};
 use kms_raft::blocking;
 use std::{
+    collections::BTreeSet,
     io,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -22,7 +23,7 @@ const PERIOD: Duration = Duration::from_secs(7 * 86_400);
 pub(crate) struct AuditScrub {
     audit: AuditLog,
     copies: Arc<Copies>,
-    damaged: Mutex<Vec<PathBuf>>,
+    damaged: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl AuditScrub {
@@ -64,8 +65,8 @@ impl AuditScrub {
     /// What an operator should know.
     pub(crate) fn alarm(&self) -> Option<String> {
         let damaged = self.damaged();
-        let (first, others) = damaged.split_first()?;
-        let others = match others.len() {
+        let first = damaged.first()?;
+        let others = match damaged.len() - 1 {
             0 => String::new(),
             more => format!(", and {more} more that the node's log names"),
         };
@@ -88,15 +89,15 @@ impl AuditScrub {
         listed.await.map_err(io::Error::other)?
     }
 
-    fn note(&self, found: Vec<PathBuf>) {
+    fn note(&self, found: BTreeSet<PathBuf>) {
         let mut known = self.damaged();
-        for path in found.iter().filter(|path| !known.contains(path)) {
+        for path in found.difference(&known) {
             tracing::warn!(path = %path.display(), "an audit file is damaged");
         }
         *known = found;
     }
 
-    fn damaged(&self) -> MutexGuard<'_, Vec<PathBuf>> {
+    fn damaged(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
         self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

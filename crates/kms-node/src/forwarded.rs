@@ -69,7 +69,9 @@ impl AuditRecords for ForwardedChanges {
                 return Ok(found.unwrap_or_else(|| question.empty_answer()));
             }
             let mut answer = search.answer(&question)?;
-            let copies = copies.logs()?;
+            let copies = copies.logs().map_err(|error| {
+                io::Error::new(error.kind(), format!("its folder `audit-copies`: {error}"))
+            })?;
             answer.coverage_mut().holdings = Some(Holdings { own, copies });
             Ok(answer)
         });

@@ -248,3 +248,34 @@ async fn call_that_is_given_up_keeps_no_other_out_of_a_full_queue() {
     }
     assert_eq!(log.stats().records, 40);
 }
+
+#[test]
+fn who_reads_while_files_are_rotated_finds_each_record_once() {
+    const RECORDS: u64 = 200;
+    let directory = tempfile::tempdir().unwrap();
+    let log = AuditLog::open_with(directory.path(), 1, rotated_at(1)).unwrap();
+    let search = crate::Search::new(directory.path());
+    let write = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        let all = async {
+            for n in 0..RECORDS {
+                log.append(record(n as u8)).await.unwrap();
+            }
+        };
+        runtime.unwrap().block_on(all);
+    };
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(write);
+        while !writer.is_finished() {
+            let before = log.stats().records;
+            let text = crate::LogText::read(directory.path(), 1).unwrap();
+            let found = search.uses(&crate::Filter::default()).unwrap();
+            let different: std::collections::HashSet<_> = text.leaves.iter().collect();
+            assert_eq!(different.len(), text.leaves.len());
+            assert_eq!(text.unreadable, [""; 0]);
+            for read in [text.leaves.len() as u64, found.coverage.records] {
+                assert!((before..=log.stats().records + 1).contains(&read));
+            }
+        }
+    });
+}

@@ -36,7 +36,7 @@ pub(super) struct Logs {
 pub(super) struct Log {
     pub(super) directory: PathBuf,
     pub(super) node: NodeId,
-    /// None for copies.
+    /// None for copies from earlier releases.
     pub(super) id: Option<String>,
 }
 

@@ -19,6 +19,7 @@ pub(super) fn uses(uses: &[Use], is_about_key: bool, now_s: u32) {
     let width = uses.iter().map(|found| named(found).len()).max();
     let width = width.unwrap_or_default().max(6);
     let what = if is_about_key { "CALLER" } else { "KEY" };
+    let has_several_keys = uses.chunk_by(|one, next| one.key == next.key).count() > 1;
     say!("{what:width$}  LAST          CALLS  REFUSED  WHAT");
     for found in uses {
         let done: u64 = found.done.values().sum();
@@ -29,7 +30,7 @@ pub(super) fn uses(uses: &[Use], is_about_key: bool, now_s: u32) {
             ago(now_s.saturating_sub(found.last_s)),
             counts(&found.done, &found.refused),
         );
-        if is_about_key && uses.iter().any(|other| other.key != found.key) {
+        if is_about_key && has_several_keys {
             say!("{:width$}  of {}", "", found.key);
         }
         if !found.contexts.is_empty() {

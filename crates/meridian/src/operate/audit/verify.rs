@@ -197,7 +197,10 @@ fn print(log: &Judged) {
     }
     if *deleted_until < text.said_deleted_until() {
         let until = text.said_deleted_until();
-        say!("  no other Region remembers its deletion of the records before {until}");
+        say!(
+            "  no other Region remembers its deletion of the records before {until}: if it was \
+             cut off from them, verify again when it is back"
+        );
     }
     if let Some(signers) = signers {
         say!("  signed by {signers}");
