@@ -131,7 +131,10 @@ impl Copies {
             if !finish(&whole, &plain)? {
                 return Err(not_its_file());
             }
-            self.delete_outdated_of(&folder, now)?;
+            // It lists the folder. What is too old can wait for `delete_outdated`.
+            if self.retention.most_bytes.is_some() {
+                self.delete_outdated_of(&folder, now)?;
+            }
         }
         Ok(here)
     }

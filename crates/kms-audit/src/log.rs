@@ -222,11 +222,16 @@ impl AuditLog {
     /// At most `most` records after the first `from`; a later beginning where some were deleted.
     /// None when there are not so many. May read files.
     pub fn growth(&self, from: u64, most: usize) -> io::Result<Option<Growth>> {
-        let active = self.lock_tree().growth(from, most);
-        if let Some(growth) = active {
-            return Ok(Some(growth));
+        let tree = self.lock_tree();
+        // Under one lock: a file that is closed meanwhile is not left out as if it were deleted.
+        let is_closed = from < tree.before_active();
+        let active = tree.growth(from, most);
+        drop(tree);
+        if !is_closed {
+            return Ok(active);
         }
-        growth_of_files(&full_files(&self.0.directory, &self.0.stem)?, from, most)
+        let full = full_files(&self.0.directory, &self.0.stem)?;
+        Ok(growth_of_files(&full, from, most)?.or(active))
     }
 
     fn lock_tree(&self) -> MutexGuard<'_, RecordTree> {

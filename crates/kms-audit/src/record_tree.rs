@@ -11,12 +11,16 @@ use crate::{full_file::each_line, tree_file::TreePart};
 
 /// Beside a full file.
 pub(crate) const TREE: &str = "tree";
+/// Records between two marks. No call is recorded while those behind a mark are hashed again.
+const MARK_EVERY: usize = 1024;
 
 /// How far the log has come.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RecordTree {
     /// The records of the active file.
     active: TreePart,
+    /// The tree after every [`MARK_EVERY`] of them.
+    marks: Vec<Frontier>,
     now: Frontier,
 }
 
@@ -32,28 +36,35 @@ pub struct Growth {
 impl RecordTree {
     /// Continues the tree of the `full` files, oldest first, with the records of the active one.
     pub(crate) fn open(full: &[PathBuf], active: Vec<Hash>) -> io::Result<Self> {
-        let before = after_all(full)?;
-        let active = TreePart {
-            before,
-            leaves: active,
-        };
-        let now = active.after();
-        Ok(Self { active, now })
+        let mut tree = Self::after(after_all(full)?);
+        active.into_iter().for_each(|leaf| tree.push(leaf));
+        Ok(tree)
+    }
+
+    fn after(before: Frontier) -> Self {
+        Self {
+            now: before.clone(),
+            marks: Vec::new(),
+            active: TreePart {
+                before,
+                leaves: Vec::new(),
+            },
+        }
     }
 
     pub(crate) fn push(&mut self, leaf: Hash) {
         self.active.leaves.push(leaf);
         self.now.push(leaf);
+        if self.active.leaves.len().is_multiple_of(MARK_EVERY) {
+            self.marks.push(self.now.clone());
+        }
     }
 
     /// The active file is full: what is known of it is written down first, so that no file is
     /// without its part.
     pub(crate) fn close(&mut self, full: &Path) -> io::Result<()> {
         self.active.write(&full.with_extension(TREE))?;
-        self.active = TreePart {
-            before: self.now.clone(),
-            leaves: Vec::new(),
-        };
+        *self = Self::after(self.now.clone());
         Ok(())
     }
 
@@ -66,37 +77,52 @@ impl RecordTree {
         self.active.before.size()
     }
 
-    /// At most `most` records from `from` on, as far as the active file has them.
+    /// At most `most` records of the active file from `from` on, or from its first. None when
+    /// there are not so many.
     pub(crate) fn growth(&self, from: u64, most: usize) -> Option<Growth> {
-        growth(&self.active, from, most)
+        let mark = self.marks.iter().rfind(|mark| mark.size() <= from);
+        let mark = mark.unwrap_or(&self.active.before);
+        let before_mark = usize::try_from(mark.size() - self.before_active()).ok()?;
+        growth(mark, self.active.leaves.get(before_mark..)?, from, most)
     }
 }
 
 /// At most `most` records from `from` on, from the full file that has the first of them; from the
-/// oldest that is left if that was deleted.
+/// next that is left if that was deleted. Reads one file's hashes, however many there are.
 pub(crate) fn growth_of_files(
     full: &[PathBuf],
     from: u64,
     most: usize,
 ) -> io::Result<Option<Growth>> {
-    let mut oldest = None;
-    for path in full.iter().rev() {
-        let Ok(part) = TreePart::read(&path.with_extension(TREE)) else {
-            // From before there was a tree.
-            break;
-        };
-        if part.before.size() <= from {
-            return Ok(growth(&part, from, most));
+    let mut failure = Ok(());
+    // Files from before there was a tree are the oldest, and so are those that are being deleted.
+    let past = full.partition_point(|path| {
+        let records = unless_lost(TreePart::read_range(&path.with_extension(TREE)));
+        let records = records.map_err(|error| failure = Err(error));
+        records.ok().flatten().is_none_or(|had| had.end <= from)
+    });
+    failure?;
+    for path in full.iter().skip(past) {
+        if let Some(part) = unless_lost(TreePart::read(&path.with_extension(TREE)))? {
+            return Ok(growth(&part.before, &part.leaves, from, most));
         }
-        oldest = Some(part);
     }
-    Ok(oldest.and_then(|part| growth(&part, part.before.size(), most)))
+    Ok(None)
 }
 
-fn growth(part: &TreePart, from: u64, most: usize) -> Option<Growth> {
-    let known = usize::try_from(from.checked_sub(part.before.size())?).ok()?;
-    let (old, new) = part.leaves.split_at_checked(known)?;
-    let mut before = part.before.clone();
+/// What is left out is never remembered: not so for a failure that may pass.
+fn unless_lost<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    match read {
+        Err(error) if matches!(error.kind(), NotFound | InvalidData | UnexpectedEof) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+fn growth(start: &Frontier, leaves: &[Hash], from: u64, most: usize) -> Option<Growth> {
+    let known = usize::try_from(from.saturating_sub(start.size())).ok()?;
+    let (old, new) = leaves.split_at_checked(known)?;
+    let mut before = start.clone();
     before.extend(old.iter().copied());
     Some(Growth {
         before,
@@ -188,10 +214,8 @@ mod tests {
         let (full, tree) = log(directory.path(), 5);
         let mut known = Frontier::default();
         while known.size() < tree.now().size() {
-            let growth = match tree.growth(known.size(), 2) {
-                Some(growth) => growth,
-                None => growth_of_files(&full, known.size(), 2).unwrap().unwrap(),
-            };
+            let of_files = growth_of_files(&full, known.size(), 2).unwrap();
+            let growth = of_files.or_else(|| tree.growth(known.size(), 2)).unwrap();
             assert_eq!(growth.before, known);
             known.extend(growth.leaves);
         }
@@ -199,5 +223,21 @@ mod tests {
         // What was deleted is left out.
         let later = growth_of_files(&full[1..], 0, 1).unwrap().unwrap();
         assert_eq!(later.before.size(), 5);
+        // Not so what cannot be read.
+        fs::remove_file(full[0].with_extension(TREE)).unwrap();
+        fs::create_dir(full[0].with_extension(TREE)).unwrap();
+        assert!(growth_of_files(&full, 0, 1).is_err());
+    }
+
+    #[test]
+    fn marks_change_nothing_about_a_growth() {
+        let directory = tempfile::tempdir().unwrap();
+        let (_, tree) = log(directory.path(), 2 * MARK_EVERY);
+        let TreePart { before, leaves } = &tree.active;
+        assert_eq!(tree.marks.len(), 2);
+        for known in [0, 1023, 1024, 1025, 2048, 2049] {
+            let from = before.size() + known;
+            assert_eq!(tree.growth(from, 9), growth(before, leaves, from, 9));
+        }
     }
 }

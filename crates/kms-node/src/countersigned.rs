@@ -105,7 +105,8 @@ impl Countersigning {
     /// Hands a Region the records that it lacks; what it remembers then.
     async fn tell(&self, state: &State, to: &Region, known: Remembered) -> Option<Remembered> {
         // Once without new records, too: as many as are remembered may be others.
-        if known.is_agreed && known.records == self.audit.tree().size() {
+        let has_all = known.is_agreed && known.records == self.audit.tree().size();
+        if has_all || self.link.is_down(to) {
             return None;
         }
         let audit = self.audit.clone();

@@ -279,3 +279,19 @@ fn who_reads_while_files_are_rotated_finds_each_record_once() {
         }
     });
 }
+
+#[tokio::test]
+async fn g2_a_log_whose_full_files_were_all_deleted_is_remembered_from_its_active_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = AuditLog::open_with(directory.path(), 1, rotated_at(1)).unwrap();
+    for n in 0..3 {
+        log.append(record(n)).await.unwrap();
+    }
+    let first = |from| Some(log.growth(from, 9).unwrap()?.before.size());
+    assert_eq!([0, 1, 2, 3].map(first), [0, 1, 2, 3].map(Some));
+    for file in log.full_files().unwrap() {
+        file.remove().unwrap();
+    }
+    assert_eq!([0, 1, 2, 3].map(first), [2, 2, 2, 3].map(Some));
+    assert_eq!(first(4), None);
+}
