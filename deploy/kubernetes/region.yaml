@@ -108,6 +108,14 @@ spec:
               path: /ready
               port: health
             periodSeconds: 2
+          # A node answers once it has read its state: ten seconds for a million keys, and minutes if
+          # it has to rebuild them on a slow volume.
+          startupProbe:
+            httpGet:
+              path: /health
+              port: health
+            periodSeconds: 2
+            failureThreshold: 450
           livenessProbe:
             httpGet:
               path: /health

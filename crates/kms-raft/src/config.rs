@@ -20,7 +20,7 @@ pub struct Tuning {
     pub kept_entries: u64,
     /// Most entries in one replication message.
     pub message_entries: u64,
-    /// Longest time to send and install a snapshot.
+    /// Three quarters of it are the longest time to send and install a snapshot.
     pub install_timeout_ms: u64,
 }
 
@@ -35,7 +35,9 @@ impl Default for Tuning {
             snapshot_every_entries: 4096,
             kept_entries: 1024,
             message_entries: 64,
-            install_timeout_ms: 30_000,
+            // A million keys take half a minute on one machine. A receiver that has vanished is
+            // noticed by its connection.
+            install_timeout_ms: 3_600_000,
         }
     }
 }

@@ -55,7 +55,7 @@ pub use position::{Boot, NodeIncarnation, NodePosition, PeerNodePosition, Rollba
 pub use positions::NodePositions;
 pub use runtime::{Runtime, blocking};
 pub use segment_log::{LogError, LogWriter, MAX_ENTRY_BYTES, proposal_fits};
-pub use snapshot_file::SnapshotFile;
+pub use snapshot_file::{Doubt, SnapshotFile};
 pub use snapshot_format::SnapshotError;
 pub use snapshot_store::SnapshotInbox;
 pub use state_engine::{StateBatch, StateEngine, StateRecord, StateScan, StateTree};

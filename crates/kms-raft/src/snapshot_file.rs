@@ -10,6 +10,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A snapshot file, stored or being received.
 ///
@@ -22,6 +23,23 @@ pub struct SnapshotFile {
     writer: Option<Box<dyn DiskFile>>,
     /// Where the next chunk is read.
     offset_bytes: u64,
+    doubt: Doubt,
+}
+
+/// Whether a stored snapshot may be damaged, since a node that answers has not taken it. Clones
+/// share that.
+#[derive(Debug, Clone, Default)]
+pub struct Doubt(Arc<AtomicBool>);
+
+impl Doubt {
+    /// The file is read whole before it is sent much longer.
+    pub fn raise(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_raised(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// Where the file came from.
@@ -46,14 +64,15 @@ impl fmt::Debug for SnapshotFile {
 
 impl SnapshotFile {
     /// Opens a stored snapshot for sending.
-    pub(crate) fn open(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Self> {
-        Ok(Self::new(
-            disk,
-            path,
-            Origin::Stored,
-            disk.read(path)?,
-            None,
-        ))
+    pub(crate) fn open(disk: &Arc<dyn Disk>, path: &Path, doubt: Doubt) -> io::Result<Self> {
+        let mut file = Self::new(disk, path, Origin::Stored, disk.read(path)?, None);
+        file.doubt = doubt;
+        Ok(file)
+    }
+
+    /// To be raised by who fails to send it.
+    pub fn doubt(&self) -> Doubt {
+        self.doubt.clone()
     }
 
     /// Creates an empty file to receive into.
@@ -85,6 +104,7 @@ impl SnapshotFile {
             reader,
             writer,
             offset_bytes: 0,
+            doubt: Doubt::default(),
         }
     }
 

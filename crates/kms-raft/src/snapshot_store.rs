@@ -11,7 +11,7 @@ use crate::level_mark::LevelMark;
 use crate::mutex::lock;
 use crate::rules;
 use crate::segment_log::Coverage;
-use crate::snapshot_file::Origin;
+use crate::snapshot_file::{Doubt, Origin};
 use crate::snapshot_format::{self, Header, SnapshotError};
 use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 /// How many files are kept: the newest, and one in case it turns out damaged.
 const KEPT: usize = 2;
-/// How long a file that was read whole, or written, is taken for sound without reading it again.
+/// How long a file that was read whole, or written, is taken for sound in spite of a doubt.
 const TRUSTED_FOR: Duration = Duration::from_secs(60);
 /// Room that a snapshot leaves to the log, beside twice the size of the last one.
 const SPARE_BYTES: u64 = 1 << 20;
@@ -35,8 +35,14 @@ pub(crate) struct SnapshotStore {
     next_part: Arc<AtomicU64>,
     coverage: Coverage,
     level: LevelMark,
-    /// The file that was sound last, and when.
-    sound: Arc<Mutex<Option<(PathBuf, Instant)>>>,
+    sound: Arc<Mutex<Option<Sound>>>,
+}
+
+/// The file that was sound last.
+struct Sound {
+    path: PathBuf,
+    at: Instant,
+    doubt: Doubt,
 }
 
 /// Where received snapshots are written until they are installed.
@@ -168,18 +174,22 @@ impl SnapshotStore {
         Ok(None)
     }
 
-    /// The newest snapshot as a file to send, with its header. One that was not read for a while is
-    /// read whole before: what is damaged here would be refused there, again and again.
+    /// The newest snapshot as a file to send, with its header. One that is in doubt is read whole
+    /// before: what is damaged here would be refused there, again and again. No other is, because
+    /// no entry is applied meanwhile, and this is asked all the time for a member that is down.
     pub(crate) fn current(&self) -> Result<Option<(Header, SnapshotFile)>, SnapshotError> {
         let Some((_, path)) = self.list()?.into_iter().next() else {
             return Ok(None);
         };
-        if !self.is_trusted(&path) {
-            verify(&*self.disk, &path)?;
-            self.trust(&path);
-        }
+        let doubt = match self.trusted(&path) {
+            Some(doubt) => doubt,
+            None => verify(&*self.disk, &path).map(|_| self.trust(&path))?,
+        };
         let header = read_header(&*self.disk, &path)?;
-        Ok(Some((header, SnapshotFile::open(&self.disk, &path)?)))
+        Ok(Some((
+            header,
+            SnapshotFile::open(&self.disk, &path, doubt)?,
+        )))
     }
 
     /// Puts a snapshot of this state in the place of a damaged newest one.
@@ -199,16 +209,21 @@ impl SnapshotStore {
         self.disk.sync_dir(&self.dir)
     }
 
-    fn trust(&self, path: &Path) {
-        let mut sound = lock(&self.sound);
-        *sound = Some((path.to_owned(), Instant::now()));
+    fn trust(&self, path: &Path) -> Doubt {
+        let doubt = Doubt::default();
+        *lock(&self.sound) = Some(Sound {
+            path: path.to_owned(),
+            at: Instant::now(),
+            doubt: doubt.clone(),
+        });
+        doubt
     }
 
-    fn is_trusted(&self, path: &Path) -> bool {
+    fn trusted(&self, path: &Path) -> Option<Doubt> {
         let sound = lock(&self.sound);
-        sound
-            .as_ref()
-            .is_some_and(|(known, at)| known == path && at.elapsed() < TRUSTED_FOR)
+        let sound = sound.as_ref().filter(|sound| sound.path == path)?;
+        let is_trusted = !sound.doubt.is_raised() || sound.at.elapsed() < TRUSTED_FOR;
+        is_trusted.then(|| sound.doubt.clone())
     }
 
     /// How many entries, from index zero, the log may forget: those that the older snapshot covers.

@@ -6,7 +6,10 @@
 
 use crate::{
     OrderedRequest,
-    limits::{ADMIN_TIMEOUT, CONNECT_TIMEOUT, MAX_ADMIN_MESSAGE_BYTES},
+    limits::{
+        ADMIN_TIMEOUT, CONNECT_TIMEOUT, LONG_ADMIN_TIMEOUT, MAX_ADMIN_MESSAGE_BYTES,
+        MAX_ORDER_REPLY_BYTES,
+    },
     order::OrderSigner,
     proto::admin::{self as pb, admin_client::AdminClient as Rpc, admin_server::Admin},
     tls::TlsIdentity,
@@ -18,7 +21,7 @@ use kms_types::Timestamp;
 use std::{
     fmt,
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use tonic::{
     Code, Request, Response, Status,
@@ -191,10 +194,19 @@ impl From<Status> for AdminError {
 
 pub(crate) struct AdminService(pub(crate) Arc<dyn AdminHandler>);
 
-/// One row per call, the same on both sides.
+macro_rules! time_limit {
+    () => {
+        ADMIN_TIMEOUT
+    };
+    ($limit:ident) => {
+        $limit
+    };
+}
+
+/// One row per call, the same on both sides; with its time limit, unless that is the usual one.
 macro_rules! calls {
     (
-        {$(#[$doc:meta] $call:ident($request:ident) -> $reply:ident;)*}
+        {$(#[$doc:meta] $call:ident($request:ident) -> $reply:ident $(, $limit:ident)?;)*}
         signed {
             $(#[$signed_doc:meta] $signed:ident($signed_request:ident) -> $signed_reply:ident;)*
         }
@@ -228,7 +240,7 @@ macro_rules! calls {
         impl AdminClient {
             $(#[$doc]
             pub async fn $call(&mut self, request: pb::$request) -> Result<pb::$reply, AdminError> {
-                Ok(self.rpc.$call(request).await?.into_inner())
+                Ok(self.rpc.$call(within(time_limit!($($limit)?), request)).await?.into_inner())
             })*
 
             $(#[$signed_doc]
@@ -237,7 +249,8 @@ macro_rules! calls {
                 mut request: pb::$signed_request,
             ) -> Result<pb::$signed_reply, AdminError> {
                 self.sign(&mut request).await?;
-                Ok(self.rpc.$signed(request).await?.into_inner())
+                let mut rpc = self.rpc.clone().max_decoding_message_size(MAX_ORDER_REPLY_BYTES);
+                Ok(rpc.$signed(within(LONG_ADMIN_TIMEOUT, request)).await?.into_inner())
             })*
         }
     };
@@ -266,7 +279,9 @@ impl AdminClient {
             .tls_config(tls.client(&any_node_name()).timeout(CONNECT_TIMEOUT))
             .map_err(|e| AdminError::Invalid(chain(&e)))?
             .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(ADMIN_TIMEOUT);
+            // A node that is gone is not waited for as long as a call may take.
+            .http2_keep_alive_interval(ADMIN_TIMEOUT / 2)
+            .keep_alive_timeout(ADMIN_TIMEOUT / 2);
         let channel = endpoint.connect().await.map_err(unreachable)?;
         Ok(Self {
             rpc: Rpc::new(channel).max_decoding_message_size(MAX_ADMIN_MESSAGE_BYTES),
@@ -276,6 +291,7 @@ impl AdminClient {
 
     /// Takes a backup of the Region.
     pub async fn backup(&mut self, request: pb::BackupRequest) -> Result<BackupParts, AdminError> {
+        let request = within(ADMIN_TIMEOUT, request);
         let parts = self.rpc.backup(request).await?.into_inner();
         Ok(parts.map_err(AdminError::from).boxed())
     }
@@ -299,6 +315,12 @@ impl AdminClient {
         request.set_order(signed.into());
         Ok(())
     }
+}
+
+fn within<T>(limit: Duration, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(limit);
+    request
 }
 
 /// Commands are dated on the machine of whoever gives them.
@@ -327,7 +349,7 @@ calls! {
         /// What the node knows.
         status(StatusRequest) -> NodeStatus;
         /// Adds a learner and waits until it has caught up.
-        add_node(AddNodeRequest) -> ChangeReply;
+        add_node(AddNodeRequest) -> ChangeReply, LONG_ADMIN_TIMEOUT;
         /// Makes a learner a voter.
         promote_node(NodeRequest) -> ChangeReply;
         /// What a command would take away that does not come back.

@@ -15,6 +15,8 @@ pub const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 pub const MAX_REGION_MESSAGE_BYTES: usize = 4 << 20;
 /// Largest message of the administration service.
 pub(crate) const MAX_ADMIN_MESSAGE_BYTES: usize = 4 << 20;
+/// The answer to a promotion has a sentence for each key, of which there may be a million.
+pub(crate) const MAX_ORDER_REPLY_BYTES: usize = 1 << 30;
 /// Room for the frame around a payload of the largest size.
 pub(crate) const FRAME_BYTES: usize = 1024;
 
@@ -38,14 +40,19 @@ pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// A snapshot whose next chunk has not come by then is given up: its sender may have vanished, and
 /// the next leader's has to wait for it.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(8);
+/// The question how much of a snapshot has come, which may have to wait for that.
+pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
 /// One attempt to deliver a message to one node of a peer Region.
 pub(crate) const DELIVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// One attempt to have another Region remember audit records: its disk has a part in it.
 pub(crate) const REMEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Deliveries in flight to one peer Region.
 pub(crate) const DELIVERIES_IN_FLIGHT: usize = 64;
-/// One administration call; adding a node waits until it has caught up.
+/// One administration call.
 pub(crate) const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// One that takes the longer the more keys there are: to add a node, and commands that operators
+/// sign. Longer than a node works on it.
+pub(crate) const LONG_ADMIN_TIMEOUT: Duration = Duration::from_secs(960);
 /// Calls in progress on one connection.
 pub(crate) const STREAMS_PER_CONNECTION: u32 = 4096;
 /// How long open calls may take to finish when the server stops.

@@ -4,7 +4,7 @@
 
 use crate::{
     call_error::CallError,
-    limits::SNAPSHOT_CHUNK_BYTES,
+    limits::{PROGRESS_TIMEOUT, SNAPSHOT_CHUNK_BYTES},
     peer_links::Link,
     proto::raft::{self as pb, raft_client::RaftClient, snapshot_part::Part},
     raft_codec::encode,
@@ -27,12 +27,14 @@ pub(crate) async fn send(
         meta: meta.clone(),
         total_bytes,
     };
-    let progress = link.call(timeout, async |channel| {
+    let progress = link.call(timeout.min(PROGRESS_TIMEOUT), async |channel| {
         RaftClient::new(channel).snapshot_progress(question).await
     });
     // Never beyond the file, whatever the peer says.
     let start_bytes = progress.await?.held_bytes.min(total_bytes);
-    skip(&mut file, start_bytes).await.map_err(unreadable)?;
+    let doubt = file.doubt();
+    let skipped = skip(&mut file, start_bytes).await;
+    skipped.map_err(unreadable).inspect_err(|_| doubt.raise())?;
     let header = pb::SnapshotHeader {
         vote: encode(&vote),
         meta,
@@ -44,6 +46,7 @@ pub(crate) async fn send(
         RaftClient::new(channel).snapshot(parts).await
     })
     .await
+    .inspect_err(|_| doubt.raise())
 }
 
 /// The file on this side does not read; nothing was wrong with the peer, but there is nothing to

@@ -216,3 +216,20 @@ proptest! {
         let _ = snapshot_format::read(&framed[..]);
     }
 }
+
+#[tokio::test]
+async fn a_snapshot_is_read_whole_for_a_node_that_has_not_taken_it_and_for_no_other() {
+    let dir = TempDir::new().unwrap();
+    let mut storage = filled(&dir, 5).await;
+    let (_, mut bytes) = bytes_of(&mut storage).await;
+    *bytes.last_mut().unwrap() ^= 1;
+    let path = dir.path().join("snapshots/snapshot-5.snap");
+    std::fs::write(&path, bytes).unwrap();
+    tokio::time::pause();
+    tokio::time::advance(std::time::Duration::from_secs(3_600)).await;
+    for is_set_aside in [false, true] {
+        let current = storage.machine.get_current_snapshot().await.unwrap();
+        assert_eq!(path.with_extension("damaged").exists(), is_set_aside);
+        current.unwrap().snapshot.doubt().raise();
+    }
+}
