@@ -112,11 +112,19 @@ impl Admin {
             .await
             .map_err(driver)?;
         // One key that stays as it was makes the command a refusal.
-        let refused = results
+        let mut refused = results
             .iter()
-            .find(|(_, result)| !matches!(result, KeyResult::Removed { .. }));
-        match refused {
-            Some((key, result)) => Err(AdminError::Refused(format!("key `{key}`: {result}"))),
+            .filter(|(_, result)| !matches!(result, KeyResult::Removed { .. }));
+        match refused.next() {
+            Some((key, result)) if results.len() == 1 => {
+                Err(AdminError::Refused(format!("key `{key}`: {result}")))
+            }
+            Some((key, result)) => Err(AdminError::Refused(format!(
+                "`{}` is still a member of {} of {} keys; key `{key}`: {result}",
+                request.region,
+                refused.count() + 1,
+                results.len()
+            ))),
             None => done(format!(
                 "`{}` is removed from {} keys",
                 request.region,
@@ -230,6 +238,16 @@ impl Admin {
     }
 }
 
+/// For what looks at every key: seconds among a million, in which no heartbeat would be sent.
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Reply<T> {
+    let done = kms_raft::blocking(work).await;
+    done.map_err(|error| AdminError::Internal(error.to_string()))
+}
+
+async fn hash(state: State) -> Reply<Vec<u8>> {
+    aside(move || state.hash().to_vec()).await
+}
+
 /// True when the identity key was promoted, with which the home of access keys moves.
 fn moved_home(results: &BTreeMap<KeyId, KeyResult>, state: &State) -> bool {
     let result = state.identity_key().and_then(|key| results.get(&key.id));
@@ -269,9 +287,10 @@ impl AdminHandler for Admin {
     async fn status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus> {
         let state = self.group.applied().state.clone();
         let (key_count, multi_region_key_count) = state.key_counts();
-        let state_hash = request
-            .with_state_hash
-            .then(|| self.group.applied().state.hash().to_vec());
+        let state_hash = match request.with_state_hash {
+            true => Some(hash(state.clone()).await?),
+            false => None,
+        };
         Ok(pb::NodeStatus {
             region: self.config.region.to_string(),
             region_role: match self.config.role {
@@ -337,7 +356,7 @@ impl AdminHandler for Admin {
             json!({ "node": node, "cluster": cluster, "api": api }),
             async {
                 self.group
-                    .add_learner(node, cluster, api)
+                    .add_learner_patiently(node, &cluster, &api)
                     .await
                     .map_err(changed)?;
                 done(format!("node {node} is a learner and has caught up"))
@@ -490,7 +509,7 @@ impl AdminHandler for Admin {
         let applied = self.group.applied();
         Ok(pb::StateHashReply {
             index: applied.index,
-            hash: applied.state.hash().to_vec(),
+            hash: hash(applied.state.clone()).await?,
         })
     }
 
@@ -500,7 +519,9 @@ impl AdminHandler for Admin {
             .read_view()
             .await
             .map_err(|error| AdminError::Unavailable(error.to_string()))?;
-        Ok(clock::reply(&self.config, &view.state))
+        let region = self.config.region.clone();
+        let state = view.state.clone();
+        aside(move || clock::reply(&region, &state)).await
     }
 
     async fn advance_clock(&self, request: pb::AdvanceClockRequest) -> Reply<pb::ClockReply> {

@@ -403,7 +403,7 @@ fn peers<'a>(page: &mut Page, peers: impl Iterator<Item = (&'a str, &'a PeerStat
         page,
         "meridian_region_peer_rotations_waiting",
         "Rotations that wait for the peer.",
-        |status| Some(whole(status.rotations_held_up.len() as u64)),
+        |status| Some(whole(status.rotations_waiting)),
     );
     let name = "meridian_region_peer_messages_refused_total";
     page.family(

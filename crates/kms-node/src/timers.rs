@@ -3,6 +3,7 @@
 //! `kms-ops/src/due.rs`.
 
 use kms_ops::{Env, Settings, due_proposals, identity_replication};
+use kms_state::Deadline;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +24,7 @@ pub(crate) async fn run(
 ) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut after = None;
     let rounds = async {
         loop {
             ticks.tick().await;
@@ -30,7 +32,7 @@ pub(crate) async fn run(
             let seen = group.applied().index;
             // Things fall due by entries, be it ticks. What waited for a sealed root key waits for
             // the next one as well.
-            if propose_due(&group, &keyring, &settings).await == 0 {
+            if propose_due(&group, &keyring, &settings, &mut after).await == 0 && after.is_none() {
                 group.until_entry_after(seen).await;
             }
         }
@@ -39,7 +41,12 @@ pub(crate) async fn run(
 }
 
 /// How many were due.
-async fn propose_due(group: &Group, keyring: &RegionKeyRing, settings: &Settings) -> usize {
+async fn propose_due(
+    group: &Group,
+    keyring: &RegionKeyRing,
+    settings: &Settings,
+    after: &mut Option<Deadline>,
+) -> usize {
     // Not confirmed by a quorum: `apply` refuses what only an old state takes for due.
     let state = group.applied().state.clone();
     keyring.follow(&state);
@@ -53,7 +60,7 @@ async fn propose_due(group: &Group, keyring: &RegionKeyRing, settings: &Settings
         let mut proposals: Vec<_> = identity_replication(&state, &mut env, group.node())
             .into_iter()
             .collect();
-        proposals.extend(due_proposals(&state, &mut env, group.node()));
+        proposals.extend(due_proposals(&state, &mut env, group.node(), after));
         proposals
     };
     let due = proposals.len();

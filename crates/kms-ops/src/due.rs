@@ -4,27 +4,46 @@
 //! not due, so that a proposal made twice, or on an old view, does nothing. It is asked by
 //! `kms-node/src/timers.rs`.
 
-use kms_state::{Command, Key, Lifecycle, Origin, Proposal, State};
+use kms_state::{Command, Deadline, Key, Lifecycle, Origin, Proposal, State};
 use kms_types::{NodeId, ProposalId, Region, RotationType, Timestamp};
 
 use crate::{Env, cryptography::material, key_stores, keys::shared_properties};
 
 /// Proposals of one round; the rest waits for the next, so that a backlog costs no unbounded work.
 const MOST: usize = 64;
+/// Deadlines that one round looks at. A key stays due for as long as it waits for other Regions.
+const MOST_LOOKED_AT: usize = 4096;
+/// Rotations between the same Regions, beyond which no automatic one begins: it would wait for the
+/// same Region that is away, and the leaders would look after each of them all the time.
+const MOST_ROTATIONS: usize = 256;
 
 /// Automatic rotations, deletions of single-Region keys and expiries of imported material that are
 /// due in Region time. The deletion of multi-Region keys is agreed between the Regions and not
 /// proposed here: `kms-region/src/delete.rs`.
-pub fn due_proposals(view: &State, env: &mut Env<'_>, node: NodeId) -> Vec<Proposal> {
+///
+/// `after` is where this round begins, and is moved to where the next one has to: none when
+/// all that is due was looked at.
+pub fn due_proposals(
+    view: &State,
+    env: &mut Env<'_>,
+    node: NodeId,
+    after: &mut Option<Deadline>,
+) -> Vec<Proposal> {
     let Some(region) = view.region() else {
         return Vec::new();
     };
     let now = view.region_time();
     let mut commands = key_stores::due(view, env);
     // A key with two deadlines is listed twice; `apply` refuses the second proposal.
-    let keys = view.due(now).filter_map(|id| view.key(&id));
-    let of_keys = keys.filter_map(|key| due_command(view, region, key, now, env));
-    commands.extend(of_keys.take(MOST));
+    let most = commands.len() + MOST;
+    for (looked_at, deadline) in (1..).zip(view.due_after(after.take(), now)) {
+        let key = view.key(&deadline.1);
+        commands.extend(key.and_then(|key| due_command(view, region, key, now, env)));
+        if commands.len() == most || looked_at == MOST_LOOKED_AT {
+            *after = Some(deadline);
+            break;
+        }
+    }
     let proposal = |command| Proposal {
         id: ProposalId::from_random(env.entropy.array()),
         origin: Origin::Service { node },
@@ -86,7 +105,8 @@ fn rotation(
         .committed
         .as_deref()
         // Only the primary proposes, and one rotation ends before the next begins (rule 4).
-        .filter(|r| r.primary == *region && r.staged().is_none())?;
+        .filter(|r| r.primary == *region && r.staged().is_none())
+        .filter(|r| view.rotations_like(r) < MOST_ROTATIONS)?;
     let material = material::draw(env, &key.id, key.spec).ok()?;
     // Refused while the key changes its primary (rule 8): whoever is primary then will find it due.
     let record = base

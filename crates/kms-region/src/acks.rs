@@ -5,7 +5,11 @@ use kms_state::{ControlRecord, MaterialInfo};
 use kms_types::{KeyId, MaterialId, RecordVersion, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Ack, context::Context, watch::Watched};
+use crate::{
+    Ack,
+    context::Context,
+    watch::{Turn, Watched},
+};
 
 /// What members have said to this Region as their primary. Nothing of it is stored: a new leader or
 /// primary is sent it anew (rule 7).
@@ -80,9 +84,14 @@ impl Acks {
     }
 }
 
-/// What `primary` waits for about its keys.
-pub(crate) fn acks_for(cx: &Context, watched: &Watched, primary: &Region) -> BTreeMap<KeyId, Ack> {
-    let records = watched.keys().filter_map(|key| cx.committed(key));
+/// What `primary` waits for about its keys in this turn.
+pub(crate) fn acks_for(
+    cx: &Context,
+    watched: &Watched,
+    turn: &Turn,
+    primary: &Region,
+) -> BTreeMap<KeyId, Ack> {
+    let records = watched.among(turn).filter_map(|key| cx.committed(key));
     records
         .filter(|record| record.primary == *primary)
         .filter_map(|record| Some((record.key, acknowledge(cx, &record)?)))

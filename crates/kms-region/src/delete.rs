@@ -13,6 +13,9 @@ use crate::{
     Message, context::Context, evict::Removals, message::batches, next::Next, pending::Pending,
 };
 
+/// Keys in each step of their deletion, for each primary. The others follow with the next look.
+const MOST_AT_A_TIME: usize = 1024;
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Deletions {
     next_at: Timestamp,
@@ -49,8 +52,7 @@ impl Deletions {
         }
         self.next_at = cx.now.plus_millis(cx.config.leave_ms);
         self.of_primary.clear();
-        let due = cx.state.due(cx.state.region_time());
-        let due = due.filter(|key| key.is_multi_region() && due_deletion(cx, key).is_some());
+        let due = cx.state.due_shared_deletions(cx.state.region_time());
         let due: Vec<KeyId> = due.collect();
         let mut leaving: BTreeMap<Region, Vec<(KeyId, RecordVersion)>> = BTreeMap::new();
         for key in due {
@@ -61,7 +63,9 @@ impl Deletions {
                 // Nothing but the local copy is left.
                 self.destroy(cx, key);
             } else if record.primary == cx.region {
-                self.of_primary.insert(key);
+                if self.of_primary.len() < MOST_AT_A_TIME {
+                    self.of_primary.insert(key);
+                }
             } else {
                 let keys = leaving.entry(record.primary.clone()).or_default();
                 keys.push((key, record.version.clone()));
@@ -75,14 +79,14 @@ impl Deletions {
         }
         // Sent anew with every look, until the record is without this Region.
         for (primary, keys) in leaving {
-            for keys in batches(keys) {
+            for keys in batches(keys.into_iter().take(MOST_AT_A_TIME)) {
                 cx.send(&primary, Message::Leave { keys });
             }
         }
     }
 
     fn destroy(&mut self, cx: &mut Context, key: KeyId) {
-        if self.destroying.insert(key) {
+        if self.destroying.len() < MOST_AT_A_TIME && self.destroying.insert(key) {
             cx.propose(Command::DestroyKey { key }, Pending::Destroy { key });
         }
     }

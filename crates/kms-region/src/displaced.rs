@@ -34,6 +34,9 @@ impl Displaced {
         // Members report again with their pulls, as long as their record lacks the materials.
         let reported = self.0.remove(&record.key).unwrap_or_default();
         let all: Vec<MaterialInfo> = own.into_iter().chain(reported).collect();
+        if all.is_empty() {
+            return None;
+        }
         let next = record.adopt_materials(&all);
         let changes = next
             .as_ref()

@@ -6,36 +6,61 @@ use kms_state::{ControlRecord, RecordError};
 use kms_types::{KeyId, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{EvictScope, KeyResult, context::Context, rounds::Rounds};
+use crate::{
+    EvictScope, KeyResult, context::Context, cursor::Cursor, promote::MOST_RUNNING, rounds::Rounds,
+};
+
+/// The next lot begins when no more than these are left of those before. So a lot has at least as
+/// many.
+const HALF_A_LOT: usize = MOST_RUNNING / 2;
 
 /// Members that are to leave keys whose primary is this Region.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Removals(BTreeMap<KeyId, BTreeSet<Region>>);
+pub(crate) struct Removals {
+    wanted: BTreeMap<KeyId, BTreeSet<Region>>,
+    cursor: Cursor,
+}
 
 impl Removals {
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &KeyId> {
-        self.0.keys()
+    /// The keys whose turn it is, beside so many whose records are under way. A Region that has
+    /// left may be a member of any number.
+    pub(crate) fn next_lot(&mut self, under_way: usize) -> BTreeSet<KeyId> {
+        if self.wanted.len() <= MOST_RUNNING {
+            return self.wanted.keys().copied().collect();
+        }
+        match under_way <= HALF_A_LOT {
+            true => BTreeSet::from_iter(self.cursor.next_lot(&self.wanted, MOST_RUNNING)),
+            false => BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn is_wanted(&self, key: &KeyId) -> bool {
+        self.wanted.contains_key(key)
     }
 
     pub(crate) fn want(&mut self, key: KeyId, region: Region) {
-        self.0.entry(key).or_default().insert(region);
+        self.wanted.entry(key).or_default().insert(region);
     }
 
-    fn cancel(&mut self, key: &KeyId, region: &Region) {
-        if let Some(regions) = self.0.get_mut(key) {
-            regions.remove(region);
+    fn retain(&mut self, key: &KeyId, stays: impl Fn(&Region) -> bool) {
+        if let Some(regions) = self.wanted.get_mut(key) {
+            regions.retain(stays);
             if regions.is_empty() {
-                self.0.remove(key);
+                self.wanted.remove(key);
             }
         }
     }
 
-    /// Members that left the deployment leave the key, if its primary is this Region.
-    pub(crate) fn want_departed(&mut self, cx: &Context, key: &KeyId) {
+    /// Looks at a key whose committed record, or whose directory, has changed. Members that left
+    /// the deployment leave the key, if its primary is this Region. Who has left the key is
+    /// forgotten at once: it may be a member again before the key has its next turn.
+    pub(crate) fn look_at(&mut self, cx: &Context, key: &KeyId) {
         let record = cx.committed_as_primary(key);
         let Some(record) = record.filter(|record| !record.is_destroyed()) else {
+            self.wanted.remove(key);
             return;
         };
+        self.retain(key, |region| record.is_member(region));
         let others = record.members.keys().filter(|region| **region != cx.region);
         for region in others.filter(|region| cx.has_left(region)) {
             self.want(*key, region.clone());
@@ -44,15 +69,13 @@ impl Removals {
 
     /// Who is to leave next: one that has left the deployment goes before all others.
     pub(crate) fn next(&mut self, cx: &Context, record: &ControlRecord) -> Option<Region> {
-        let wanted = self.0.get_mut(&record.key)?;
         // It has left by now, or has become the primary, which nobody removes (rule 6).
-        wanted.retain(|region| record.is_member(region) && *region != record.primary);
+        self.retain(&record.key, |region| {
+            record.is_member(region) && *region != record.primary
+        });
+        let wanted = self.wanted.get(&record.key)?;
         let departed = wanted.iter().find(|region| cx.has_left(region));
-        let region = departed.or_else(|| wanted.first()).cloned();
-        if region.is_none() {
-            self.0.remove(&record.key);
-        }
-        region
+        departed.or_else(|| wanted.first()).cloned()
     }
 }
 
@@ -74,7 +97,11 @@ pub(crate) fn next_record(
 
 /// Operators' evictions that are not finished.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Evictions(Vec<Eviction>);
+pub(crate) struct Evictions {
+    running: Vec<Eviction>,
+    /// Whose turn has not come, with the commands that ask for each: one may be given again.
+    waiting: BTreeMap<(KeyId, Region), Vec<u64>>,
+}
 
 #[derive(Debug, Clone)]
 struct Eviction {
@@ -86,7 +113,12 @@ struct Eviction {
 
 impl Evictions {
     pub(crate) fn is_idle(&self) -> bool {
-        self.0.is_empty()
+        self.running.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Their deadlines run: they wait for no lot of removals.
+    pub(crate) fn running(&self) -> impl Iterator<Item = KeyId> {
+        self.running.iter().map(|eviction| eviction.key)
     }
 
     /// An operator's command.
@@ -102,40 +134,72 @@ impl Evictions {
             EvictScope::All => led_with_member(cx, region),
         };
         cx.open_request(request, &keys);
-        let deadline = cx.now.plus_millis(cx.config.majority_ms);
+        let is_about_one = keys.len() == 1;
         for key in keys {
-            match refused(cx, &key, region) {
+            let region = region.clone();
+            match refused(cx, &key, &region) {
                 Some(result) => cx.report_key(Some(request), key, result),
-                None => self.0.push(Eviction {
-                    key,
-                    region: region.clone(),
-                    request,
-                    deadline,
-                }),
+                None if is_about_one => self.begin(cx, key, region, request),
+                None => self.waiting.entry((key, region)).or_default().push(request),
             }
         }
     }
 
+    fn begin(&mut self, cx: &Context, key: KeyId, region: Region, request: u64) {
+        self.running.push(Eviction {
+            key,
+            region,
+            request,
+            deadline: cx.now.plus_millis(cx.config.majority_ms),
+        });
+    }
+
     pub(crate) fn run(&mut self, cx: &mut Context, rounds: &Rounds, removals: &mut Removals) {
-        self.0.retain(|eviction| {
-            let Eviction {
-                key,
-                region,
-                request,
-                ..
-            } = eviction;
-            match eviction.result(cx, rounds) {
-                None => {
-                    // Again and again, because a refused record is forgotten.
-                    removals.want(*key, region.clone());
-                    true
-                }
-                Some(result) => {
-                    removals.cancel(key, region);
-                    cx.report_key(Some(*request), *key, result);
-                    false
+        self.conclude(cx, rounds, removals);
+        if self.running.len() <= HALF_A_LOT {
+            while self.running.len() < MOST_RUNNING
+                && let Some(((key, region), requests)) = self.waiting.pop_first()
+            {
+                for request in requests {
+                    self.begin(cx, key, region.clone(), request);
                 }
             }
+        }
+        // Again and again, because a refused record is forgotten.
+        for eviction in &self.running {
+            removals.want(eviction.key, eviction.region.clone());
+        }
+    }
+
+    /// Reports those that the state or the clock has decided.
+    fn conclude(&mut self, cx: &mut Context, rounds: &Rounds, removals: &mut Removals) {
+        let mut late = Vec::new();
+        self.running.retain(|eviction| {
+            let Some(result) = eviction.result(cx, rounds) else {
+                return true;
+            };
+            if let KeyResult::Unconfirmed { missing } = &result {
+                late.push((eviction.request, missing.clone()));
+            }
+            let stays = |region: &Region| *region != eviction.region || cx.has_left(region);
+            removals.retain(&eviction.key, stays);
+            cx.report_key(Some(eviction.request), eviction.key, result);
+            false
+        });
+        if late.len() >= HALF_A_LOT {
+            self.give_up(cx, &late.into_iter().collect());
+        }
+    }
+
+    /// A whole lot of these commands was not confirmed, by these voters. Nor would the next be.
+    fn give_up(&mut self, cx: &mut Context, late: &BTreeMap<u64, Vec<Region>>) {
+        self.waiting.retain(|(key, _), requests| {
+            for (request, missing) in late.iter().filter(|(late, _)| requests.contains(late)) {
+                let missing = missing.clone();
+                cx.report_key(Some(*request), *key, KeyResult::NoMajority { missing });
+            }
+            requests.retain(|request| !late.contains_key(request));
+            !requests.is_empty()
         });
     }
 }

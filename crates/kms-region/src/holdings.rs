@@ -23,16 +23,25 @@ pub struct Holdings {
 impl Holdings {
     /// Those of the Region with this state.
     pub fn of(state: &State) -> Self {
-        let alone = || state.keys().filter(|key| is_held_here_only(state, key));
+        let mut keys = 0;
+        let mut named = Vec::new();
+        let mut unnamed = Vec::new();
+        for key in state.keys().filter(|key| is_held_here_only(state, key)) {
+            keys += 1;
+            if named.len() == MOST_EXAMPLES {
+                continue;
+            }
+            match state.aliases_of_key(key.id).next() {
+                Some(alias) => named.push(alias.to_string()),
+                None if unnamed.len() < MOST_EXAMPLES => unnamed.push(key.id.to_string()),
+                None => {}
+            }
+        }
         // A person recognises a name.
-        let aliases = alone().filter_map(|key| state.aliases_of_key(key.id).next());
-        let unnamed = alone().filter(|key| state.aliases_of_key(key.id).next().is_none());
-        let examples = aliases
-            .map(ToString::to_string)
-            .chain(unnamed.map(|key| key.id.to_string()));
+        let examples = named.into_iter().chain(unnamed).take(MOST_EXAMPLES);
         Self {
-            keys: u64::try_from(alone().count()).unwrap_or(u64::MAX),
-            examples: examples.take(MOST_EXAMPLES).collect(),
+            keys,
+            examples: examples.collect(),
         }
     }
 }

@@ -12,10 +12,10 @@
 //! its epoch, so that nobody stays ahead of it on the history that ended with the old home.
 
 use kms_state::{
-    Command, Identity, IdentityChange, IdentityCopy, IdentityEntry, Outcome, Position,
+    Command, Identity, IdentityChange, IdentityCopy, IdentityEntry, Outcome, Position, iam::Stored,
 };
 use kms_types::{Region, Timestamp};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{Message, context::Context, message::batches, pending::Pending, pull::quiet_until};
 
@@ -29,8 +29,37 @@ pub(crate) struct IdentitySync {
     newest: Position,
     /// The position that the others were sent last.
     announced: Position,
-    /// The state that a whole copy was begun with, by the Region that takes it.
-    copies: BTreeMap<Region, Identity>,
+    /// By the Region that takes it.
+    copies: BTreeMap<Region, WholeCopy>,
+}
+
+/// The records as they were when a whole copy was begun.
+#[derive(Debug, Clone)]
+struct WholeCopy {
+    position: Position,
+    /// At least one: an empty copy has a part as well, which says that it is complete.
+    parts: Vec<Vec<Arc<Stored>>>,
+}
+
+impl WholeCopy {
+    fn of(identity: &Identity) -> Self {
+        let mut parts = batches(identity.all().cloned());
+        if parts.is_empty() {
+            parts.push(Vec::new());
+        }
+        let position = identity.position().clone();
+        Self { position, parts }
+    }
+
+    fn part(&self, part: u32) -> Option<IdentityCopy> {
+        let records = self.parts.get(usize::try_from(part).ok()?)?;
+        Some(IdentityCopy {
+            position: self.position.clone(),
+            part,
+            parts: u32::try_from(self.parts.len()).unwrap_or(u32::MAX),
+            records: records.iter().map(|stored| (**stored).clone()).collect(),
+        })
+    }
 }
 
 /// What operators see of it.
@@ -145,7 +174,7 @@ impl IdentitySync {
             return;
         }
         let begun = self.copies.get(from);
-        let begun = begun.map(|identity| identity.position().clone());
+        let begun = begun.map(|copy| copy.position.clone());
         // A copy goes on only from the state that it was begun with: its parts count together.
         match copy.filter(|(of, _)| Some(of) == begun.as_ref()) {
             Some((_, part)) => self.send_part(cx, from, part),
@@ -156,8 +185,8 @@ impl IdentitySync {
                     cx.send(from, Message::IdentityChanges { entries, newest });
                 }
                 None => {
-                    let identity = cx.state.identity().clone();
-                    self.copies.insert(from.clone(), identity);
+                    let copy = WholeCopy::of(cx.state.identity());
+                    self.copies.insert(from.clone(), copy);
                     self.send_part(cx, from, 0);
                 }
             },
@@ -165,30 +194,8 @@ impl IdentitySync {
     }
 
     fn send_part(&mut self, cx: &mut Context, to: &Region, part: u32) {
-        let Some(identity) = self.copies.get(to) else {
-            return;
-        };
-        let position = identity.position().clone();
-        // Cut anew for every part. The state is the same each time, and so are the cuts.
-        let mut all = batches(identity.all().map(|stored| (**stored).clone()));
-        if all.is_empty() {
-            // An empty copy has a part as well, which says that it is complete.
-            all.push(Vec::new());
-        }
-        let parts = u32::try_from(all.len()).unwrap_or(u32::MAX);
-        let records = usize::try_from(part)
-            .ok()
-            .and_then(|at| all.into_iter().nth(at));
-        match records {
-            Some(records) => {
-                let copy = IdentityCopy {
-                    position,
-                    part,
-                    parts,
-                    records,
-                };
-                cx.send(to, Message::IdentityPart { copy });
-            }
+        match self.copies.get(to).and_then(|copy| copy.part(part)) {
+            Some(copy) => cx.send(to, Message::IdentityPart { copy }),
             // There is no such part: the next pull begins another copy.
             None => drop(self.copies.remove(to)),
         }

@@ -7,47 +7,89 @@ use kms_types::{KeyId, MaterialId, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Alarm, Delivery, Offer, Output, Want, acks::Acks, context::Context, message::batches,
-    pending::Pending, watch::Watched,
+    Alarm, Delivery, MAX_ITEMS, Offer, Output, Want,
+    acks::Acks,
+    context::Context,
+    message::batches,
+    pending::Pending,
+    watch::{Turn, Watched},
 };
+
+/// Materials that one Region is asked for at a time. Each is sealed for an offer, of which few are
+/// open: of a whole backlog at once, every answer would find its offer replaced by a repeat.
+const MOST_ASKED: usize = 4 * MAX_ITEMS;
 
 /// The materials that were asked for.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Installations(BTreeMap<(KeyId, MaterialId), Asked>);
-
-#[derive(Debug, Clone, Default)]
-struct Asked {
-    attempts: u32,
-    next_at: Timestamp,
+pub(crate) struct Installations {
+    /// How often each was, while it is missing.
+    attempts: BTreeMap<KeyId, BTreeMap<MaterialId, u32>>,
+    /// Those that are not asked for again yet.
+    open: BTreeMap<(KeyId, MaterialId), Open>,
 }
+
+#[derive(Debug, Clone)]
+struct Open {
+    holder: Region,
+    until: Timestamp,
+}
+
+/// How many materials each holder is waited for.
+type Load = BTreeMap<Region, usize>;
 
 impl Installations {
     pub(crate) fn is_idle(&self) -> bool {
-        self.0.is_empty()
+        self.attempts.is_empty()
+    }
+
+    /// What has not come in time is asked for again.
+    pub(crate) fn expire(&mut self, cx: &Context, watched: &mut Watched) {
+        for ((key, _), _) in self.open.extract_if(.., |_, open| open.until <= cx.now) {
+            watched.touch(key);
+        }
     }
 
     /// Asks for what is missing here.
-    pub(crate) fn run(&mut self, cx: &mut Context, watched: &mut Watched, acks: &mut Acks) {
-        if !cx.holds_material() {
+    pub(crate) fn run(
+        &mut self,
+        cx: &mut Context,
+        watched: &mut Watched,
+        turn: &Turn,
+        acks: &mut Acks,
+    ) {
+        if !cx.holds_material() || turn.is_empty() {
             return;
         }
-        let records: Vec<_> = watched.keys().filter_map(|key| cx.committed(key)).collect();
-        let mut wanted = BTreeSet::new();
+        let records: Vec<_> = watched
+            .among(turn)
+            .filter_map(|key| cx.committed(key))
+            .collect();
+        let all = records.iter().map(|record| (record, wants(cx, record)));
+        let all: Vec<_> = all.collect();
+        self.forget_others(turn, all.iter().flat_map(|(_, wants)| wants));
+        let mut load = Load::new();
+        for open in self.open.values() {
+            *load.entry(open.holder.clone()).or_default() += 1;
+        }
         let mut requests: BTreeMap<Region, Vec<Want>> = BTreeMap::new();
-        for record in records {
-            let wants = wants(cx, &record);
+        for (record, wants) in all {
             // Installing changes the key and not its register, so that nothing else ends the watch.
             if wants.is_empty() {
                 watched.look_at(cx, record.key, acks);
             }
+            let holders = holders(cx, record);
+            let mut is_sought = true;
             for want in wants {
-                wanted.insert((want.key, want.material));
-                if let Some(holder) = self.next_holder(cx, &record, &want) {
-                    requests.entry(holder).or_default().push(want);
+                if holders.is_empty() || self.open.contains_key(&(want.key, want.material)) {
+                    continue;
+                }
+                match self.next_holder(cx, &holders, &want, &mut load) {
+                    Some(holder) => requests.entry(holder).or_default().push(want),
+                    None => is_sought = false,
                 }
             }
+            watched.note_sought(cx, &record.key, is_sought);
         }
-        self.0.retain(|material, _| wanted.contains(material));
         for (from, wants) in requests {
             for wants in batches(wants) {
                 let from = from.clone();
@@ -56,22 +98,60 @@ impl Installations {
         }
     }
 
-    /// Whom to ask now, if it is time: the primary first, then the other active members in turn.
-    fn next_holder(&mut self, cx: &Context, record: &ControlRecord, want: &Want) -> Option<Region> {
-        let others = record.active_members().filter(|r| **r != record.primary);
-        let holders = std::iter::once(&record.primary).chain(others);
-        let holders: Vec<&Region> = holders.filter(|holder| **holder != cx.region).collect();
-        let asked = self.0.entry((want.key, want.material)).or_default();
-        if asked.next_at > cx.now || holders.is_empty() {
-            return None;
+    /// Of the keys of a turn, nothing else is missing.
+    fn forget_others<'a>(&mut self, turn: &Turn, wants: impl Iterator<Item = &'a Want>) {
+        let wanted: BTreeSet<_> = wants.map(|want| (want.key, want.material)).collect();
+        for key in turn {
+            let Some(attempts) = self.attempts.get_mut(key) else {
+                continue;
+            };
+            let has_come =
+                |material: &MaterialId, _: &mut u32| !wanted.contains(&(*key, *material));
+            for (material, _) in attempts.extract_if(.., has_come) {
+                self.open.remove(&(*key, material));
+            }
+            if attempts.is_empty() {
+                self.attempts.remove(key);
+            }
         }
-        let turn = asked.attempts as usize % holders.len();
-        asked.attempts = asked.attempts.wrapping_add(1);
+    }
+
+    /// Whom to ask now: the holders one after the other, but for those who are asked for too much.
+    fn next_holder(
+        &mut self,
+        cx: &Context,
+        holders: &[&Region],
+        want: &Want,
+        load: &mut Load,
+    ) -> Option<Region> {
+        let of_key = self.attempts.get(&want.key);
+        let attempts = of_key
+            .and_then(|of_key| of_key.get(&want.material))
+            .copied();
+        let attempts = attempts.unwrap_or_default();
+        let first = (attempts as usize).checked_rem(holders.len())?;
+        let mut in_order = holders.iter().cycle().skip(first).take(holders.len());
+        let has_room = |holder: &&&Region| load.get(**holder).is_none_or(|open| *open < MOST_ASKED);
+        let holder = (*in_order.find(has_room)?).clone();
+        *load.entry(holder.clone()).or_default() += 1;
+        let attempts = attempts.wrapping_add(1);
+        self.attempts
+            .entry(want.key)
+            .or_default()
+            .insert(want.material, attempts);
         // Longer with every attempt, up to eight times: the holders may be away for months.
-        let patience = u64::from(asked.attempts.clamp(1, 8));
-        let wait_ms = cx.config.install_ms.saturating_mul(patience);
-        asked.next_at = cx.now.plus_millis(wait_ms);
-        holders.get(turn).map(|holder| (*holder).clone())
+        self.wait(cx, (want.key, want.material), &holder, attempts.clamp(1, 8));
+        Some(holder)
+    }
+
+    /// For so many times `install_ms`.
+    fn wait(&mut self, cx: &Context, material: (KeyId, MaterialId), holder: &Region, times: u32) {
+        let wait_ms = cx.config.install_ms.saturating_mul(times.into());
+        let open = Open {
+            holder: holder.clone(),
+            until: cx.now.plus_millis(wait_ms),
+        };
+        self.open.insert(material, open);
     }
 
     /// What was in the envelopes goes into the own log.
@@ -91,15 +171,27 @@ impl Installations {
         }
         for material in &materials {
             // The entry is on its way; do not ask again meanwhile.
-            if let Some(asked) = self.0.get_mut(&(material.key, material.material.id)) {
-                let wait_ms = cx.config.install_ms.saturating_mul(4);
-                asked.next_at = cx.now.plus_millis(wait_ms);
+            let id = material.material.id;
+            let attempts = self.attempts.get(&material.key);
+            if attempts.is_some_and(|attempts| attempts.contains_key(&id)) {
+                self.wait(cx, (material.key, id), from, 4);
             }
         }
         for materials in batches(materials) {
-            cx.propose(Command::InstallMaterials { materials }, Pending::Install);
+            let keys = materials.iter().map(|material| material.key).collect();
+            cx.propose(
+                Command::InstallMaterials { materials },
+                Pending::Install { keys },
+            );
         }
     }
+}
+
+/// Who may be asked: the primary first, then the other active members.
+fn holders<'a>(cx: &Context, record: &'a ControlRecord) -> Vec<&'a Region> {
+    let others = record.active_members().filter(|r| **r != record.primary);
+    let holders = std::iter::once(&record.primary).chain(others);
+    holders.filter(|holder| **holder != cx.region).collect()
 }
 
 /// The materials that this Region should get from other members under `record` and does not hold.

@@ -24,6 +24,7 @@ mod acks;
 mod ballot;
 mod config;
 mod context;
+mod cursor;
 mod delete;
 mod directory;
 mod displaced;

@@ -146,10 +146,14 @@ impl Machine {
             && self.directory.is_idle()
             && self.survey.is_idle();
         let repeat = (!idle).then(|| self.cx.now.plus_millis(self.cx.config.resend_ms));
-        let pull = self.pulls.next_at();
+        let pull = self.pulls.next_at().filter(|_| !self.learning.is_full());
         let identity = self.identity.next_at(&self.cx);
         let hint = self.hints.next_at(&self.cx);
-        [repeat, pull, identity, hint].into_iter().flatten().min()
+        let turn = self.watched.next_at(&self.cx);
+        [repeat, pull, identity, hint, turn]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Everything that is due now, in the order in which one step enables the next.
@@ -168,23 +172,27 @@ impl Machine {
         self.rounds.follow(cx);
         self.unfinished
             .report(cx, &self.promotions, &mut self.voter);
-        let mut own = update_primary::to_promote(cx, &self.watched);
+        self.installations.expire(cx, &mut self.watched);
+        let turn = self.watched.next_turn(cx);
+        let mut own = update_primary::to_promote(cx, &self.watched, &turn);
         own.extend(self.unfinished.keys_to_take_back(cx, &self.rounds));
         self.promotions.promote_own(cx, own);
         self.unheld.give_up(cx, &mut self.promotions);
         self.promotions.run(cx, &self.rounds);
         // Which record comes next (rules 4 to 6, 9 and 11), and whether it is agreed on (rule 2).
-        self.primary
-            .run(cx, &mut self.watched, &self.deletions, &self.promotions);
         self.evictions
             .run(cx, &self.rounds, &mut self.primary.removals);
+        let wanted = self.watched.among(&turn).chain(self.deletions.of_primary());
+        let keys = self.primary.turn(wanted, &self.rounds, &self.evictions);
+        self.primary
+            .run(cx, &mut self.watched, &self.promotions, keys);
         self.learning.flush(cx, &self.rounds);
         self.rounds.ask(cx);
         self.deletions.run(cx);
         // What this Region lacks (rules 10 and 14).
         self.installations
-            .run(cx, &mut self.watched, &mut self.primary.acks);
-        self.pulls.run(cx, &self.watched, &self.learning);
+            .run(cx, &mut self.watched, &turn, &mut self.primary.acks);
+        self.pulls.run(cx, &self.watched, &turn, &self.learning);
         self.pulls.alarm_if_behind(cx);
         self.identity.run(cx);
         self.hints.run(cx);

@@ -27,7 +27,7 @@ pub(crate) enum Pending {
         records: Vec<(KeyId, RecordVersion)>,
     },
     /// Materials to install. They are asked for again if they do not show up in the state.
-    Install,
+    Install { keys: Vec<KeyId> },
     /// Identity records of the home, or the own claim to be it.
     Identity,
     /// A key to destroy.

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use crate::{
     acks::Acks,
     context::Context,
-    delete::{self, Deletions},
+    delete,
     displaced::Displaced,
-    evict::{self, Removals},
+    evict::{self, Evictions, Removals},
     next::Next,
     pending::Pending,
     promote::Promotions,
     replicate, rotate,
-    watch::Watched,
+    rounds::Rounds,
+    watch::{Turn, Watched},
 };
 
 /// What this Region knows of the keys whose primary it is. Nothing of it is stored: a new leader or
@@ -33,30 +34,44 @@ pub(crate) struct Primary {
 }
 
 impl Primary {
+    /// The keys that this pass looks at: those `wanted`, and those of which members have said
+    /// something. One that a member is to leave waits for its lot.
+    pub(crate) fn turn<'a>(
+        &mut self,
+        wanted: impl Iterator<Item = &'a KeyId>,
+        rounds: &Rounds,
+        evictions: &Evictions,
+    ) -> Turn {
+        let under_way = self.proposing.len() + rounds.count();
+        let mut keys = self.removals.next_lot(under_way);
+        keys.extend(evictions.running());
+        let others = wanted.copied().chain(self.displaced.keys().copied());
+        keys.extend(others.filter(|key| !self.removals.is_wanted(key)));
+        keys
+    }
+
     pub(crate) fn run(
         &mut self,
         cx: &mut Context,
         watched: &mut Watched,
-        deletions: &Deletions,
         promotions: &Promotions,
+        keys: Turn,
     ) {
-        if !cx.may_propose() || !cx.state.has_vote() {
+        if !cx.state.has_vote() {
             return;
         }
+        if !cx.may_propose() {
+            return keys.into_iter().for_each(|key| watched.defer(key));
+        }
         self.resting.retain(|_, until| *until > cx.now);
-        let reported = self.removals.keys().chain(self.displaced.keys());
-        let keys: BTreeSet<KeyId> = watched
-            .keys()
-            .chain(reported)
-            .chain(deletions.of_primary())
-            .copied()
-            .collect();
         for key in keys {
             // A promotion decides about the key's next record, also when it is this Region's own.
             if promotions.is_running(&key) {
                 continue;
             }
-            if let Some(record) = self.settled(cx, &key) {
+            if self.resting.contains_key(&key) {
+                watched.defer(key);
+            } else if let Some(record) = self.settled(cx, &key) {
                 self.advance(cx, watched, &record);
             }
         }
@@ -65,9 +80,8 @@ impl Primary {
     /// The committed record of a key for which this Region may propose the next one now.
     fn settled(&self, cx: &Context, key: &KeyId) -> Option<Arc<ControlRecord>> {
         let register = cx.register(key)?;
-        let busy = self.proposing.contains(key) || self.resting.contains_key(key);
         // One record at a time (rule 2), and none after a promise to a candidate (C6).
-        if busy || register.is_unsettled() {
+        if self.proposing.contains(key) || register.is_unsettled() {
             return None;
         }
         cx.committed_as_primary(key)

@@ -10,7 +10,7 @@ mod collect;
 
 use kms_state::{Command, ControlRecord, Lifecycle, Outcome, PromiseAnswer};
 use kms_types::{Epoch, KeyId, Region, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Force, KeyResult, PromoteScope,
@@ -24,15 +24,17 @@ use crate::{
     update_primary::is_successor,
 };
 
-/// Promotions that run at a time. Every pass looks at all of them, and every voter signs and checks
-/// what they ask: with all keys of a lost Region at once, answers would come after their deadlines.
-const MOST_RUNNING: usize = 2 * MAX_ITEMS;
+/// Promotions or evictions at a time. Every pass looks at all of them, and every voter signs and
+/// checks what they ask: with all keys of a lost Region at once, answers would come too late.
+pub(crate) const MOST_RUNNING: usize = 2 * MAX_ITEMS;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Promotions {
     running: BTreeMap<KeyId, Promotion>,
     /// Keys of operators' commands whose turn has not come.
     waiting: BTreeMap<KeyId, Waiting>,
+    /// Those of these commands of which voters have left other keys unanswered.
+    unanswered: BTreeSet<u64>,
     /// The highest epochs that voters have named.
     highest: BTreeMap<KeyId, Epoch>,
     /// When this Region may begin by itself again, for each key.
@@ -52,8 +54,6 @@ pub(crate) enum Purpose {
 struct Waiting {
     request: u64,
     force: Force,
-    /// Voters have left other keys of the command unanswered.
-    unanswered: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -79,7 +79,7 @@ impl Promotions {
         self.running.contains_key(key) || self.waiting.contains_key(key)
     }
 
-    fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.running.len() < MOST_RUNNING
     }
 
@@ -120,12 +120,7 @@ impl Promotions {
         if self.has_room() || self.running.contains_key(&key) {
             return self.begin(cx, key, Purpose::Lead, force, Some(request));
         }
-        let waiting = Waiting {
-            request,
-            force,
-            unanswered: false,
-        };
-        self.waiting.insert(key, waiting);
+        self.waiting.insert(key, Waiting { request, force });
         None
     }
 
@@ -136,13 +131,9 @@ impl Promotions {
             return;
         }
         while self.has_room()
-            && let Some((key, waiting)) = self.waiting.pop_first()
+            && let Some((key, Waiting { request, force })) = self.waiting.pop_first()
         {
-            let Waiting {
-                request,
-                force,
-                unanswered,
-            } = waiting;
+            let unanswered = self.unanswered.contains(&request);
             // Somebody may have changed the key meanwhile.
             let result = refused(cx, &key)
                 .or_else(|| self.begin(cx, key, Purpose::Lead, force, Some(request)));
@@ -151,6 +142,9 @@ impl Promotions {
                 (None, Some(promotion)) => promotion.unanswered = unanswered,
                 (None, None) => {}
             }
+        }
+        if self.waiting.is_empty() {
+            self.unanswered.clear();
         }
     }
 
@@ -274,9 +268,8 @@ impl Promotions {
     /// The operator goes on without a majority, and the rest of the command need not wait for it
     /// again.
     fn note_unanswered(&mut self, request: Option<u64>) {
-        let waiting = self.waiting.values_mut();
-        let same = waiting.filter(|waiting| Some(waiting.request) == request);
-        same.for_each(|waiting| waiting.unanswered = true);
+        let is_needed = |_: &u64| !self.waiting.is_empty();
+        self.unanswered.extend(request.filter(is_needed));
     }
 
     /// A higher epoch was met: tries one above it later, or leaves the key to the other candidate.

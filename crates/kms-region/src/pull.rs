@@ -3,16 +3,17 @@
 
 use kms_state::ControlRecord;
 use kms_types::{Incarnation, KeyId, Region, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
 use crate::{
     Ack, Alarm, MAX_ITEMS, Message,
     acks::acks_for,
     context::{Context, Peer},
+    cursor::Cursor,
     learn::Learning,
     message::batches,
-    watch::Watched,
+    watch::{Turn, Watched},
 };
 
 /// Most bytes of records in one answer, give or take the last log entry.
@@ -39,8 +40,10 @@ pub(crate) struct Pull {
     alarmed_at: Timestamp,
     /// What was last acknowledged to it about each of its keys.
     acknowledged: BTreeMap<KeyId, Ack>,
+    /// Those of them that were not sent yet.
+    unsent: BTreeSet<KeyId>,
     /// Where the next periodic repeat of acknowledgements begins.
-    repeat_after: Option<KeyId>,
+    repeat_after: Cursor,
 }
 
 impl Pull {
@@ -54,7 +57,8 @@ impl Pull {
             answered_at: now,
             alarmed_at: now,
             acknowledged: BTreeMap::new(),
-            repeat_after: None,
+            unsent: BTreeSet::new(),
+            repeat_after: Cursor::default(),
         }
     }
 
@@ -69,23 +73,31 @@ impl Pull {
     /// The next acknowledgements in turn, so that each is repeated some time, however many there
     /// are.
     fn repeats(&mut self) -> Vec<Ack> {
-        use std::ops::Bound::{Excluded, Unbounded};
-        let from = self.repeat_after.map_or(Unbounded, Excluded);
-        let acks = self.acknowledged.range((from, Unbounded));
-        let acks: Vec<Ack> = acks.map(|(_, ack)| ack.clone()).take(MAX_ITEMS).collect();
-        // Fewer than a message holds: that was the end, and the next turn begins anew.
-        let last = acks.last().filter(|_| acks.len() == MAX_ITEMS);
-        self.repeat_after = last.map(|ack| ack.key);
-        acks
+        let keys = self.repeat_after.next_lot(&self.acknowledged, MAX_ITEMS);
+        let acks = keys.iter().filter_map(|key| self.acknowledged.get(key));
+        acks.cloned().collect()
+    }
+
+    /// What is to be acknowledged about the keys of a turn.
+    fn acknowledge(&mut self, turn: &Turn, current: BTreeMap<KeyId, Ack>) {
+        // Keys about which the peer waits for nothing any more drop out here.
+        for key in turn.iter().filter(|key| !current.contains_key(key)) {
+            self.acknowledged.remove(key);
+        }
+        for (key, ack) in current {
+            if self.acknowledged.get(&key) != Some(&ack) {
+                self.acknowledged.insert(key, ack);
+                self.unsent.insert(key);
+            }
+        }
     }
 
     /// The acknowledgements of the messages that are due now: new ones leave at once, the others
     /// are repeated with the next pull. None when no pull is due.
-    fn due(&mut self, now: Timestamp, current: BTreeMap<KeyId, Ack>) -> Vec<Vec<Ack>> {
-        // Keys about which the peer waits for nothing any more drop out here.
-        let acknowledged = std::mem::replace(&mut self.acknowledged, current);
-        let fresh = |ack: &&Ack| acknowledged.get(&ack.key) != Some(*ack);
-        let fresh: Vec<Ack> = self.acknowledged.values().filter(fresh).cloned().collect();
+    fn due(&mut self, now: Timestamp) -> Vec<Vec<Ack>> {
+        let unsent = std::mem::take(&mut self.unsent);
+        let fresh = unsent.iter().filter_map(|key| self.acknowledged.get(key));
+        let fresh: Vec<Ack> = fresh.cloned().collect();
         if !fresh.is_empty() {
             return batches(fresh);
         }
@@ -120,13 +132,20 @@ impl Pulls {
         self.0.values().map(|pull| pull.next_at).min()
     }
 
-    pub(crate) fn run(&mut self, cx: &mut Context, watched: &Watched, learning: &Learning) {
-        // What is known to be committed has to get into the own log first.
-        if learning.is_full() {
-            return;
-        }
+    pub(crate) fn run(
+        &mut self,
+        cx: &mut Context,
+        watched: &Watched,
+        turn: &Turn,
+        learning: &Learning,
+    ) {
         for (region, pull) in &mut self.0 {
-            let due = pull.due(cx.now, acks_for(cx, watched, region));
+            pull.acknowledge(turn, acks_for(cx, watched, turn, region));
+            // What is known to be committed has to get into the own log first.
+            if learning.is_full() {
+                continue;
+            }
+            let due = pull.due(cx.now);
             // Each of these messages asks as well, so that the next pull may wait.
             if !due.is_empty() {
                 pull.next_at = cx.now.plus_millis(cx.config.pull_ms);
@@ -208,12 +227,13 @@ impl Pulls {
                 cursor,
                 next_at,
                 acknowledged,
+                unsent,
                 repeat_after,
                 ..
             } = pull;
             write!(
                 out,
-                "{region}{cursor}{next_at:?}{acknowledged:?}{repeat_after:?}"
+                "{region}{cursor}{next_at:?}{acknowledged:?}{unsent:?}{repeat_after:?}"
             )
         })
     }

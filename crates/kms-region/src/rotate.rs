@@ -29,7 +29,7 @@ pub(crate) fn next_record(
     // After a promotion the new primary may have to get the material from another member first.
     // When nobody has it, it went with the old primary, and nothing was sealed with it (rule 7).
     let patience_ms = cx.config.staged_ms;
-    if installed(&cx.region) || watched.watched_ms(cx, &record.key) < patience_ms {
+    if installed(&cx.region) || watched.sought_ms(cx, &record.key) < patience_ms {
         return None;
     }
     cx.alarm(Alarm::RotationAborted {

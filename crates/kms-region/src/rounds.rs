@@ -27,6 +27,10 @@ impl Rounds {
         self.0.is_empty()
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// Keeps one round for each outstanding record of this Region, and none for anything else.
     pub(crate) fn follow(&mut self, cx: &Context) {
         let outstanding: BTreeMap<KeyId, Arc<ControlRecord>> = cx

@@ -53,6 +53,9 @@ impl Unheld {
         let place = data.take_while(|region| **region != cx.region).count() as u64;
         let patience_ms = cx.config.reclaim_ms.saturating_mul(place);
         for (key, since) in &self.0 {
+            if !promotions.has_room() {
+                return;
+            }
             if cx.now.millis_since(*since) >= patience_ms && promotions.may_begin(key) {
                 promotions.begin_own(cx, *key, Purpose::GiveUp);
             }

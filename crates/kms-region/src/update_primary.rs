@@ -6,15 +6,18 @@
 use kms_state::{ControlRecord, Lifecycle, Phase};
 use kms_types::KeyId;
 
-use crate::{context::Context, watch::Watched};
+use crate::{
+    context::Context,
+    watch::{Turn, Watched},
+};
 
 /// The keys for which this Region should promote itself now.
-pub(crate) fn to_promote(cx: &Context, watched: &Watched) -> Vec<KeyId> {
+pub(crate) fn to_promote(cx: &Context, watched: &Watched, turn: &Turn) -> Vec<KeyId> {
     let is_due = |key: &&KeyId| {
         let record = cx.committed(key);
         record.is_some_and(|record| is_due(cx, watched, &record))
     };
-    watched.keys().filter(is_due).copied().collect()
+    watched.among(turn).filter(is_due).copied().collect()
 }
 
 fn is_due(cx: &Context, watched: &Watched, record: &ControlRecord) -> bool {

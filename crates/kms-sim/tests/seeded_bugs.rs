@@ -217,7 +217,7 @@ bugs! {
     evict_without_commit: "EvictWithoutCommit", 1, EVICTING_SHORT;
     reuse_version: "ReuseVersion", 1, CONTEST;
     acknowledge_unheld: "AcknowledgeUnheld", 1, CONTEST;
-    stale_acknowledgement: "StaleAcknowledgement", 7, EVICTING;
+    stale_acknowledgement: "StaleAcknowledgement", 4, EVICTING;
     count_every_acceptance: "CountEveryAcceptance", 2, CONTEST;
     destroy_before_deadline: "DestroyBeforeDeadline", 8, DELETING;
     destroy_with_replicas: "DestroyWithReplicas", 1, DELETING;

@@ -74,5 +74,7 @@ pub use resource_policy::{KeyPolicy, OnKey, OnRole, PolicyHolder, ResourcePolicy
 pub use rules::{Applying, LeaderRules, Rules, Sound, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use small_map::SmallMap;
-pub use state::{InStore, Restoration, RestoredKeys, RestoredPlace, State, named_grant_id};
+pub use state::{
+    Deadline, InStore, Restoration, RestoredKeys, RestoredPlace, State, named_grant_id,
+};
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};

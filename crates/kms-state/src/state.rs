@@ -23,6 +23,7 @@ mod usage;
 
 pub use grants::named_grant_id;
 pub use key_stores::InStore;
+pub use keys::Deadline;
 pub(crate) use meta::{DirectoryRegister, Meta};
 pub(crate) use proposals::Remembered;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};
@@ -50,11 +51,6 @@ const BOOKKEEPING: [u8; 9] = [
     service_events::ServiceEvents::BYTE,
     usage::AccessKeyUsages::BYTE,
 ];
-
-fn is_lasting(change: &Change) -> bool {
-    let table = change.key.first();
-    table.is_some_and(|table| !BOOKKEEPING.contains(table))
-}
 
 /// One Region's replicated state. `clone` is O(1).
 #[derive(Debug, Clone)]
@@ -158,21 +154,21 @@ impl State {
     /// What has to be written over the records of an earlier state to have this one. Takes time in
     /// proportion to that, and not to the state, as long as both are of one process.
     pub fn changes_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = Change> {
-        self.tables.changes_since(&earlier.tables)
+        self.tables.changes_since(&earlier.tables, &[])
     }
 
     /// True when somebody would miss what was changed since an earlier state: keys, what belongs to
     /// them, identities, what Regions have agreed on.
     pub fn has_lasting_changes_since(&self, earlier: &Self) -> bool {
-        self.changes_since(earlier)
-            .any(|change| is_lasting(&change))
+        let mut changes = self.tables.changes_since(&earlier.tables, &BOOKKEEPING);
+        changes.next().is_some()
     }
 
     /// True when such a record of an earlier state is gone or another one here. It may have held
     /// what is not to be found on a disk any more.
     pub fn has_superseded(&self, earlier: &Self) -> bool {
-        let mut way_back = earlier.changes_since(self);
-        way_back.any(|change| change.value.is_some() && is_lasting(&change))
+        let mut way_back = earlier.tables.changes_since(&self.tables, &BOOKKEEPING);
+        way_back.any(|change| change.value.is_some())
     }
 
     /// The state that [`Self::changes_since`] was asked of, made from the earlier one. Of several

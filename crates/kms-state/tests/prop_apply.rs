@@ -319,6 +319,11 @@ proptest! {
         prop_assert_eq!(restored.hash(), whole.hash());
         let far = Timestamp::default().plus_days(10_000);
         prop_assert!(restored.due(far).eq(whole.due(far)));
+        let is_due = |key: &&std::sync::Arc<kms_state::Key>| key.id.is_multi_region() && key.lifecycle.is_due(far);
+        let deletions: BTreeSet<_> = whole.keys().filter(is_due).map(|key| key.id).collect();
+        for state in [&whole, &restored] {
+            prop_assert_eq!(&state.due_shared_deletions(far).collect::<BTreeSet<_>>(), &deletions);
+        }
         let all = whole.keys().count() as u64;
         let multi_region = whole.keys().filter(|key| key.multi_region.is_some()).count() as u64;
         prop_assert_eq!([whole.key_counts(), restored.key_counts()], [(all, multi_region); 2]);
@@ -436,7 +441,7 @@ proptest! {
         let mut state = State::new();
         for (proposal, index) in proposals.iter().zip(1..) {
             state.apply(index, proposal);
-            for alias in state.aliases_of(account()) {
+            for alias in state.aliases_of(account(), None) {
                 prop_assert_eq!(state.key(&alias.target).map(|k| k.account), Some(account()));
                 prop_assert!(state.aliases_of_key(alias.target).any(|name| *name == alias.name));
             }

@@ -179,7 +179,9 @@ pub struct PeerView {
     pub lag: Option<u64>,
     /// What an operator should look at.
     pub alarms: Vec<String>,
-    /// Keys whose rotation waits for it.
+    /// How many rotations wait for it.
+    pub rotations_waiting: u64,
+    /// Some of their keys.
     pub rotations_held_up: Vec<String>,
     /// Time since everything that it had committed was known.
     pub canary_age_ms: Option<u64>,
@@ -408,6 +410,14 @@ fn member(member: messages::Member) -> MemberView {
     }
 }
 
+impl PeerView {
+    /// The rotations that wait for it and are not named, if there are any.
+    pub fn more_rotations(&self) -> Option<u64> {
+        let named = self.rotations_held_up.len() as u64;
+        Some(self.rotations_waiting.saturating_sub(named)).filter(|more| *more > 0)
+    }
+}
+
 fn peer(peer: messages::PeerRegion) -> PeerView {
     PeerView {
         region: peer.region,
@@ -415,6 +425,7 @@ fn peer(peer: messages::PeerRegion) -> PeerView {
         last_heard_ms: peer.last_heard_ms,
         lag: peer.lag,
         alarms: peer.alarms,
+        rotations_waiting: (peer.rotations_held_up.len() as u64).max(peer.rotations_waiting),
         rotations_held_up: peer.rotations_held_up,
         canary_age_ms: peer.canary_age_ms,
         incarnation: peer.incarnation,

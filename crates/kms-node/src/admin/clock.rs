@@ -2,7 +2,7 @@
 
 use kms_state::{Command, Key, Lifecycle, Origin, Outcome, Proposal, RegionClock, State};
 use kms_transport::{AdminError, admin_messages as pb};
-use kms_types::{Entropy, ProposalId, Timestamp, limits};
+use kms_types::{Entropy, ProposalId, Region, Timestamp, limits};
 use std::time::Duration;
 
 use crate::{config::NodeConfig, entropy::OsEntropy, group::Group};
@@ -15,18 +15,20 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 const MOST_CLOCK_ERROR_MS: u64 = 60_000;
 
 /// What the Region's time is, and what of its work has fallen due and is not done.
-pub(super) fn reply(config: &NodeConfig, state: &State) -> pb::ClockReply {
+pub(super) fn reply(region: &Region, state: &State) -> pb::ClockReply {
     let now = state.region_time();
     let shown = state.calendar_time();
     let falling = || {
-        let keys = state.due(shown).filter_map(|id| state.key(&id));
+        let deadlines = state.due_after(None, shown);
+        let news = deadlines.skip_while(|(at, _)| *at <= now);
+        let keys = news.filter_map(|(_, id)| state.key(&id));
         keys.filter_map(|key| falls_due(key, now, shown))
     };
     pb::ClockReply {
         calendar_ms: shown.as_millis(),
         falls_due: falling().take(MOST_NAMED).collect(),
         falls_due_count: count(falling()),
-        region: config.region.to_string(),
+        region: region.to_string(),
         region_time_ms: now.as_millis(),
         offset_ms: state.clock().offset_ms(),
         is_virtual: matches!(state.clock(), RegionClock::Virtual { .. }),

@@ -7,7 +7,7 @@ use kms_state::{RegionRole, State};
 use kms_transport::{AdminError, OrderedRequest, admin_messages as pb};
 use kms_types::{AccountId, NodeId, Region};
 
-use super::{Admin, Reply, changed, driver, other_action, parse};
+use super::{Admin, Reply, changed, driver, other_action, parse, regions::committed_of};
 
 /// A Region that was heard within this time is alive.
 pub(super) const ALIVE_MS: u64 = 5_000;
@@ -135,16 +135,12 @@ impl Admin {
         let heard = peers.get(&region).and_then(|peer| peer.last_heard_ms);
         let is_alive = heard.is_some_and(|ms| ms < ALIVE_MS);
         let state = &self.group.applied().state;
-        let committed = state
-            .registers()
-            .filter_map(|(_, register)| register.committed.as_ref());
-        let evicted = committed.filter(|record| {
-            let is_meant = match &scope {
-                EvictScope::All => true,
-                EvictScope::Key(key) => record.key == *key,
-            };
-            is_meant && record.primary == self.config.region && record.is_member(&region)
-        });
+        let only = match scope {
+            EvictScope::All => None,
+            EvictScope::Key(key) => Some(key),
+        };
+        let evicted = committed_of(state, only)
+            .filter(|record| record.primary == self.config.region && record.is_member(&region));
         let keys = u64::try_from(evicted.count()).unwrap_or(u64::MAX);
         let loss = (is_alive && keys > 0).then(|| {
             format!(
@@ -190,10 +186,7 @@ fn known_alone(state: &State, region: &Region) -> String {
     let Some(directory) = state.directory() else {
         return String::new();
     };
-    let committed = state
-        .registers()
-        .filter_map(|(_, register)| register.committed.as_ref());
-    let mut alone = committed.filter(|record| {
+    let mut alone = committed_of(state, None).filter(|record| {
         record.primary == *region
             && !record.is_destroyed()
             && record

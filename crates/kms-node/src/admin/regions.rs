@@ -258,15 +258,11 @@ impl Admin {
                 && record.awaits_installation()
                 && !record.is_destroyed()
         };
-        let asked = state
-            .registers()
-            .filter(|(key, _)| only.is_none_or(|only| only == **key));
-        let records = asked
-            .filter_map(|(_, register)| register.committed.as_deref())
-            .filter(own);
-        let waiting = records.flat_map(|record| waits_of(record, &link));
+        let records = committed_of(&state, only).filter(own);
+        let mut waiting = records.flat_map(|record| waits_of(record, &link));
         Ok(pb::RotationStatusReply {
-            waiting: waiting.take(MOST_WAITING).collect(),
+            waiting: waiting.by_ref().take(MOST_WAITING).collect(),
+            more: waiting.next().is_some(),
         })
     }
 
@@ -317,6 +313,17 @@ impl Admin {
     }
 }
 
+/// The committed record of one key, or those of all.
+pub(super) fn committed_of(
+    state: &State,
+    only: Option<KeyId>,
+) -> impl Iterator<Item = &ControlRecord> {
+    let one = only.and_then(|key| state.register(&key));
+    let all = state.registers().take_while(move |_| only.is_none());
+    let registers = one.into_iter().chain(all.map(|(_, register)| register));
+    registers.filter_map(|register| register.committed.as_deref())
+}
+
 /// What a key waits for. For which members a rotation waits only the leader knows, by its link.
 fn waits_of(record: &ControlRecord, link: &LinkStatus) -> Vec<pb::Waiting> {
     let wait = |what: &str| pb::Waiting {
@@ -325,10 +332,10 @@ fn waits_of(record: &ControlRecord, link: &LinkStatus) -> Vec<pb::Waiting> {
         ..pb::Waiting::default()
     };
     let rotation = record.staged().map(|material| {
-        let followed = link
+        let place = link
             .rotations
-            .iter()
-            .find(|rotation| rotation.key == record.key);
+            .binary_search_by_key(&record.key, |it| it.key);
+        let followed = place.ok().and_then(|place| link.rotations.get(place));
         pb::Waiting {
             material: material.id.to_string(),
             regions: followed.map(|it| names(&it.regions)).unwrap_or_default(),
@@ -434,6 +441,7 @@ fn peer(
         shown.lag = status.lag;
         shown.canary_age_ms = Some(status.canary_age_ms);
         shown.alarms = status.alarms.clone();
+        shown.rotations_waiting = status.rotations_waiting;
         shown.rotations_held_up = status
             .rotations_held_up
             .iter()

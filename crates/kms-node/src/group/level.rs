@@ -56,7 +56,7 @@ impl Group {
         }
     }
 
-    async fn release_of(&self, node: NodeId, peer: &Peer) -> Result<Release, CallError> {
+    pub(super) async fn release_of(&self, node: NodeId, peer: &Peer) -> Result<Release, CallError> {
         match node == self.core.node {
             true => Ok(self.core.release.clone()),
             false => self.core.client.release(node, peer, RELEASE_TIMEOUT).await,

@@ -21,8 +21,10 @@ use std::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Longest wait for a change of members to be committed, or for a new node to catch up.
+/// Longest wait for a change of members to be committed.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest wait for a new node that answers to catch up: it may need a snapshot of a million keys.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(870);
 /// Longest wait for a new node to say its key.
 const KEY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest wait until this node refuses one that was removed.
@@ -135,6 +137,39 @@ impl Group {
         };
         self.written(|| self.core.raft.add_learner(node, peer.clone(), true))
             .await
+    }
+
+    /// The same, for as long as the node and a majority answer.
+    pub async fn add_learner_patiently(
+        &self,
+        node: NodeId,
+        cluster: &str,
+        api: &str,
+    ) -> Result<(), ChangeError> {
+        let began = Instant::now();
+        loop {
+            let added = self.add_learner(node, cluster.into(), api.into()).await;
+            let (Err(ChangeError::TimedOut(_)), Some(peer)) = (&added, self.core.peer(node)) else {
+                return added;
+            };
+            let is_on_its_way = began.elapsed() < CATCH_UP_TIMEOUT
+                && self.read_view().await.is_ok()
+                && self.answers(node, &peer).await;
+            if !is_on_its_way {
+                let waited = Duration::from_secs(began.elapsed().as_secs());
+                return Err(ChangeError::TimedOut(waited));
+            }
+        }
+    }
+
+    /// A node that installs a snapshot may be late once.
+    async fn answers(&self, node: NodeId, peer: &Peer) -> bool {
+        for _ in 0..3 {
+            if self.release_of(node, peer).await.is_ok() {
+                return true;
+            }
+        }
+        false
     }
 
     /// Makes a learner a voter.

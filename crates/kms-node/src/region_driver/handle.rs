@@ -16,8 +16,8 @@ use super::peer_status::{LinkStatus, PeerStatus, Peers};
 
 /// Longest wait for a command; the machine's own deadlines are shorter.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(50);
-/// The same for all keys of a lost Region, of which some hundred are promoted at a time.
-const PROMOTE_TIMEOUT: Duration = Duration::from_secs(900);
+/// The same for all keys of a lost Region, of which some hundred are changed at a time.
+const ALL_KEYS_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// How often a Region is asked what it holds, and how long each time.
 const HOLDINGS_ATTEMPTS: u32 = 3;
@@ -164,7 +164,7 @@ impl RegionHandle {
             order,
             reply,
         };
-        self.ask_within(PROMOTE_TIMEOUT, command).await
+        self.ask_within(ALL_KEYS_TIMEOUT, command).await
     }
 
     /// Removes a member from keys whose primary is this Region (rule 6). Returns when every key is
@@ -175,13 +175,13 @@ impl RegionHandle {
         scope: EvictScope,
         order: SignedOrder,
     ) -> Result<KeyResults, DriverError> {
-        self.ask(|reply| DriverCommand::Evict {
+        let command = |reply| DriverCommand::Evict {
             region,
             scope,
             order,
             reply,
-        })
-        .await
+        };
+        self.ask_within(ALL_KEYS_TIMEOUT, command).await
     }
 
     /// Changes which Regions vote (rule 12). Returns when it is in force here, or when it could not

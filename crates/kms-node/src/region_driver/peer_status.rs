@@ -1,11 +1,11 @@
 //! What is known of each peer Region and of the link to all of them, for operators.
 
-use kms_region::{Alarm, HeldUp, IdentityStatus, SenderRefused, Status};
+use kms_region::{Alarm, IdentityStatus, Machine, SenderRefused, Status};
 use kms_state::Level;
 use kms_types::{KeyId, MaterialId, Region, Timestamp};
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::atomic::Ordering,
+    sync::{Arc, atomic::Ordering},
 };
 use tokio::time::{Duration, Instant};
 
@@ -13,6 +13,10 @@ use super::signed_message::{Counters, ReadError};
 
 /// Newest alarms kept per peer, and of those about none.
 const MOST_ALARMS: usize = 8;
+/// Rotations that are named of those which wait for a peer.
+const MOST_NAMED: usize = 16;
+/// For so many keys, rotations are counted a millisecond later: that takes a fiftieth of the time.
+const KEYS_PER_MS: u64 = 8;
 
 /// What is known of a peer Region by the node that leads this one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +29,9 @@ pub struct PeerStatus {
     pub canary_age_ms: u64,
     /// The newest alarms about it, one sentence each, oldest first.
     pub alarms: Vec<String>,
-    /// Keys whose rotation waits for it.
+    /// How many rotations wait for it.
+    pub rotations_waiting: u64,
+    /// The keys of the first few.
     pub rotations_held_up: Vec<KeyId>,
     /// Messages in its name that were refused by this leader, by reason.
     pub refused: BTreeMap<&'static str, u64>,
@@ -40,8 +46,8 @@ pub struct PeerStatus {
 pub struct LinkStatus {
     /// Keys whose control record is being agreed on.
     pub unsettled_keys: u64,
-    /// Rotations that wait for members.
-    pub rotations: Vec<WaitingRotation>,
+    /// Rotations that wait for members, in the order of their keys.
+    pub rotations: Arc<[WaitingRotation]>,
     /// Alarms since this node leads, by kind.
     pub alarm_counts: BTreeMap<&'static str, u64>,
     /// The newest alarms about no single peer, oldest first.
@@ -79,10 +85,52 @@ struct Known {
     status: PeerStatus,
 }
 
+/// Rotations that wait, as they were counted last.
+#[derive(Debug, Default)]
+pub(super) struct Rotations {
+    all: Arc<[WaitingRotation]>,
+    by_peer: BTreeMap<Region, Waiting>,
+    counted_at: Timestamp,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Waiting {
+    count: u64,
+    named: Vec<KeyId>,
+}
+
+impl Rotations {
+    /// Counts them anew, the less often the more keys there are to look at. `now` is the machine's.
+    pub(super) fn follow(&mut self, machine: &Machine, status: &Status, now: Timestamp) {
+        if now.millis_since(self.counted_at) < status.watched_keys as u64 / KEYS_PER_MS {
+            return;
+        }
+        self.counted_at = now;
+        self.by_peer.clear();
+        let counted = machine.held_up().into_iter().map(|held| {
+            for region in &held.regions {
+                let waiting = self.by_peer.entry(region.clone()).or_default();
+                waiting.count += 1;
+                if waiting.named.len() < MOST_NAMED {
+                    waiting.named.push(held.key);
+                }
+            }
+            WaitingRotation {
+                key: held.key,
+                material: held.material,
+                regions: held.regions,
+                waiting_ms: now.millis_since(held.since),
+            }
+        });
+        self.all = counted.collect();
+    }
+}
+
 impl Peers {
     /// The machine's time was the second of `since` at the first of it.
     pub(super) fn new(
         machine: &Status,
+        rotations: &Rotations,
         levels: &BTreeMap<Region, Level>,
         alarms: &Alarms,
         refusals: &Refusals,
@@ -92,17 +140,15 @@ impl Peers {
         let (started, started_at) = since;
         let instant = |at: Timestamp| started + Duration::from_millis(at.millis_since(started_at));
         let known = |(region, peer): (&Region, &kms_region::PeerStatus)| {
-            let held_up = machine
-                .held_up
-                .iter()
-                .filter(|h| h.regions.contains(region));
+            let waiting = rotations.by_peer.get(region).cloned().unwrap_or_default();
             let (refused, last_refusal) = refusals.of(region);
             let status = PeerStatus {
                 last_heard_ms: None,
                 lag: peer.last_heard.map(|_| peer.lag()),
                 canary_age_ms: 0,
                 alarms: alarms.about(region),
-                rotations_held_up: held_up.map(|h| h.key).collect(),
+                rotations_waiting: waiting.count,
+                rotations_held_up: waiting.named,
                 refused,
                 last_refusal,
                 level: levels.get(region).copied(),
@@ -117,15 +163,9 @@ impl Peers {
                 },
             )
         };
-        let rotation = |held: &HeldUp| WaitingRotation {
-            key: held.key,
-            material: held.material,
-            regions: held.regions.clone(),
-            waiting_ms: elapsed_ms(Instant::now(), instant(held.since)),
-        };
         let link = LinkStatus {
             unsettled_keys: u64::try_from(machine.unsettled_keys).unwrap_or(u64::MAX),
-            rotations: machine.held_up.iter().map(rotation).collect(),
+            rotations: rotations.all.clone(),
             alarm_counts: alarms.counts.clone(),
             alarms: alarms.general.iter().cloned().collect(),
             messages: (

@@ -30,7 +30,7 @@ use super::{
     materials::{self, Offers},
     outbox::Outbox,
     peer_clocks::PeerClocks,
-    peer_status::{Alarms, Peers, Refusals},
+    peer_status::{Alarms, Peers, Refusals, Rotations},
     replay::Leadership,
     rules,
     signed_message::{Counters, Read, ReadError, Reader, View},
@@ -92,6 +92,7 @@ pub(super) struct Session {
     alarms: Alarms,
     disturbances: Disturbances,
     refusals: Refusals,
+    rotations: Rotations,
     publish: watch::Sender<Peers>,
     /// Not before then is it published again.
     publish_at: Instant,
@@ -157,6 +158,7 @@ impl Session {
             alarms: Alarms::default(),
             disturbances: driver.disturbances.clone(),
             refusals: Refusals::default(),
+            rotations: Rotations::default(),
             publish,
             publish_at: started,
             is_unpublished: false,
@@ -653,8 +655,11 @@ impl Session {
             return;
         }
         self.publish_at = now + PUBLISH_INTERVAL;
+        let status = self.machine.status();
+        self.rotations.follow(&self.machine, &status, self.now());
         self.publish.send_replace(Peers::new(
-            &self.machine.status(),
+            &status,
+            &self.rotations,
             &self.levels,
             &self.alarms,
             &self.refusals,

@@ -63,19 +63,16 @@ pub(crate) fn decide(
         keyring: env.keyring,
     };
     let after = list.after(request.marker.as_deref())?;
-    let aliases: Box<dyn Iterator<Item = AliasEntry>> = match key {
+    let after = after
+        .map(|name| name.parse().map_err(|_| Error::InvalidMarker))
+        .transpose()?;
+    let limit = page::limit(request.limit, 50, 100);
+    let rest = match key {
         // A predefined alias without a key has no target, and belongs to no key's list.
-        Some(key) => {
-            Box::new(existing(context).filter(move |alias| alias.target_key_id == Some(key)))
-        }
-        None => Box::new(with_predefined(context)),
+        Some(key) => of_key(context, key, after.as_ref()),
+        None => with_predefined(context, after.as_ref(), limit),
     };
-    let rest = aliases.filter(|alias| {
-        after
-            .as_ref()
-            .is_none_or(|a| alias.alias_name.as_str() > a.as_str())
-    });
-    let page = list.page(rest, page::limit(request.limit, 50, 100), |alias| {
+    let page = list.page(rest.into_iter(), limit, |alias| {
         alias.alias_name.to_string()
     })?;
     let truncated = page.truncated();
@@ -89,23 +86,31 @@ pub(crate) fn decide(
     ))
 }
 
-fn existing<'a>(context: &DecisionContext<'a>) -> impl Iterator<Item = AliasEntry> + use<'a> {
-    let context = *context;
-    context
-        .view
-        .aliases_of(context.account())
-        .map(move |alias| entry(&context, alias))
+fn of_key(context: &DecisionContext<'_>, key: KeyId, after: Option<&AliasName>) -> Vec<AliasEntry> {
+    let names = context.view.aliases_of_key(key);
+    names
+        .filter(|name| Some(*name) > after)
+        .filter_map(|name| context.view.alias(context.account(), name))
+        .map(|alias| entry(context, alias))
+        .collect()
 }
 
 /// The account's aliases and those of services that have no key yet, in name order (section 13).
-fn with_predefined(context: &DecisionContext<'_>) -> impl Iterator<Item = AliasEntry> {
+/// Complete up to one more than `limit`, which shows that the list goes on.
+fn with_predefined(
+    context: &DecisionContext<'_>,
+    after: Option<&AliasName>,
+    limit: usize,
+) -> Vec<AliasEntry> {
+    let existing = context.view.aliases_of(context.account(), after.cloned());
     let all: BTreeMap<AliasName, AliasEntry> = aws_managed::predefined(context)
+        .filter(|name| Some(name) > after)
         .map(|name| predefined(context, name))
         // Last, so that an alias which has its key replaces the predefined one of its name.
-        .chain(existing(context))
+        .chain(existing.take(limit + 1).map(|alias| entry(context, alias)))
         .map(|entry| (entry.alias_name.clone(), entry))
         .collect();
-    all.into_values()
+    all.into_values().collect()
 }
 
 fn predefined(context: &DecisionContext<'_>, name: AliasName) -> AliasEntry {

@@ -68,7 +68,7 @@ pub(crate) fn decide(
     let keys = context
         .view
         .keys_of(account, after)
-        .filter(|_| own)
+        .take_while(|_| own)
         .map(|id| context.arn(account, id));
     let page = list.page(keys, page::limit(request.limit, 100, 1000), |arn| {
         arn.key.to_string()

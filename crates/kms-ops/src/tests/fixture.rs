@@ -82,6 +82,8 @@ pub(super) struct Fixture {
     pub(super) settings: Settings,
     /// The service that the next calls come through.
     pub(super) via: Option<Arc<ServicePrincipal>>,
+    /// Every entry has the whole state stored and read back: too slow among thousands of keys.
+    pub(super) checks_storage: bool,
 }
 
 impl Fixture {
@@ -104,6 +106,7 @@ impl Fixture {
             index: 0,
             settings: Settings::default(),
             via: None,
+            checks_storage: true,
         };
         let domain = fixture.ring.current_domain_key().unwrap();
         let wrapped = root_key().wrap_domain_key(&domain, &mut Seeded::new(2));
@@ -133,6 +136,7 @@ impl Fixture {
             index: self.index,
             settings: self.settings.clone(),
             via: None,
+            checks_storage: true,
         }
     }
 
@@ -171,10 +175,10 @@ impl Fixture {
         self.index += 1;
         let outcome = self.state.apply(self.index, proposal);
         // A3 in passing: what is stored is what is in memory.
-        assert_eq!(
-            State::restore(self.state.records()).unwrap().hash(),
-            self.state.hash()
-        );
+        if self.checks_storage {
+            let restored = State::restore(self.state.records()).unwrap();
+            assert_eq!(restored.hash(), self.state.hash());
+        }
         outcome
     }
 

@@ -170,7 +170,7 @@ fn states(f: &mut Fixture, key: &KeyId) -> Vec<KeyMaterialState> {
 
 fn expire(f: &mut Fixture) -> usize {
     let (mut env, view) = f.env();
-    let proposals = due_proposals(view, &mut env, 1);
+    let proposals = due_proposals(view, &mut env, 1, &mut None);
     for proposal in &proposals {
         assert_eq!(f.apply(proposal), Outcome::Applied);
     }

@@ -195,14 +195,14 @@ fn deletion_takes_its_whole_window_and_can_be_cancelled() {
         f.call(describe(&key)),
         Err(Error::KeyNotFound { .. })
     ));
-    assert_eq!(f.state.aliases_of(OWN.parse().unwrap()).count(), 0);
+    assert_eq!(f.state.aliases_of(OWN.parse().unwrap(), None).count(), 0);
     due(&mut f, 0);
 }
 
 /// Applies what falls due.
 fn due(f: &mut Fixture, count: usize) {
     let (mut env, view) = f.env();
-    let proposals = crate::due_proposals(view, &mut env, 1);
+    let proposals = crate::due_proposals(view, &mut env, 1, &mut None);
     assert_eq!(proposals.len(), count);
     for proposal in &proposals {
         assert_eq!(f.apply(proposal), kms_state::Outcome::Applied);

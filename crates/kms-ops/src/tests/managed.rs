@@ -42,6 +42,34 @@ fn aliases(f: &mut Fixture, key_id: Option<String>) -> Vec<AliasEntry> {
 }
 
 #[test]
+fn pages_of_any_size_have_each_alias_once_with_or_without_its_key() {
+    let mut f = with_s3();
+    let key = f.single().key_id;
+    for name in ["alias/a", "alias/ab", "alias/ac", "alias/b"] {
+        f.call(create_alias(name, &key)).unwrap();
+    }
+    described(&mut f, OWN, ALIAS).unwrap();
+    let all = aliases(&mut f, None);
+    assert_eq!(all.len(), 6);
+    for limit in 1..=6 {
+        let mut paged = Vec::new();
+        let mut marker = None;
+        for _ in 0..all.len().div_ceil(limit) {
+            let Ok(Response::ListAliases(page)) = f.call(list_aliases::Request {
+                key_id: None,
+                limit: u32::try_from(limit).ok(),
+                marker,
+            }) else {
+                panic!("no page");
+            };
+            paged.extend(page.aliases);
+            marker = page.next_marker;
+        }
+        assert_eq!((&paged, marker), (&all, None), "{limit}");
+    }
+}
+
+#[test]
 fn the_first_look_makes_the_key_and_later_ones_find_it() {
     let mut f = with_s3();
     let key = described(&mut f, OWN, ALIAS).unwrap();
@@ -194,7 +222,7 @@ fn the_key_rotates_every_year() {
     f.pass_days(364);
     let due = |f: &mut Fixture| {
         let (mut env, view) = f.env();
-        due_proposals(view, &mut env, 1)
+        due_proposals(view, &mut env, 1, &mut None)
     };
     assert!(due(&mut f).is_empty());
     f.pass_days(1);

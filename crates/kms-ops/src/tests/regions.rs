@@ -195,9 +195,9 @@ fn automatic_rotation_of_a_multi_region_key_is_staged_by_its_primary_once() {
         f.pass_days(90);
     }
     let (mut env, view) = replica.env();
-    assert!(due_proposals(view, &mut env, 1).is_empty());
+    assert!(due_proposals(view, &mut env, 1, &mut None).is_empty());
     let (mut env, view) = primary.env();
-    let proposals = due_proposals(view, &mut env, 1);
+    let proposals = due_proposals(view, &mut env, 1, &mut None);
     let Command::ProposeRecord { record, .. } = &proposals[0].command else {
         panic!()
     };
@@ -207,19 +207,47 @@ fn automatic_rotation_of_a_multi_region_key_is_staged_by_its_primary_once() {
     ));
     let (mut env, view) = primary.env();
     assert!(
-        due_proposals(view, &mut env, 1).is_empty(),
+        due_proposals(view, &mut env, 1, &mut None).is_empty(),
         "one outstanding record"
     );
     primary.commit(record);
     let (mut env, view) = primary.env();
     assert!(
-        due_proposals(view, &mut env, 1).is_empty(),
+        due_proposals(view, &mut env, 1, &mut None).is_empty(),
         "one staged material"
     );
     finish_rotation(&mut primary, &mut replica, &key);
     let (mut env, view) = primary.env();
-    assert!(due_proposals(view, &mut env, 1).is_empty());
+    assert!(due_proposals(view, &mut env, 1, &mut None).is_empty());
     assert_eq!(primary.key(&key).materials.len(), 2);
+    assert_eq!(primary.state.rotations_like(record), 0);
+}
+
+/// No other Region answers here.
+#[test]
+fn rotations_that_wait_for_other_regions_are_few_and_hold_up_no_other_key() {
+    let mut f = Fixture::new();
+    f.checks_storage = false;
+    let mut shared = Vec::new();
+    for _ in 0..4_500 {
+        let key = f.multi().key_id;
+        f.call(enable_rotation(&key, Some(90))).unwrap();
+        shared.push(key);
+    }
+    let last = f.single().key_id;
+    f.call(enable_rotation(&last, Some(91))).unwrap();
+    f.pass_days(91);
+    let mut after = None;
+    for _ in 0..10 {
+        let (mut env, view) = f.env();
+        for proposal in due_proposals(view, &mut env, 1, &mut after) {
+            f.apply(&proposal);
+        }
+    }
+    assert_eq!(f.state.unsettled().len(), 256);
+    assert_eq!(f.key(&last).materials.len(), 2);
+    let restored = kms_state::State::restore(f.state.records()).unwrap();
+    assert_eq!(restored.rotations_like(&f.committed(&shared[0])), 256);
 }
 
 #[test]

@@ -20,7 +20,7 @@ fn status(f: &mut Fixture, key: &kms_types::KeyId) -> crate::get_key_rotation_st
 /// Applies what falls due, and returns how much did.
 fn due(f: &mut Fixture) -> usize {
     let (mut env, view) = f.env();
-    let proposals = due_proposals(view, &mut env, 1);
+    let proposals = due_proposals(view, &mut env, 1, &mut None);
     for proposal in &proposals {
         assert_eq!(f.apply(proposal), Outcome::Applied);
         let repeated = f.state.hash();
@@ -230,7 +230,7 @@ fn the_schedule_moves_with_the_primary() {
     let proposals = |f: &mut Fixture| {
         let (mut env, view) = f.env();
         (
-            due_proposals(view, &mut env, 1).len(),
+            due_proposals(view, &mut env, 1, &mut None).len(),
             view.due(view.region_time()).count(),
         )
     };

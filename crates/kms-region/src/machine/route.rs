@@ -19,8 +19,8 @@ impl Machine {
         let cx = &mut self.cx;
         let changed = self.learning.changed(cx);
         for key in &changed {
-            self.watched.look_at(cx, *key, &mut self.primary.acks);
-            self.primary.removals.want_departed(cx, key);
+            self.watched.follow(cx, *key, &mut self.primary.acks);
+            self.primary.removals.look_at(cx, key);
             self.unheld.look_at(cx, *key);
             self.deletions.look_at(cx, *key);
         }
@@ -39,7 +39,7 @@ impl Machine {
         self.promotions.ask_anew();
         // No record has changed, and yet a member may have left the deployment.
         for key in cx.keys() {
-            self.primary.removals.want_departed(cx, &key);
+            self.primary.removals.look_at(cx, &key);
         }
         self.unheld.look_at_all(cx);
     }
@@ -69,6 +69,7 @@ impl Machine {
                 for ack in &acks {
                     self.primary.displaced.take(cx, ack);
                     self.primary.acks.take(cx, &from, ack);
+                    self.watched.touch(ack.key);
                 }
                 pull::answer(cx, &from, cursor);
             }
@@ -145,10 +146,14 @@ impl Machine {
                 self.promotions
                     .records_concluded(cx, &mut self.learning, &records, outcome);
             }
-            Pending::Record { key } => self.primary.record_concluded(cx, key, outcome.as_ref()),
+            Pending::Record { key } => {
+                self.primary.record_concluded(cx, key, outcome.as_ref());
+                self.watched.touch(key);
+            }
+            Pending::Install { keys } => keys.into_iter().for_each(|key| self.watched.touch(key)),
             Pending::Commit { records } if outcome.is_none() => self.learning.commit_lost(&records),
             // The state shows what came of these.
-            Pending::Commit { .. } | Pending::Install | Pending::Directory => {}
+            Pending::Commit { .. } | Pending::Directory => {}
             Pending::Identity => self.identity.concluded(cx, outcome.as_ref()),
             Pending::Destroy { key } => self.deletions.destroy_concluded(&key),
             Pending::OwnDirectory => self.directory.own_concluded(cx, outcome),

@@ -11,8 +11,8 @@ use crate::{IdentityStatus, UnfinishedPromotions, rotate::laggards};
 pub struct Status {
     /// Every other voter.
     pub peers: BTreeMap<Region, PeerStatus>,
-    /// Rotations that wait for members.
-    pub held_up: Vec<HeldUp>,
+    /// Keys for which something is to be installed, handed over or adopted.
+    pub watched_keys: usize,
     /// Keys whose control record is being agreed on.
     pub unsettled_keys: usize,
     /// Those of them that a candidate has left unfinished, by the primary that should take them
@@ -69,6 +69,18 @@ impl Machine {
             };
             Some((region.clone(), status))
         });
+        Status {
+            peers: peers.collect(),
+            watched_keys: self.watched.count(),
+            unsettled_keys: cx.state.unsettled().len(),
+            unfinished: self.unfinished.promotions(),
+            identity: self.identity.status(cx),
+        }
+    }
+
+    /// Rotations that wait for members, in the order of their keys. Looks at every watched key.
+    pub fn held_up(&self) -> Vec<HeldUp> {
+        let cx = &self.cx;
         let held_up = self.watched.since().filter_map(|(key, since)| {
             let record = cx.committed(key)?;
             let (material, regions) = laggards(cx, &self.primary.acks, &record)?;
@@ -79,12 +91,6 @@ impl Machine {
                 since,
             })
         });
-        Status {
-            peers: peers.collect(),
-            held_up: held_up.collect(),
-            unsettled_keys: cx.state.unsettled().count(),
-            unfinished: self.unfinished.promotions(),
-            identity: self.identity.status(cx),
-        }
+        held_up.collect()
     }
 }

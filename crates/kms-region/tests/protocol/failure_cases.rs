@@ -151,17 +151,7 @@ fn case_6_a_rotation_waits_for_a_member_that_is_down_with_an_alarm() {
         2,
         "once a minute"
     );
-    assert_eq!(
-        world
-            .site("a")
-            .machine
-            .as_ref()
-            .unwrap()
-            .status()
-            .held_up
-            .len(),
-        1
-    );
+    assert_eq!(world.site("a").machine.as_ref().unwrap().held_up().len(), 1);
     world.restart("c");
     world.settle(3_000);
     assert_eq!(world.assert_converged().current, Some(material_id(n)));
@@ -423,9 +413,9 @@ fn case_2_a_rotation_that_goes_on_under_a_new_primary_names_who_is_missing() {
             && matches!(alarm, Alarm::RotationHeldUp { regions, .. } if *regions == [region("a")])
     };
     assert_eq!(world.alarms.iter().filter(held_up).count(), 1);
-    let status = world.site("b").machine.as_ref().unwrap().status();
+    let waiting = world.site("b").machine.as_ref().unwrap().held_up();
     assert_eq!(
-        (status.held_up[0].key, &status.held_up[0].regions),
+        (waiting[0].key, &waiting[0].regions),
         (key_id(), &vec![region("a")])
     );
     world.evict("b", "a", 2);
@@ -437,8 +427,7 @@ fn case_2_a_rotation_that_goes_on_under_a_new_primary_names_who_is_missing() {
             .machine
             .as_ref()
             .unwrap()
-            .status()
-            .held_up
+            .held_up()
             .is_empty()
     );
 }

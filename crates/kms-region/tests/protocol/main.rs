@@ -14,6 +14,7 @@ mod failure_cases;
 mod hints;
 mod identity;
 mod imports;
+mod many_keys;
 mod renewal;
 mod rules;
 mod unfinished;

@@ -98,6 +98,8 @@ pub(super) struct World {
     pub(super) safe: bool,
     /// What changes of the directory do about keys.
     pub(super) losses: Losses,
+    /// All outcomes that are there are fed before a machine acts, and not one by one.
+    feeds_in_batches: bool,
     /// Materials that became current by a rotation so far.
     activated: BTreeSet<MaterialId>,
     receiver: ReceiverPublic,
@@ -127,6 +129,7 @@ impl World {
             corrupt: None,
             safe: true,
             losses: Losses::Refused,
+            feeds_in_batches: false,
             activated: BTreeSet::new(),
             receiver: receiver(),
             materials: 1,
@@ -216,6 +219,7 @@ impl World {
 
     /// So many more keys in `a`, active in `b` as well.
     pub(super) fn add_keys(&mut self, count: u16) {
+        self.feeds_in_batches = true;
         for n in 0..count {
             let mut id = KEY;
             id[..2].copy_from_slice(&n.to_be_bytes());
@@ -224,7 +228,7 @@ impl World {
                 unreachable!()
             };
             create.key = id;
-            self.run("a", Command::CreateKey(create));
+            self.apply(&region("a"), Command::CreateKey(create));
             let committed = self.state("a").committed(&id).unwrap().clone();
             let seed = ReplicaSeed {
                 policy: "{}".into(),
@@ -235,8 +239,8 @@ impl World {
             let record = Box::new(committed.replicate(region("b"), seed).unwrap());
             let base = committed.version.clone();
             let material = None;
-            self.run(
-                "a",
+            self.apply(
+                &region("a"),
                 Command::ProposeRecord {
                     record,
                     base,
@@ -244,6 +248,7 @@ impl World {
                 },
             );
         }
+        self.input(&region("a"), None);
         self.settle(4_000);
     }
 
@@ -334,7 +339,11 @@ impl World {
         let mut inputs = Vec::from_iter(input);
         let mut first = true;
         while first || !inputs.is_empty() {
-            let input = if first { None } else { Some(inputs.remove(0)) };
+            let count = match self.feeds_in_batches {
+                _ if first => 0,
+                true => inputs.len(),
+                false => 1,
+            };
             first = false;
             let site = self.sites.get_mut(at).unwrap();
             let state = site.state.clone();
@@ -342,7 +351,7 @@ impl World {
                 return;
             };
             machine.handle(Input::Applied(Box::new(state)), self.now);
-            if let Some(input) = input {
+            for input in inputs.drain(..count) {
                 machine.handle(input, self.now);
             }
             let outputs: Vec<Output> = std::iter::from_fn(|| machine.poll_output()).collect();
@@ -838,7 +847,7 @@ fn create_key(origin: KeyOrigin) -> Command {
         tags: BTreeMap::new(),
         material: (origin == KeyOrigin::AwsKms).then(|| new_material(1)),
         managed_as: None,
-        most_keys: 1_000,
+        most_keys: 10_000,
     }))
 }
 

@@ -3,7 +3,7 @@
 use imbl::OrdSet;
 use kms_types::{AccountId, AliasName, KeyId};
 use std::{
-    ops::Bound::{Included, Unbounded},
+    ops::Bound::{Excluded, Included, Unbounded},
     sync::Arc,
 };
 
@@ -88,9 +88,16 @@ impl State {
         self.tables.aliases.rows.values()
     }
 
-    /// All aliases of an account, in name order.
-    pub fn aliases_of(&self, account: AccountId) -> impl Iterator<Item = &Arc<Alias>> + '_ {
-        let first = Included((account, AliasName::first()));
+    /// The account's aliases after `after`, in name order.
+    pub fn aliases_of(
+        &self,
+        account: AccountId,
+        after: Option<AliasName>,
+    ) -> impl Iterator<Item = &Arc<Alias>> + '_ {
+        let first = match after {
+            Some(name) => Excluded((account, name)),
+            None => Included((account, AliasName::first())),
+        };
         let rest = self.tables.aliases.rows.range((first, Unbounded));
         rest.take_while(move |((a, _), _)| *a == account)
             .map(|(_, alias)| alias)

@@ -17,6 +17,9 @@ use crate::{Change, DecodeError, Key, Lifecycle};
 /// Ids of single-Region keys that were destroyed: none is ever used again (invariant D3).
 pub(super) type DestroyedIds = Table<b'T', KeyId, ()>;
 
+/// When something about a key falls due in Region time.
+pub type Deadline = (Timestamp, KeyId);
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Keys {
     rows: Table<b'K', KeyId, Arc<Key>>,
@@ -26,7 +29,9 @@ pub(super) struct Keys {
     multi_region_keys: usize,
     /// How many materials lie under each domain key.
     materials: OrdMap<u32, u64>,
-    due: OrdSet<(Timestamp, KeyId)>,
+    due: OrdSet<Deadline>,
+    /// Those of them that end a multi-Region key.
+    shared_deletions: OrdSet<Deadline>,
 }
 
 impl StoredTable for Keys {
@@ -49,6 +54,7 @@ impl StoredTable for Keys {
         let (_, key) = self.rows.restore_row(key, value)?;
         self.index_account(&key);
         self.count_materials(&key, |count| count + 1);
+        self.shared_deletions.extend(shared_deletion(&key));
         Ok(())
     }
 }
@@ -70,6 +76,7 @@ impl Keys {
         for at in deadlines(&key, region) {
             self.due.insert((at, key.id));
         }
+        self.shared_deletions.extend(shared_deletion(&key));
     }
 
     fn remove(&mut self, id: &KeyId, region: Option<&Region>) {
@@ -113,6 +120,9 @@ impl Keys {
         for at in deadlines(old, region) {
             self.due.remove(&(at, old.id));
         }
+        if let Some(deadline) = shared_deletion(old) {
+            self.shared_deletions.remove(&deadline);
+        }
     }
 
     /// After a restore, once it is known which Region this is.
@@ -121,6 +131,15 @@ impl Keys {
         self.due = keys
             .flat_map(|key| deadlines(key, region).map(move |at| (at, key.id)))
             .collect();
+    }
+}
+
+fn shared_deletion(key: &Key) -> Option<Deadline> {
+    match key.lifecycle {
+        Lifecycle::PendingDeletion { delete_at, .. } if key.id.is_multi_region() => {
+            Some((delete_at, key.id))
+        }
+        _ => None,
     }
 }
 
@@ -196,7 +215,23 @@ impl State {
     /// Keys with a deadline at or before `now`: deletion, automatic rotation where this Region is
     /// primary, or expiry of imported material.
     pub fn due(&self, now: Timestamp) -> impl Iterator<Item = KeyId> + '_ {
-        let by_time = self.tables.keys.due.iter();
+        self.due_after(None, now).map(|(_, key)| key)
+    }
+
+    /// The deadlines of [`Self::due`] after `after`, in order.
+    pub fn due_after(
+        &self,
+        after: Option<Deadline>,
+        now: Timestamp,
+    ) -> impl Iterator<Item = Deadline> + '_ {
+        let from = after.map_or(Unbounded, Excluded);
+        let by_time = self.tables.keys.due.range((from, Unbounded));
+        by_time.take_while(move |(at, _)| *at <= now).copied()
+    }
+
+    /// Multi-Region keys whose deletion is due at `now`.
+    pub fn due_shared_deletions(&self, now: Timestamp) -> impl Iterator<Item = KeyId> + '_ {
+        let by_time = self.tables.keys.shared_deletions.iter();
         by_time
             .take_while(move |(at, _)| *at <= now)
             .map(|(_, key)| *key)

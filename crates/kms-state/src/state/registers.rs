@@ -2,8 +2,8 @@
 //! index of its last committed change, for the Regions that pull (rule 10), and those in which
 //! something is unfinished.
 
-use imbl::OrdSet;
-use kms_types::{KeyId, KeyIdKind};
+use imbl::{OrdMap, OrdSet};
+use kms_types::{KeyId, KeyIdKind, Region};
 use std::{
     ops::Bound::{Excluded, Included, Unbounded},
     sync::Arc,
@@ -20,6 +20,8 @@ pub(super) struct Registers {
     rows: Table<b'R', KeyId, Arc<Register>>,
     by_sequence: OrdSet<(u64, KeyId)>,
     unsettled: OrdSet<KeyId>,
+    /// How many keys have a staged material, by [`regions_of`] their newest records.
+    rotations: OrdMap<Vec<Region>, usize>,
 }
 
 impl StoredTable for Registers {
@@ -50,6 +52,7 @@ impl Registers {
         let old = self.rows.put(key, register.clone());
         if let Some(old) = old {
             self.by_sequence.remove(&(old.sequence, key));
+            self.count_rotation(&old, |count| count.saturating_sub(1));
         }
         self.index(key, &register);
     }
@@ -64,7 +67,25 @@ impl Registers {
         } else {
             self.unsettled.remove(&key);
         }
+        self.count_rotation(register, |count| count + 1);
     }
+
+    fn count_rotation(&mut self, register: &Register, change: fn(usize) -> usize) {
+        let newest = match register.has_outstanding() {
+            true => &register.accepted,
+            false => &register.committed,
+        };
+        if let Some(record) = newest.as_ref().filter(|record| record.staged().is_some()) {
+            let count = self.rotations.entry(regions_of(record)).or_insert(0);
+            *count = change(*count);
+        }
+    }
+}
+
+/// Who has to act for a rotation: the primary, then the active members.
+fn regions_of(record: &ControlRecord) -> Vec<Region> {
+    let primary = std::iter::once(&record.primary);
+    primary.chain(record.active_members()).cloned().collect()
 }
 
 impl State {
@@ -108,8 +129,15 @@ impl State {
 
     /// Keys whose register waits for the Region protocol to finish something
     /// ([`Register::is_unsettled`]).
-    pub fn unsettled(&self) -> impl Iterator<Item = &KeyId> {
+    pub fn unsettled(&self) -> impl ExactSizeIterator<Item = &KeyId> {
         self.tables.registers.unsettled.iter()
+    }
+
+    /// How many keys with the primary and the active members of this record are being rotated.
+    /// Takes no time.
+    pub fn rotations_like(&self, record: &ControlRecord) -> usize {
+        let counts = &self.tables.registers.rotations;
+        counts.get(&regions_of(record)).copied().unwrap_or(0)
     }
 
     pub(crate) fn put_register(&mut self, key: KeyId, register: Register) {

@@ -201,10 +201,17 @@ macro_rules! tables {
             }
 
             #[inline(never)]
-            fn changes_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = $crate::Change> {
-                [$(Box::new(self.$table.changes_since(&earlier.$table)) as Box<dyn Iterator<Item = _>>),+]
-                    .into_iter()
-                    .flatten()
+            fn changes_since<'a>(
+                &'a self,
+                earlier: &'a Self,
+                left_out: &'static [u8],
+            ) -> impl Iterator<Item = $crate::Change> {
+                [$((!left_out.contains(&<$Table as StoredTable>::BYTE)).then(|| {
+                    Box::new(self.$table.changes_since(&earlier.$table)) as Box<dyn Iterator<Item = _>>
+                })),+]
+                .into_iter()
+                .flatten()
+                .flatten()
             }
 
             fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), DecodeError> {

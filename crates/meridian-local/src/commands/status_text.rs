@@ -117,10 +117,14 @@ fn render_peer(text: &mut String, peer: &PeerView) {
         let _ = writeln!(text, "    alarm: {alarm}");
     }
     if !peer.rotations_held_up.is_empty() {
+        let more = peer
+            .more_rotations()
+            .map(|more| format!(" and {more} more"));
         let _ = writeln!(
             text,
-            "    rotations held up: {}",
-            peer.rotations_held_up.join(", ")
+            "    rotations held up: {}{}",
+            peer.rotations_held_up.join(", "),
+            more.unwrap_or_default()
         );
     }
 }

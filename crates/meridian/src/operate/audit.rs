@@ -24,10 +24,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    pin::pin,
     time::Duration,
 };
 
+use super::patience::patiently;
 use crate::{
     failure::Failure,
     operate::access::{Access, AccessArgs},
@@ -37,8 +37,6 @@ use crate::{
 const LATE_S: u32 = 5;
 /// How often `tail --follow` asks.
 const FOLLOW_PAUSE: Duration = Duration::from_secs(1);
-/// After so long, people are told why nothing comes.
-const PATIENCE: Duration = Duration::from_secs(3);
 /// Most events that are asked for at a time.
 const PAGE: usize = 500;
 
@@ -556,12 +554,8 @@ impl Asked {
             .nodes
             .iter()
             .map(|(_, _, address)| self.ask_node(address, request(question, key)));
-        let mut answers = pin!(join_all(asked));
-        if let Ok(answers) = tokio::time::timeout(PATIENCE, &mut answers).await {
-            return answers;
-        }
-        eprintln!("Waiting for nodes; a first question has them index files that have no index.");
-        answers.await
+        let why = "Waiting for nodes; a first question has them index files that have no index.";
+        patiently(join_all(asked), why).await
     }
 
     async fn ask_node(

@@ -8,6 +8,7 @@ pub mod authz;
 pub mod console;
 pub mod key;
 pub mod node;
+mod patience;
 pub mod region;
 pub mod root_key;
 pub mod rotation;

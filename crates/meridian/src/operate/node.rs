@@ -13,7 +13,7 @@ use meridian_local::confirm::ConfirmArgs;
 
 use crate::{
     failure::Failure,
-    operate::{access::AccessArgs, region::print_change},
+    operate::{access::AccessArgs, patience::patiently, region::print_change},
 };
 
 /// Commands of `meridian node`.
@@ -128,8 +128,9 @@ impl RegionArgs {
         &self,
         request: messages::AddNodeRequest,
     ) -> Result<messages::ChangeReply, Failure> {
-        self.command(async |leader: &mut AdminClient| leader.add_node(request.clone()).await)
-            .await
+        let add = async |leader: &mut AdminClient| leader.add_node(request.clone()).await;
+        let why = "Waiting for the node to catch up; a million keys take half a minute or more.";
+        patiently(self.command(add), why).await
     }
 
     async fn promote(&self, node: NodeId) -> Result<messages::ChangeReply, Failure> {

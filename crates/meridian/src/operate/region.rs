@@ -20,7 +20,14 @@ use kms_types::{KeyId, Region};
 use meridian_local::{confirm::ConfirmArgs, say};
 use serde_json::json;
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{
+    failure::Failure,
+    operate::{access::AccessArgs, patience::patiently},
+};
+
+/// Of commands about any number of keys.
+const WHY_IT_TAKES_LONG: &str =
+    "Keys are changed some hundred at a time. If this command breaks off, give it again later.";
 
 /// Commands of `meridian region`.
 #[derive(Debug, Subcommand)]
@@ -146,7 +153,7 @@ async fn evict(args: &EvictArgs) -> Result<(), Failure> {
     };
     let command = Command::RegionEvict(request.clone());
     request.confirmation = args.confirm.of_command(&mut client, command).await?;
-    let reply = client.region_evict(request).await?;
+    let reply = patiently(client.region_evict(request), WHY_IT_TAKES_LONG).await?;
     print_change(&reply, args.json);
     Ok(())
 }

@@ -92,6 +92,7 @@ fn as_json((region, reply): &Answer) -> Value {
             json!({
                 "region": region,
                 "waiting": reply.waiting.iter().map(waiting).collect::<Vec<_>>(),
+                "more": reply.more,
             })
         }
         Err(error) => json!({ "region": region, "error": error.explain() }),
@@ -120,5 +121,8 @@ fn print((region, reply): &Answer) {
                 waiting.what
             );
         }),
+    }
+    if reply.as_ref().is_ok_and(|reply| reply.more) {
+        say!("{region}  more keys wait: `meridian region status` counts rotations");
     }
 }

@@ -7,10 +7,12 @@ use meridian_local::{confirm::ConfirmArgs, operator::PromotedKey, say};
 use serde_json::json;
 use std::{collections::BTreeMap, path::PathBuf};
 
+use super::WHY_IT_TAKES_LONG;
 use crate::{
     failure::Failure,
     operate::{
         access::{Access, AccessArgs},
+        patience::patiently,
         region::recovery_key::read_seed,
     },
 };
@@ -98,7 +100,7 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     if let Some(path) = &args.how.recovery_key {
         request.recovery_key = read_seed(path)?.to_vec();
     }
-    let reply = client.region_promote(request).await?;
+    let reply = patiently(client.region_promote(request), WHY_IT_TAKES_LONG).await?;
     let keys: Vec<PromotedKey> = reply.keys.into_iter().map(PromotedKey::from).collect();
     print_promoted(&keys, &reply.access_keys, args.how.json);
     // Each key is promoted by itself (rule 7), so some may have a new primary when others were

@@ -209,6 +209,9 @@ fn print_peer(peer: &PeerView) {
     peer.rotations_held_up
         .iter()
         .for_each(|key| say!("    rotation of {key} waits for it"));
+    if let Some(more) = peer.more_rotations() {
+        say!("    {more} more rotations wait for it");
+    }
     if let Some(why) = &peer.last_refusal {
         let count: u64 = peer.refused.values().sum();
         say!("    {count} messages refused, the last at {why}");
