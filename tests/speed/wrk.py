@@ -1,7 +1,10 @@
 """Calls that are signed beforehand and sent by wrk, which leaves the processors to the server."""
 
+import concurrent.futures
+import itertools
 import json
 import re
+import socket
 import subprocess
 import tempfile
 
@@ -40,3 +43,23 @@ def run(address: str, calls: list[tuple[str, dict]], connections: int, seconds: 
     served = int(sent) - failed
     assert served, printed
     return served, served / float(took)
+
+
+def each(address: str, calls: list[tuple[str, dict]], connections: int = 128) -> list[dict]:
+    """Sends every call once, which wrk cannot. The answers, in no order; an error for a call that fails."""
+    host, port = address.rsplit(":", 1)
+
+    def send(share: list) -> list[dict]:
+        answers = []
+        with socket.create_connection((host, int(port)), timeout=60) as line, line.makefile("rb") as reader:
+            for call in share:
+                line.sendall(signed(address, *call).encode())
+                head = b"".join(itertools.takewhile(bytes.strip, reader)).decode()
+                body = reader.read(int(re.search(r"content-length: (\d+)", head, re.I)[1]))
+                assert head.startswith("HTTP/1.1 200"), body
+                answers.append(json.loads(body or "{}"))
+        return answers
+
+    with concurrent.futures.ThreadPoolExecutor(connections) as pool:
+        shares = pool.map(send, (calls[first::connections] for first in range(connections)))
+        return [answer for share in shares for answer in share]
