@@ -8,6 +8,7 @@ import os
 import pathlib
 import random
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -23,6 +24,7 @@ from harness.clients import CREDENTIALS, gateway, node, refused
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.load import Load
+from speed import wrk
 
 pytestmark = pytest.mark.full
 
@@ -171,3 +173,24 @@ def test_a_slow_policy_holds_up_no_other_key(cluster):
         for _ in range(100):
             kms.encrypt(KeyId=other, Plaintext=b"a")
     assert load.calls and not load.failures, load.failures[:3]
+
+
+@pytest.fixture
+def one_region(binary, tmp_path):
+    yield from serve(Cluster(tmp_path / "data", [HOME]))
+
+
+def test_a_node_is_replaced_although_its_snapshot_takes_a_minute(one_region):
+    leader = one_region.region(HOME)["leader"]
+    lost = leader % 3 + 1
+    one_region.kill(f"{HOME}/{lost}")
+    shutil.rmtree(one_region.data_dir / HOME / f"node-{lost}" / "data")
+    wrk.each(one_region.nodes(HOME)[leader - 1]["api"], [("CreateKey", {})] * 20_000)
+    # They take 13 MB.
+    one_region.local("rate", f"{HOME}/{leader}", f"{HOME}/{lost}", "2mbit")
+    one_region.local("start", f"{HOME}/{lost}", check=False)
+    with timed("node replace"):
+        replaced = meridian("node", "replace", lost, "--in", HOME, "--data-dir", one_region.data_dir, timeout_s=280)
+    assert "Waiting for the node to catch up" in replaced.stderr
+    one_region.wait_ready()
+    assert node(one_region, HOME, lost).list_keys(Limit=1)["Truncated"]

@@ -136,10 +136,23 @@ impl Group {
             }
         };
         self.written(|| self.core.raft.add_learner(node, peer.clone(), true))
-            .await
+            .await?;
+        // The consensus library also ends its wait, as a success, when there is nobody to wait for.
+        self.check_led(node, &peer)
     }
 
-    /// The same, for as long as the node and a majority answer.
+    /// That this node still leads that incarnation of another.
+    fn check_led(&self, node: NodeId, peer: &Peer) -> Result<(), ChangeError> {
+        match self.core.peer(node) {
+            _ if !self.is_leader() => Err(self.not_leader()),
+            Some(known) if known.incarnation == peer.incarnation => Ok(()),
+            _ => Err(refused(format!(
+                "another command has removed node {node} meanwhile"
+            ))),
+        }
+    }
+
+    /// As [`Self::add_learner`], for as long as the node and a majority answer.
     pub async fn add_learner_patiently(
         &self,
         node: NodeId,
@@ -155,6 +168,7 @@ impl Group {
             let is_on_its_way = began.elapsed() < CATCH_UP_TIMEOUT
                 && self.read_view().await.is_ok()
                 && self.answers(node, &peer).await;
+            self.check_led(node, &peer)?;
             if !is_on_its_way {
                 let waited = Duration::from_secs(began.elapsed().as_secs());
                 return Err(ChangeError::TimedOut(waited));

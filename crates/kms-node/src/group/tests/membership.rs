@@ -1,5 +1,6 @@
 use super::cluster::{TestCluster, eventually, tick};
 use crate::group::ChangeError;
+use futures::FutureExt;
 use kms_raft::Tuning;
 use kms_types::Timestamp;
 use std::time::Duration;
@@ -82,6 +83,34 @@ async fn a_node_whose_disk_was_replaced_is_removed_and_added_again() {
     let view = cluster.group(lost).read_view_within(LONG).await.unwrap();
     assert_eq!(view.state.region_time(), Timestamp::from_millis(100));
     cluster.converge().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_has_not_caught_up_because_its_leader_or_its_membership_has_ended() {
+    let mut cluster = TestCluster::start_tuned(3, eager_snapshots()).await;
+    let behind = cluster.follower().await;
+    let address = cluster.node(behind).peer.cluster.clone();
+    cluster.stop(behind).await;
+    let first = cluster.group(cluster.leader().await);
+    for value in 1..=100 {
+        first.propose_within(tick(value), LONG).await.unwrap();
+    }
+    let until_it_waits = || tokio::time::sleep(Duration::from_millis(500));
+
+    let (added, next) = tokio::join!(
+        first.add_learner(behind, address.clone(), String::new()),
+        until_it_waits().then(|()| first.transfer_leader(None)),
+    );
+    assert!(matches!(added, Err(ChangeError::NotLeader { .. })));
+
+    let next = cluster.group(next.unwrap());
+    eventually("the successor knows that it leads", || next.is_leader()).await;
+    let (added, removed) = tokio::join!(
+        next.add_learner(behind, address, String::new()),
+        until_it_waits().then(|()| next.remove(behind)),
+    );
+    removed.unwrap();
+    assert!(matches!(added, Err(ChangeError::Refused(_))), "{added:?}");
 }
 
 /// The leader remembers what the node acknowledged; the group goes on without it.
