@@ -11,8 +11,6 @@ use crate::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing};
 
 /// Twice as often as Region time moves.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// At most this many entries per round, so that a backlog does not hold up callers' writes.
-const BATCH: usize = 64;
 
 /// Runs until `stop`. Every node runs it; only the leader proposes, and `apply` refuses what is not
 /// due.
@@ -64,7 +62,7 @@ async fn propose_due(
         proposals
     };
     let due = proposals.len();
-    for proposal in proposals.into_iter().take(BATCH) {
+    for proposal in proposals {
         match group.propose(proposal).await {
             Ok(outcome) => tracing::info!(?outcome, "proposed what fell due"),
             Err(error) => tracing::warn!(%error, "cannot propose what fell due"),

@@ -9,7 +9,8 @@ use kms_types::{NodeId, ProposalId, Region, RotationType, Timestamp};
 
 use crate::{Env, cryptography::material, key_stores, keys::shared_properties};
 
-/// Proposals of one round; the rest waits for the next, so that a backlog costs no unbounded work.
+/// Expiries of one round, and its other proposals. The rest waits for the next, so that a backlog
+/// costs no unbounded work.
 const MOST: usize = 64;
 /// Deadlines that one round looks at. A key stays due for as long as it waits for other Regions.
 const MOST_LOOKED_AT: usize = 4096;
@@ -34,6 +35,9 @@ pub fn due_proposals(
     };
     let now = view.region_time();
     let mut commands = key_stores::due(view, env);
+    // ValidTo is a promise (`kms-state/src/apply/import.rs`): it waits for no other deadline.
+    let expired = view.due_expiries(now).take(MOST);
+    commands.extend(expired.map(|key| Command::ExpireMaterials { key }));
     // A key with two deadlines is listed twice; `apply` refuses the second proposal.
     let most = commands.len() + MOST;
     for (looked_at, deadline) in (1..).zip(view.due_after(after.take(), now)) {
@@ -62,10 +66,6 @@ fn due_command(
     now: Timestamp,
     env: &mut Env<'_>,
 ) -> Option<Command> {
-    // Whatever state the key is in: ValidTo is a promise (`kms-state/src/apply/import.rs`).
-    if key.expiries().any(|at| at <= now) {
-        return Some(Command::ExpireMaterials { key: key.id });
-    }
     match key.lifecycle {
         Lifecycle::PendingDeletion { delete_at, .. }
             if delete_at <= now && key.multi_region.is_none() =>

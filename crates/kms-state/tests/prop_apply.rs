@@ -321,7 +321,10 @@ proptest! {
         prop_assert!(restored.due(far).eq(whole.due(far)));
         let is_due = |key: &&std::sync::Arc<kms_state::Key>| key.id.is_multi_region() && key.lifecycle.is_due(far);
         let deletions: BTreeSet<_> = whole.keys().filter(is_due).map(|key| key.id).collect();
+        let expiring = whole.keys().filter(|key| key.expiries().any(|at| at <= far));
+        let expiries: BTreeSet<_> = expiring.map(|key| key.id).collect();
         for state in [&whole, &restored] {
+            prop_assert_eq!(&state.due_expiries(far).collect::<BTreeSet<_>>(), &expiries);
             prop_assert_eq!(&state.due_shared_deletions(far).collect::<BTreeSet<_>>(), &deletions);
         }
         let all = whole.keys().count() as u64;

@@ -121,7 +121,7 @@ fn import_new(f: &mut Fixture, key: &KeyId, byte: u8) -> MaterialId {
     run(f, request).unwrap().unwrap()
 }
 
-fn import_until(
+pub(super) fn import_until(
     f: &mut Fixture,
     key: &KeyId,
     byte: u8,

@@ -236,6 +236,9 @@ fn rotations_that_wait_for_other_regions_are_few_and_hold_up_no_other_key() {
     }
     let last = f.single().key_id;
     f.call(enable_rotation(&last, Some(91))).unwrap();
+    let imported = super::imports::external(&mut f, false).key_id;
+    let valid_to = f.state.region_time().plus_days(91);
+    super::imports::import_until(&mut f, &imported, 1, valid_to).unwrap();
     f.pass_days(91);
     let mut after = None;
     for _ in 0..10 {
@@ -243,6 +246,7 @@ fn rotations_that_wait_for_other_regions_are_few_and_hold_up_no_other_key() {
         for proposal in due_proposals(view, &mut env, 1, &mut after) {
             f.apply(&proposal);
         }
+        assert!(f.key(&imported).held.is_empty(), "ValidTo is a promise");
     }
     assert_eq!(f.state.unsettled().len(), 256);
     assert_eq!(f.key(&last).materials.len(), 2);

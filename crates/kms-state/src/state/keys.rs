@@ -32,6 +32,8 @@ pub(super) struct Keys {
     due: OrdSet<Deadline>,
     /// Those of them that end a multi-Region key.
     shared_deletions: OrdSet<Deadline>,
+    /// Those of them that end an imported material.
+    expiries: OrdSet<Deadline>,
 }
 
 impl StoredTable for Keys {
@@ -54,7 +56,7 @@ impl StoredTable for Keys {
         let (_, key) = self.rows.restore_row(key, value)?;
         self.index_account(&key);
         self.count_materials(&key, |count| count + 1);
-        self.shared_deletions.extend(shared_deletion(&key));
+        self.index_ends(&key);
         Ok(())
     }
 }
@@ -76,7 +78,7 @@ impl Keys {
         for at in deadlines(&key, region) {
             self.due.insert((at, key.id));
         }
-        self.shared_deletions.extend(shared_deletion(&key));
+        self.index_ends(&key);
     }
 
     fn remove(&mut self, id: &KeyId, region: Option<&Region>) {
@@ -116,9 +118,15 @@ impl Keys {
         }
     }
 
+    fn index_ends(&mut self, key: &Key) {
+        self.shared_deletions.extend(shared_deletion(key));
+        self.expiries.extend(key.expiries().map(|at| (at, key.id)));
+    }
+
     fn clear_deadlines(&mut self, old: &Key, region: Option<&Region>) {
         for at in deadlines(old, region) {
             self.due.remove(&(at, old.id));
+            self.expiries.remove(&(at, old.id));
         }
         if let Some(deadline) = shared_deletion(old) {
             self.shared_deletions.remove(&deadline);
@@ -132,6 +140,11 @@ impl Keys {
             .flat_map(|key| deadlines(key, region).map(move |at| (at, key.id)))
             .collect();
     }
+}
+
+fn until(deadlines: &OrdSet<Deadline>, now: Timestamp) -> impl Iterator<Item = KeyId> + '_ {
+    let due = deadlines.iter().take_while(move |(at, _)| *at <= now);
+    due.map(|(_, key)| *key)
 }
 
 fn shared_deletion(key: &Key) -> Option<Deadline> {
@@ -231,10 +244,12 @@ impl State {
 
     /// Multi-Region keys whose deletion is due at `now`.
     pub fn due_shared_deletions(&self, now: Timestamp) -> impl Iterator<Item = KeyId> + '_ {
-        let by_time = self.tables.keys.shared_deletions.iter();
-        by_time
-            .take_while(move |(at, _)| *at <= now)
-            .map(|(_, key)| *key)
+        until(&self.tables.keys.shared_deletions, now)
+    }
+
+    /// Keys with imported material whose ValidTo has come at `now`.
+    pub fn due_expiries(&self, now: Timestamp) -> impl Iterator<Item = KeyId> + '_ {
+        until(&self.tables.keys.expiries, now)
     }
 
     /// True for the id of a key, of a register, or of a destroyed key.
