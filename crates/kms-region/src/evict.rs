@@ -22,13 +22,16 @@ pub(crate) struct Removals {
 }
 
 impl Removals {
-    /// The keys whose turn it is, beside so many whose records are under way. A Region that has
-    /// left may be a member of any number.
-    pub(crate) fn next_lot(&mut self, under_way: usize) -> BTreeSet<KeyId> {
+    /// The keys whose turn it is, beside those whose records are under way. A Region that has left
+    /// may be a member of any number.
+    pub(crate) fn next_lot<'a>(
+        &mut self,
+        under_way: impl Iterator<Item = &'a KeyId>,
+    ) -> BTreeSet<KeyId> {
         if self.wanted.len() <= MOST_RUNNING {
             return self.wanted.keys().copied().collect();
         }
-        match under_way <= HALF_A_LOT {
+        match under_way.filter(|key| self.is_wanted(key)).count() <= HALF_A_LOT {
             true => BTreeSet::from_iter(self.cursor.next_lot(&self.wanted, MOST_RUNNING)),
             false => BTreeSet::new(),
         }
@@ -178,7 +181,9 @@ impl Evictions {
             let Some(result) = eviction.result(cx, rounds) else {
                 return true;
             };
-            if let KeyResult::Unconfirmed { missing } = &result {
+            if let KeyResult::Unconfirmed { missing } = &result
+                && !is_promised_away(cx, rounds, &eviction.key)
+            {
                 late.push((eviction.request, missing.clone()));
             }
             let stays = |region: &Region| *region != eviction.region || cx.has_left(region);
@@ -191,7 +196,7 @@ impl Evictions {
         }
     }
 
-    /// A whole lot of these commands was not confirmed, by these voters. Nor would the next be.
+    /// These voters have not confirmed a lot of these commands. Nor would they the next.
     fn give_up(&mut self, cx: &mut Context, late: &BTreeMap<u64, Vec<Region>>) {
         self.waiting.retain(|(key, _), requests| {
             for (request, missing) in late.iter().filter(|(late, _)| requests.contains(late)) {
@@ -216,6 +221,11 @@ impl Eviction {
             other => other,
         }
     }
+}
+
+/// Such a key is not confirmed, whether there is a majority or not.
+fn is_promised_away(cx: &Context, rounds: &Rounds, key: &KeyId) -> bool {
+    !rounds.may_win(key) && cx.register(key).is_some_and(|it| it.is_unsettled())
 }
 
 /// The keys whose primary is this Region and that have the member.

@@ -23,9 +23,15 @@ const MOST_ASKED: usize = 4 * MAX_ITEMS;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Installations {
     /// How often each was, while it is missing.
-    attempts: BTreeMap<KeyId, BTreeMap<MaterialId, u32>>,
+    attempts: BTreeMap<KeyId, BTreeMap<MaterialId, Attempts>>,
     /// Those that are not asked for again yet.
     open: BTreeMap<(KeyId, MaterialId), Open>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Attempts {
+    count: u32,
+    holders: BTreeSet<Region>,
 }
 
 #[derive(Debug, Clone)]
@@ -36,6 +42,10 @@ struct Open {
 
 /// How many materials each holder is waited for.
 type Load = BTreeMap<Region, usize>;
+
+fn has_room(load: &Load, holder: &Region) -> bool {
+    load.get(holder).is_none_or(|open| *open < MOST_ASKED)
+}
 
 impl Installations {
     pub(crate) fn is_idle(&self) -> bool {
@@ -80,6 +90,7 @@ impl Installations {
             let holders = holders(cx, record);
             let mut is_sought = true;
             for want in wants {
+                is_sought &= !self.passes_over(&holders, &want, &load);
                 if holders.is_empty() || self.open.contains_key(&(want.key, want.material)) {
                     continue;
                 }
@@ -106,7 +117,7 @@ impl Installations {
                 continue;
             };
             let has_come =
-                |material: &MaterialId, _: &mut u32| !wanted.contains(&(*key, *material));
+                |material: &MaterialId, _: &mut Attempts| !wanted.contains(&(*key, *material));
             for (material, _) in attempts.extract_if(.., has_come) {
                 self.open.remove(&(*key, material));
             }
@@ -116,7 +127,24 @@ impl Installations {
         }
     }
 
-    /// Whom to ask now: the holders one after the other, but for those who are asked for too much.
+    fn attempts_at(&self, want: &Want) -> Option<&Attempts> {
+        self.attempts.get(&want.key)?.get(&want.material)
+    }
+
+    fn has_asked(&self, holder: &Region, want: &Want) -> bool {
+        self.attempts_at(want)
+            .is_some_and(|attempts| attempts.holders.contains(holder))
+    }
+
+    /// True when a holder is too busy to be asked for the first time. It may be the only one.
+    fn passes_over(&self, holders: &[&Region], want: &Want, load: &Load) -> bool {
+        holders
+            .iter()
+            .any(|holder| !has_room(load, holder) && !self.has_asked(holder, want))
+    }
+
+    /// Whom to ask now: the holders one after the other, first those that never were, and none that
+    /// is asked for too much.
     fn next_holder(
         &mut self,
         cx: &Context,
@@ -124,23 +152,26 @@ impl Installations {
         want: &Want,
         load: &mut Load,
     ) -> Option<Region> {
-        let of_key = self.attempts.get(&want.key);
-        let attempts = of_key
-            .and_then(|of_key| of_key.get(&want.material))
-            .copied();
-        let attempts = attempts.unwrap_or_default();
-        let first = (attempts as usize).checked_rem(holders.len())?;
-        let mut in_order = holders.iter().cycle().skip(first).take(holders.len());
-        let has_room = |holder: &&&Region| load.get(**holder).is_none_or(|open| *open < MOST_ASKED);
-        let holder = (*in_order.find(has_room)?).clone();
+        let count = self.attempts_at(want).map_or(0, |attempts| attempts.count);
+        let first = (count as usize).checked_rem(holders.len())?;
+        let in_order = holders
+            .iter()
+            .copied()
+            .cycle()
+            .skip(first)
+            .take(holders.len());
+        let free = in_order.filter(|holder| has_room(load, holder));
+        let holder = free
+            .min_by_key(|holder| self.has_asked(holder, want))?
+            .clone();
         *load.entry(holder.clone()).or_default() += 1;
-        let attempts = attempts.wrapping_add(1);
-        self.attempts
-            .entry(want.key)
-            .or_default()
-            .insert(want.material, attempts);
+        let of_key = self.attempts.entry(want.key).or_default();
+        let attempts = of_key.entry(want.material).or_default();
+        attempts.count = count.wrapping_add(1);
+        attempts.holders.insert(holder.clone());
         // Longer with every attempt, up to eight times: the holders may be away for months.
-        self.wait(cx, (want.key, want.material), &holder, attempts.clamp(1, 8));
+        let times = attempts.count.clamp(1, 8);
+        self.wait(cx, (want.key, want.material), &holder, times);
         Some(holder)
     }
 

@@ -42,7 +42,7 @@ impl Primary {
         rounds: &Rounds,
         evictions: &Evictions,
     ) -> Turn {
-        let under_way = self.proposing.len() + rounds.count();
+        let under_way = self.proposing.iter().chain(rounds.keys());
         let mut keys = self.removals.next_lot(under_way);
         keys.extend(evictions.running());
         let others = wanted.copied().chain(self.displaced.keys().copied());

@@ -27,8 +27,8 @@ impl Rounds {
         self.0.is_empty()
     }
 
-    pub(crate) fn count(&self) -> usize {
-        self.0.len()
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &KeyId> {
+        self.0.keys()
     }
 
     /// Keeps one round for each outstanding record of this Region, and none for anything else.

@@ -35,7 +35,7 @@ struct Watch {
     awaited: Option<MaterialId>,
     /// When the need was noticed; the same awaited material is the same need under every version.
     since: Timestamp,
-    /// Since when its material is asked for; none while there is no room for that.
+    /// Since when its material is asked for; none before its turn, or while there is no room.
     sought_since: Option<Timestamp>,
     /// When an alarm about it was last raised.
     alarmed_at: Option<Timestamp>,
@@ -121,7 +121,7 @@ impl Watched {
                     version,
                     awaited,
                     since: cx.now,
-                    sought_since: Some(cx.now),
+                    sought_since: None,
                     alarmed_at: None,
                 };
                 self.watches.insert(key, watch);

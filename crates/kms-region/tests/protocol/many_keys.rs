@@ -1,11 +1,12 @@
 //! What is done to all keys is done to some hundred at a time, and thousands that wait are not
 //! looked at for every input.
 
-use kms_region::{EvictScope, Force, Input, KeyResult, MAX_ITEMS, Message};
+use kms_region::{Alarm, EvictScope, Force, Input, KeyResult, MAX_ITEMS, Message, PromoteScope};
 use kms_state::{DirectoryChange, Outcome, Register};
+use kms_types::KeyId;
 use std::sync::Arc;
 
-use super::world::{World, material_id, region};
+use super::world::{Parcel, World, key_id, material_id, region};
 
 const KEYS: u16 = 1_300;
 
@@ -41,6 +42,30 @@ fn deliver_all(world: &mut World) {
     for parcel in std::mem::take(&mut world.net) {
         world.deliver(parcel);
     }
+}
+
+/// Lets time pass in a network that loses what `passes` refuses.
+fn settle_with(world: &mut World, ms: u64, mut passes: impl FnMut(&mut Parcel) -> bool) {
+    for _ in 0..ms / 50 {
+        for _ in 0..20 {
+            world.net.retain_mut(&mut passes);
+            deliver_all(world);
+        }
+        world.pass(50);
+    }
+}
+
+/// `b` has deleted its replicas of all keys but the first few.
+fn b_leaves_all_but(world: &mut World, staying: usize) {
+    let registers = world.state("a").registers().skip(staying);
+    let of =
+        |(key, register): (&_, &Arc<Register>)| Some((*key, register.known()?.version.clone()));
+    let keys: Vec<_> = registers.filter_map(of).collect();
+    let leave = Input::Message {
+        from: region("b"),
+        message: Message::Leave { keys },
+    };
+    world.input(&region("a"), Some(leave));
 }
 
 fn keys_with_active_b(world: &World) -> usize {
@@ -116,15 +141,7 @@ fn thousands_of_keys_that_wait_all_have_their_turn_and_hold_up_no_other() {
 fn rule_11_a_member_that_has_left_many_keys_may_come_back_to_any() {
     let mut world = with_many_keys(&["a", "b", "c", "w"]);
     world.stop("b");
-    let registers = world.state("a").registers();
-    let of =
-        |(key, register): (&_, &Arc<Register>)| Some((*key, register.known()?.version.clone()));
-    let keys: Vec<_> = registers.filter_map(of).collect();
-    let leave = Input::Message {
-        from: region("b"),
-        message: Message::Leave { keys },
-    };
-    world.input(&region("a"), Some(leave));
+    b_leaves_all_but(&mut world, 0);
     for _ in 0..1_000 {
         if !world.committed("a").is_member(&region("b")) {
             break;
@@ -170,4 +187,69 @@ fn rule_6_an_eviction_that_is_given_again_joins_the_first() {
     world.settle(2_000);
     assert_eq!(world.reports[&1], world.reports[&2]);
     assert_eq!(keys_with_active_b(&world), 0);
+}
+
+#[test]
+fn rule_11_members_leave_beside_records_of_other_keys_that_are_not_agreed_on() {
+    let mut world = with_many_keys(&["a", "b", "c", "w"]);
+    world.stop("b");
+    let keys = world.state("a").registers().map(|(key, _)| *key);
+    let stuck: Vec<KeyId> = keys.take(300).collect();
+    stuck.iter().for_each(|key| world.propose_replica(key, "c"));
+    world.input(&region("a"), None);
+    b_leaves_all_but(&mut world, stuck.len());
+    settle_with(&mut world, 2_000, |(.., message, _)| {
+        if let Message::Accept { records } = message {
+            records.retain(|record| !stuck.contains(&record.key));
+        }
+        true
+    });
+    assert_eq!(keys_with_active_b(&world), stuck.len());
+}
+
+#[test]
+fn rule_6_takes_no_keys_that_are_promised_to_another_for_the_lack_of_a_majority() {
+    let mut world = with_many_keys(&["a", "b", "w"]);
+    let promote = Input::Promote {
+        scope: PromoteScope::AllOf(region("a")),
+        force: Force::Safe,
+        request: 1,
+    };
+    world.input(&region("b"), Some(promote));
+    world.stop("b");
+    deliver_all(&mut world);
+    let promised = world.state("a").unsettled().len();
+    assert!(promised >= MAX_ITEMS);
+    evict_b_from_all(&mut world, 2);
+    world.settle(14_000);
+    let is_removed = |result: &&KeyResult| matches!(result, KeyResult::Removed { .. });
+    let removed = world.reports[&2].values().filter(is_removed).count();
+    assert!(removed > usize::from(KEYS) - promised, "{removed}");
+}
+
+#[test]
+fn rule_7_aborts_no_rotation_before_a_busy_holder_was_asked() {
+    let mut world = World::replicated(&["a", "b", "c", "w"]);
+    world.promote("c", Force::Safe, 1);
+    world.settle(1_000);
+    // From here on `b` gets no material, and has more to ask `a` for than it asks at a time.
+    world.cut.insert((region("a"), region("b")));
+    world.add_keys(KEYS);
+    world.heal();
+    let mut was_asked = false;
+    let mut passes = |(from, to, message, _): &mut Parcel| {
+        if let Message::Offer(offer) = message {
+            let is_meant = (&*from, &*to) == (&region("b"), &region("a"));
+            was_asked |= is_meant && offer.wants.iter().any(|want| want.key == key_id());
+        }
+        !(matches!(message, Message::Material(_)) && *to == region("b"))
+    };
+    world.rotate("c").unwrap();
+    settle_with(&mut world, 500, &mut passes);
+    world.stop("c");
+    world.promote("b", Force::Safe, 2);
+    settle_with(&mut world, 8_000, &mut passes);
+    assert_eq!(world.committed("b").primary, region("b"));
+    let is_abort = |(_, alarm): &(_, Alarm)| matches!(alarm, Alarm::RotationAborted { .. });
+    assert!(was_asked || !world.alarms.iter().any(is_abort));
 }

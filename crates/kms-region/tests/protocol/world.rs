@@ -229,27 +229,27 @@ impl World {
             };
             create.key = id;
             self.apply(&region("a"), Command::CreateKey(create));
-            let committed = self.state("a").committed(&id).unwrap().clone();
-            let seed = ReplicaSeed {
-                policy: "{}".into(),
-                description: String::new(),
-                tags: BTreeMap::new(),
-                requested: requested(),
-            };
-            let record = Box::new(committed.replicate(region("b"), seed).unwrap());
-            let base = committed.version.clone();
-            let material = None;
-            self.apply(
-                &region("a"),
-                Command::ProposeRecord {
-                    record,
-                    base,
-                    material,
-                },
-            );
+            self.propose_replica(&id, "b");
         }
         self.input(&region("a"), None);
         self.settle(4_000);
+    }
+
+    /// Of any key of `a`, whose leader is not told yet.
+    pub(super) fn propose_replica(&mut self, key: &KeyId, to: &str) {
+        let committed = self.state("a").committed(key).unwrap().clone();
+        let seed = ReplicaSeed {
+            policy: "{}".into(),
+            description: String::new(),
+            tags: BTreeMap::new(),
+            requested: requested(),
+        };
+        let command = Command::ProposeRecord {
+            record: Box::new(committed.replicate(region(to), seed).unwrap()),
+            base: committed.version.clone(),
+            material: None,
+        };
+        self.apply(&region("a"), command);
     }
 
     pub(super) fn site(&mut self, name: &str) -> &mut Site {
