@@ -4,8 +4,9 @@
 //! neither date a signature nor know that a leader reaches it. It stops when it shuts down, its
 //! audit log fails (failure case 28), it leads without a quorum, or it follows a leader that it
 //! does not hear: cut off from the others, it could neither read nor write, and would not know that
-//! another leads. It pauses while its disk is nearly full, or its root key is sealed. It stops for
-//! good when it, or its Region, was removed or went back to an earlier state (invariant A5).
+//! another leads. It pauses while it catches up, its disk is nearly full, or its root key is
+//! sealed. It stops for good when it, or its Region, was removed or went back to an earlier state
+//! (invariant A5).
 
 use kms_state::State;
 use kms_types::{Timestamp, limits::MOST_CLOCK_STEP_MS};
@@ -20,6 +21,10 @@ use crate::{
     keyring::RegionKeyRing,
     space::Space,
 };
+
+/// A call waits for all that is committed. So many entries are a fraction of a second of the most
+/// that a Region writes, and come within a call's deadline over a link of 2 Mbit/s.
+const MOST_ENTRIES_BEHIND: u64 = 512;
 
 /// The answer of `GET /ready`.
 pub(crate) struct Readiness {
@@ -82,6 +87,7 @@ impl Readiness {
             && !self.lacks_room()
             && self.group.is_admitted()
             && self.group.hears_its_region()
+            && self.group.entries_behind() <= MOST_ENTRIES_BEHIND
             && !self.group.applied().state.is_excluded()
             && self.keyring.opens(&self.group.applied().state)
             && self.has_moved(&self.group.applied().state)

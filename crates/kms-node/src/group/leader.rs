@@ -78,6 +78,18 @@ impl Group {
         self.leader().is_some() && !self.has_lost_its_quorum() && !self.has_lost_its_leader()
     }
 
+    /// How many entries the leader has said to be committed that are not applied here.
+    pub fn entries_behind(&self) -> u64 {
+        let metrics = self.core.raft.metrics();
+        let committed = metrics
+            .borrow_watched()
+            .cluster_committed
+            .map(|id| id.index);
+        committed
+            .unwrap_or_default()
+            .saturating_sub(self.applied().index)
+    }
+
     /// Completes when this node leads.
     pub async fn until_leader(&self) {
         let node = self.core.node;
