@@ -14,6 +14,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// Longest wait for a member's release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than a link refuses calls to a node that it could not reach.
+const BACKOFF_PAUSE: Duration = Duration::from_millis(600);
 
 /// What a Region could be raised to.
 #[derive(Debug)]
@@ -56,11 +58,22 @@ impl Group {
         }
     }
 
-    pub(super) async fn release_of(&self, node: NodeId, peer: &Peer) -> Result<Release, CallError> {
+    async fn release_of(&self, node: NodeId, peer: &Peer) -> Result<Release, CallError> {
         match node == self.core.node {
             true => Ok(self.core.release.clone()),
             false => self.core.client.release(node, peer, RELEASE_TIMEOUT).await,
         }
+    }
+
+    /// Asks three times: a newcomer has just started, or installs a snapshot.
+    pub(super) async fn release_of_newcomer(&self, node: NodeId, peer: &Peer) -> Option<Release> {
+        for _ in 0..2 {
+            match self.release_of(node, peer).await {
+                Ok(release) => return Some(release),
+                Err(_) => tokio::time::sleep(BACKOFF_PAUSE).await,
+            }
+        }
+        self.release_of(node, peer).await.ok()
     }
 
     /// Raises the Region to a level, if every member knows it now.
@@ -94,10 +107,8 @@ impl Group {
         if needs == Level::FIRST {
             return Ok(());
         }
-        let release = self
-            .release_of(node, peer)
-            .await
-            .map_err(|_| silent(node))?;
+        let release = self.release_of_newcomer(node, peer).await;
+        let release = release.ok_or_else(|| silent(node))?;
         match release.knows >= needs {
             true => Ok(()),
             false => Err(ChangeError::Refused(format!(

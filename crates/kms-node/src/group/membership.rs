@@ -167,23 +167,13 @@ impl Group {
             };
             let is_on_its_way = began.elapsed() < CATCH_UP_TIMEOUT
                 && self.read_view().await.is_ok()
-                && self.answers(node, &peer).await;
+                && self.release_of_newcomer(node, &peer).await.is_some();
             self.check_led(node, &peer)?;
             if !is_on_its_way {
                 let waited = Duration::from_secs(began.elapsed().as_secs());
                 return Err(ChangeError::TimedOut(waited));
             }
         }
-    }
-
-    /// A node that installs a snapshot may be late once.
-    async fn answers(&self, node: NodeId, peer: &Peer) -> bool {
-        for _ in 0..3 {
-            if self.release_of(node, peer).await.is_ok() {
-                return true;
-            }
-        }
-        false
     }
 
     /// Makes a learner a voter.
