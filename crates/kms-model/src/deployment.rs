@@ -124,6 +124,7 @@ pub(crate) fn rebuilt(region: &Region, directory: Directory) -> Site {
 pub(crate) fn renewed(backup: &Site, directory: Directory) -> Site {
     let voter = call::voter(&backup.region, names::rebuilt_incarnation(&backup.region));
     let with = Restoration {
+        history: kms_types::HistoryId::from_random([9; 16]),
         voter,
         place: RestoredPlace::Among(Box::new(directory)),
         domain_keys: Vec::new(),

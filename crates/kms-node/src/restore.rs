@@ -13,7 +13,7 @@ use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{
     DirectoryError, RegionClock, RegionRole, Restoration, RestoredPlace, State, Voter,
 };
-use kms_types::{DeploymentId, Entropy, Incarnation, KeyId, Region, Timestamp};
+use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, KeyId, Region, Timestamp};
 use std::{
     collections::BTreeMap,
     fs,
@@ -259,6 +259,7 @@ impl Recovered {
         let signing = signing_key(config, entropy, &mut made)?;
         let wrapped = self.domain_keys.values();
         let with = Restoration {
+            history: HistoryId::from_random(entropy.array()),
             voter: Voter {
                 incarnation: config.incarnation,
                 verifying_key: signing.verifying(),

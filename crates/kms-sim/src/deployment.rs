@@ -12,7 +12,7 @@ use kms_node::config::NodeConfig;
 use kms_raft::Applied;
 use kms_state::{Directory, RegionRole, Restoration, RestoredKeys, RestoredPlace, Voter};
 use kms_transport::CallError;
-use kms_types::{DeploymentId, Entropy, Incarnation, Region, Timestamp};
+use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,8 +187,11 @@ impl Deployment {
         let directory = self
             .directory_naming(region)
             .ok_or("no Region goes by a directory with it yet")?;
+        let voter = self.voter(region).ok_or("there is no such Region")?;
         let with = Restoration {
-            voter: self.voter(region).ok_or("there is no such Region")?,
+            // Each incarnation is restored once here, so its random bytes serve as the history id.
+            history: HistoryId::from_random(*voter.incarnation.bytes()),
+            voter,
             place: RestoredPlace::Among(Box::new(directory)),
             domain_keys: backup.state.domain_keys().cloned().collect(),
             clocks: Timestamp::from_millis(self.world.calendar_ms()),

@@ -11,10 +11,11 @@ use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use std::{cell::Cell, collections::BTreeMap};
 
 use crate::{
-    Automatic, ControlRecord, Directory, Enablement, GrantTerms, IdentityChange, IdentityCopy,
-    IdentityEntry, IdentityRecord, ImportDetails, KeyPolicy, KeyStoreChange, LeadershipId, Level,
-    MaterialInfo, MaterialStatus, OperatorKey, PeerPositions, Proof, ProposedDirectory,
-    RegionClock, RegionPosition, Register, ServiceEventId, UsedAccessKey, UsedKey,
+    Automatic, ControlRecord, Directory, Enablement, GrantTerms, History, IdentityChange,
+    IdentityCopy, IdentityEntry, IdentityRecord, ImportDetails, KeyPolicy, KeyStoreChange,
+    LeadershipId, Level, MaterialInfo, MaterialStatus, OperatorKey, PeerPositions, Proof,
+    ProposedDirectory, RegionClock, RegionPosition, Register, ServiceEventId, UsedAccessKey,
+    UsedKey,
 };
 
 /// One entry of the Region's log: a complete decision, with no plaintext key in it (invariant F1).
@@ -562,6 +563,15 @@ pub enum Command {
         /// The adopted records, each in its new epoch.
         records: Vec<ControlRecord>,
     },
+    /// Records the history of this Region or of a peer. Needs [`Level::HISTORY_ID`].
+    RecordHistory {
+        /// The Region.
+        region: Region,
+        /// Its current incarnation.
+        incarnation: Incarnation,
+        /// The history of that incarnation.
+        history: History,
+    },
 }
 
 thread_local! {
@@ -659,6 +669,7 @@ impl Command {
             Self::ConcludeDirectory(_) => "ConcludeDirectory",
             Self::KeyStore(change) => change.name(),
             Self::RaiseLevel { .. } => "RaiseLevel",
+            Self::RecordHistory { .. } => "RecordHistory",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

@@ -21,10 +21,12 @@ impl Level {
     pub const SERVING_LEASES: Self = Self(3);
     /// Compressed audit files, on a node and in the copies that others keep of them.
     pub const COMPRESSED_AUDIT: Self = Self(4);
+    /// History ids, by which nodes, peer Regions and backups tell two histories apart.
+    pub const HISTORY_ID: Self = Self(5);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.
-    pub const NEWEST: Self = Self::COMPRESSED_AUDIT;
+    pub const NEWEST: Self = Self::HISTORY_ID;
 
     /// Its number, from 1.
     pub const fn number(self) -> u32 {

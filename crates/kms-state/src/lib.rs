@@ -75,6 +75,7 @@ pub use rules::{Applying, LeaderRules, Rules, Sound, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use small_map::SmallMap;
 pub use state::{
-    Deadline, InStore, Restoration, RestoredKeys, RestoredPlace, State, named_grant_id,
+    Deadline, History, HistoryOrigin, InStore, Restoration, RestoredKeys, RestoredPlace, State,
+    named_grant_id,
 };
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};

@@ -9,6 +9,7 @@ mod aliases;
 mod domain_keys;
 mod evidence;
 mod grants;
+mod histories;
 mod iam;
 mod key_stores;
 mod keys;
@@ -22,6 +23,7 @@ mod table;
 mod usage;
 
 pub use grants::named_grant_id;
+pub use histories::{History, HistoryOrigin};
 pub use key_stores::InStore;
 pub use keys::Deadline;
 pub(crate) use meta::{DirectoryRegister, Meta};
@@ -96,6 +98,7 @@ table::tables! {
         service_events: service_events::ServiceEvents,
         access_key_usage: usage::AccessKeyUsages,
         successions: domain_keys::Successions,
+        histories: histories::Histories,
     }
 }
 

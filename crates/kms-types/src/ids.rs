@@ -56,6 +56,11 @@ uuid_identifier! {
     Incarnation, "incarnation"
 }
 uuid_identifier! {
+    /// Identifies one sequence of log entries of a Region. It is drawn at random when the Region
+    /// is founded or restored, so two histories differ even if their configurations are equal.
+    HistoryId, "history id"
+}
+uuid_identifier! {
     /// One proposed write; the same id applied twice has one effect (invariant B4).
     ProposalId, "proposal id"
 }

@@ -34,7 +34,7 @@ pub use entropy::Entropy;
 pub use epoch::{Epoch, RecordVersion};
 pub use grant_id::GrantId;
 pub use grant_principal::{GrantPrincipal, IdentityArn, IdentityForm, ServiceName};
-pub use ids::{DeploymentId, Incarnation, NodeId, ProposalId, RequestId};
+pub use ids::{DeploymentId, HistoryId, Incarnation, NodeId, ProposalId, RequestId};
 pub use key_enums::{
     ConnectionErrorCode, ConnectionState, CustomKeyStoreType, CustomerKeyManager, DataKeyPairSpec,
     DataKeySpec, DryRunModifier, EncapsulationAlgorithm, EncryptionAlgorithm, ExpirationModel,

@@ -329,6 +329,7 @@ fn a_restored_region_destroys_no_key_that_the_first_may_still_use() {
     let mut voter = first.state.directory().unwrap().voters[first.state.region().unwrap()].clone();
     voter.incarnation = Incarnation::from_random([77; 16]);
     let with = Restoration {
+        history: kms_types::HistoryId::from_random([9; 16]),
         voter,
         place: RestoredPlace::Alone,
         domain_keys: first.state.domain_keys().cloned().collect(),

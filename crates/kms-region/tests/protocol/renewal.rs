@@ -44,6 +44,7 @@ fn lose_and_renew(world: &mut World, name: &str, at: &str, backup: &State, force
     // It counts as holding what it is still asking for (C1), until it has it.
     world.safe = false;
     let with = Restoration {
+        history: kms_types::HistoryId::from_random([9; 16]),
         voter: voter(incarnation),
         place: RestoredPlace::Among(Box::new(world.directory(at))),
         domain_keys: Vec::new(),
@@ -271,6 +272,7 @@ fn who_founds_a_deployment_anew_gives_up_no_key_that_others_may_bring_back() {
     let mut world = World::new(&["a", "b"]);
     world.settle(2_000);
     let with = Restoration {
+        history: kms_types::HistoryId::from_random([9; 16]),
         voter: voter(77),
         place: RestoredPlace::Alone,
         domain_keys: Vec::new(),

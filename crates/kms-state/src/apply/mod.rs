@@ -223,6 +223,14 @@ impl State {
             Command::ConcludeDirectory(proposed) => directory::conclude(self, proposed),
             Command::RevokeOperator { key } => operators::revoke(self, *key),
             Command::RaiseLevel { to } => level::raise(self, *to),
+            Command::RecordHistory {
+                region,
+                incarnation,
+                history,
+            } => {
+                self.record_history(region, *incarnation, *history);
+                Ok(Outcome::Applied)
+            }
             Command::MergeRegisters { registers } => directory::merge(self, index, registers),
             Command::FinishSurvey { generation } => directory::finish_survey(self, *generation),
             Command::SetIsolation { region, isolated } => {

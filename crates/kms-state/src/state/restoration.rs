@@ -5,17 +5,19 @@
 //! earlier state nobody here remembers, so nothing is destroyed on the word of that state alone.
 
 use kms_crypto::WrappedDomainKey;
-use kms_types::{AccountId, CustomerKeyManager, Region, Timestamp};
+use kms_types::{AccountId, CustomerKeyManager, HistoryId, Region, Timestamp};
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{DirectoryRegister, Meta, State};
-use crate::{Directory, DirectoryError, Key, Lifecycle, Register, Voter};
+use crate::{Directory, DirectoryError, History, HistoryOrigin, Key, Lifecycle, Register, Voter};
 
 /// With what a Region goes on.
 #[derive(Debug, Clone)]
 pub struct Restoration {
     /// The Region's new identity among Regions.
     pub voter: Voter,
+    /// A freshly drawn id for the new history. It is recorded from [`crate::Level::HISTORY_ID`] on.
+    pub history: HistoryId,
     /// Who else there is.
     pub place: RestoredPlace,
     /// The Region's domain keys under its present root key.
@@ -72,6 +74,11 @@ impl State {
             let mut state = self.clone();
             state.put_meta(begun);
             state.forget_history();
+            let history = History {
+                id: with.history,
+                origin: HistoryOrigin::Start,
+            };
+            state.record_history(&meta.region, with.voter.incarnation, history);
             state.replace_domain_keys(&with.domain_keys);
             state.go_on_with_keys(with);
             state.restore_key_stores();
@@ -85,6 +92,7 @@ impl State {
 
     /// Positions and proofs are those of an incarnation that has ended.
     fn forget_history(&mut self) {
+        self.tables.histories = Default::default();
         self.tables.leaderships = Default::default();
         self.tables.peer_positions = Default::default();
         self.tables.signed_positions = Default::default();
@@ -236,6 +244,7 @@ mod tests {
 
     fn restoration(clocks_ms: u64, keys: RestoredKeys) -> Restoration {
         Restoration {
+            history: HistoryId::from_random([9; 16]),
             voter: voter(77),
             place: RestoredPlace::Alone,
             domain_keys: vec![WrappedDomainKey {
