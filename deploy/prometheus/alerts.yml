@@ -1,6 +1,6 @@
 # What to be woken for, and what to look at by day. Tested by tests/e2e/test_alerts.py.
 #   rule_files: [alerts.yml]
-# What to do about each stands in docs/operations/regions.md, under "Metrics".
+# What to do about each stands in docs/operate/monitoring.md.
 groups:
   - name: meridian-calls
     rules:

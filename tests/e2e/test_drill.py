@@ -117,8 +117,8 @@ def definition(path, steps, rest=""):
 
 
 def documented(path, name):
-    """A definition of docs/operations/drills.md."""
-    blocks = re.findall(r"```toml\n(.*?)```", (settings.ROOT / "docs" / "operations" / "drills.md").read_text(), re.DOTALL)
+    """A definition of docs/test/drills.md."""
+    blocks = re.findall(r"```toml\n(.*?)```", (settings.ROOT / "docs" / "test" / "drills.md").read_text(), re.DOTALL)
     path.write_text(next(block for block in blocks if f'name = "{name}"' in block))
     return path
 

@@ -1,4 +1,4 @@
-"""docs/operations/first-deployment.md works when pasted: three machines, one disk lost, then all of them."""
+"""docs/operate/deploy.md works when pasted: three machines, one disk lost, then all of them."""
 
 import re
 import shutil
@@ -10,7 +10,7 @@ import time
 from harness import settings
 from harness.cluster import wait_until
 
-PAGE = (settings.ROOT / "docs" / "operations" / "first-deployment.md").read_text()
+PAGE = (settings.ROOT / "docs" / "operate" / "deploy.md").read_text()
 
 
 class Shell:

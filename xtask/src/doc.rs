@@ -1,6 +1,6 @@
 //! `cargo xtask doc`: the workspace's documentation builds without a warning. A citation such as
 //! `KMS:Sign` looks like a link to rustdoc and is none; `tidy` checks that it resolves in
-//! docs/references.md.
+//! docs/internals/references.md.
 
 use crate::tidy::{citations, root};
 use serde_json::Value;

@@ -53,7 +53,7 @@ fn reports() -> Result<Vec<Report>, String> {
             core_tree::check(&root)?,
         ),
         (
-            "citations resolve in docs/references.md",
+            "citations resolve in docs/internals/references.md",
             citations::check(&repository),
         ),
         (

@@ -2,7 +2,7 @@
 //!
 //! Beside each full file lies its index, made when the file is closed. The file that is written to
 //! is indexed in memory, as far as it has grown, when somebody asks. So a call costs nothing more,
-//! and ten million records answer in a fraction of a second (docs/measurements.md).
+//! and ten million records answer in a fraction of a second (docs/reference/performance.md).
 //!
 //! ```text
 //! audit-<node>-<first time>.jsonl   the records, perhaps compressed

@@ -5,7 +5,8 @@
 //! [`World`] is all of them, the messages between them, and what an observer remembers
 //! ([`history`]). The checker of the crate `stateright` walks through every order of events that a
 //! [`Scenario`] allows, and asks in every state whether the invariants of docs/spec/invariants.md
-//! hold ([`Rule`]). What is modelled, what is not, and the figures are in docs/verification.md.
+//! hold ([`Rule`]). What is modelled, what is not, and the figures are in
+//! docs/internals/verification.md.
 //!
 //! stateright's own actors are not used: they clone and hash the state of every actor in every
 //! step, and a machine with its state is neither small nor hashable. So [`Protocol`] implements

@@ -472,7 +472,8 @@ fn reunion(bound: u8) -> Scenario {
         aging: &["a", "w"],
         unaware: &["b"],
         deleting: &["a"],
-        // What no protocol keeps when several Regions forget how they voted (docs/verification.md).
+        // What no protocol keeps when several Regions forget how they voted
+        // (docs/internals/verification.md).
         excused: &[
             Rule::C1,
             Rule::C2,

@@ -9,7 +9,7 @@ use std::time::Duration;
 const FAR: [&str; 3] = ["members", "regained", "force"];
 
 /// In the long test run enough to exhaust most of them, otherwise to reach every goal;
-/// docs/verification.md has the larger runs.
+/// docs/internals/verification.md has the larger runs.
 fn limits(name: &str) -> Limits {
     let is_long = std::env::var_os("MERIDIAN_TEST_FULL")
         .is_some_and(|full| !full.is_empty() && full != "0")

@@ -4,7 +4,7 @@
 //! What is real: consensus (openraft), the log and its files, the applied state, snapshots, the
 //! Region machines and their driver, Region time, what falls due, and the operations that clients
 //! call. What is not, and what a seed decides, is in docs/adr/0020-simulation.md and
-//! docs/verification.md. Ships nothing.
+//! docs/internals/verification.md. Ships nothing.
 
 mod address;
 mod answer;

@@ -1,7 +1,8 @@
 //! Every bug that the simulation finds, by one of a few seeds; the same seed is good without the
 //! bug.
 //!
-//! What is known of each, and the few that only `kms-model` finds, is in docs/verification.md.
+//! What is known of each, and the few that only `kms-model` finds, is in
+//! docs/internals/verification.md.
 
 #![cfg(tokio_unstable)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests")]
@@ -162,12 +163,12 @@ macro_rules! bugs {
             assert_found($bug, $seed, $how);
         })*
 
-        /// Every bug has its line in docs/verification.md, which names a seed if this list finds
-        /// it.
+        /// Every bug has its line in docs/internals/verification.md, which names a seed if this
+        /// list finds it.
         #[test]
         fn the_documentation_says_who_finds_each_bug() {
             let found = [$(($bug, $seed)),*];
-            let text = include_str!("../../../docs/verification.md");
+            let text = include_str!("../../../docs/internals/verification.md");
             let (_, table) = text.split_once("## Seeded bugs of the simulation").unwrap();
             for bug in Bug::all().iter().map(|bug| format!("{bug:?}")) {
                 let line = table.lines().find(|line| line.starts_with(&format!("| {bug} |")));

@@ -20,7 +20,7 @@ pub const EXAMPLES: &str = "Examples:
   export AWS_ENDPOINT_URL_KMS=http://127.0.0.1:8110      for the programs on this machine, which change nothing else
   meridian agent --region us-east-1 --region eu-west-1   in front of AWS KMS itself
 Programs sign with an access key that the agent finds as well, where AWS's own programs look for one.
-docs/operations/agent.md says which calls move, and what they see.";
+docs/integrate/agent.md says which calls move, and what they see.";
 
 /// Flags of `agent`.
 #[derive(Debug, Args)]

@@ -1,5 +1,5 @@
 //! `meridian agent`: one address of KMS on this machine for programs that know one Region only
-//! (docs/operations/agent.md). When that Region is lost, calls that seal, open and sign under a
+//! (docs/integrate/agent.md). When that Region is lost, calls that seal, open and sign under a
 //! multi-Region key go to another one.
 //!
 //! ```text

@@ -1,5 +1,5 @@
 //! `meridian kubernetes-plugin`: what a Kubernetes API server stores, encrypted under a key of KMS
-//! (docs/operations/kubernetes.md). It speaks the protocol of KMS plugins, version 2
+//! (docs/integrate/kubernetes.md). It speaks the protocol of KMS plugins, version 2
 //! [K8S:kms-provider].
 //!
 //! ```text

@@ -21,7 +21,7 @@ pub const EXAMPLES: &str = "Examples:
   meridian kubernetes-plugin --key arn:aws:kms:us-east-1:111122223333:key/mrk-... --cluster prod
   meridian kubernetes-plugin --key arn:aws:kms:us-east-1:...:key/mrk-1... --key arn:aws:kms:eu-west-1:...:key/mrk-1... \\
     --endpoint us-east-1=https://kms.us.internal --endpoint eu-west-1=https://kms.eu.internal
-docs/operations/kubernetes.md has the configuration of the API server.";
+docs/integrate/kubernetes.md has the configuration of the API server.";
 
 /// Flags of `kubernetes-plugin`.
 #[derive(Debug, Args)]

@@ -1,5 +1,5 @@
 //! `meridian backup`: keys of recipients, backups of a Region that runs, and what is in them
-//! (docs/operations/backup.md).
+//! (docs/operate/backup.md).
 
 mod received;
 

@@ -1,5 +1,5 @@
 //! `meridian restore`: a Region begins anew from a backup, or from what is left on the disk of one
-//! of its nodes (docs/operations/backup.md).
+//! of its nodes (docs/operate/backup.md).
 
 use clap::Args;
 use kms_node::{

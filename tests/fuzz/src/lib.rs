@@ -1,9 +1,9 @@
 //! Every parser that a stranger reaches, as a function of bytes that panics when a rule is broken.
 //!
 //! libFuzzer feeds them (`fuzz_targets/`), and the ordinary tests run the corpus through them
-//! (`crates/kms-node/tests/fuzz_corpus.rs`). docs/verification.md says how. Beside the rule that a
-//! target states itself, each keeps invariant H1: what it allocates stays within a constant times
-//! its input.
+//! (`crates/kms-node/tests/fuzz_corpus.rs`). docs/internals/verification.md says how. Beside the
+//! rule that a target states itself, each keeps invariant H1: what it allocates stays within a
+//! constant times its input.
 
 mod api_body;
 mod attestation;

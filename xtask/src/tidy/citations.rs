@@ -1,4 +1,5 @@
-//! Bracketed citation keys, such as `RFC9180` or `SP800-38D §8.3`, resolve in docs/references.md.
+//! Bracketed citation keys, such as `RFC9180` or `SP800-38D §8.3`, resolve in
+//! docs/internals/references.md.
 //!
 //! A key starts with two capitals or digits, which no Rust type does; a bare word in capitals
 //! without a section may be a constant that rustdoc links, and is left alone.
@@ -7,7 +8,7 @@ use super::comment;
 use crate::{problem::Problem, repository::Repository};
 use std::collections::BTreeSet;
 
-const REFERENCES: &str = "docs/references.md";
+const REFERENCES: &str = "docs/internals/references.md";
 const OPERATIONS: &str = "crates/kms-types/src/operation.rs";
 
 /// Keys that stand nowhere in the references.
@@ -154,7 +155,7 @@ mod tests {
             [Problem::at(
                 "a.rs",
                 2,
-                "`[RFC9999]` is not in docs/references.md"
+                "`[RFC9999]` is not in docs/internals/references.md"
             )]
         );
     }
@@ -172,7 +173,7 @@ mod tests {
             [Problem::at(
                 "a.rs",
                 1,
-                "`[KMS:CreateKeys]` is not in docs/references.md"
+                "`[KMS:CreateKeys]` is not in docs/internals/references.md"
             )]
         );
     }

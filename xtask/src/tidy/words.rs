@@ -8,7 +8,7 @@ use crate::{
     repository::{Repository, SourceFile},
 };
 
-const GLOSSARY: &str = "docs/glossary.md";
+const GLOSSARY: &str = "docs/reference/glossary.md";
 const TABLE: &str = "\n## Words that are not used any more\n";
 const PLACES: [&str; 3] = ["crates/", "docs/", "proto/"];
 /// Files of prose or code; others may hold anything, such as base64.

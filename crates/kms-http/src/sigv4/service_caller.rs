@@ -5,7 +5,7 @@
 //!   x-meridian-caller, -caller-token, -via-service          with the identity of whoever called it
 //! ```
 //!
-//! docs/operations/identities.md has them. Policies see the service as `kms:ViaService`.
+//! docs/access/iam.md has them. Policies see the service as `kms:ViaService`.
 
 use http::HeaderMap;
 use kms_ops::CredentialRef;

@@ -192,8 +192,8 @@ impl<'a, A> Unverified<'a, A> {
         body: &[u8],
         check_scope: impl FnOnce(&Scope<'_>) -> Result<A, SignatureError>,
     ) -> Result<Self, SignatureError> {
-        // Of several errors the client sees the first in this order; docs/compatibility.md lists
-        // it.
+        // Of several errors the client sees the first in this order;
+        // docs/reference/compatibility.md lists it.
         let claim = Claim::read(head)?;
         let headers = covered_headers(head)?;
         check_signed_headers(&claim, &headers)?;

@@ -63,7 +63,7 @@ impl Group {
             "no majority of the Region's {} nodes is heard, and nothing is served. Looked for: {}. \
              If they run, check these addresses and what lies between. If most of them are lost, \
              or all have other addresses now, `meridian restore --from-disk` goes on with this \
-             one: docs/operations/backup.md",
+             one: docs/operate/backup.md",
             members.len(),
             others.join(", ")
         );

@@ -1,5 +1,5 @@
 //! Answers that were recorded from the service itself, where its documentation says something else
-//! or nothing (docs/compatibility.md).
+//! or nothing (docs/reference/compatibility.md).
 
 use kms_state::Membership;
 use kms_types::{EncryptionAlgorithm, KeySpec, KeyState, KeyUsage, Operation};

@@ -1,5 +1,5 @@
 //! Operators who act although nothing is wrong, or two at a time: `promote` and `evict` of
-//! docs/operations/regions.md (rules 6 and 7, failure case 9).
+//! docs/operate/regions.md (rules 6 and 7, failure case 9).
 
 use super::{Context, Kind, Needs, other_region};
 use crate::address::RegionNumber;

@@ -1,5 +1,5 @@
 //! What operators do about nodes and Regions that do not come back by themselves: the commands of
-//! docs/operations/members.md and docs/operations/regions.md, one after the other, each tried again
+//! docs/operate/nodes.md and docs/operate/regions.md, one after the other, each tried again
 //! until it has worked.
 
 mod node;

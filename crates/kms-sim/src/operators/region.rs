@@ -1,9 +1,9 @@
 //! Rebuilding a Region that is lost for ever, was set back, or is replaced by plan:
-//! docs/operations/regions.md, "A Region lost everything". Its keys get another primary, it is
+//! docs/operate/regions.md, "A Region lost everything". Its keys get another primary, it is
 //! removed, and its name comes back with a new incarnation on empty disks (rules 12 and 13, failure
 //! cases 17, 18 and 24).
 //!
-//! Or it has a backup and goes on from that, in its place: docs/operations/backup.md.
+//! Or it has a backup and goes on from that, in its place: docs/operate/backup.md.
 
 use crate::address::{Address, RegionNumber};
 use crate::deployment::{Deployment, region_name};

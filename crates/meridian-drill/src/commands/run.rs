@@ -52,7 +52,7 @@ pub(super) struct RunFlags {
     #[arg(long)]
     use_running: bool,
     /// Run on a deployment that applications may use: this file says where it is and what the drill
-    /// may do there. See docs/operations/drills.md.
+    /// may do there. See docs/test/drills.md.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "data_dir", "fresh"])]
     on: Option<PathBuf>,
     /// With --on: show every step and command, and do nothing.

@@ -252,7 +252,7 @@ fn times_are_read_and_shown() {
     assert_eq!(shown, ["250 ms", "20 s", "1.500 s"]);
 }
 
-const DOCUMENT: &str = include_str!("../../../../docs/operations/drills.md");
+const DOCUMENT: &str = include_str!("../../../../docs/test/drills.md");
 
 /// The steps in the first column of the document's tables.
 fn documented_steps() -> Vec<&'static str> {

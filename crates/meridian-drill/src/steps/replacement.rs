@@ -103,7 +103,7 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// As docs/operations/members.md says: add, promote, then remove the dead one.
+    /// As docs/operate/nodes.md says: add, promote, then remove the dead one.
     async fn change_members(
         &self,
         old: &NodeKey,

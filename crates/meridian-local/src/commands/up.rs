@@ -53,7 +53,7 @@ pub struct UpArgs {
     #[command(flatten)]
     console: ConsoleArgs,
     /// Make the keys of this file, as far as they are not there: TOML with a [[key]] for each, see
-    /// docs/operations/local-cluster.md.
+    /// docs/test/local-cluster.md.
     #[arg(long, value_name = "FILE")]
     seed: Option<PathBuf>,
     /// Let nodes connect directly: no faults of the network, and nothing between nodes that takes

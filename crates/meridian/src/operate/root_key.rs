@@ -1,5 +1,5 @@
 //! `meridian root-key` and `meridian domain-key`: the keys that everything in a Region lies under
-//! (docs/operations/root-keys.md).
+//! (docs/operate/root-keys.md).
 
 use clap::{Args, Subcommand};
 use kms_crypto::{RecipientId, ShareCount};

@@ -1,5 +1,5 @@
 //! `meridian region rekey`: after the theft of a machine, the keys of its Region are replaced, and
-//! the operator is told what the thief could open (docs/operations/root-keys.md).
+//! the operator is told what the thief could open (docs/operate/root-keys.md).
 //!
 //! Typed again it goes on where it stopped: what is done already is found in the files and at the
 //! nodes.

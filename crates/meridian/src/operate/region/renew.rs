@@ -15,7 +15,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian region promote us-east-1 --in eu-west-1            (its keys get another primary first)
   meridian region prepare us-east-1 --output ./us-east-1
   meridian region renew ./us-east-1 --in eu-west-1 --node 10.1.0.11:9101 --output invitation.json --confirm us-east-1
-  (restore its first node with `invitation = \"invitation.json\"`: docs/operations/backup.md)
+  (restore its first node with `invitation = \"invitation.json\"`: docs/operate/backup.md)
   meridian region renew ./us-east-1 --in eu-west-1 ... --unsafe    only when no majority of Regions is left";
 
 /// Flags of `region renew`.
