@@ -31,7 +31,7 @@ pub(super) struct RecordedHistory {
     history: History,
 }
 
-pub(super) type Histories = Table<b'Y', Region, RecordedHistory>;
+pub(super) type Histories = Table<b'Z', Region, RecordedHistory>;
 
 impl State {
     /// Returns the id of this Region's history, or `None` if it has not been recorded yet.
