@@ -1,0 +1,88 @@
+"""An unpacked fixture: what a release stored, and what it returned."""
+
+import contextlib
+import datetime
+import errno
+import json
+import pathlib
+import socket
+from collections.abc import Collection, Iterator
+from typing import Any
+
+from compat.stored import archive
+from compat.stored.calls import Call, differences, from_json
+from compat.stored.clock import Clock
+from compat.stored.deployment import KINDS, Deployment
+from harness import audit, settings
+from harness.cluster import wait_until
+
+MANIFEST = "manifest.json"
+DEPLOYMENT = "deployment"
+# The subject of calls that report when a key or an access key was last used. A comparison changes their responses.
+USAGE = "usage"
+# The subject of ListKeys and ListAliases for a whole Region.
+LISTINGS = "listings"
+
+
+class Fixture:
+    def __init__(self, root: pathlib.Path) -> None:
+        manifest = from_json((root / MANIFEST).read_text())
+        self.root = root
+        self.directory = root / DEPLOYMENT
+        self.kind: str = manifest["kind"]
+        self.written_at: datetime.datetime = manifest["written_at"]
+        # Key ids and credentials by subject.
+        self.keys: dict[str, str] = manifest["keys"]
+        self.credentials: dict[str, dict[str, str]] = manifest["credentials"]
+        self.calls: list[Call] = manifest["calls"]
+        # Read before another build can touch the files.
+        files = audit.files_in(self.directory, "**/data/audit/audit-*")
+        self.audit_records = [json.loads(line) for file in files for line in audit.whole_lines(file)]
+
+    def clock(self, later: datetime.timedelta = datetime.timedelta(seconds=10)) -> Clock:
+        """Returns a clock that starts this long after the release stopped."""
+        return Clock.starting_at(self.written_at + later, self.root)
+
+    def deployment(self, clock: Clock, directory: pathlib.Path | None = None) -> Any:
+        """Returns the current build, not yet started, on the fixture's directory or on one made from it."""
+        return KINDS[self.kind](directory or self.directory, settings.BINARY, clock)
+
+    def recorded(self, subject: str, operation: str) -> list[Call]:
+        calls = [call for call in self.calls if (call.subject, call.operation) == (subject, operation)]
+        assert calls, f"the fixture has no {operation} of {subject}"
+        return calls
+
+    def compare(self, deployment: Deployment, without: Collection[str] = ()) -> None:
+        """Repeats every recorded call, except those about the subjects `without`, and fails on any difference."""
+        calls = [call for call in self.calls if call.subject not in without]
+        found = [f"{call}: {text}" for call in calls for text in differences(call.response, call.send(deployment))]
+        assert not found, f"{len(found)} differences in {len(calls)} calls:\n" + "\n".join(found[:30])
+
+    def compare_audit(self, deployment: Deployment) -> None:
+        """Fails unless `meridian audit tail` returns every record that the release wrote, unchanged."""
+        found: dict[str, list[Any]] = {}
+        for record in deployment.operator("audit", "tail", "--limit", 100_000)["events"]:
+            found.setdefault(record["eventID"], []).append(record)
+        lost = [record for record in self.audit_records if record not in found.get(record["eventID"], [])]
+        assert self.audit_records and not lost, f"{len(lost)} audit records are lost or changed: {lost[:2]}"
+
+
+@contextlib.contextmanager
+def unpack(release: str, kind: str, parent: pathlib.Path) -> Iterator[Fixture]:
+    """Unpacks a fixture below `parent`. Its addresses are part of its data, so only one test at a time can use it."""
+    with socket.socket(socket.AF_UNIX) as lock:
+        wait_until(lambda: _try_lock(lock, f"{release}-{kind}"), "no other test uses the fixture", timeout_s=900)
+        root = parent / "fixture"
+        archive.unpack(archive.path_of(release, kind), root)
+        yield Fixture(root)
+
+
+def _try_lock(lock: socket.socket, name: str) -> bool:
+    """An abstract socket name has the same scope as a port, and is released when its process ends."""
+    try:
+        lock.bind(f"\0meridian-fixture-{name}")
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise
+        return False
+    return True

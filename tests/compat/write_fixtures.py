@@ -1,0 +1,198 @@
+"""Writes the stored-data fixtures of a release to tests/compat/data, by running that release's binary.
+
+    .venv/bin/python tests/compat/write_fixtures.py 35d5bb8f
+
+The binary is built from git history unless it is cached. For a new release, add it to `COMMITS` in
+tests/harness/releases.py and run this once. Never write a fixture again to make a test pass: users have the same data.
+"""
+
+# ruff: noqa: E402
+
+import argparse
+import json
+import pathlib
+import shutil
+import subprocess
+import sys
+import tempfile
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+
+from compat.stored import archive
+from compat.stored.calls import to_json
+from compat.stored.clock import Clock
+from compat.stored.content import CONTEXT, MESSAGE, Content
+from compat.stored.deployment import HOME, KINDS, NODE, REMOVED, REPLICA, WITNESS, LocalCluster, ProductionRegion
+from compat.stored.fixture import DEPLOYMENT, MANIFEST
+from harness import releases
+from harness.cluster import wait_until
+from harness.key_stores import write_secret
+
+RELEASES = list(releases.COMMITS)
+
+
+def since(first: str, release: str) -> bool:
+    return RELEASES.index(release) >= RELEASES.index(first)
+
+
+def first_port(release: str) -> int:
+    """Each release has 50 ports, below the range from which other local clusters choose theirs."""
+    return 9300 + 50 * RELEASES.index(release)
+
+
+def write_local(release: str, root: pathlib.Path) -> Content:
+    """A Region of three nodes, a Region of one and a witness, with keys of every spec."""
+    cluster = LocalCluster(root / DEPLOYMENT, releases.binary(release), Clock())
+    shape = ["--regions", f"{HOME},{REPLICA}", "--witness", WITNESS, "--port", first_port(release)]
+    if since("bde43bdd", release):
+        shape += ["--nodes", "3,1"]
+    else:
+        # This release takes one number of nodes for all Regions, but starts whatever `cluster.json` describes.
+        generate_without_data(cluster, *shape)
+        plan = json.loads((cluster.directory / "cluster.json").read_text())
+        del plan["regions"][1]["nodes"][1:]
+        (cluster.directory / "cluster.json").write_text(json.dumps(plan, indent=2))
+        for node in (2, 3):
+            shutil.rmtree(cluster.directory / REPLICA / f"node-{node}")
+        shape = []
+    try:
+        cluster.start(*shape)
+        content = Content(cluster)
+        add_common(content, release)
+        content.add_every_key_spec()
+        # Leaves a directory of voting Regions that has changed twice.
+        cluster.operator("local", "add-region", REMOVED, "--witness")
+        cluster.operator("local", "remove-region", REMOVED)
+        if since("35d5bb8f", release):
+            plaintext = root / "file"
+            plaintext.write_bytes(MESSAGE * 10)
+            context = [f"--context={name}={value}" for name, value in CONTEXT.items()]
+            cluster.run("encrypt", plaintext, "--key", content.key_arn("multi-Region"), *context)
+        for region, node in ((HOME, 3), (HOME, 2), (HOME, 1), (REPLICA, 1), (WITNESS, 1)):
+            if region == HOME:  # Only a leader takes a snapshot on request.
+                cluster.operator("node", "transfer-leader", node, "--in", region)
+            cluster.operator("node", "snapshot", "--in", region)
+            wait_for_snapshot(cluster.directory / region / f"node-{node}")
+        content.add_late_changes()
+        content.finish()
+    finally:
+        cluster.stop()
+    return content
+
+
+def write_production(release: str, root: pathlib.Path) -> Content:
+    """A Region of one node with a real clock; with backups and a sealed root key where the release has them."""
+    region = ProductionRegion(root / DEPLOYMENT, releases.binary(release), Clock())
+    has_backups = since("bde43bdd", release)
+    (configure_with_init if has_backups else configure_by_hand)(release, region)
+    with region:
+        content = Content(region)
+        add_common(content, release)
+        if since("35d5bb8f", release):
+            fill_audit_file(content, region)
+        region.operator("node", "snapshot")
+        wait_for_snapshot(region.config.parent)
+        content.add_late_changes()
+        content.finish()
+    if has_backups:
+        passphrase = write_secret(root / "passphrase", "the passphrase of a fixture\n")
+        sealed = shutil.copy(region.directory / NODE / "root.key", root / "sealed-root.key")
+        shares = ["--new-shares", "2/3", "--output", root / "shares"]
+        region.run("root-key", "seal", "--file", sealed, "--new-passphrase-file", passphrase, *shares)
+    return content
+
+
+def add_common(content: Content, release: str) -> None:
+    content.add_identities()
+    if since("35d5bb8f", release):
+        content.add_federation()
+    content.add_access_control()
+    content.add_key_states()
+    if since("bde43bdd", release):
+        content.deployment.operator("domain-key", "rotate", "--in", HOME)
+    content.add_imported_material()
+    content.add_multi_region_keys()
+
+
+def generate_without_data(cluster: LocalCluster, *shape: object) -> None:
+    """Leaves the keys, certificates and configuration of a new cluster, as before its first start."""
+    try:
+        cluster.start(*shape)
+    finally:
+        cluster.stop()
+    for data in cluster.directory.glob("*/node-*/data"):
+        shutil.rmtree(data)
+
+
+def configure_with_init(release: str, region: ProductionRegion) -> None:
+    host = f"127.0.93.{RELEASES.index(release)}"
+    command = [str(region.binary), "init", "--output", str(region.directory), "--region", f"{HOME}={host}"]
+    subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+    (region.directory / "backups").mkdir()
+    # Clients have the machine's clock, by which the certificate of the API will expire: they use plain HTTP.
+    text = region.config.read_text().replace("plain_http = false", "plain_http = true")
+    backup = '[backup]\nto = "../backups"\nrecipients = ["../operator/backup.key.pub"]\n'
+    region.config.write_text(f"usage_interval_s = 1\n{text}\n{backup}")
+    if since("35d5bb8f", release):
+        region.config.write_text(f"audit_file_mib = 1\n{region.config.read_text()}")
+
+
+def configure_by_hand(release: str, region: ProductionRegion) -> None:
+    """For a release without `meridian init`: the files of a local cluster, in the layout that `init` has."""
+    with tempfile.TemporaryDirectory() as scratch:
+        local = LocalCluster(pathlib.Path(scratch, "local"), region.binary, region.clock)
+        generate_without_data(local, "--regions", HOME, "--nodes", 1, "--port", first_port(release) + 40)
+        node = local.directory / HOME / "node-1"
+        for folder, files in {
+            NODE: ["pki/ca.pem", f"{HOME}/*.key", f"{HOME}/node-1/node.pem", f"{HOME}/node-1/node.key"],
+            "operator": ["pki/ca.pem", "pki/operator.*"],
+            "authority": ["pki/ca.*"],
+        }.items():
+            (region.directory / folder).mkdir(0o700, parents=True)
+            for file in (file for pattern in files for file in local.directory.glob(pattern)):
+                shutil.copy(file, region.directory / folder)
+        text = (node / "meridian.toml").read_text().split("[local]")[0]
+        for source in (node, node.parent, local.directory / "pki"):
+            text = text.replace(str(source), str(region.config.parent))
+    write_secret(region.config, text)
+
+
+def fill_audit_file(content: Content, region: ProductionRegion) -> None:
+    """Writes records until a full audit file has been compressed."""
+    for _ in range(200):
+        content.kms.encrypt(KeyId=content.keys["rotated"], Plaintext=MESSAGE, EncryptionContext={"pad": "x" * 5_000})
+    wait_until(lambda: list(region.config.parent.glob("data/audit/*.zst")), "an audit file is compressed")
+
+
+def wait_for_snapshot(node: pathlib.Path) -> None:
+    wait_until(lambda: list(node.glob("data/snapshots/*.snap")), f"{node} has a snapshot")
+
+
+def write(release: str, kind: str) -> None:
+    with tempfile.TemporaryDirectory() as scratch:
+        root = pathlib.Path(scratch)
+        content = (write_local if kind == "local" else write_production)(release, root)
+        manifest = {
+            "kind": kind,
+            "written_at": Clock().now(),
+            "keys": content.keys,
+            "credentials": content.credentials,
+            "calls": content.reads + content.uses,
+        }
+        (root / MANIFEST).write_text(to_json(manifest))
+        path = archive.path_of(release, kind)
+        archive.pack(root, path)
+    print(f"{path.name}: {len(content.reads + content.uses)} calls, {path.stat().st_size // 1024} KiB")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("release", choices=RELEASES)
+    parser.add_argument("--kind", choices=KINDS, help="write only this fixture of the release")
+    arguments = parser.parse_args()
+    for kind in [arguments.kind] if arguments.kind else KINDS:
+        write(arguments.release, kind)
+
+
+if __name__ == "__main__":
+    main()
