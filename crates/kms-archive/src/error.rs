@@ -65,6 +65,16 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
+    /// Returns `true` if the location has reported that the requested file does not exist.
+    pub fn is_not_found(&self) -> bool {
+        match self {
+            Self::File { source, .. } => source.kind() == io::ErrorKind::NotFound,
+            // A missing bucket, or a proxy in between, also responds with 404.
+            Self::Refused { code, .. } => code == "NoSuchKey",
+            _ => false,
+        }
+    }
+
     pub(crate) fn file(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { path, source }

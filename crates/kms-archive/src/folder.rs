@@ -40,9 +40,10 @@ impl Folder {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(fail())? {
             let entry = entry.map_err(fail())?;
-            // One that is removed meanwhile is not there.
-            let Ok(about) = entry.metadata() else {
-                continue;
+            let about = match fs::metadata(entry.path()) {
+                // It was removed after the folder was read.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                about => about.map_err(ArchiveError::file(entry.path()))?,
             };
             if let Some(name) = entry.file_name().to_str().filter(|_| about.is_file()) {
                 found.push(Stored {

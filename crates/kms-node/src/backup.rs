@@ -5,8 +5,10 @@
 //! Deliberately absent: the form of the file (kms-backup), where it is kept (kms-archive), and what
 //! a Region does with one that it gets (`restore.rs`).
 
+mod catalog;
 mod chain;
 mod content;
+pub(crate) mod evidence;
 mod find;
 mod scheduled;
 #[cfg(test)]
@@ -29,6 +31,7 @@ use std::{
 
 use crate::keyring::RegionKeyRing;
 
+pub use catalog::{BackupFile, Catalog, FileError, FileHeader};
 pub use find::{LeftOut, Wanted};
 pub use kms_archive::{
     Archive, ArchiveError, AwsEnvironment, BackupName, BoxError, BucketOptions, Content, Kept,

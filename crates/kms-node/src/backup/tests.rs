@@ -220,3 +220,28 @@ async fn changes_whose_base_is_gone_are_of_no_use() {
     site.archive.remove(&name.to_string()).await.unwrap();
     assert_eq!(site.newest().await, (second - 2, 1));
 }
+
+#[tokio::test]
+async fn a_backup_of_the_same_incarnation_is_evidence_of_an_earlier_founding() {
+    let mut site = Site::new();
+    let region = "us-east-1".parse().unwrap();
+    let archive = site.archive.clone();
+    let search = |deployment: u8, incarnation: u8| {
+        let deployment = DeploymentId::from_random([deployment; 16]);
+        let incarnation = Incarnation::from_random([incarnation; 16]);
+        evidence::search(archive.clone(), deployment, &region, incarnation)
+    };
+    assert_eq!(search(1, 2).await, Ok(None));
+    let chain = site.series(1).await;
+    let found = search(1, 2).await.unwrap().unwrap();
+    assert!(found.contains("with 2 keys"), "{found}");
+    assert_eq!(search(9, 2).await, Ok(None), "another deployment");
+    assert_eq!(search(1, 9).await, Ok(None), "another incarnation");
+
+    let whole = site.dir.path().join(chain.whole().name.to_string());
+    fs::write(whole, "damaged").unwrap();
+    let found = search(1, 9).await.unwrap().unwrap();
+    assert!(found.contains("its header cannot be read"), "{found}");
+    fs::remove_dir_all(site.dir.path()).unwrap();
+    assert!(search(1, 2).await.is_err(), "the folder is not mounted");
+}
