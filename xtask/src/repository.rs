@@ -123,7 +123,14 @@ fn walk(root: &Path) -> io::Result<Vec<String>> {
 fn is_generated(folder: &str) -> bool {
     matches!(
         folder,
-        "target" | ".git" | ".venv" | ".meridian" | "store" | "__pycache__" | ".pytest_cache"
+        "target"
+            | "node_modules"
+            | ".git"
+            | ".venv"
+            | ".meridian"
+            | "store"
+            | "__pycache__"
+            | ".pytest_cache"
     )
 }
 

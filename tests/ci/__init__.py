@@ -1,0 +1,1 @@
+"""The parts of `tests/run` that are more than one command."""

@@ -1,0 +1,109 @@
+"""Keeps compiled dependencies outside the clone, so that a fresh clone compiles only this project.
+
+An entry is a copy of the third-party part of `target/debug`. Each clone still has its own `target`, and cargo
+still checks every unit, so an outdated entry costs time but cannot change a result.
+"""
+
+import hashlib
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import tempfile
+import time
+import tomllib
+
+LOCK_FILES = ("Cargo.lock", "examples/rust-envelope/Cargo.lock")
+# These change the compiled code in ways that cargo does not notice.
+COMPILER_FILES = ("tests/rustc",)
+MAX_ENTRIES = 3
+# Entries are filled from their predecessors, so units of replaced dependencies must expire.
+MAX_UNIT_AGE_S = 90 * 24 * 3600
+UNIT_HASH = re.compile(r"-([0-9a-f]{16})(?:\.|$)")
+
+
+def default_directory() -> pathlib.Path:
+    """Returns the directory that holds the entries of all clones."""
+    cache_home = os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache"
+    return pathlib.Path(cache_home) / "meridian" / "dependencies"
+
+
+class DependencyCache:
+    """The entry for one toolchain and one set of lock files."""
+
+    def __init__(self, root: pathlib.Path, directory: pathlib.Path) -> None:
+        self.root = root
+        self.directory = directory
+        self.profile = root / "target" / "debug"
+        version = subprocess.run(["rustc", "-vV"], cwd=root, capture_output=True, check=True).stdout
+        self.toolchain = digest(version, *((root / name).read_bytes() for name in COMPILER_FILES))
+        self.entry = directory / f"{self.toolchain}-{digest(*((root / name).read_bytes() for name in LOCK_FILES))}"
+
+    def restore(self) -> pathlib.Path | None:
+        """Fills an unbuilt clone from this entry, or else from the newest one of the same toolchain."""
+        candidates = sorted(self.directory.glob(f"{self.toolchain}-*"), key=modified_at)
+        if (self.profile / "deps").exists() or not candidates:
+            return None
+        source = self.entry if self.entry in candidates else candidates[-1]
+        self.profile.mkdir(parents=True, exist_ok=True)
+        # Fingerprints come last: cargo trusts a unit only when it has one, so an interrupted copy is harmless.
+        for part in ("deps", "build", ".fingerprint"):
+            shutil.copytree(source / part, self.profile / part, symlinks=True, dirs_exist_ok=True)
+        source.touch()
+        return source
+
+    def save(self) -> bool:
+        """Replaces the entry if the clone has compiled units that it lacks. Returns whether it did."""
+        units = self.third_party_units()
+        if units <= units_in(self.entry):
+            return False
+        self.directory.mkdir(parents=True, exist_ok=True)
+        hashes = {unit.rsplit("-", 1)[1] for unit in units}
+        with tempfile.TemporaryDirectory(prefix=".partial-", dir=self.directory) as temporary:
+            new = pathlib.Path(temporary) / "new"
+            for part in ("deps", "build", ".fingerprint"):
+                copy_units(self.profile / part, new / part, hashes)
+            if self.entry.exists():
+                self.entry.rename(pathlib.Path(temporary) / "old")
+            new.rename(self.entry)
+        for outdated in sorted(self.directory.iterdir(), key=modified_at)[:-MAX_ENTRIES]:
+            shutil.rmtree(outdated)
+        return True
+
+    def third_party_units(self) -> set[str]:
+        """Returns the names of the recently compiled units of packages from a registry."""
+        locked = [tomllib.loads((self.root / name).read_text())["package"] for name in LOCK_FILES]
+        packages = {package["name"] for lock in locked for package in lock if "source" in package}
+        oldest = time.time() - MAX_UNIT_AGE_S
+        return {
+            unit
+            for unit in units_in(self.profile)
+            if unit.rsplit("-", 1)[0] in packages and modified_at(self.profile / ".fingerprint" / unit) > oldest
+        }
+
+
+def units_in(profile: pathlib.Path) -> set[str]:
+    """Returns the units that cargo has finished: it writes a unit's JSON fingerprint last."""
+    return {path.parent.name for path in profile.glob(".fingerprint/*/*.json")}
+
+
+def copy_units(source: pathlib.Path, destination: pathlib.Path, hashes: set[str]) -> None:
+    """Copies the files of these units with their modification times, which cargo compares."""
+    destination.mkdir(parents=True)
+    for path in source.glob("*"):
+        unit_hash = UNIT_HASH.search(path.name)
+        if not unit_hash or unit_hash[1] not in hashes:
+            continue
+        if path.is_dir():
+            shutil.copytree(path, destination / path.name, symlinks=True)
+        else:
+            shutil.copy2(path, destination)
+
+
+def digest(*parts: bytes) -> str:
+    return hashlib.sha256(b"\0".join(parts)).hexdigest()[:16]
+
+
+def modified_at(path: pathlib.Path) -> float:
+    return path.stat().st_mtime
