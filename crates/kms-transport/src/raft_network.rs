@@ -217,6 +217,13 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: AppendRequest,
         option: RPCOption,
     ) -> Answer<AppendResponse> {
+        // openraft 0.10.0-alpha.37 checks that it leads and reads the commit index afterwards, so
+        // a descheduled thread can pair an old entry with a newer leader's commit. A vote is stored
+        // before any commit under it is known, so this later check catches that request.
+        if self.positions.own().voted > Some(request.vote.leader_id) {
+            let deposed = CallError::Refused("this node has voted for a newer leader".to_owned());
+            return Err(self.failed(RPCTypes::AppendEntries, deposed));
+        }
         let packed = pack_append(&request);
         let timeout = self.append_timeout(&option);
         let call = |channel| self.appends.send(channel, packed.message);

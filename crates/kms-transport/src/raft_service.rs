@@ -12,13 +12,16 @@ use crate::{
 };
 use futures::{StreamExt, stream::BoxStream};
 use kms_raft::{
-    AppendResponse, NodePositions, Raft, SnapshotInbox, SnapshotMeta, Vote, VoteRequest,
+    AppendResponse, LogId, NodePositions, Raft, SnapshotInbox, SnapshotMeta, Vote, VoteRequest,
 };
 use kms_types::NodeId;
 use openraft::{Snapshot, vote::RaftLeaderId};
-use std::{fmt::Display, sync::Arc};
+use std::{fmt::Display, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
+
+/// How often a snapshot's acknowledgement checks whether the disk has caught up.
+const DURABILITY_POLL: Duration = Duration::from_millis(5);
 
 /// The receiving end of Raft on this node.
 #[derive(Clone)]
@@ -75,6 +78,17 @@ impl RaftService {
                 "this node is not admitted to its Region",
             )),
         }
+    }
+
+    /// Waits until the disk holds everything up to `last`. openraft 0.10.0-alpha.37 acknowledges a
+    /// duplicate or unneeded snapshot at once, while the entries that it covers may still be only
+    /// in memory (invariant A1).
+    async fn until_durable(&self, last: Option<LogId>) -> Result<(), Status> {
+        while self.positions.own().last < last {
+            self.takes_part()?;
+            tokio::time::sleep(DURABILITY_POLL).await;
+        }
+        Ok(())
     }
 
     async fn answer_vote(
@@ -218,10 +232,14 @@ impl RaftRpc for RaftService {
             tracing::warn!(%error, sender, "snapshot refused");
             return Err(Status::data_loss(error.to_string()));
         }
+        let last = meta.last_log_id;
         let answer = raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await
             .map_err(stopped)?;
+        if answer.vote == vote {
+            self.until_durable(last).await?;
+        }
         Ok(Response::new(pb::SnapshotReply {
             response: encode(&answer),
         }))
