@@ -1,8 +1,8 @@
 # One Region as a StatefulSet of three. Not tested on a cluster; read it as a description of what a node needs.
 #
 # Each pod finds its configuration as /etc/meridian/node-N.toml in the secret `meridian`, N from 1; the addresses in it are the
-# stable names of the headless service, for example meridian-0.meridian.kms.svc.cluster.local:9101. `bootstrap = true` stands in
-# node-1.toml only, and is taken out after the first start.
+# stable names of the headless service, for example meridian-0.meridian.kms.svc.cluster.local:9101. When all three
+# pods run for the first time, found the Region with `meridian region found`.
 apiVersion: v1
 kind: Service
 metadata:

@@ -24,6 +24,7 @@ class Machines:
         self.output = output
         made = json.loads(meridian("init", "--output", output, *sites, "--json").stdout)
         self.hosts = {node["folder"]: node["host"] for node in made["nodes"]}
+        self.unfounded = {node.split("-node-")[0] for node in self.hosts}
         self.running: dict[str, subprocess.Popen] = {}
 
     def configuration(self, node: str) -> pathlib.Path:
@@ -63,7 +64,18 @@ class Machines:
         except (urllib.error.URLError, OSError):
             return False
 
+    def found(self):
+        """Founds each Region the first time that all its nodes run."""
+        for region in sorted(self.unfounded):
+            nodes = [node for node in self.hosts if node.startswith(f"{region}-node-")]
+            if all(node in self.running for node in nodes):
+                self.unfounded.remove(region)
+                # `init` of an earlier release leaves the founding to the first node.
+                if not tomllib.loads(self.configuration(nodes[0]).read_text()).get("bootstrap"):
+                    self.operator("region", "found", "--in", region)
+
     def wait_ready(self, *nodes: str, timeout_s: float = 60):
+        self.found()
         for node in nodes or self.hosts:
             wait_until(lambda node=node: self.is_ready(node), f"{node} serves: {self.log(node)[-2000:]}", timeout_s)
 

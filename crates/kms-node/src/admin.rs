@@ -31,7 +31,9 @@ use crate::{
     certificates::Certificates,
     config::{NodeConfig, Role},
     entropy::OsEntropy,
+    founding::Founding,
     group::{ChangeError, Group},
+    peer_histories::PeerHistories,
     region_driver::{DriverError, RegionHandle},
     root_keys::KeyFiles,
     root_tokens::RootTokens,
@@ -45,6 +47,8 @@ pub(crate) struct Admin {
     /// Where other Regions are reached that the directory says nothing of.
     pub(crate) addresses: BTreeMap<Region, Vec<String>>,
     pub(crate) group: Group,
+    pub(crate) founding: Arc<Founding>,
+    pub(crate) peer_histories: Arc<PeerHistories>,
     pub(crate) region: RegionHandle,
     pub(crate) audit: AuditLog,
     pub(crate) audit_scrub: Arc<AuditScrub>,
@@ -181,6 +185,9 @@ impl Admin {
             .into_iter()
             .chain(self.audit_scrub.alarm())
             .chain(self.certificates.alarms())
+            .chain(self.group.history_alarms())
+            .chain(self.group.state_alarms())
+            .chain(self.peer_histories.alarms())
             .chain(self.key_files.unusable.alarm())
             .chain(self.group.clock_error_ms().and_then(clock::own_alarm))
             .chain(backups.and_then(|plan| plan.watch.alarm(Instant::now())))
@@ -346,6 +353,21 @@ impl AdminHandler for Admin {
 
     async fn search_audit(&self, request: pb::SearchAuditRequest) -> Reply<pb::SearchAuditReply> {
         records::search(&self.group, request).await
+    }
+
+    async fn found(&self, _: pb::FoundRequest) -> Reply<pb::ChangeReply> {
+        let region = &self.config.region;
+        if self.group.applied().state.is_bootstrapped() {
+            return done(format!(
+                "`{region}` is founded already; nothing was changed"
+            ));
+        }
+        let founded = self.founding.request(&self.group).await;
+        founded.map_err(|why| AdminError::Refused(format!("`{region}` is not founded: {why}")))?;
+        // Recorded afterwards: records are dated by the Region's clock, which has only now started.
+        let parameters = json!({ "history": self.group.history_id() });
+        let reply = async { done(format!("`{region}` is founded")) };
+        self.audited("FoundRegion", parameters, reply).await
     }
 
     async fn add_node(&self, request: pb::AddNodeRequest) -> Reply<pb::ChangeReply> {

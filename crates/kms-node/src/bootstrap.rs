@@ -1,8 +1,8 @@
 //! The first two steps of a Region's life: its Raft group, and the entry that says what the Region
 //! is.
 //!
-//! Only the node with `bootstrap = true` does this, only on an empty log, and only when no node
-//! that it asked knows of any members; everybody else waits to be contacted.
+//! One node does this, after admission and `founding.rs` have found no earlier history. The other
+//! nodes wait to be contacted.
 
 use kms_crypto::{DomainKey, RootKey};
 use kms_state::{Command, Directory, Origin, Outcome, Proposal, Refusal};
@@ -25,12 +25,26 @@ pub enum BootstrapError {
     /// The consensus group refuses its first members.
     #[error("the Raft group cannot be initialised: {0}")]
     Initialize(String),
+    /// The history id cannot be written to the data directory.
+    #[error("the history id cannot be stored: {0}")]
+    History(std::io::Error),
     /// The identity key cannot be made.
     #[error("the identity key cannot be made: {0}")]
     IdentityKey(String),
     /// The first entry was refused.
     #[error("the Region cannot be bootstrapped: {0}")]
     Refused(Refusal),
+}
+
+/// Returns `true` once this node is to found its Region, or to finish a founding that a restart
+/// interrupted.
+pub(crate) async fn is_founder(config: &NodeConfig, group: &Group) -> bool {
+    if !config.may_found() || group.applied().state.is_bootstrapped() {
+        return false;
+    }
+    // Read before admission: after it, the log may be that of a Region that has added this node.
+    let had_log = group.positions().own().last.is_some();
+    group.until_admitted().await || had_log
 }
 
 /// Creates the Region if this node is told to and nobody has yet.
@@ -40,13 +54,12 @@ pub(crate) async fn bootstrap(
     keyring: &RegionKeyRing,
     joining: Option<Directory>,
 ) -> Result<(), BootstrapError> {
-    if !config.bootstrap || group.applied().state.is_bootstrapped() {
+    if !is_founder(config, group).await {
         return Ok(());
     }
-    // A node with an empty disk whose Region has members was added to it, and is not the first.
-    let founding = group.until_admitted().await;
-    if !founding && group.positions().own().last.is_none() {
-        return Ok(());
+    // Before the first entry, so that every node that takes an entry learns the id with it.
+    if group.positions().own().last.is_none() {
+        group.begin_history().map_err(BootstrapError::History)?;
     }
     // A node that stopped between the two steps has a log and no first entry. `initialize` then
     // changes nothing, and only the entry is still to come.

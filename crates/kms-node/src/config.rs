@@ -51,7 +51,7 @@ pub struct NodeConfig {
     pub incarnation: Incarnation,
     /// Where log, state, snapshots and audit files live.
     pub data_dir: PathBuf,
-    /// True on the one node that creates the Region when its log is empty.
+    /// Lets this node found its Region without `meridian region found` when all nodes are empty.
     #[serde(default)]
     pub bootstrap: bool,
     /// What to log: a level, or levels per module. Read again on SIGHUP.
@@ -388,6 +388,12 @@ impl From<Role> for RegionRole {
 }
 
 impl NodeConfig {
+    /// Returns `true` for the node that founds the Region: one with `bootstrap`, or else the member
+    /// with the lowest number.
+    pub(crate) fn may_found(&self) -> bool {
+        self.bootstrap || self.members.iter().all(|member| member.id >= self.node)
+    }
+
     /// What decisions about calls depend on, but for the attestation root, which is a file.
     pub fn settings(&self) -> Settings {
         Settings {

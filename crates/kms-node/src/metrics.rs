@@ -83,6 +83,21 @@ impl Metrics {
             flag(self.group.is_admitted()),
         );
         page.gauge(
+            "meridian_node_foreign_nodes",
+            "Configured nodes that are not members and hold another history of the Region.",
+            whole(self.group.foreign_nodes().len() as u64),
+        );
+        page.gauge(
+            "meridian_node_differing_members",
+            "Members whose state differed from this node's when they were last compared.",
+            whole(self.group.differing_members().len() as u64),
+        );
+        page.gauge(
+            "meridian_node_state_confirmed_index",
+            "The last log index at which a majority had the same state as this node; 0 if none yet.",
+            whole(self.group.confirmed_state_index().unwrap_or_default()),
+        );
+        page.gauge(
             "meridian_node_leader",
             "1 while the node leads its Region.",
             flag(self.group.is_leader()),

@@ -48,7 +48,7 @@ impl DirectoryWatch {
         }
     }
 
-    fn follow(&self, state: &State) {
+    pub(crate) fn follow(&self, state: &State) {
         self.link.set_peers(addresses(state, &self.configured));
         self.admitted.send_replace(known(state, &self.configured));
     }

@@ -24,6 +24,10 @@ kms_state::seeded_bugs! {
         FastestClock,
         /// A node that starts asks nobody whether it went back (A5).
         SkipAdmission,
+        /// A majority of empty nodes founds a Region while the others are silent (A5).
+        FoundWithMajority,
+        /// A node takes calls from another history of its Region (A5).
+        IgnoreHistory,
         /// What another Region says is believed without proof (K1).
         BelieveWithoutProof,
     }

@@ -27,8 +27,8 @@ use crate::{
     disturbance::Disturbance,
     entropy::OsEntropy,
     group::{
-        AuditRecords, Group, GroupParts, Rest, run_admission, run_pinning, run_pulse,
-        run_region_clock,
+        AuditRecords, FoundingGate, Group, GroupParts, Rest, run_admission, run_history_watch,
+        run_pinning, run_pulse, run_region_clock,
     },
     keyring::RegionKeyRing,
     region_driver::{self, DriverError, KeyResults, RegionHandle, RegionLink, UnsignedOrders},
@@ -55,6 +55,18 @@ impl AuditRecords for Unrecorded {
 
     async fn search(&self, _: Question) -> io::Result<Answer> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// Founds by `bootstrap` alone, as a Region without backups and reachable peers does.
+struct ConfiguredFounding(bool);
+
+#[async_trait]
+impl FoundingGate for ConfiguredFounding {
+    async fn check(&self) -> Result<(), String> {
+        self.0
+            .then_some(())
+            .ok_or_else(|| "another node founds the Region".to_owned())
     }
 }
 
@@ -192,7 +204,19 @@ impl SimulatedNode {
         let settings = Arc::new(config.settings());
         let usage = Arc::<UsageLog>::default();
         let members = config.initial_members();
-        tokio::spawn(run_admission(group.clone(), config.region.clone(), members));
+        let name = &config.region;
+        tokio::spawn(run_history_watch(
+            group.clone(),
+            name.clone(),
+            members.clone(),
+        ));
+        let founding = Arc::new(ConfiguredFounding(config.bootstrap));
+        tokio::spawn(run_admission(
+            group.clone(),
+            name.clone(),
+            members,
+            founding,
+        ));
         tokio::spawn(run_pinning(group.clone()));
         tokio::spawn(run_pulse(group.clone()));
         tokio::spawn(region.task);

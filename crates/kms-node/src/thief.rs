@@ -5,7 +5,7 @@
 
 use kms_crypto::ReceiverKey;
 use kms_ops::{Env, Session, iam};
-use kms_raft::{Applied, read_stopped};
+use kms_raft::{Applied, NodeHistory, read_stopped};
 use kms_region::{Message, Offer, Want};
 use kms_state::{Command, ControlRecord, Origin, Proposal, State};
 use kms_transport::{
@@ -144,7 +144,14 @@ impl Stolen {
     ) -> Option<Result<ForwardAnswer, CallError>> {
         let peer = self.config.initial_members().remove(&to)?;
         let incarnation = self.config.incarnation;
-        let links = PeerLinks::new(self.config.region.clone(), incarnation, self.dialer.clone());
+        let history = self.state().own_history();
+        let history = move || history.map_or(NodeHistory::Unidentified, NodeHistory::Known);
+        let links = PeerLinks::new(
+            self.config.region.clone(),
+            incarnation,
+            history,
+            self.dialer.clone(),
+        );
         let entropy: &mut dyn Entropy = &mut OsEntropy;
         let proposal = Proposal {
             id: ProposalId::from_random(entropy.array()),

@@ -1,12 +1,13 @@
 use crate::applied_changes::{self, AppliedChanges};
 use crate::snapshot_format::{self, SnapshotError};
-use crate::{Entry, LeaderId, LogId, Peer, StoredMembership};
+use crate::{Checkpoint, Entry, LeaderId, LogId, Peer, StoredMembership};
 use kms_state::{Outcome, State};
 use kms_types::NodeId;
 use openraft::{EntryPayload, Membership, vote::RaftLeaderId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -24,6 +25,8 @@ pub struct Applied {
     /// When this node applied the last entry that moved the state's time; none for a state that was
     /// read from a file.
     pub ticked_at: Option<Instant>,
+    /// The last checkpoint that this process has applied.
+    pub checkpoint: Option<Arc<Checkpoint>>,
 }
 
 impl Applied {
@@ -35,6 +38,7 @@ impl Applied {
             membership: mark.membership,
             state,
             ticked_at: None,
+            checkpoint: None,
         }
     }
 
@@ -61,6 +65,7 @@ impl Applied {
             membership: StoredMembership::new(Some(log_id), membership),
             state,
             ticked_at: None,
+            checkpoint: None,
         }
     }
 
@@ -69,7 +74,14 @@ impl Applied {
         self.index = entry.log_id.index;
         match entry.payload {
             EntryPayload::Blank => Outcome::Applied,
-            EntryPayload::Normal(proposal) => self.state.apply(entry.log_id.index, &proposal),
+            EntryPayload::Normal(proposal) => {
+                let before = self.state.region_time();
+                let outcome = self.state.apply(self.index, &proposal);
+                if let Some(checkpoint) = Checkpoint::after_entry(self.index, before, &self.state) {
+                    self.checkpoint = Some(Arc::new(checkpoint));
+                }
+                outcome
+            }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 Outcome::Applied

@@ -79,6 +79,28 @@ pub fn lacks_room(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
+/// Reads the first kilobyte of a text file; returns `None` if the file does not exist.
+pub(crate) fn read_small(disk: &dyn Disk, path: &Path) -> io::Result<Option<String>> {
+    let file = match Reader::open(disk, path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let mut text = String::new();
+    file.take(1024).read_to_string(&mut text)?;
+    Ok(Some(text))
+}
+
+/// Replaces a small file atomically and durably.
+pub(crate) fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io::Result<()> {
+    let temporary = dir.join(format!("{name}.part"));
+    let mut file = disk.create(&temporary)?;
+    file.append(text.as_bytes())?;
+    file.sync()?;
+    disk.rename(&temporary, &dir.join(name))?;
+    disk.sync_dir(dir)
+}
+
 /// Reads a file from its start.
 pub(crate) struct Reader {
     file: Box<dyn DiskRead>,

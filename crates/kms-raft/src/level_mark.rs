@@ -6,16 +6,14 @@
 //! <dir>/level      the number, in digits; absent for the first level
 //! ```
 
-use crate::disk::{Appender, Disk, Reader};
+use crate::disk::{Disk, read_small, replace_file};
 use kms_state::Level;
-use std::io::{self, Read, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const FILE: &str = "level";
-/// More digits than a level has.
-const MOST_BYTES: u64 = 16;
 
 /// Files that a later release has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +55,7 @@ impl LevelMark {
     /// error if this node does not know it.
     pub(crate) fn cover(&self, level: Level) -> io::Result<()> {
         if level.number() > self.written.load(Ordering::Acquire) {
-            self.write(level)?;
+            replace_file(&*self.disk, &self.dir, FILE, &format!("{level}\n"))?;
             self.written.store(level.number(), Ordering::Release);
         }
         self.check(level)
@@ -70,26 +68,12 @@ impl LevelMark {
             false => Ok(()),
         }
     }
-
-    /// Written aside and renamed: half a number is another one.
-    fn write(&self, level: Level) -> io::Result<()> {
-        let aside = self.dir.join("level.part");
-        let mut file = self.disk.create(&aside)?;
-        writeln!(Appender(&mut *file), "{level}")?;
-        file.sync()?;
-        self.disk.rename(&aside, &self.dir.join(FILE))?;
-        self.disk.sync_dir(&self.dir)
-    }
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> io::Result<Level> {
-    let file = match Reader::open(disk, path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Level::FIRST),
-        Err(error) => return Err(error),
+    let Some(text) = read_small(disk, path)? else {
+        return Ok(Level::FIRST);
     };
-    let mut text = String::new();
-    file.take(MOST_BYTES).read_to_string(&mut text)?;
     let number: u32 = text.trim().parse().map_err(io::Error::other)?;
     Ok(Level::from(number))
 }

@@ -6,12 +6,14 @@
 mod applied;
 mod applied_changes;
 mod applied_store;
+mod checkpoint;
 mod config;
 mod decoder;
 mod disk;
 mod fatal;
 #[doc(hidden)]
 pub mod fuzzing;
+mod history_mark;
 mod key_pin;
 mod leases;
 mod level_mark;
@@ -43,9 +45,11 @@ mod types;
 
 pub use applied::Applied;
 pub use applied_changes::AppliedChanges;
+pub use checkpoint::Checkpoint;
 pub use config::{Tuning, raft_config};
 pub use disk::{DirLock, Disk, DiskFile, DiskRead, is_full, lacks_room};
 pub use fatal::{FATAL_EXIT_CODE, FatalHook, exit_process};
+pub use history_mark::{HistoryMark, NodeHistory, ParseHistoryError};
 pub use key_pin::{KeyPin, NotAPin};
 pub use leases::{Grantor, LEASE, LeasedRead, Leases};
 pub use level_mark::TooOld;

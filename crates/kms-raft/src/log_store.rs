@@ -5,7 +5,7 @@
 use crate::disk::DirLock;
 use crate::runtime::blocking;
 use crate::segment_log::{LogError, SegmentLog, Slot};
-use crate::{Entry, Leases, LogId, NodePositions, TypeConfig, Vote};
+use crate::{Entry, HistoryMark, Leases, LogId, NodePositions, TypeConfig, Vote};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use std::fmt::Debug;
@@ -22,13 +22,18 @@ const READ_LIMIT_BYTES: usize = 2 << 20;
 #[derive(Clone)]
 pub struct LogStore {
     log: SegmentLog,
+    history: Arc<HistoryMark>,
     /// Keeps the directory locked while anybody may write to it.
     _lock: DirLock,
 }
 
 impl LogStore {
-    pub(crate) fn new(log: SegmentLog, lock: DirLock) -> Self {
-        Self { log, _lock: lock }
+    pub(crate) fn new(log: SegmentLog, history: HistoryMark, lock: DirLock) -> Self {
+        Self {
+            log,
+            history: Arc::new(history),
+            _lock: lock,
+        }
     }
 
     pub(crate) fn log(&self) -> &SegmentLog {
@@ -38,7 +43,12 @@ impl LogStore {
     /// Begins a start of this node: `covered` is where its stored state ends, `nonce` is drawn for
     /// it.
     pub fn positions(&self, covered: Option<LogId>, nonce: [u8; 16]) -> Arc<NodePositions> {
-        Arc::new(NodePositions::new(self.log.clone(), covered, nonce))
+        Arc::new(NodePositions::new(
+            self.log.clone(),
+            self.history.clone(),
+            covered,
+            nonce,
+        ))
     }
 
     /// The serving leases of this start, each of `length`.

@@ -7,12 +7,12 @@
 use crate::mutex::lock;
 use crate::position::{Boot, NodeIncarnation, NodePosition, PeerNodePosition, acknowledged};
 use crate::segment_log::{LogError, SegmentLog};
-use crate::{AppendResponse, LogId, Peer, Vote};
+use crate::{AppendResponse, HistoryMark, LogId, NodeHistory, Peer, Vote};
 use kms_types::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::{sync::watch, time::Instant};
 
@@ -22,6 +22,7 @@ const LEADER_PAUSE: Duration = Duration::from_millis(50);
 /// One node's position, and its memory of the others'.
 pub struct NodePositions {
     log: SegmentLog,
+    history: Arc<HistoryMark>,
     boot: Boot,
     /// Where the stored state ended at the start: a snapshot may be ahead of the log that it is to
     /// replace.
@@ -39,7 +40,12 @@ impl fmt::Debug for NodePositions {
 }
 
 impl NodePositions {
-    pub(crate) fn new(log: SegmentLog, covered: Option<LogId>, nonce: [u8; 16]) -> Self {
+    pub(crate) fn new(
+        log: SegmentLog,
+        history: Arc<HistoryMark>,
+        covered: Option<LogId>,
+        nonce: [u8; 16],
+    ) -> Self {
         let (last_boot, peers) = {
             let index = log.index();
             (index.boot, index.peer_positions.clone())
@@ -47,6 +53,7 @@ impl NodePositions {
         let number = last_boot.map_or(1, |boot| boot.number + 1);
         Self {
             log,
+            history,
             boot: Boot { number, nonce },
             covered,
             admitted: AtomicBool::new(false),
@@ -68,6 +75,20 @@ impl NodePositions {
             voted: index.vote.map(|vote| vote.leader_id),
             last: index.last_durable().max(self.covered),
         }
+    }
+
+    /// Returns the history that this node's position is in.
+    pub fn history(&self) -> NodeHistory {
+        match self.history.history() {
+            Some(history) => NodeHistory::Known(history),
+            None if self.own().last.is_some() => NodeHistory::Unidentified,
+            None => NodeHistory::Empty,
+        }
+    }
+
+    /// Returns the files that bind this node to its history.
+    pub fn history_mark(&self) -> &HistoryMark {
+        &self.history
     }
 
     /// True while this node takes part in its Region: before, it answers no vote and no entry.

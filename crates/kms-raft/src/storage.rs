@@ -11,6 +11,7 @@
 use crate::applied::{Applied, AppliedMark};
 use crate::applied_store::{AppliedStore, AppliedStoreError};
 use crate::disk::{DirLock, Disk, RealDisk};
+use crate::history_mark::HistoryMark;
 use crate::level_mark::LevelMark;
 use crate::segment_log::{Coverage, LogError, LogOptions, LogWriter, SegmentLog};
 use crate::snapshot_store::SnapshotStore;
@@ -178,7 +179,7 @@ impl Storage {
         // Before the log is opened: its writer removes only files that a snapshot covers.
         let mut covered = snapshots.newest_end().map_err(at(&snapshots_dir))?;
         let options = LogOptions {
-            disk,
+            disk: disk.clone(),
             fatal: fatal.clone(),
             writer: writer.clone(),
             segment_bytes,
@@ -196,6 +197,11 @@ impl Storage {
         if log.index().purged > covered {
             snapshots.save(&applied).map_err(at(&snapshots_dir))?;
         }
+        let has_log = log.index().last().is_some() || applied.log_id.is_some();
+        let history = HistoryMark::open(disk, dir, has_log).map_err(at(dir))?;
+        if let Some(recorded) = applied.state.own_history() {
+            history.bind(recorded).map_err(at(dir))?;
+        }
         let inbox = snapshots.inbox();
         let writer = StateWriter::start(store, &writer, fatal.clone()).map_err(at(&state_dir))?;
         let machine = StateMachine::new(
@@ -209,7 +215,7 @@ impl Storage {
         );
         Ok(Self {
             applied: machine.subscribe(),
-            log: LogStore::new(log, lock),
+            log: LogStore::new(log, history, lock),
             machine,
             inbox,
         })

@@ -270,8 +270,12 @@ impl Deployment {
             return;
         };
         match envelope.body {
-            Body::Request { call, request } => {
-                if !host.take(sender, call, request) {
+            Body::Request {
+                call,
+                history,
+                request,
+            } => {
+                if !host.take(sender, history, call, request) {
                     // The machine is there and refuses the connection.
                     let refused = CallError::Unreachable("connection refused".to_owned());
                     self.net.hand_over(call, Err(refused));

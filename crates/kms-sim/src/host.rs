@@ -14,8 +14,8 @@ use kms_node::config::NodeConfig;
 use kms_node::group::Group;
 use kms_node::simulation::{Parts, SimulatedNode};
 use kms_raft::{
-    Applied, KeyPin, LogWriter, Peer, Raft, Storage, StorageError, StorageOptions, Tuning,
-    raft_config,
+    Applied, KeyPin, LogWriter, NodeHistory, Peer, Raft, Storage, StorageError, StorageOptions,
+    Tuning, raft_config,
 };
 use kms_state::{Directory, State};
 use kms_transport::{CallError, NodeHandler};
@@ -294,9 +294,16 @@ impl Host {
         }
     }
 
-    /// Hands a call to the process; false when none runs. Calls of another incarnation of its
-    /// Region, and of nodes that are no members, are refused, as by the port of kms-transport.
-    pub(crate) fn take(&self, sender: Endpoint, call: u64, request: Request) -> bool {
+    /// Hands a call to the process; false when none runs. Calls of another incarnation or history
+    /// of its Region, and of nodes that are no members, are refused, as by the port of
+    /// kms-transport.
+    pub(crate) fn take(
+        &self,
+        sender: Endpoint,
+        history: NodeHistory,
+        call: u64,
+        request: Request,
+    ) -> bool {
         let Some(process) = &self.process else {
             return false;
         };
@@ -309,9 +316,17 @@ impl Host {
             None
         } else if sender.incarnation != own.incarnation {
             Some(CallError::Refused("of another incarnation".to_owned()))
+        } else if let Err(participation) = node.group.compare_history(history) {
+            Some(CallError::OtherHistory(participation))
+        } else if let Err(members) = NodeHandler::admits(&node.group, from.node, &sender.key) {
+            Some(CallError::NotAMember(members))
+        } else if request.is_raft() {
+            node.group
+                .join_history(history)
+                .err()
+                .map(CallError::Unreachable)
         } else {
-            let admitted = NodeHandler::admits(&node.group, from.node, &sender.key);
-            admitted.err().map(CallError::NotAMember)
+            None
         };
         if let Some(refusal) = refused {
             net.reply(own, from, call, Err(refusal));

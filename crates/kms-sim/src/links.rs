@@ -6,8 +6,8 @@ use crate::net::Net;
 use bytes::Bytes;
 use kms_node::region_driver::RegionLink;
 use kms_raft::{
-    AppendRequest, AppendResponse, Boot, KeyPin, Leases, NodePosition, NodePositions, Peer,
-    PeerNodePosition, SnapshotFile, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, Boot, KeyPin, Leases, NodeHistory, NodePosition, NodePositions,
+    Peer, PeerNodePosition, SnapshotFile, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_state::Proposal;
 use kms_transport::{
@@ -55,7 +55,8 @@ impl Exit {
         request: Request,
         limit: Duration,
     ) -> Result<Reply, CallError> {
-        self.net.call(self.from, to, request, limit).await
+        let history = self.positions.history();
+        self.net.call(self.from, history, to, request, limit).await
     }
 }
 
@@ -388,6 +389,21 @@ impl NodeCalls for Exit {
             .await?
         {
             Reply::Boot(_, key) => Ok(Some(key)),
+            _ => nonsense(),
+        }
+    }
+
+    async fn history(
+        &self,
+        node: NodeId,
+        _: &Peer,
+        timeout: Duration,
+    ) -> Result<Option<NodeHistory>, CallError> {
+        match self
+            .ask(self.neighbour(node), Request::History, timeout)
+            .await?
+        {
+            Reply::History(history) => Ok(Some(history)),
             _ => nonsense(),
         }
     }

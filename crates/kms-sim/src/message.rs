@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kms_raft::{
-    AppendRequest, AppendResponse, Boot, KeyPin, LogId, NodePosition, PeerNodePosition,
-    SnapshotMeta, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, Boot, KeyPin, LogId, NodeHistory, NodePosition,
+    PeerNodePosition, SnapshotMeta, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_state::Proposal;
 use kms_transport::{DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion};
@@ -30,12 +30,27 @@ pub(crate) enum Request {
     Introduce(NodePosition),
     Announce(PeerNodePosition),
     Boot,
+    History,
     /// Of another Region, handed to the leader.
     DeliverRegion(Bytes),
     /// The state of a key in another Region, from the leader.
     KeyState(Region, KeyId),
     /// Of another Region, to any node.
     RegionMessage(Bytes),
+}
+
+impl Request {
+    /// Returns `true` for a call of the Raft service.
+    pub(crate) fn is_raft(&self) -> bool {
+        matches!(
+            self,
+            Self::Append(_)
+                | Self::Vote(_)
+                | Self::PreVote(_)
+                | Self::Snapshot { .. }
+                | Self::Transfer(_)
+        )
+    }
 }
 
 /// Its answer.
@@ -50,6 +65,7 @@ pub(crate) enum Reply {
     Clock(Timestamp),
     Opinion(Opinion),
     Boot(Boot, KeyPin),
+    History(NodeHistory),
     DeliverRegion(DeliverAnswer),
     KeyState(Option<KeyState>),
     RegionMessage,
@@ -82,6 +98,7 @@ impl fmt::Display for Request {
                     place(seen.boot.map_or(0, |boot| boot.number), seen.last)
                 )
             }
+            Self::History => f.write_str("history?"),
             Self::Boot => f.write_str("who is there?"),
             Self::DeliverRegion(bytes) => write!(f, "Region message inside, {} bytes", bytes.len()),
             Self::KeyState(region, key) => write!(f, "state of {key} in {region}?"),
@@ -114,6 +131,7 @@ impl fmt::Display for Reply {
                     place(boot, seen.and_then(|seen| seen.last))
                 )
             }
+            Self::History(history) => write!(f, "history {history}"),
             Self::Boot(boot, _) => write!(f, "start {}", boot.number),
             Self::DeliverRegion(answer) => write!(f, "{answer:?}"),
             Self::KeyState(state) => write!(f, "{state:?}"),

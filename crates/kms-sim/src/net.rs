@@ -7,6 +7,7 @@ use crate::address::{Address, Endpoint, RegionNumber};
 use crate::clock::WorldClock;
 use crate::draw::Draw;
 use crate::message::{Reply, Request};
+use kms_raft::NodeHistory;
 use kms_transport::CallError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -30,15 +31,22 @@ pub(crate) struct Envelope {
 
 #[derive(Clone)]
 pub(crate) enum Body {
-    Request { call: u64, request: Request },
-    Reply { call: u64, answer: Answer },
+    Request {
+        call: u64,
+        history: NodeHistory,
+        request: Request,
+    },
+    Reply {
+        call: u64,
+        answer: Answer,
+    },
 }
 
 impl fmt::Display for Envelope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} -> {} ", self.from.address, self.to)?;
         match &self.body {
-            Body::Request { call, request } => write!(f, "#{call} {request}"),
+            Body::Request { call, request, .. } => write!(f, "#{call} {request}"),
             Body::Reply {
                 call,
                 answer: Ok(reply),
@@ -130,11 +138,12 @@ impl Net {
     pub(crate) async fn call(
         &self,
         from: Endpoint,
+        history: NodeHistory,
         to: Address,
         request: Request,
         limit: Duration,
     ) -> Result<Reply, CallError> {
-        let (call, answer) = self.wires().begin(from, to, request);
+        let (call, answer) = self.wires().begin(from, history, to, request);
         // A call that is given up leaves no place behind, also when its task is dropped.
         let _forget = Forget(self, call);
         match tokio::time::timeout(limit, answer).await {
@@ -208,6 +217,7 @@ impl Wires {
     fn begin(
         &mut self,
         from: Endpoint,
+        history: NodeHistory,
         to: Address,
         request: Request,
     ) -> (u64, oneshot::Receiver<Answer>) {
@@ -218,7 +228,11 @@ impl Wires {
         self.send(Envelope {
             from,
             to,
-            body: Body::Request { call, request },
+            body: Body::Request {
+                call,
+                history,
+                request,
+            },
         });
         (call, receiver)
     }

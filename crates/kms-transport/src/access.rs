@@ -11,11 +11,12 @@
 
 use crate::{
     caller::Caller,
+    caller_history::{self, Participation},
     caller_incarnation,
     node_service::NodeHandler,
     tls_peer::{TlsPeer, operator_key},
 };
-use kms_raft::KeyPin;
+use kms_raft::{KeyPin, NodeHistory};
 use kms_types::{Incarnation, NodeId, Region};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,6 +28,8 @@ use tonic::{Code, Status, body::Body, codegen::http};
 
 /// How often a message of a Region that was removed is taken.
 const REMOVED_REGION_PAUSE: Duration = Duration::from_secs(1);
+
+const INTRODUCE_PATH: &str = "/kms.raft.v1.Node/Introduce";
 
 /// Who may call.
 #[derive(Debug, Clone)]
@@ -94,7 +97,12 @@ impl AccessCheck {
                 // Before the members' list: in another history of the Region the same numbers were
                 // other nodes.
                 caller_incarnation::check(request, self.access.incarnation)?;
+                let history = self.check_history(request)?;
                 self.check_member(node, &key)?;
+                if target == Target::Raft {
+                    let joined = self.members.join_history(history);
+                    joined.map_err(Status::unavailable)?;
+                }
             }
             Rule::Removed(region) if self.is_due(region) => {}
             Rule::Removed(_) | Rule::Refused => {
@@ -119,6 +127,18 @@ impl AccessCheck {
             Rule::Member(node) => self.members.admits(node, &caller.key).is_ok(),
             Rule::Removed(_) | Rule::Refused => false,
         }
+    }
+
+    /// Returns the caller's history, unless it conflicts with this node's.
+    fn check_history(&self, request: &http::Request<Body>) -> Result<NodeHistory, Status> {
+        let named = caller_history::of(request)?;
+        let history = named.unwrap_or(NodeHistory::Unidentified);
+        // The answer to its introduction tells an earlier release that it is too old.
+        if named.is_some() || request.uri().path() != INTRODUCE_PATH {
+            let compared = self.members.compare_history(history);
+            compared.map_err(Participation::refusal)?;
+        }
+        Ok(history)
     }
 
     fn check_member(&self, node: NodeId, key: &KeyPin) -> Result<(), Status> {

@@ -66,6 +66,8 @@ pub type BackupParts = BoxStream<'static, Reply<pb::BackupPart>>;
 pub trait AdminHandler: Send + Sync + 'static {
     /// What this node knows.
     async fn status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus>;
+    /// Founds the Region.
+    async fn found(&self, request: pb::FoundRequest) -> Reply<pb::ChangeReply>;
     /// Adds a learner and waits until it has caught up.
     async fn add_node(&self, request: pb::AddNodeRequest) -> Reply<pb::ChangeReply>;
     /// Makes a learner a voter.
@@ -348,6 +350,8 @@ calls! {
     {
         /// What the node knows.
         status(StatusRequest) -> NodeStatus;
+        /// Founds the Region.
+        found(FoundRequest) -> ChangeReply;
         /// Adds a learner and waits until it has caught up.
         add_node(AddNodeRequest) -> ChangeReply, LONG_ADMIN_TIMEOUT;
         /// Makes a learner a voter.

@@ -1,6 +1,6 @@
 //! What can go wrong with a call to a peer, as far as the caller has to act differently.
 
-use crate::node_service::MembersOpinion;
+use crate::{Participation, node_service::MembersOpinion};
 use std::error::Error;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -20,6 +20,9 @@ pub enum CallError {
     /// The peer does not know the caller as a member of its Region, and read nothing of the call.
     #[error("the peer does not know this node, with its present key, as a member of its Region")]
     NotAMember(Box<MembersOpinion>),
+    /// The peer belongs to another history of the Region, and read nothing of the call.
+    #[error("the peer belongs to another history of this Region")]
+    OtherHistory(Participation),
     /// The peer refused the call.
     #[error("the peer refused the call: {0}")]
     Refused(String),
@@ -31,12 +34,18 @@ pub enum CallError {
 impl CallError {
     /// True when the peer certainly did not act on the call.
     pub fn never_sent(&self) -> bool {
-        matches!(self, Self::BackingOff | Self::NotAMember(_))
+        matches!(
+            self,
+            Self::BackingOff | Self::NotAMember(_) | Self::OtherHistory(_)
+        )
     }
 }
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
+        if let Some(participation) = Participation::of_refusal(&status) {
+            return Self::OtherHistory(participation);
+        }
         // A status that this side made out of a broken connection has the error as its source; the
         // peer's has none.
         let local = status.source().is_some();

@@ -5,6 +5,7 @@
 //! log ids that its earlier incarnation had. A node of that one, which was only cut off, may still
 //! call its neighbours. Consensus knows terms and numbers alone and would take it for theirs.
 
+use crate::caller_history::CallerHistory;
 use kms_types::Incarnation;
 use tonic::{
     Request, Status,
@@ -22,12 +23,26 @@ pub(crate) type PeerChannel = InterceptedService<Channel, CallerIncarnation>;
 
 /// What the header says. Calls to other Regions have none (the default): their messages carry it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct CallerIncarnation(Option<AsciiMetadataValue>);
+pub(crate) struct CallerIncarnation {
+    incarnation: Option<AsciiMetadataValue>,
+    history: Option<CallerHistory>,
+}
 
 impl CallerIncarnation {
     pub(crate) fn of(incarnation: Incarnation) -> Self {
         // A UUID always fits a header. Without one the calls would be refused, not believed.
-        Self(incarnation.to_string().parse().ok())
+        Self {
+            incarnation: incarnation.to_string().parse().ok(),
+            history: None,
+        }
+    }
+
+    /// Names the caller's history as well.
+    pub(crate) fn with_history(self, history: CallerHistory) -> Self {
+        Self {
+            history: Some(history),
+            ..self
+        }
     }
 
     pub(crate) fn channel(&self, channel: Channel) -> PeerChannel {
@@ -37,8 +52,11 @@ impl CallerIncarnation {
 
 impl Interceptor for CallerIncarnation {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(incarnation) = &self.0 {
+        if let Some(incarnation) = &self.incarnation {
             request.metadata_mut().insert(HEADER, incarnation.clone());
+        }
+        if let Some(history) = &self.history {
+            history.add_to(&mut request)?;
         }
         Ok(request)
     }

@@ -12,6 +12,7 @@ mod append_stream;
 mod backoff_gate;
 mod call_error;
 mod caller;
+mod caller_history;
 mod caller_incarnation;
 mod commit_notices;
 mod connections;
@@ -44,6 +45,7 @@ pub use access::{Access, KnownRegions};
 pub use acknowledged::{Acknowledged, Purpose, RolledBack};
 pub use admin::{AdminClient, AdminError, AdminHandler, BackupParts};
 pub use call_error::CallError;
+pub use caller_history::Participation;
 pub use current_tls::{CurrentTls, Renewed};
 pub use dialer::Dialer;
 pub use limits::{
@@ -52,7 +54,7 @@ pub use limits::{
 pub use node_client::{NodeCalls, NodeClient};
 pub use node_service::{
     DeliverAnswer, ForwardAnswer, Found, MemberKeys, MembersOpinion, NodeHandler, Opinion,
-    ReadIndexAnswer, ReadIndexQuestion, Release, TokenHandler,
+    ReadIndexAnswer, ReadIndexQuestion, Release, StateHashes, TokenHandler,
 };
 pub use order::OperatorOrders;
 pub use order_action::OrderedRequest;

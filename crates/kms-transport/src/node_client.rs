@@ -6,13 +6,14 @@ use crate::{
     limits::MAX_RAFT_MESSAGE_BYTES,
     node_service::{
         DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion, Release,
+        StateHashes,
     },
     peer_links::{Lane, Link, PeerLinks},
     proto::raft::{self as pb, node_client::NodeClient as Rpc},
     raft_codec::encode,
 };
 use bytes::Bytes;
-use kms_raft::{Boot, KeyPin, NodePosition, Peer, PeerNodePosition};
+use kms_raft::{Boot, KeyPin, NodeHistory, NodePosition, Peer, PeerNodePosition};
 use kms_state::Proposal;
 use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, Timestamp};
 use std::{sync::Arc, time::Duration};
@@ -137,6 +138,24 @@ pub trait NodeCalls: Send + Sync + 'static {
         peer: &Peer,
         timeout: Duration,
     ) -> Result<Release, CallError>;
+
+    /// Asks a node for the history of its log; none if it runs a release without history ids.
+    async fn history(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        timeout: Duration,
+    ) -> Result<Option<NodeHistory>, CallError>;
+
+    /// Asks a node for the hashes of its state. The simulation compares states by itself.
+    async fn state_hashes(
+        &self,
+        _node: NodeId,
+        _peer: &Peer,
+        _timeout: Duration,
+    ) -> Result<StateHashes, CallError> {
+        Err(CallError::Refused("states are not hashed".to_owned()))
+    }
 
     /// A node that could not be reached is back: the next call to it is not held back.
     fn came_back(&self, node: NodeId);
@@ -372,6 +391,34 @@ impl NodeCalls for NodeClient {
             version: reply.version,
             knows: reply.level.into(),
         })
+    }
+
+    async fn history(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        timeout: Duration,
+    ) -> Result<Option<NodeHistory>, CallError> {
+        let text = self.ask_boot(node, peer, timeout).await?.history;
+        let history = (!text.is_empty())
+            .then(|| text.parse::<NodeHistory>())
+            .transpose();
+        history.map_err(|error| CallError::Malformed(error.to_string()))
+    }
+
+    async fn state_hashes(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        timeout: Duration,
+    ) -> Result<StateHashes, CallError> {
+        let call = async |channel| rpc(channel).state_hashes(pb::StateHashesRequest {}).await;
+        let reply = self.link(node, peer).call(timeout, call).await?;
+        let parse = |(index, hash): (u64, Bytes)| match hash.as_ref().try_into() {
+            Ok(hash) => Ok((index, hash)),
+            Err(_) => Err(CallError::Malformed("not a SHA-256 hash".to_owned())),
+        };
+        reply.hashes.into_iter().map(parse).collect()
     }
 
     fn came_back(&self, node: NodeId) {

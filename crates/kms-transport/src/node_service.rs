@@ -1,11 +1,12 @@
 //! What nodes of one Region ask of each other beside Raft: forwarded writes, read confirmations,
 //! clocks, messages.
 
+use crate::caller_history::Participation;
 use crate::proto::raft::{self as pb, node_server::Node};
 use crate::raft_codec::{decode, encode};
 use crate::tls_peer::TlsPeer;
 use bytes::Bytes;
-use kms_raft::{Boot, KeyPin, LogId, NodeIncarnation, NodePosition, PeerNodePosition};
+use kms_raft::{Boot, KeyPin, LogId, NodeHistory, NodeIncarnation, NodePosition, PeerNodePosition};
 use kms_state::{Level, OperatorKey, Outcome, Proposal};
 use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -109,6 +110,9 @@ impl Release {
     }
 }
 
+/// Hashes of a node's state, by the log index at which each was taken.
+pub type StateHashes = BTreeMap<u64, [u8; 32]>;
+
 /// Members and the pins of their keys; none where no key is pinned yet.
 pub type MemberKeys = BTreeMap<NodeId, Option<KeyPin>>;
 
@@ -134,6 +138,15 @@ pub trait NodeHandler: Send + Sync + 'static {
     /// Whether a node of the Region that has this key may call: asked before anything of a call is
     /// read (K4). The refusal says which members' list this node goes by.
     fn admits(&self, node: NodeId, key: &KeyPin) -> Result<(), Box<MembersOpinion>>;
+    /// Returns the history of this node's log.
+    fn history(&self) -> NodeHistory;
+    /// Refuses a caller of another history, and says whether this node takes part in its own (A5).
+    fn compare_history(&self, caller: NodeHistory) -> Result<(), Participation>;
+    /// Binds an empty node to the history of a member before that member's Raft call is read. The
+    /// error says why the call cannot be taken now.
+    fn join_history(&self, caller: NodeHistory) -> Result<(), String>;
+    /// Returns the hashes of this node's state at its most recent checkpoints.
+    fn state_hashes(&self) -> StateHashes;
     /// Whether an operator with this key is none any more.
     fn is_revoked(&self, key: &OperatorKey) -> bool;
     /// Proposes a write of another node, if this node leads, once it is on record here.
@@ -315,6 +328,18 @@ impl Node for NodeService {
             key: encode(&self.key),
             version,
             level: knows.number(),
+            history: self.handler.history().to_string(),
+        }))
+    }
+
+    async fn state_hashes(
+        &self,
+        _: Request<pb::StateHashesRequest>,
+    ) -> Result<Response<pb::StateHashesReply>, Status> {
+        let hashes = self.handler.state_hashes().into_iter();
+        let hashes = hashes.map(|(index, hash)| (index, Bytes::copy_from_slice(&hash)));
+        Ok(Response::new(pb::StateHashesReply {
+            hashes: hashes.collect(),
         }))
     }
 }

@@ -5,11 +5,13 @@
 use crate::{
     backoff_gate::BackoffGate,
     call_error::CallError,
+    caller_history::CallerHistory,
     caller_incarnation::{CallerIncarnation, PeerChannel},
     dialer::Dialer,
     tls::TlsIdentity,
     tls_peer::node_name,
 };
+use kms_raft::NodeHistory;
 use kms_types::{Incarnation, NodeId, Region};
 use std::{
     collections::HashMap,
@@ -46,11 +48,17 @@ pub struct PeerLinks {
 
 impl PeerLinks {
     /// No connection is made before the first call; each call says of which incarnation the Region
-    /// is.
-    pub fn new(region: Region, incarnation: Incarnation, dialer: Dialer) -> Arc<Self> {
+    /// is, and to which history the caller belongs.
+    pub fn new(
+        region: Region,
+        incarnation: Incarnation,
+        history: impl Fn() -> NodeHistory + Send + Sync + 'static,
+        dialer: Dialer,
+    ) -> Arc<Self> {
+        let history = CallerHistory(Arc::new(history));
         Arc::new(Self {
             region,
-            stamp: CallerIncarnation::of(incarnation),
+            stamp: CallerIncarnation::of(incarnation).with_history(history),
             dialer,
             links: Mutex::default(),
         })

@@ -13,7 +13,8 @@ use crate::{
     tls_peer::region_name,
 };
 use bytes::Bytes;
-use kms_types::{NodeId, Region};
+use futures::future::join_all;
+use kms_types::{Incarnation, NodeId, Region};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -128,6 +129,28 @@ impl TonicRegionLink {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         let peer = peers.get(region).cloned();
         peer.ok_or_else(|| LinkError::UnknownRegion(region.clone()))
+    }
+
+    /// Returns the Regions that have addresses.
+    pub fn regions(&self) -> Vec<Region> {
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        peers.keys().cloned().collect()
+    }
+
+    /// Asks every node of a Region about its history and about that of this Region's incarnation.
+    /// Nodes that do not answer are left out.
+    pub async fn histories(&self, to: &Region, own: Incarnation) -> Vec<pb::HistoryReply> {
+        let Ok(peer) = self.peer(to) else {
+            return Vec::new();
+        };
+        let asked = peer.nodes.iter().map(|node| {
+            let request = pb::HistoryRequest {
+                incarnation: own.to_string(),
+            };
+            let call = async |channel| RegionClient::new(channel).history(request).await;
+            node.call(DELIVER_TIMEOUT, call)
+        });
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Has a Region remember records of this node's audit log. Always the same of its nodes, so

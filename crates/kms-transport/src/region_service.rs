@@ -8,6 +8,7 @@ use crate::{
     tls_peer::TlsPeer,
 };
 use bytes::Bytes;
+use kms_types::{Incarnation, Region};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -31,12 +32,28 @@ pub trait RegionHandler: Send + Sync + 'static {
 
     /// Remembers the next records of the audit log of the node that calls.
     async fn remember(&self, from: &TlsPeer, growth: pb::RememberRequest) -> pb::RememberReply;
+
+    /// Returns this Region's history, and what it knows about one incarnation of the caller's.
+    fn histories(&self, from: &Region, incarnation: Incarnation) -> pb::HistoryReply;
 }
 
 pub(crate) struct RegionService(pub(crate) Arc<dyn RegionHandler>);
 
 #[tonic::async_trait]
 impl RegionRpc for RegionService {
+    async fn history(
+        &self,
+        request: Request<pb::HistoryRequest>,
+    ) -> Result<Response<pb::HistoryReply>, Status> {
+        let Some(TlsPeer::Node { region, .. }) = request.extensions().get() else {
+            return Err(Status::permission_denied("not a node"));
+        };
+        let incarnation = request.get_ref().incarnation.parse::<Incarnation>();
+        let incarnation =
+            incarnation.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(Response::new(self.0.histories(region, incarnation)))
+    }
+
     async fn remember(
         &self,
         request: Request<pb::RememberRequest>,

@@ -40,6 +40,8 @@ pub struct NodeView {
     pub members: Vec<MemberView>,
     /// Why the node takes no part in its Region, if it does not.
     pub not_admitted: Option<String>,
+    /// The id of the history that the node belongs to; none below feature level 5.
+    pub history: Option<String>,
     /// Region time, in milliseconds since the epoch.
     pub region_time_ms: u64,
     /// Keys in the Region.
@@ -374,6 +376,7 @@ fn view(status: messages::NodeStatus) -> NodeView {
             whole_age_ms: backup.whole_age_ms,
             bytes: backup.bytes,
         }),
+        history: Some(status.history).filter(|id| !id.is_empty()),
         version: status.version,
         level: status.level,
         knows_level: status.knows_level,

@@ -40,7 +40,8 @@ pub const EXAMPLES: &str = "Examples:
   meridian init --output ./deployment \\
       --region us-east-1=10.1.0.11,10.1.0.12,10.1.0.13 \\
       --region eu-west-1=10.2.0.11,10.2.0.12,10.2.0.13 --witness eu-central-1=10.3.0.11
-  meridian server --config us-east-1-node-1/meridian.toml     on 10.1.0.11, with this folder";
+  meridian server --config us-east-1-node-1/meridian.toml     on 10.1.0.11, with this folder
+  meridian region found --operator deployment/operator        once, when all nodes run";
 
 /// The ports of every node, as in deploy/meridian.toml.
 const API_PORT: u16 = 8101;
@@ -338,7 +339,7 @@ fn configuration(
         incarnation: region.incarnation.clone(),
         backup_recipients: Vec::new(),
         data_dir: args.node_data_dir.clone(),
-        bootstrap: node == 1,
+        bootstrap: false,
         usage_interval_s: None,
         signing_key: "signing.key".into(),
         invitation: None,
@@ -421,6 +422,10 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
         args.output.join("operator").display()
     );
     say!("authority  makes more certificates and opens backups: keep it offline, and on no node");
+    say!(
+        "Once all nodes run, found the Regions: meridian region found --operator {}",
+        args.output.join("operator").display()
+    );
     say!("Back up every root.key, offline: without it a Region's keys are lost.");
 }
 

@@ -15,7 +15,6 @@ use crate::{
 /// Returns a description of the newest one, or of a file of this Region whose header is damaged.
 /// Returns `None` if there is no such file, or if the node makes no backups. Returns an error if
 /// the location or one of the Region's files cannot be read.
-#[allow(dead_code, reason = "founding is its only caller")]
 pub(crate) async fn earlier_backup(config: &NodeConfig) -> Result<Option<String>, String> {
     let Some(backup) = config.backup.as_ref().filter(|_| config.role == Role::Data) else {
         return Ok(None);

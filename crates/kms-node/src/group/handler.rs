@@ -5,22 +5,38 @@
 
 use super::{Group, LEADER_CALL_TIMEOUT, RegionInput, leader::Leader};
 use bytes::Bytes;
-use kms_raft::{Boot, KeyPin, NodePosition, PeerNodePosition};
+use kms_raft::{Boot, KeyPin, NodeHistory, NodePosition, PeerNodePosition};
 use kms_state::{OperatorKey, Proposal};
 use kms_transport::region_messages::{
-    RememberReply, RememberRequest, remember_reply::Answer as RememberAnswer,
+    HistoryReply, RememberReply, RememberRequest, remember_reply::Answer as RememberAnswer,
 };
 use kms_transport::{
     DeliverAnswer, ForwardAnswer, KeepAuditRequest, MembersOpinion, NodeHandler, Opinion,
-    ReadIndexAnswer, ReadIndexQuestion, RegionHandler, RegionRefusal, Release, TlsPeer,
-    async_trait,
+    Participation, ReadIndexAnswer, ReadIndexQuestion, RegionHandler, RegionRefusal, Release,
+    StateHashes, TlsPeer, async_trait,
 };
-use kms_types::{KeyId, KeyState, NodeId, Region, Timestamp};
+use kms_types::{Incarnation, KeyId, KeyState, NodeId, Region, Timestamp};
 
 #[async_trait]
 impl NodeHandler for Group {
     fn admits(&self, node: NodeId, key: &KeyPin) -> Result<(), Box<MembersOpinion>> {
         self.judge_caller(node, key)
+    }
+
+    fn history(&self) -> NodeHistory {
+        self.core.positions.history()
+    }
+
+    fn compare_history(&self, caller: NodeHistory) -> Result<(), Participation> {
+        self.compare_caller(caller)
+    }
+
+    fn join_history(&self, caller: NodeHistory) -> Result<(), String> {
+        self.join_caller(caller)
+    }
+
+    fn state_hashes(&self) -> StateHashes {
+        self.state_check.hashes()
     }
 
     fn is_revoked(&self, key: &OperatorKey) -> bool {
@@ -109,6 +125,10 @@ impl NodeHandler for Group {
 
 #[async_trait]
 impl RegionHandler for Group {
+    fn histories(&self, from: &Region, incarnation: Incarnation) -> HistoryReply {
+        self.histories_for(from, incarnation)
+    }
+
     async fn remember(&self, from: &TlsPeer, growth: RememberRequest) -> RememberReply {
         let answer = match from {
             TlsPeer::Node { region, node } => {

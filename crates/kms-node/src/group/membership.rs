@@ -5,7 +5,7 @@
 
 use super::{Group, leader::Leader};
 use crate::entropy::OsEntropy;
-use kms_raft::{NodeIncarnation, Peer, TypeConfig};
+use kms_raft::{NodeHistory, NodeIncarnation, Peer, TypeConfig};
 use kms_transport::admin_messages::Member;
 use kms_types::{Entropy, NodeId};
 use openraft::{
@@ -27,6 +27,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(870);
 /// Longest wait for a new node to say its key.
 const KEY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Longest wait for a new node to name its history.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait until this node refuses one that was removed.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before a change is tried again on a leader that is taking leadership.
@@ -130,6 +132,7 @@ impl Group {
                     key: None,
                 };
                 let deadline = Instant::now() + KEY_TIMEOUT;
+                self.check_history(node, &newcomer).await?;
                 let key = self.key_of(node, &newcomer, deadline).await?;
                 self.check_release(node, &newcomer).await?;
                 Peer { key, ..newcomer }
@@ -139,6 +142,23 @@ impl Group {
             .await?;
         // The consensus library also ends its wait, as a success, when there is nobody to wait for.
         self.check_led(node, &peer)
+    }
+
+    /// Refuses a newcomer with a log that may be of another history. One that is silent now is
+    /// refused by admission when it starts.
+    async fn check_history(&self, node: NodeId, peer: &Peer) -> Result<(), ChangeError> {
+        let answer = self.core.client.history(node, peer, HISTORY_TIMEOUT).await;
+        let is_foreign = match &answer {
+            Ok(history) => *history == Some(NodeHistory::Unidentified),
+            Err(error) => !self.foreign_among([(node, error)].into_iter()).is_empty(),
+        };
+        match is_foreign {
+            true => Err(refused(format!(
+                "node {node} holds data that is not from this history of the Region: stop it, move \
+                 its data directory away, start it, and add it again"
+            ))),
+            false => Ok(()),
+        }
     }
 
     /// That this node still leads that incarnation of another.

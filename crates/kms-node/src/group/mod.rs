@@ -8,6 +8,7 @@ mod admission;
 mod clock;
 mod elsewhere;
 mod handler;
+mod history;
 mod leader;
 mod lease;
 mod level;
@@ -22,16 +23,18 @@ mod records;
 mod rest;
 #[cfg_attr(feature = "seeded-bugs", path = "rules_with_bugs.rs")]
 mod rules;
+mod state_check;
 mod status;
 mod wait;
 
 #[cfg(test)]
 mod tests;
 
-pub use admission::{AdmissionPhase, run_admission};
+pub use admission::{AdmissionPhase, FoundingGate, run_admission};
 pub use clock::run_region_clock;
 pub(crate) use clock::until_time_begins;
 pub use elsewhere::{KeyStateQuestion, RegionInput};
+pub use history::run_history_watch;
 pub use level::Releases;
 pub use majority::run_majority_watch;
 pub use membership::{ChangeError, VotersLeft};
@@ -43,6 +46,7 @@ pub use read::{ReadError, View};
 pub use records::Found;
 pub use rest::Rest;
 pub(crate) use rest::rested_ms;
+pub use state_check::run_state_check;
 pub use wait::WaitTimedOut;
 
 use crate::clock::Clock;
@@ -140,6 +144,8 @@ pub struct Group {
     reads: ReadQueue,
     admission: Arc<watch::Sender<AdmissionPhase>>,
     reported: Arc<ReportedMembers>,
+    history_watch: Arc<history::HistoryWatch>,
+    state_check: Arc<state_check::StateCheck>,
     /// Held for writing while something is done for the members as they were read.
     changes: Arc<RwLock<()>>,
     confirmed_time: Arc<clock::ConfirmedTime>,
@@ -160,6 +166,8 @@ impl Group {
             core,
             admission: Arc::new(watch::Sender::new(AdmissionPhase::begin())),
             reported: Arc::default(),
+            history_watch: Arc::default(),
+            state_check: Arc::default(),
             changes: Arc::default(),
             confirmed_time: Arc::default(),
         }

@@ -3,7 +3,7 @@
 //! one at a time and see that it notices.
 
 use crate::{clock::Clock, group::GroupParts};
-use kms_raft::{Applied, NodePosition, Peer, PeerNodePosition, Rollback};
+use kms_raft::{Applied, NodeHistory, NodePosition, Peer, PeerNodePosition, Rollback};
 use kms_state::Proposal;
 use kms_transport::ReadIndexAnswer;
 use kms_types::{NodeId, Timestamp};
@@ -70,4 +70,15 @@ pub(super) fn may_start_unasked(others: &BTreeMap<NodeId, Peer>) -> bool {
 /// A node that has lost what another remembers of it takes no part (A5).
 pub(super) fn rollback(own: &NodePosition, remembered: &PeerNodePosition) -> Option<Rollback> {
     own.rollback(remembered)
+}
+
+/// A Region is founded only when every configured node has shown that it is empty (A5): a silent
+/// one may hold the only copy of an earlier history.
+pub(super) fn founding_quorum(configured: usize) -> usize {
+    configured
+}
+
+/// Nodes of different histories take no calls from each other (A5).
+pub(super) fn is_other_history(own: NodeHistory, other: NodeHistory) -> bool {
+    own.conflicts_with(other)
 }

@@ -7,7 +7,7 @@ use crate::{
     group::GroupParts,
     seeded::{Bug, is},
 };
-use kms_raft::{Applied, NodePosition, Peer, PeerNodePosition, Rollback};
+use kms_raft::{Applied, NodeHistory, NodePosition, Peer, PeerNodePosition, Rollback};
 use kms_state::Proposal;
 use kms_transport::ReadIndexAnswer;
 use kms_types::{Entropy, NodeId, ProposalId, Timestamp};
@@ -97,4 +97,15 @@ pub(super) fn rollback(own: &NodePosition, remembered: &PeerNodePosition) -> Opt
         true => None,
         false => sound::rollback(own, remembered),
     }
+}
+
+pub(super) fn founding_quorum(configured: usize) -> usize {
+    match is(Bug::FoundWithMajority) {
+        true => configured / 2 + 1,
+        false => sound::founding_quorum(configured),
+    }
+}
+
+pub(super) fn is_other_history(own: NodeHistory, other: NodeHistory) -> bool {
+    !is(Bug::IgnoreHistory) && sound::is_other_history(own, other)
 }

@@ -24,6 +24,10 @@ impl Group {
             snapshot_index: metrics.snapshot.map(|id| id.index),
             members: members(&metrics),
             not_admitted: self.admission_phase().why_not().map(|why| why.to_string()),
+            history: self
+                .history_id()
+                .map(|id| id.to_string())
+                .unwrap_or_default(),
             region_time_ms: applied.state.region_time().as_millis(),
             ..NodeStatus::default()
         }

@@ -35,10 +35,12 @@ use crate::{
     entropy::OsEntropy,
     file_changes::UnusableFiles,
     forwarded::ForwardedChanges,
+    founding::Founding,
     group::{Group, GroupParts, RegionInput, Rest},
     invitation::Invitation,
     key_stores::CustomKeyStores,
     keyring::RegionKeyRing,
+    peer_histories::PeerHistories,
     readiness::Readiness,
     root_keys::{self, KeyFiles},
     root_tokens::RootTokens,
@@ -154,7 +156,10 @@ impl Node {
         });
         let key_stores = CustomKeyStores::open(&config, keyring.clone(), logins.clone());
         let readiness = Readiness::new(group.clone(), space.clone(), keyring.clone());
+        let link = Arc::new(TonicRegionLink::new(config.peer_regions(), &dialer));
         let node = Self {
+            founding: Arc::new(Founding::new(config.clone(), link.clone())),
+            peer_histories: Arc::new(PeerHistories::new(group.clone(), link.clone())),
             settings: Arc::new(settings),
             keyring,
             root_tokens: Arc::new(RootTokens::new(key_files.clone(), logins)),
@@ -164,7 +169,7 @@ impl Node {
             readiness: Arc::new(readiness),
             space,
             usage: Arc::default(),
-            link: Arc::new(TonicRegionLink::new(config.peer_regions(), &dialer)),
+            link,
             config,
             group,
             audit_scrub: Arc::new(AuditScrub::new(audit.clone(), audit_copies.clone())),
@@ -215,11 +220,18 @@ async fn join_group(
         memory,
         signing,
     } = outside;
-    let links = PeerLinks::new(config.region.clone(), config.incarnation, dialer.clone());
     // Read before consensus takes the storage over and applies more.
     let covered = storage.applied.borrow().log_id;
     let nonce = (&mut OsEntropy as &mut dyn Entropy).array();
     let positions = storage.log.positions(covered, nonce);
+    let own = positions.clone();
+    let history = move || own.history();
+    let links = PeerLinks::new(
+        config.region.clone(),
+        config.incarnation,
+        history,
+        dialer.clone(),
+    );
     let leases = storage.log.leases(LEASE);
     let network = RaftNetwork::new(
         config.node,

@@ -27,8 +27,8 @@ use crate::{
     domain_keys::Rewrapping,
     entropy::OsEntropy,
     group::{
-        Group, run_admission, run_group_news, run_majority_watch, run_pinning, run_pulse,
-        run_region_clock, until_time_begins,
+        Group, run_admission, run_group_news, run_history_watch, run_majority_watch, run_pinning,
+        run_pulse, run_region_clock, run_state_check, until_time_begins,
     },
     metrics::Metrics,
     rates::Rates,
@@ -138,6 +138,8 @@ impl Node {
             configured: configured.clone(),
             admitted,
         };
+        // Before admission, which asks the Regions of an invitation for an earlier history.
+        directory_watch.follow(&self.group.applied().state);
         tasks.add(directory_watch.run(ending.clone()));
 
         // The cluster port: consensus, other nodes, other Regions, operators.
@@ -252,9 +254,14 @@ impl Node {
     /// What keeps the node in its group.
     fn start_group_tasks(&self, tasks: &mut Tasks) {
         let members = self.config.initial_members();
-        let admission = run_admission(self.group.clone(), self.config.region.clone(), members);
+        let group = &self.group;
+        let region = &self.config.region;
+        let history = run_history_watch(group.clone(), region.clone(), members.clone());
+        let state_check = run_state_check(group.clone(), region.clone());
+        let founding = self.founding.clone();
+        let admission = run_admission(group.clone(), region.clone(), members, founding);
         tasks.add_endless(async {
-            admission.await;
+            tokio::join!(admission, history, state_check);
             // A node that takes no part any more goes on to say so.
             std::future::pending().await
         });
@@ -286,6 +293,7 @@ impl Node {
             settings: self.settings.clone(),
         };
         tasks.add_endless(rewrapping.run());
+        tasks.add_endless(self.peer_histories.clone().run());
         tasks.add_endless(self.key_stores.clone().upkeep());
         let audit_writer = AuditWriter {
             group: self.group.clone(),
@@ -340,6 +348,8 @@ impl Node {
         access_keys: Arc<AccessKeys>,
     ) -> Admin {
         Admin {
+            founding: self.founding.clone(),
+            peer_histories: self.peer_histories.clone(),
             access_keys,
             key_files: self.key_files.clone(),
             root_tokens: self.root_tokens.clone(),

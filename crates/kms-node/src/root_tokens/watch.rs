@@ -63,8 +63,9 @@ impl RootTokens {
     /// Runs until it is dropped.
     pub(crate) async fn watch(self: Arc<Self>, config: NodeConfig) {
         // Nodes take turns through the Region's log. Before there is one, only its founder logs in.
-        if !config.bootstrap {
-            let mut applied = self.files.group.watch_applied();
+        let group = &self.files.group;
+        if !config.bootstrap && !crate::bootstrap::is_founder(&config, group).await {
+            let mut applied = group.watch_applied();
             let _ = applied
                 .wait_for(|applied| applied.state.is_bootstrapped())
                 .await;

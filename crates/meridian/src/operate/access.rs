@@ -199,13 +199,33 @@ impl Access {
             Way::Node(address) => return remote(&self.operator, address, region).await,
             Way::Regions(contacts) => contacts,
         };
-        let is_meant = |contact: &&Contact| region.is_none_or(|region| contact.region == *region);
-        let contact = contacts.iter().find(is_meant).ok_or(Failure::NoRegion)?;
+        let contact = contact_of(contacts, region)?;
         let mut attempt = 1;
         loop {
             match self.leader_among(contact).await {
                 Err(_) if attempt < LEADER_ATTEMPTS => tokio::time::sleep(LEADER_PAUSE).await,
                 done => return done,
+            }
+            attempt += 1;
+        }
+    }
+
+    /// A connection to the first listed node of `region`, or to the node of `--admin`. Waits for a
+    /// node that has just been started.
+    pub async fn first_node(&self, region: Option<&Region>) -> Result<AdminClient, Failure> {
+        let address = match &self.way {
+            Way::Node(address) => address,
+            Way::Regions(contacts) => {
+                let nodes = &contact_of(contacts, region)?.nodes;
+                nodes.first().ok_or(Failure::NoNode)?
+            }
+        };
+        let mut attempt = 1;
+        loop {
+            match status_in(&self.operator, address, region).await {
+                Ok(_) => return Ok(self.operator.connect(address).await?),
+                Err(_) if attempt < LEADER_ATTEMPTS => tokio::time::sleep(LEADER_PAUSE).await,
+                Err(error) => return Err(error),
             }
             attempt += 1;
         }
@@ -371,13 +391,32 @@ impl Access {
     }
 }
 
-/// Follows the leader that the addressed node knows; a node of another Region than the named one is
-/// refused.
+/// Returns the named Region, or the first one.
+fn contact_of<'a>(
+    contacts: &'a [Contact],
+    region: Option<&Region>,
+) -> Result<&'a Contact, Failure> {
+    let is_meant = |contact: &&Contact| region.is_none_or(|region| contact.region == *region);
+    contacts.iter().find(is_meant).ok_or(Failure::NoRegion)
+}
+
+/// Follows the leader that the addressed node knows.
 async fn remote(
     operator: &Operator,
     address: &str,
     region: Option<&Region>,
 ) -> Result<AdminClient, Failure> {
+    let view = status_in(operator, address, region).await?;
+    let address = view.leader_address().unwrap_or(address);
+    Ok(operator.connect(address).await?)
+}
+
+/// Returns a node's status; a node of another Region than the named one is refused.
+async fn status_in(
+    operator: &Operator,
+    address: &str,
+    region: Option<&Region>,
+) -> Result<NodeView, Failure> {
     let view = operator.status(address).await?;
     if let Some(region) = region.filter(|region| region.as_str() != view.region) {
         return Err(Failure::OtherRegion {
@@ -386,8 +425,7 @@ async fn remote(
             wanted: region.clone(),
         });
     }
-    let address = view.leader_address().unwrap_or(address);
-    Ok(operator.connect(address).await?)
+    Ok(view)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 mod change;
 mod clock;
+mod found;
 mod prepare;
 mod promote;
 mod recovery_key;
@@ -37,6 +38,9 @@ pub enum RegionCommand {
   meridian region status
   meridian region status --admin 10.0.0.1:9101 --ca ca.pem --cert operator.pem --key-file operator.key --json")]
     Status(status::StatusArgs),
+    /// Create a new Region on its empty nodes. Needed once, after they have been started.
+    #[command(after_help = found::EXAMPLES)]
+    Found(found::FoundArgs),
     /// Make a Region primary of every key of a lost Region, or of one key.
     #[command(after_help = "Examples:
   meridian region promote us-east-1                      the lost Region; the first other data Region takes over
@@ -124,6 +128,7 @@ pub struct EvictArgs {
 pub async fn run(command: &RegionCommand) -> Result<(), Failure> {
     match command {
         RegionCommand::Status(args) => status::status(args).await,
+        RegionCommand::Found(args) => found::run(args).await,
         RegionCommand::Promote(args) => promote::promote(args).await,
         RegionCommand::RecoveryKey(args) => recovery_key::run(args).await,
         RegionCommand::Evict(args) => evict(args).await,

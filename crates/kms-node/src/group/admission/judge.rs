@@ -35,8 +35,10 @@ pub(super) struct OwnMembership {
 /// What becomes of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It takes part: in this incarnation as a member, or in none while there are no members yet.
-    Admitted(Option<NodeIncarnation>),
+    /// It takes part, in this incarnation as a member.
+    Admitted(NodeIncarnation),
+    /// Every configured node is empty, so the Region could be founded.
+    AllEmpty,
     /// It asks again soon.
     Waits(Wait),
     /// It takes no part. It asks again, rarely: it may be removed and added.
@@ -55,11 +57,13 @@ pub(super) enum Wait {
     },
     /// It has no history, and is no member yet.
     Invitation,
+    /// It is empty like all nodes that answer, and this configured node is silent.
+    Silent(NodeId),
 }
 
 /// Why a node is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(in crate::group) enum Refusal {
     /// Its disk was set back to an earlier state, or emptied.
     RolledBack {
         /// Who remembers more.
@@ -75,6 +79,13 @@ pub(super) enum Refusal {
     Removed,
     /// It does not know the feature level of its Region.
     TooOld(TooOld),
+    /// Another history of the Region is running on at least as many nodes as its own.
+    OtherHistory {
+        /// One node of that history.
+        node: NodeId,
+    },
+    /// Its state differs from that of a majority at the same log entry.
+    Diverged,
 }
 
 impl fmt::Display for Wait {
@@ -84,6 +95,12 @@ impl fmt::Display for Wait {
                 write!(f, "{have} of {need} nodes agree that it takes part")
             }
             Self::Invitation => f.write_str("it is no member of its Region yet"),
+            Self::Silent(node) => write!(
+                f,
+                "its data directory is empty and node {node} does not answer. A Region is founded \
+                 only when every configured node answers, because a silent one may hold its keys. \
+                 Start node {node}, or check that this node's data volume is mounted"
+            ),
         }
     }
 }
@@ -105,6 +122,11 @@ impl fmt::Display for Refusal {
             }
             Self::Removed => f.write_str("it was removed from its Region"),
             Self::TooOld(why) => fmt::Display::fmt(why, f),
+            Self::OtherHistory { node } => write!(
+                f,
+                "its data directory holds another history of the Region than node {node}"
+            ),
+            Self::Diverged => f.write_str("its state differs from that of the other nodes"),
         }
     }
 }
@@ -140,20 +162,35 @@ impl Starting<'_> {
             .membership
             .filter(|own| newest.is_none_or(|newest| newest.set_by < own.set_by));
         if let Some(own) = own {
-            return self.count(opinions, Some(own.incarnation), &self.voters);
+            return self.count(opinions, own.incarnation, &self.voters);
         }
         let Some(newest) = newest else {
-            // Nobody has members: the Region is being created, by a majority of the nodes that are
-            // configured.
-            return self.count(opinions, None, &self.voters);
+            // Its log does not name it, so only nodes with a log can say whether it is a member.
+            if self.position.last.is_some() {
+                return Verdict::Waits(Wait::Invitation);
+            }
+            return self.judge_founding(opinions);
         };
         match newest.incarnation {
             Some(incarnation) => {
                 let voters = newest.voters.iter().copied().collect();
-                self.count(opinions, Some(incarnation), &voters)
+                self.count(opinions, incarnation, &voters)
             }
             None if self.position.last.is_some() => Verdict::Refused(Refusal::Removed),
             None => Verdict::Waits(Wait::Invitation),
+        }
+    }
+
+    /// Judges a node when neither it nor any node that answers has members.
+    fn judge_founding(&self, opinions: &BTreeMap<NodeId, Opinion>) -> Verdict {
+        let is_silent = |node: &&NodeId| **node != self.node && !opinions.contains_key(node);
+        let silent: Vec<NodeId> = self.voters.iter().filter(is_silent).copied().collect();
+        let answered = self.voters.len() - silent.len();
+        match silent.first() {
+            Some(node) if answered < rules::founding_quorum(self.voters.len()) => {
+                Verdict::Waits(Wait::Silent(*node))
+            }
+            _ => Verdict::AllEmpty,
         }
     }
 
@@ -161,7 +198,7 @@ impl Starting<'_> {
     fn count(
         &self,
         opinions: &BTreeMap<NodeId, Opinion>,
-        incarnation: Option<NodeIncarnation>,
+        incarnation: NodeIncarnation,
         voters: &BTreeSet<NodeId>,
     ) -> Verdict {
         let mut agree = BTreeSet::from([self.node]);
@@ -173,7 +210,7 @@ impl Starting<'_> {
             let members = opinion
                 .members
                 .as_ref()
-                .filter(|members| members.incarnation == incarnation);
+                .filter(|members| members.incarnation == Some(incarnation));
             let remembered = opinion.remembered.filter(|_| members.is_some());
             let rollback = remembered.and_then(|it| rules::rollback(self.position, &it));
             if let Some(rollback) = rollback {
@@ -298,7 +335,7 @@ mod tests {
     fn a_majority_with_itself_is_enough() {
         let own = position(5, 2, 9);
         let agrees = (1, opinion(0, Some(FIRST), Some(position(4, 2, 9))));
-        assert_eq!(judge(&own, &[agrees]), Verdict::Admitted(Some(FIRST)));
+        assert_eq!(judge(&own, &[agrees]), Verdict::Admitted(FIRST));
         assert_eq!(
             judge(&own, &[]),
             Verdict::Waits(Wait::Answers { have: 1, need: 2 })
@@ -332,16 +369,20 @@ mod tests {
     }
 
     #[test]
-    fn a_new_region_begins_with_a_majority_of_empty_nodes() {
+    fn founding_needs_every_configured_node() {
         let blank = Opinion {
             members: None,
             remembered: None,
         };
+        assert_eq!(judge(&empty(), &[]), Verdict::Waits(Wait::Silent(1)));
         assert_eq!(
-            judge(&empty(), &[]),
-            Verdict::Waits(Wait::Answers { have: 1, need: 2 })
+            judge(&empty(), &[(1, blank.clone())]),
+            Verdict::Waits(Wait::Silent(2))
         );
-        assert_eq!(judge(&empty(), &[(2, blank)]), Verdict::Admitted(None));
+        assert_eq!(
+            judge(&empty(), &[(1, blank.clone()), (2, blank)]),
+            Verdict::AllEmpty
+        );
     }
 
     #[test]
@@ -352,7 +393,7 @@ mod tests {
             (1, opinion(5, Some(SECOND), None)),
             (2, opinion(0, None, None)),
         ];
-        assert_eq!(judge(&empty(), &after), Verdict::Admitted(Some(SECOND)));
+        assert_eq!(judge(&empty(), &after), Verdict::Admitted(SECOND));
     }
 
     #[test]
@@ -373,7 +414,7 @@ mod tests {
         let knows = (1, opinion(5, Some(SECOND), None));
         assert_eq!(
             judge(&empty(), &[lags.clone(), knows]),
-            Verdict::Admitted(Some(SECOND))
+            Verdict::Admitted(SECOND)
         );
         assert!(
             rolled_back(judge(&empty(), &[lags])),
@@ -394,7 +435,7 @@ mod tests {
         )));
         assert_eq!(
             judge_in(Some((5, SECOND)), &own, &[was_away]),
-            Verdict::Admitted(Some(SECOND))
+            Verdict::Admitted(SECOND)
         );
         let newer = (1, opinion(9, None, None));
         assert_eq!(
@@ -414,10 +455,7 @@ mod tests {
             judge(&own, &[knows_another]),
             Verdict::Refused(Refusal::OtherKey)
         );
-        assert_eq!(
-            judge(&own, &[agrees, lags]),
-            Verdict::Admitted(Some(SECOND))
-        );
+        assert_eq!(judge(&own, &[agrees, lags]), Verdict::Admitted(SECOND));
     }
 
     #[test]

@@ -15,9 +15,10 @@ mod judge;
 
 use super::{Group, GroupParts, READ_DEADLINE, rules};
 use futures::future::join_all;
-use judge::{OwnMembership, Refusal, Starting, Verdict, Wait};
-use kms_raft::{Boot, Peer, PeerNodePosition};
-use kms_transport::{CallError, Found, MembersOpinion, Opinion};
+pub(super) use judge::Refusal;
+use judge::{OwnMembership, Starting, Verdict, Wait};
+use kms_raft::{Boot, NodeIncarnation, Peer, PeerNodePosition};
+use kms_transport::{CallError, Found, MembersOpinion, Opinion, Participation, async_trait};
 use kms_types::{NodeId, Region};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::{
@@ -56,9 +57,9 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
 pub enum AdmissionPhase {
     /// It asks the others; why it is not admitted yet.
     Asking(Arc<str>),
-    /// It takes part. True when its Region had no members that it could find: it may be the first.
+    /// It takes part.
     Admitted {
-        /// Whether nobody knew of any members.
+        /// Whether it was admitted in order to found the Region.
         founding: bool,
     },
     /// It takes no part; why, and what to do.
@@ -70,6 +71,14 @@ impl AdmissionPhase {
         Self::Asking("it has just started".into())
     }
 
+    pub(super) fn participation(&self) -> Participation {
+        match self {
+            Self::Asking(_) => Participation::Starting,
+            Self::Admitted { .. } => Participation::Admitted,
+            Self::Refused(_) => Participation::Refused,
+        }
+    }
+
     /// Why it takes no part, if it does not.
     pub fn why_not(&self) -> Option<&Arc<str>> {
         match self {
@@ -77,6 +86,13 @@ impl AdmissionPhase {
             Self::Asking(why) | Self::Refused(why) => Some(why),
         }
     }
+}
+
+/// Decides whether a node may found its Region once every configured node is known to be empty.
+#[async_trait]
+pub trait FoundingGate: Send + Sync {
+    /// The error says why not, and what to do.
+    async fn check(&self) -> Result<(), String>;
 }
 
 impl Group {
@@ -102,7 +118,7 @@ impl Group {
         matches!(decided, Ok(Ok(phase)) if matches!(*phase, AdmissionPhase::Admitted { .. }))
     }
 
-    /// Completes when this node takes part; true when nobody knew of any members.
+    /// Completes when this node takes part; true when it is to found the Region.
     pub async fn until_admitted(&self) -> bool {
         let mut phases = self.admission.subscribe();
         let admitted = phases
@@ -110,15 +126,63 @@ impl Group {
             .await;
         admitted.is_ok_and(|phase| matches!(*phase, AdmissionPhase::Admitted { founding: true }))
     }
+
+    /// Takes this node out of its Region until it is restarted.
+    pub(super) async fn withdraw(&self, region: &Region, refusal: Refusal) {
+        // First of all it answers no vote and no entry any more; the rest may take a while.
+        self.core.positions.dismiss();
+        self.refuse(region, refusal);
+        self.shutdown().await;
+    }
+
+    /// Says why this node takes no part, and what to do about it.
+    fn refuse(&self, region: &Region, refusal: Refusal) {
+        let node = self.core.node;
+        let advice = match refusal {
+            Refusal::RolledBack { .. } => format!(
+                "check that its data volume is mounted. If its data is lost, empty its data \
+                 directory, start it, and `meridian node replace {node} --in {region}`. If a \
+                 majority of nodes has lost its data, see `meridian restore --help`"
+            ),
+            Refusal::OtherHistory { .. } => format!(
+                "decide which history the Region continues, stop the nodes of the other one, move \
+                 their data directories away, and restart this node. Then add the emptied nodes \
+                 with `meridian node add` or `meridian node replace` in {region}"
+            ),
+            Refusal::Diverged | Refusal::Removed => format!(
+                "empty its data directory, start it, and `meridian node replace {node} --in \
+                 {region}`"
+            ),
+            Refusal::OtherKey => {
+                "give it a certificate of its earlier key, or remove it, empty its data directory, \
+                 and add it again"
+                    .into()
+            }
+            Refusal::TooOld(_) => "start it with the release of the others".into(),
+            Refusal::Another => {
+                "stop one of the two; a node moves to another address by being removed and added"
+                    .into()
+            }
+        };
+        let text: Arc<str> = format!("{refusal}. What to do: {advice}").into();
+        tracing::error!(node, %region, "this node takes no part in its Region: {text}");
+        self.admission.send_replace(AdmissionPhase::Refused(text));
+    }
 }
 
 /// Asks for admission, then announces this node's position, until it is dropped. `configured` are
 /// the Region's nodes by configuration: whom to ask while the log names nobody.
-pub async fn run_admission(group: Group, region: Region, configured: BTreeMap<NodeId, Peer>) {
+pub async fn run_admission(
+    group: Group,
+    region: Region,
+    configured: BTreeMap<NodeId, Peer>,
+    founding: Arc<dyn FoundingGate>,
+) {
     let admission = Admission {
         group,
         region,
         configured,
+        founding,
     };
     if admission.ask().await {
         admission.announce().await;
@@ -135,36 +199,60 @@ struct Admission {
     group: Group,
     region: Region,
     configured: BTreeMap<NodeId, Peer>,
+    founding: Arc<dyn FoundingGate>,
 }
 
 impl Admission {
-    /// Returns once this node is admitted; false when its storage has failed. Who was refused stays
+    /// Returns once this node is admitted; false when it cannot be before a restart. Who was refused stays
     /// so until somebody says otherwise: silence is no answer.
     async fn ask(&self) -> bool {
         let mut pause = FIRST_PAUSE;
         let mut refused = None;
         loop {
             match (self.round().await, refused) {
-                (Verdict::Admitted(incarnation), _) => {
-                    return self.admit(incarnation.is_none()).await;
+                (Verdict::Admitted(_), _) => return self.admit(false).await,
+                // Final: if the other history's nodes restart, this one must not take their place.
+                (
+                    Verdict::Refused(refusal @ (Refusal::OtherHistory { .. } | Refusal::Diverged)),
+                    _,
+                ) => {
+                    self.group.refuse(&self.region, refusal);
+                    return false;
                 }
                 (Verdict::Refused(refusal), before) => {
                     // Said once, not every second.
                     if before.is_none_or(|before| !same_kind(before, refusal)) {
-                        self.refuse(refusal);
+                        self.group.refuse(&self.region, refusal);
                     }
                     refused = Some(refusal);
                     pause = REFUSED_PAUSE;
                 }
                 // Those who remembered more may only be out of reach.
-                (Verdict::Waits(Wait::Answers { .. }), Some(_)) => {}
+                (Verdict::Waits(Wait::Answers { .. } | Wait::Silent(_)), Some(_)) => {}
+                (Verdict::AllEmpty, _) => {
+                    match self.founding.check().await {
+                        Ok(()) => return self.admit(true).await,
+                        Err(why) => self.wait(why),
+                    }
+                    refused = None;
+                    pause = (pause * 2).min(LONGEST_PAUSE);
+                }
                 (Verdict::Waits(wait), _) => {
-                    self.enter(AdmissionPhase::Asking(wait.to_string().into()));
+                    self.wait(wait.to_string());
                     refused = None;
                     pause = (pause * 2).min(LONGEST_PAUSE);
                 }
             }
             sleep(pause).await;
+        }
+    }
+
+    /// Publishes why this node waits, and logs each new reason.
+    fn wait(&self, why: String) {
+        let phase = AdmissionPhase::Asking(why.as_str().into());
+        if self.group.admission_phase() != phase {
+            tracing::info!("this node is not ready: {why}");
+            self.enter(phase);
         }
     }
 
@@ -190,20 +278,37 @@ impl Admission {
         let core = &self.group.core;
         let position = core.positions.own();
         let others = self.others();
-        if rules::may_start_unasked(&others) {
-            return Verdict::Admitted(None);
+        if core.positions.history_mark().divergence().is_some() {
+            return Verdict::Refused(Refusal::Diverged);
+        }
+        // An empty node that lists no others either founds a Region or is added to one.
+        let has_region = position.last.is_some() || self.group.history_watch.was_called_by_leader();
+        if has_region && rules::may_start_unasked(&others) {
+            return Verdict::Admitted(NodeIncarnation::default());
         }
         let asked = others.iter().map(async |(node, peer)| {
             let answer = core
                 .client
                 .introduce(*node, peer, position, OPINION_TIMEOUT)
                 .await;
-            self.take_opinion(*node, answer)
+            (*node, answer)
         });
         // Everybody is waited for, not a majority alone: the one that remembers more may be the
         // last to answer.
-        let opinions: BTreeMap<NodeId, Opinion> =
-            join_all(asked).await.into_iter().flatten().collect();
+        let answers = join_all(asked).await;
+        let refusals = answers
+            .iter()
+            .filter_map(|(node, answer)| Some((*node, answer.as_ref().err()?)));
+        let foreign = self.group.foreign_among(refusals);
+        let is_active = |theirs| theirs != Some(Participation::Refused);
+        if let Some(refusal) = self.group.outnumbered_by(&foreign, is_active) {
+            return Verdict::Refused(refusal);
+        }
+        let opinions: BTreeMap<NodeId, Opinion> = answers
+            .into_iter()
+            .filter(|(node, _)| !foreign.contains_key(node))
+            .filter_map(|(node, answer)| self.take_opinion(node, answer))
+            .collect();
         let own: BTreeSet<NodeId> = core.raft.voter_ids().collect();
         // An empty log names no voters. The configuration then says how many are a majority.
         let voters = if own.is_empty() {
@@ -247,31 +352,6 @@ impl Admission {
         others
     }
 
-    /// Says why this node takes no part, and what to do about it.
-    fn refuse(&self, refusal: Refusal) {
-        let node = self.group.core.node;
-        let region = &self.region;
-        let advice = match refusal {
-            Refusal::RolledBack { .. } | Refusal::Removed => format!(
-                "empty its data directory, start it, and `meridian node replace {node} --in \
-                 {region}`"
-            ),
-            Refusal::OtherKey => {
-                "give it a certificate of its earlier key, or remove it, empty its data directory, \
-                 and add it again"
-                    .into()
-            }
-            Refusal::TooOld(_) => "start it with the release of the others".into(),
-            Refusal::Another => {
-                "stop one of the two; a node moves to another address by being removed and added"
-                    .into()
-            }
-        };
-        let text: Arc<str> = format!("{refusal}. What to do: {advice}").into();
-        tracing::error!(node, %region, "this node takes no part in its Region: {text}");
-        self.enter(AdmissionPhase::Refused(text));
-    }
-
     /// Announces this node's position, until an answer shows that it was rolled back, or that
     /// another start of it was admitted.
     async fn announce(&self) {
@@ -291,11 +371,7 @@ impl Admission {
                 false => REPEAT_EVERY,
             };
             if let Some(refusal) = self.announce_once(&mut announced, repeat_every).await {
-                // First of all it answers no vote and no entry any more; the rest may take a while.
-                core.positions.dismiss();
-                self.refuse(refusal);
-                self.group.shutdown().await;
-                return;
+                return self.group.withdraw(&self.region, refusal).await;
             }
             if is_resting {
                 // An entry or a vote is announced as soon as ever.

@@ -19,6 +19,7 @@ fn client(cluster: &TestCluster, tls: TlsIdentity) -> NodeClient {
     NodeClient::new(PeerLinks::new(
         cluster.region.clone(),
         history(),
+        || kms_raft::NodeHistory::Unidentified,
         Dialer::direct(tls),
     ))
 }
@@ -52,7 +53,12 @@ async fn a5_a_node_of_another_history_of_the_region_is_not_heard() {
     let tls = cluster.certificate(1);
     let dialer = || Dialer::direct(tls.clone());
     let before = Incarnation::from_random([4; 16]);
-    let old = NodeClient::new(PeerLinks::new(cluster.region.clone(), before, dialer()));
+    let old = NodeClient::new(PeerLinks::new(
+        cluster.region.clone(),
+        before,
+        || kms_raft::NodeHistory::Unidentified,
+        dialer(),
+    ));
     let refused = old.clock(1, &peer(&cluster, 1), TIMEOUT).await;
     assert!(
         matches!(&refused, Err(CallError::Refused(why)) if why.contains("rebuilt")),
@@ -60,7 +66,12 @@ async fn a5_a_node_of_another_history_of_the_region_is_not_heard() {
     );
     let refused = old.forward(1, &peer(&cluster, 1), &tick(1), TIMEOUT).await;
     assert!(matches!(refused, Err(CallError::Refused(_))), "{refused:?}");
-    let present = NodeClient::new(PeerLinks::new(cluster.region.clone(), history(), dialer()));
+    let present = NodeClient::new(PeerLinks::new(
+        cluster.region.clone(),
+        history(),
+        || kms_raft::NodeHistory::Unidentified,
+        dialer(),
+    ));
     present.clock(1, &peer(&cluster, 1), TIMEOUT).await.unwrap();
 }
 

@@ -231,6 +231,11 @@ impl TestCluster {
         self.certificates.remove(&node)
     }
 
+    /// The data directory of a node.
+    pub(super) fn dir(&self, node: NodeId) -> &std::path::Path {
+        self.dirs[&node].path()
+    }
+
     /// Throws a stopped node's disk away.
     pub(super) fn wipe(&mut self, node: NodeId) {
         assert!(!self.nodes.contains_key(&node));
@@ -353,10 +358,16 @@ async fn start_node(
     known: BTreeMap<NodeId, Peer>,
 ) -> TestNode {
     let peer = known[&node].clone();
-    let links = PeerLinks::new(region.clone(), history(), Dialer::direct(tls.clone()));
     let covered = storage.applied.borrow().log_id;
     let nonce = (&mut crate::entropy::OsEntropy as &mut dyn kms_types::Entropy).array();
     let positions = storage.log.positions(covered, nonce);
+    let own = positions.clone();
+    let links = PeerLinks::new(
+        region.clone(),
+        history(),
+        move || own.history(),
+        Dialer::direct(tls.clone()),
+    );
     let leases = storage.log.leases(kms_raft::LEASE);
     let network = RaftNetwork::new(node, links.clone(), positions.clone(), leases.clone());
     let config = raft_config(region.as_str(), tuning).unwrap();
@@ -392,7 +403,12 @@ async fn start_node(
         region_inbox,
     };
     let group = Group::new(parts);
-    let admission = tokio::spawn(run_admission(group.clone(), region.clone(), known));
+    let admission = tokio::spawn(run_admission(
+        group.clone(),
+        region.clone(),
+        known,
+        Arc::new(FoundAtOnce),
+    ));
     let pinning = tokio::spawn(run_pinning(group.clone()));
     let pulse = tokio::spawn(run_pulse(group.clone()));
     let handler = Arc::new(group.clone());
@@ -438,6 +454,15 @@ async fn start_node(
     }
 }
 
+struct FoundAtOnce;
+
+#[async_trait]
+impl crate::group::FoundingGate for FoundAtOnce {
+    async fn check(&self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
 /// Answers what the group knows.
 struct TestAdmin(Group);
 
@@ -457,6 +482,9 @@ fn changed(
 impl AdminHandler for TestAdmin {
     async fn status(&self, _: admin::StatusRequest) -> Result<admin::NodeStatus, AdminError> {
         Ok(self.0.status())
+    }
+    async fn found(&self, _: admin::FoundRequest) -> Result<admin::ChangeReply, AdminError> {
+        Err(no_regions())
     }
     async fn add_node(
         &self,

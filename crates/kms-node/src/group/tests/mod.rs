@@ -7,4 +7,5 @@ mod membership;
 mod reads;
 mod removed;
 mod rest;
+mod state_check;
 mod writes;

@@ -26,7 +26,12 @@ struct Holder {
 
 impl Holder {
     fn of(cluster: &TestCluster, tls: TlsIdentity, to: NodeId) -> Self {
-        let links = PeerLinks::new(cluster.region.clone(), history(), Dialer::direct(tls));
+        let links = PeerLinks::new(
+            cluster.region.clone(),
+            history(),
+            || kms_raft::NodeHistory::Unidentified,
+            Dialer::direct(tls),
+        );
         Self {
             client: NodeClient::new(links),
             to,
