@@ -90,14 +90,15 @@ def test_the_page_works_when_pasted(binary, tmp_path):
         return printed
 
     try:
-        section("To serving")
+        section("Start a Region")
         keys = shell.run("aws kms list-keys --output text; aws kms list-aliases --output text")
         assert "alias/first" in keys
         shell.lose("2")
-        assert "node 2 votes" in section("One machine's disk is gone")
+        assert "node 2 votes" in section("Replace a lost disk")
         wait_until(lambda: "alias/first" in shell.run("aws kms list-aliases --output text"), "it serves")
+        shell.run("meridian backup create --output backups")  # The page must work with several backups.
         shell.lose("1", "2", "3")
-        assert "hello" in section("All three are gone")
+        assert "hello" in section("Restore after losing all disks")
         assert shell.run("aws kms list-keys --output text; aws kms list-aliases --output text") == keys
         assert shell.run("meridian region status").count("alarm") == 0
     finally:

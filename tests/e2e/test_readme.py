@@ -1,4 +1,4 @@
-"""README's tour works when pasted; its commands are the ones that CI runs."""
+"""The README, the quick start and the guide to testing applications work when pasted."""
 
 import importlib.util
 import os
@@ -12,11 +12,13 @@ from harness import settings
 from harness.cluster import Cluster
 
 README = (settings.ROOT / "README.md").read_text()
+QUICK_START = (settings.ROOT / "docs" / "start" / "quick-start.md").read_text()
+GUIDE = (settings.ROOT / "docs" / "test" / "applications.md").read_text()
 PLUGIN = (settings.ROOT / "tests" / "pytest_meridian" / "README.md").read_text()
 TESTKIT = (settings.ROOT / "crates" / "meridian-testkit" / "README.md").read_text()
 
 
-def blocks(language: str, text: str = README) -> list[str]:
+def blocks(language: str, text: str = GUIDE) -> list[str]:
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
 
@@ -24,16 +26,16 @@ BLOCKS = blocks("sh")
 
 
 def test_the_first_two_commands():
-    assert BLOCKS[0] == "cargo run --profile quick -p meridian -- drill region-loss\n"
-    assert BLOCKS[1] == "./tests/run\n"
+    first, second = blocks("sh", README)[:2]
+    assert first == "cargo run --profile quick -p meridian -- drill region-loss\n"
+    assert second == "./tests/run\n"
     assert "exec ./tests/run" in (settings.ROOT / ".ci" / "run").read_text()
 
 
-def test_the_tour(binary, tmp_path):
-    """As it stands in the README, but with the binary that is built already. Leaves nothing behind."""
-    tour = next(block for block in BLOCKS if "meridian local up" in block)
-    build, script = tour.split("\n", 1)
-    assert build == "cargo build --profile quick -p meridian"
+def test_the_quick_start(binary, tmp_path):
+    """All its commands run in one shell, and leave no cluster behind."""
+    script = "".join(blocks("sh", QUICK_START))
+    data_dir = tmp_path / ".meridian" / "local"
     programs = tmp_path / "bin"
     temporary = tmp_path / "tmp"
     programs.mkdir()
@@ -43,10 +45,11 @@ def test_the_tour(binary, tmp_path):
         "PATH": os.pathsep.join([str(programs), sysconfig.get_path("scripts"), os.environ["PATH"]]),
         "HOME": str(tmp_path),
         "TMPDIR": str(temporary),
+        "AWS_EC2_METADATA_DISABLED": "true",
     }
     try:
         result = subprocess.run(
-            ["bash", "-c", script],
+            ["bash", "-euo", "pipefail", "-c", script],
             env=environment,
             cwd=tmp_path,
             capture_output=True,
@@ -57,9 +60,10 @@ def test_the_tour(binary, tmp_path):
         assert result.returncode == 0, result.stdout + result.stderr
         assert "hello" in result.stdout.splitlines()
         assert not list(temporary.iterdir())
+        assert not data_dir.exists()
     finally:
-        for left in temporary.iterdir():
-            Cluster(left / "cluster").end()
+        if data_dir.exists():
+            Cluster(data_dir).end()
 
 
 def paste(commands: str, folder, **environment) -> str:
@@ -87,13 +91,13 @@ def paste(commands: str, folder, **environment) -> str:
 
 
 def test_every_readme_shows_the_same_examples():
-    assert blocks("python") == blocks("python", PLUGIN)
+    assert blocks("python") == blocks("python", README) == blocks("python", PLUGIN)
     assert blocks("rust") == blocks("rust", TESTKIT)
 
 
 @pytest.mark.skipif(not importlib.util.find_spec("ensurepip"), reason="this Python makes no virtual environments")
 def test_the_path_of_a_python_user(binary, tmp_path):
-    """An empty folder, a fresh environment, the example, and README's commands as they stand there."""
+    """An empty folder, a fresh environment, the example, and the guide's commands as they stand there."""
     (tmp_path / "test_region_loss.py").write_text(blocks("python")[0])
     commands = next(block for block in BLOCKS if "pip install -e" in block)
     assert "1 passed" in paste(commands, tmp_path, PIP_COMPILE="0")

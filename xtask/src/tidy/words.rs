@@ -1,20 +1,20 @@
-//! Words that the glossary has retired do not come back: in code, documents and protocols.
+//! Rejects retired words in code, documents and protocols.
 //!
-//! The glossary's last table says which words, what to say, and in which phrases or files a word
-//! means something else.
+//! The table in `xtask/retired-words.md` lists the words, their replacements, and the phrases or
+//! files that are exempt.
 
 use crate::{
     problem::Problem,
     repository::{Repository, SourceFile},
 };
 
-const GLOSSARY: &str = "docs/reference/glossary.md";
+const WORD_LIST: &str = "xtask/retired-words.md";
 const TABLE: &str = "\n## Words that are not used any more\n";
 const PLACES: [&str; 3] = ["crates/", "docs/", "proto/"];
 /// Files of prose or code; others may hold anything, such as base64.
 const ENDINGS: [&str; 6] = [".rs", ".md", ".proto", ".toml", ".html", ".snap"];
 
-/// One row of the glossary's table.
+/// One row of the table.
 #[derive(Debug, PartialEq, Eq)]
 struct Retired {
     /// Each a word or a few.
@@ -25,22 +25,22 @@ struct Retired {
 
 /// Places where a retired word stands.
 pub(crate) fn check(repository: &Repository) -> Vec<Problem> {
-    let glossary = repository.file(GLOSSARY);
-    let retired = glossary.map_or_else(Vec::new, |file| table(&file.text));
+    let list = repository.file(WORD_LIST);
+    let retired = list.map_or_else(Vec::new, |file| table(&file.text));
     if retired.is_empty() {
-        return vec![Problem::new(GLOSSARY, "has no table of retired words")];
+        return vec![Problem::new(WORD_LIST, "has no table of retired words")];
     }
     let is_checked = |file: &&SourceFile| {
         let in_place = PLACES.iter().any(|place| file.path.starts_with(place));
         let readable = ENDINGS.iter().any(|ending| file.path.ends_with(ending));
-        in_place && readable && file.path != GLOSSARY
+        in_place && readable
     };
     let files = repository.files.iter().filter(is_checked);
     files.flat_map(|file| of_file(file, &retired)).collect()
 }
 
-fn table(glossary: &str) -> Vec<Retired> {
-    let (_, section) = glossary.split_once(TABLE).unwrap_or_default();
+fn table(list: &str) -> Vec<Retired> {
+    let (_, section) = list.split_once(TABLE).unwrap_or_default();
     let rows = section
         .lines()
         .filter(|line| line.starts_with("| "))
@@ -158,13 +158,13 @@ fn names(text: &str) -> Vec<&str> {
 mod tests {
     use super::*;
 
-    const WORDS: &str = "# Glossary\n\n## Words that are not used any more\n\n\
+    const WORDS: &str = "# Retired words\n\n## Words that are not used any more\n\n\
                          | Word | Say | Except in |\n|---|---|---|\n\
                          | letter, letters | message | capital letter, first letter, html.rs |\n\
                          | peer mark | peer position | |\n| Stage | a word of its own | |\n";
 
     fn problems(path: &str, text: &str) -> Vec<String> {
-        let found = check(&Repository::of(&[(GLOSSARY, WORDS), (path, text)]));
+        let found = check(&Repository::of(&[(WORD_LIST, WORDS), (path, text)]));
         found.iter().map(ToString::to_string).collect()
     }
 
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_glossary_without_its_table_is_a_problem_of_its_own() {
+    fn a_word_list_without_its_table_is_a_problem_of_its_own() {
         assert_eq!(check(&Repository::of(&[])).len(), 1);
     }
 }
