@@ -1,7 +1,6 @@
 """A Region is founded once, on purpose, and two histories never serve as one Region."""
 
 import json
-import re
 import shutil
 import time
 
@@ -46,8 +45,17 @@ def as_old_configuration(machines, node=ONE):
 
 
 def status(machines):
-    views = json.loads(machines.operator("region", "status", "--json", check=False).stdout or "[]")
-    return {f"{view['region']}-node-{view['node']}": view for view in views}
+    return json.loads(machines.operator("region", "status", "--json", check=False).stdout or "[]")
+
+
+def reported_about(machines, node):
+    """A Region with a leader reports on its other nodes in the leader's alarms."""
+    region, number = node.split("-node-")
+    for view in status(machines):
+        if view["region"] == region and view["node"] == int(number):
+            yield from [view["not_admitted"] or "", *view["alarms"]]
+        elif view["region"] == region:
+            yield from (alarm for alarm in view["alarms"] if alarm.startswith(f"node {number}: "))
 
 
 def stays_unready(machines, node, reason):
@@ -55,7 +63,7 @@ def stays_unready(machines, node, reason):
 
     def gives_reason():
         assert not machines.is_ready(node), f"{node} serves"
-        return reason in (status(machines).get(node, {}).get("not_admitted") or "")
+        return any(reason in text for text in reported_about(machines, node))
 
     wait_until(gives_reason, f"{node} says {reason!r}", 30)
     time.sleep(0.5)
@@ -135,8 +143,8 @@ def test_a_disk_of_an_earlier_history_does_not_join_a_new_one(deploy):
     start(machines, THREE)
     stays_unready(machines, THREE, "another history")
     assert keys(machines, ONE) == keys(machines, TWO) == {key}
-    views = status(machines)
-    assert views[ONE]["history"] == views[TWO]["history"] != views[THREE]["history"]
+    history = status(machines)[0]["history"]
+    assert [history in (data(machines, node) / "history").read_text() for node in machines.hosts] == [True, True, False]
 
 
 def test_a_peer_that_knows_the_region_blocks_a_second_founding(deploy):
@@ -207,7 +215,7 @@ def test_a_second_restore_of_one_backup_does_not_serve_or_join(deploy):
     assert refused.returncode == 1 and "not from this history" in refused.stderr
 
     def has_alarm():
-        return any(re.search("node 2 holds another history", alarm) for alarm in status(machines)[ONE]["alarms"])
+        return any("node 2 holds another history" in text for text in reported_about(machines, ONE))
 
     wait_until(has_alarm, "the first restore raises an alarm")
     assert keys(machines, ONE) == {key}
