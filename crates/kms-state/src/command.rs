@@ -11,10 +11,10 @@ use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use std::{cell::Cell, collections::BTreeMap};
 
 use crate::{
-    Automatic, ControlRecord, Directory, Enablement, GrantTerms, History, IdentityChange,
-    IdentityCopy, IdentityEntry, IdentityRecord, ImportDetails, KeyPolicy, KeyStoreChange,
-    LeadershipId, Level, MaterialInfo, MaterialStatus, OperatorKey, PeerPositions, Proof,
-    ProposedDirectory, RegionClock, RegionPosition, Register, ServiceEventId, UsedAccessKey,
+    AuditDraft, AuditEventId, Automatic, ControlRecord, Directory, Enablement, GrantTerms, History,
+    IdentityChange, IdentityCopy, IdentityEntry, IdentityRecord, ImportDetails, KeyPolicy,
+    KeyStoreChange, LeadershipId, Level, MaterialInfo, MaterialStatus, OperatorKey, PeerPositions,
+    Proof, ProposedDirectory, RegionClock, RegionPosition, Register, ServiceEventId, UsedAccessKey,
     UsedKey,
 };
 
@@ -572,6 +572,20 @@ pub enum Command {
         /// The history of that incarnation.
         history: History,
     },
+    /// A caller's change with its audit record, which stays in the audit outbox until it is
+    /// acknowledged. Needs [`Level::AUDIT_OUTBOX`].
+    Audited {
+        /// The record.
+        draft: Box<AuditDraft>,
+        /// The change; never a command that holds another.
+        #[serde(deserialize_with = "read_inner")]
+        command: Box<Command>,
+    },
+    /// These records of the audit outbox are in an audit log. Needs [`Level::AUDIT_OUTBOX`].
+    AcknowledgeAuditRecords {
+        /// The records.
+        events: Vec<AuditEventId>,
+    },
 }
 
 thread_local! {
@@ -670,6 +684,8 @@ impl Command {
             Self::KeyStore(change) => change.name(),
             Self::RaiseLevel { .. } => "RaiseLevel",
             Self::RecordHistory { .. } => "RecordHistory",
+            Self::Audited { command, .. } => command.name(),
+            Self::AcknowledgeAuditRecords { .. } => "AcknowledgeAuditRecords",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

@@ -23,6 +23,8 @@ impl Level {
     pub const COMPRESSED_AUDIT: Self = Self(4);
     /// History ids, by which nodes, peer Regions and backups tell two histories apart.
     pub const HISTORY_ID: Self = Self(5);
+    /// Log entries that carry the audit record of their change.
+    pub const AUDIT_OUTBOX: Self = Self(5);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

@@ -75,7 +75,7 @@ pub use rules::{Applying, LeaderRules, Rules, Sound, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use small_map::SmallMap;
 pub use state::{
-    Deadline, History, HistoryOrigin, InStore, Restoration, RestoredKeys, RestoredPlace, State,
-    named_grant_id,
+    AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, InStore, OutboxEntry, Restoration,
+    RestoredKeys, RestoredPlace, State, named_grant_id,
 };
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};

@@ -6,6 +6,7 @@
 //! the list.
 
 mod aliases;
+mod audit_outbox;
 mod domain_keys;
 mod evidence;
 mod grants;
@@ -22,6 +23,7 @@ mod service_events;
 mod table;
 mod usage;
 
+pub use audit_outbox::{AuditDraft, AuditEventId, OutboxEntry};
 pub use grants::named_grant_id;
 pub use histories::{History, HistoryOrigin};
 pub use key_stores::InStore;
@@ -42,7 +44,8 @@ use crate::{Change, DecodeError, Identity, Rules, Sound};
 
 /// Tables that change although nobody asks for anything: the clock and the positions of histories,
 /// what is remembered for a while, and when keys were last used.
-const BOOKKEEPING: [u8; 9] = [
+const BOOKKEEPING: [u8; 10] = [
+    audit_outbox::AuditOutbox::BYTE,
     key_stores::TokenLogins::BYTE,
     positions::PositionsOfPeers::BYTE,
     meta::MetaTable::BYTE,
@@ -97,6 +100,7 @@ table::tables! {
         usage: usage::Usage,
         service_events: service_events::ServiceEvents,
         access_key_usage: usage::AccessKeyUsages,
+        audit_outbox: audit_outbox::AuditOutbox,
         successions: domain_keys::Successions,
         histories: histories::Histories,
     }

@@ -212,6 +212,15 @@ impl State {
                 Ok(events::record_usage(self, keys))
             }
             Command::ForgetServiceEvents { events } => Ok(events::forget(self, events)),
+            Command::Audited { draft, command } => {
+                let outcome = self.change(index, command)?;
+                self.add_to_audit_outbox(draft, &outcome);
+                Ok(outcome)
+            }
+            Command::AcknowledgeAuditRecords { events } => {
+                self.remove_from_audit_outbox(events);
+                Ok(Outcome::Applied)
+            }
             Command::ChangeIdentity(change) => iam::change(self, change),
             Command::FollowIdentity { entries } => iam::follow(self, entries),
             Command::ReplaceIdentity(copy) => iam::replace(self, copy),
