@@ -4,6 +4,9 @@
 //! ```text
 //! audit-<node>.jsonl                     appended to
 //! audit-<node>.journal                   its newest lines once more: see journal.rs
+//! audit-<node>.start                     the tree before the active file: see record_tree.rs
+//! audit-<node>.watermark                 how many records there are: see watermark.rs
+//! audit-<node>.lost                      records that a start did not find: see watermark.rs
 //! audit-<node>-<first time>.jsonl        full, never changed again
 //! audit-<node>-<first time>.jsonl.zst    the same, compressed: see full_file.rs
 //! audit-<node>-<first time>.index        beside it: see search.rs
@@ -14,15 +17,20 @@
 
 mod journal;
 pub(crate) mod scan;
+mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod watermark;
+
+pub use tail::ActiveTail;
+pub(crate) use tail::SharedTail;
 
 use kms_tlog::Hash;
 use kms_types::{NodeId, Timestamp};
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
     io::{self, Read, Seek, SeekFrom, Write},
-    os::unix::fs::{FileExt, OpenOptionsExt},
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
@@ -36,9 +44,12 @@ use crate::{
 };
 use journal::{JOURNAL_BYTES, Journal, Journaled};
 use scan::Scan;
+use tail::Published;
+use watermark::Watermark;
 
 /// Only the owner reads an audit log: it names keys, callers and encryption contexts.
 const MODE: u32 = 0o600;
+const START: &str = "start";
 const INDEXING_NICENESS: i32 = 10;
 /// How many files of one name are tried before giving up.
 const MOST_SIBLINGS: u32 = 10_000;
@@ -52,7 +63,11 @@ pub(crate) struct ActiveFile {
     file: File,
     journal: Journal,
     length_bytes: u64,
-    first: Option<Timestamp>,
+    inode: u64,
+    /// The time in the name of the newest full file.
+    last_name_time: Timestamp,
+    tail: SharedTail,
+    watermark: Watermark,
     tree: SharedTree,
     options: AuditOptions,
 }
@@ -110,9 +125,16 @@ impl ActiveFile {
                 .map_err(open_error("allocate", &journal_path))?;
         }
         let full = full_files(directory, &stem).map_err(open_error("list", &path))?;
-        let tree = RecordTree::open(&full, scan.leaves);
+        let tree = RecordTree::open(&full, &path.with_extension(START), scan.leaves);
         let tree = tree.map_err(open_error("continue the tree of", &path))?;
+        let watermark = Watermark::open(&path, &id, tree.now().size());
+        let watermark = watermark.map_err(open_error("check the length of", &path))?;
+        let inode = file.metadata().map_err(open_error("open", &path))?.ino();
         let opened = Self {
+            last_name_time: full
+                .last()
+                .and_then(|last| name_time(last))
+                .unwrap_or_default(),
             id,
             directory: directory.to_owned(),
             stem,
@@ -120,10 +142,15 @@ impl ActiveFile {
             file,
             journal,
             length_bytes: scan.whole_bytes,
-            first: scan.first,
+            inode,
+            tail: SharedTail::default(),
+            watermark,
             tree: Arc::new(Mutex::new(tree)),
             options,
         };
+        if let Some(first) = scan.first {
+            opened.publish_tail(first);
+        }
         // Those of an earlier release, and the last one before a crash.
         index_full_files(full, options.reserve_bytes);
         Ok(opened)
@@ -147,6 +174,34 @@ impl ActiveFile {
 
     pub(crate) fn tree(&self) -> SharedTree {
         self.tree.clone()
+    }
+
+    pub(crate) fn tail(&self) -> SharedTail {
+        self.tail.clone()
+    }
+
+    /// Publishes the durable length. `first` names the file if it has no name yet.
+    fn publish_tail(&self, first: Timestamp) {
+        let mut tail = self.tail.lock();
+        let published = tail.get_or_insert_with(|| Published {
+            // Names give the order of the files, and a recovered record may be days old.
+            name_time: match first.as_millis() / 1000 < self.last_name_time.as_millis() / 1000 {
+                true => self.last_name_time.plus_millis(1000),
+                false => first,
+            },
+            inode: self.inode,
+            length_bytes: 0,
+        });
+        published.length_bytes = self.length_bytes;
+    }
+
+    /// Saves the number of durable records for the next start.
+    pub(crate) fn update_watermark(&self) {
+        let records = self.lock_tree().now().size();
+        // A watermark that stays behind is still a valid lower bound.
+        if let Err(error) = self.watermark.write(records) {
+            tracing::debug!(%error, "cannot update the watermark of the audit log");
+        }
     }
 
     fn lock_tree(&self) -> MutexGuard<'_, RecordTree> {
@@ -182,8 +237,10 @@ impl ActiveFile {
         let mut tree = self.lock_tree();
         leaves.iter().for_each(|leaf| tree.push(*leaf));
         drop(tree);
-        self.first.get_or_insert(first);
+        let time_s = u32::try_from(first.as_millis() / 1000).unwrap_or(u32::MAX);
+        self.watermark.note_time(time_s, self.length_bytes == 0);
         self.length_bytes += lines.len() as u64;
+        self.publish_tail(first);
         Ok(())
     }
 
@@ -217,25 +274,48 @@ impl ActiveFile {
     /// The full file, its renaming and the new name are durable before any new line.
     fn rotate(&mut self) -> io::Result<()> {
         self.checkpoint()?;
-        let time = self.first.unwrap_or_default().to_iso_basic();
-        let name = |n| match n {
-            1 => format!("{}-{time}.jsonl", self.stem),
-            n => format!("{}-{time}-{n}.jsonl", self.stem),
-        };
-        let full = free_name(|n| self.directory.join(name(n)), full_file::exists)?;
-        self.lock_tree().close(&full)?;
+        let published = self.tail.lock().clone();
+        let time = published.ok_or(io::ErrorKind::NotFound)?.name_time;
+        let full = free_full_name(&self.directory, &self.stem, time)?;
+        // Under one lock, so that a search sees the tree and the names change together.
+        let mut tree = self.lock_tree();
+        tree.close(&full)?;
         // A crash right after this leaves no active file, and the next start makes one.
         fs::rename(&self.path, &full)?;
+        drop(tree);
         self.file = appending().create_new(true).open(&self.path)?;
         // A lock belongs to the open file and not to its name, so the new one needs its own.
         self.file.try_lock().map_err(io::Error::from)?;
         sync_directory(&self.directory)?;
+        // Only after the rename is durable: before it, this would count the active file twice.
+        let start = self.path.with_extension(START);
+        if let Err(error) = self.lock_tree().save_start(&start) {
+            tracing::warn!(%error, "cannot save where the active audit file begins");
+        }
         self.length_bytes = 0;
-        self.first = None;
+        self.inode = self.file.metadata()?.ino();
+        self.last_name_time = time;
+        *self.tail.lock() = None;
         tracing::info!(path = %full.display(), "rotated the audit log");
         index_full_files(vec![full], self.options.reserve_bytes);
         Ok(())
     }
+}
+
+/// The first unused name of a full file with this time.
+fn free_full_name(directory: &Path, stem: &str, time: Timestamp) -> io::Result<PathBuf> {
+    let time = time.to_iso_basic();
+    let name = |n| match n {
+        1 => format!("{stem}-{time}.jsonl"),
+        n => format!("{stem}-{time}-{n}.jsonl"),
+    };
+    free_name(|n| directory.join(name(n)), full_file::exists)
+}
+
+/// The time in the name of a full file, such as `20260202T024000Z`.
+fn name_time(full: &Path) -> Option<Timestamp> {
+    let time = full.file_stem()?.to_str()?.split('-').nth(2)?;
+    Timestamp::parse_iso(time)
 }
 
 /// The name that the log has, or gets now.

@@ -1,9 +1,9 @@
-//! Copies of the full audit files of a Region's other nodes, so that a lost machine does not take
+//! Copies of the audit files of a Region's other nodes, so that a lost machine does not take
 //! its records with it.
 //!
 //! ```text
 //! <node>/audit-<node>-<first time>.jsonl        whole, never touched again
-//! <node>/audit-<node>-<first time>.part         as far as it has come
+//! <node>/audit-<node>-<first time>.part         as far as it has come; also the active file
 //! <node>/audit-<node>-<first time>.jsonl.zst    the same two, of a file that came compressed
 //! <node>/audit-<node>-<first time>.jsonl.part
 //! <node>/audit-<node>.id                        which log of that node they are of
@@ -23,12 +23,11 @@ use crate::{
     Answer, CopiedLog, Question, Retention, Search,
     active_file::{has_room, log_id, private, sync_directory},
     compressed::Decompressor,
-    full_file::{self, COMPRESSED, FullFile, MOST_FILE_BYTES, PLAIN, stem_of},
+    full_file::{self, COMPRESSED, FullFile, MOST_FILE_BYTES, PART, PLAIN, stem_of},
+    listing::if_there,
     memory::MOST_LOGS,
+    search::INDEX,
 };
-
-/// What the name of a copy ends with until it is whole.
-const PART: &str = "part";
 
 /// The copies, in one directory.
 #[derive(Debug)]
@@ -246,6 +245,8 @@ impl Copies {
             if path.extension().is_some_and(|ending| ending == PART)
                 && fs::metadata(&path)?.mtime() < oldest_s.cast_signed()
             {
+                // Queries index partial copies too.
+                if_there(fs::remove_file(path.with_extension(INDEX)))?;
                 fs::remove_file(path)?;
             } else if path != folder.id_path() {
                 is_empty = false;

@@ -16,18 +16,20 @@ use std::{
 use crate::{
     active_file::{has_room, private, sync_directory},
     compressed::{Decompressor, compress},
-    listing::files_of_records,
+    listing::{files_of_records, if_there},
     record_tree::TREE,
     search::{INDEX, newest_s},
     tree_file::TreePart,
 };
 
 /// No file has more: it is closed at 64 MiB, and one batch may still come.
-pub(crate) const MOST_FILE_BYTES: u64 = 128 << 20;
+pub const MOST_FILE_BYTES: u64 = 128 << 20;
 /// What the name of a file of records ends with.
 pub(crate) const PLAIN: &str = "jsonl";
 /// The same once it is compressed.
 pub(crate) const COMPRESSED: &str = "jsonl.zst";
+/// The extension of a copy until it is complete.
+pub(crate) const PART: &str = "part";
 const UNFINISHED: &str = "jsonl.zst-new";
 /// All that lies on the disk for the sake of one file. The records last: without them nobody would
 /// find the rest again.
@@ -126,6 +128,12 @@ pub(crate) fn each_line(
     Ok(buffered(open(path)?).split(b'\n'))
 }
 
+/// Returns `true` if the file is stored compressed and all its checksums match.
+pub(crate) fn has_valid_checksums(path: &Path) -> bool {
+    let opened = open_compressed(&path.with_extension(COMPRESSED));
+    opened.and_then(|mut file| file.is_whole()).unwrap_or(false)
+}
+
 pub(crate) fn buffered(lines: impl Read) -> impl BufRead {
     BufReader::with_capacity(1 << 16, lines)
 }
@@ -195,6 +203,13 @@ impl FullFile {
         !opened
             .and_then(|mut file| file.is_whole())
             .unwrap_or_default()
+    }
+
+    /// Deletes its index, so that the next query reads the file again and reports its damage.
+    pub(crate) fn discard_index(&self) {
+        if let Err(error) = if_there(fs::remove_file(self.path.with_extension(INDEX))) {
+            tracing::warn!(%error, file = self.name(), "cannot delete the index of a damaged file");
+        }
     }
 
     /// Which records of the log it has, from 0; none for a file of a release without a tree.

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::full_file::{self, PLAIN, stem_of};
+use crate::full_file::{self, PART, PLAIN, stem_of};
 
 /// A file of records.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ impl Listed {
 /// Every record that was written before the call, and is not deleted, is in exactly one of them.
 /// The oldest first, those that grow last.
 pub(crate) fn snapshot(directory: &Path) -> io::Result<Vec<Listed>> {
+    // First, so that a copy that is completed meanwhile is in at least one of the listings.
+    let mut partial = partial_copies(directory)?;
     let mut stems = BTreeSet::new();
     list(directory, &mut stems)?;
     let mut growing = Vec::new();
@@ -47,7 +49,15 @@ pub(crate) fn snapshot(directory: &Path) -> io::Result<Vec<Listed>> {
         list(directory, &mut stems)?;
     }
     stems.retain(|stem| is_full(stem));
-    let full = in_order(directory, stems).map(|path| (path, None));
+    partial.retain(|stem| !stems.contains(stem));
+    stems.extend(partial.iter().cloned());
+    let full = in_order(directory, stems).map(|path| {
+        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+        match partial.contains(&*stem) {
+            true => (path.with_extension(PART), None),
+            false => (path.clone(), None),
+        }
+    });
     let growing = growing.into_iter().map(|(path, file)| (path, Some(file)));
     let listed = |(path, growing)| Listed { path, growing };
     Ok(full.chain(growing).map(listed).collect())
@@ -68,6 +78,20 @@ fn list(directory: &Path, stems: &mut BTreeSet<String>) -> io::Result<()> {
         stems.extend(name.to_str().and_then(stem_of).map(str::to_owned));
     }
     Ok(())
+}
+
+/// The stems of incomplete copies of plain files, such as the copy of another node's active file.
+fn partial_copies(directory: &Path) -> io::Result<BTreeSet<String>> {
+    let mut stems = BTreeSet::new();
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let stem = name.to_str().and_then(|name| name.split_once('.'));
+        let stem = stem.filter(|(stem, extension)| {
+            *extension == PART && stem.starts_with("audit-") && is_full(stem)
+        });
+        stems.extend(stem.map(|(stem, _)| stem.to_owned()));
+    }
+    Ok(stems)
 }
 
 /// Files that began in one second are `<name>`, `<name>-2`, and so on to `<name>-10` and beyond.

@@ -1,7 +1,8 @@
 //! The audit log of one node: append, and return when the record is durable (G1).
 
 use kms_tlog::Frontier;
-use kms_types::NodeId;
+use kms_types::{NodeId, Timestamp};
+use serde_json::Value;
 use std::{
     io,
     path::{Path, PathBuf},
@@ -15,10 +16,11 @@ use tokio::sync::SetOnce;
 
 use crate::{
     AuditError, FullFile, Growth, Record,
-    active_file::{ActiveFile, SharedTree},
+    active_file::{ActiveFile, ActiveTail, SharedTail, SharedTree},
     full_file::full_files,
     queue::Queue,
     record_tree::{RecordTree, growth_of_files},
+    search::Extent,
     writer,
 };
 
@@ -65,6 +67,7 @@ struct Handle {
     stem: String,
     reserve_bytes: u64,
     tree: SharedTree,
+    tail: SharedTail,
     shared: Arc<Shared>,
     writer: Option<JoinHandle<()>>,
 }
@@ -117,6 +120,7 @@ impl AuditLog {
         let directory = file.directory().to_owned();
         let stem = file.stem().to_owned();
         let tree = file.tree();
+        let tail = file.tail();
         let told = Arc::clone(&shared);
         let id = file.id().to_owned();
         // A thread of its own, because an fsync would hold up the other tasks of a runtime thread.
@@ -134,6 +138,7 @@ impl AuditLog {
             stem,
             reserve_bytes: options.reserve_bytes,
             tree,
+            tail,
             shared,
             writer: Some(writer),
         })))
@@ -148,18 +153,28 @@ impl AuditLog {
         record: Record<'_>,
     ) -> impl Future<Output = Result<(), AuditError>> + use<'log> {
         // Outside of the future, which would carry the record with it.
-        let line = encode(&record);
-        let time = record.time();
-        async move {
-            let queued = self.0.shared.queue.push(line?, time).await;
-            let queued = queued.ok_or_else(|| self.gone())?;
-            if queued.is_writer_resting {
-                self.wake_writer_soon().await;
-            }
-            match queued.outcome.wait().await {
-                Err(AuditError::Closed) => Err(self.gone()),
-                written => written.clone(),
-            }
+        self.append_line(encode(&record), record.time())
+    }
+
+    /// As [`Self::append`], for a record that was encoded earlier. `time` is its `eventTime`.
+    pub async fn append_json(&self, record: &Value, time: Timestamp) -> Result<(), AuditError> {
+        let line = format!("{record}\n").into_bytes();
+        self.append_line(Ok(line), time).await
+    }
+
+    async fn append_line(
+        &self,
+        line: Result<Vec<u8>, AuditError>,
+        time: Timestamp,
+    ) -> Result<(), AuditError> {
+        let queued = self.0.shared.queue.push(line?, time).await;
+        let queued = queued.ok_or_else(|| self.gone())?;
+        if queued.is_writer_resting {
+            self.wake_writer_soon().await;
+        }
+        match queued.outcome.wait().await {
+            Err(AuditError::Closed) => Err(self.gone()),
+            written => written.clone(),
         }
     }
 
@@ -207,6 +222,26 @@ impl AuditLog {
     /// The files that are full, the oldest first.
     pub fn full_files(&self) -> io::Result<Vec<FullFile>> {
         FullFile::all(&self.0.directory, &self.0.stem, self.0.reserve_bytes)
+    }
+
+    /// Opens the active file. Returns `None` if it is empty, and `Interrupted` if it is being
+    /// rotated.
+    pub fn active_tail(&self) -> io::Result<Option<ActiveTail>> {
+        self.0.tail.open(&self.0.directory, &self.0.stem)
+    }
+
+    /// The number of durable records, including those that were deleted since.
+    pub fn record_count(&self) -> u64 {
+        self.lock_tree().now().size()
+    }
+
+    /// What a search has to find in the files of this log.
+    pub(crate) fn extent(&self) -> Extent<'_> {
+        let tree = self.lock_tree();
+        Extent {
+            stem: &self.0.stem,
+            active: tree.before_active()..tree.now().size(),
+        }
     }
 
     /// How many records have gone into full files: moves whenever there is a new one.

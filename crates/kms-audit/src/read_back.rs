@@ -234,7 +234,7 @@ pub fn find_record(directory: &Path, node: NodeId, event_id: &str) -> io::Result
     Ok(None)
 }
 
-fn deletion(line: &[u8]) -> Option<u64> {
+pub(crate) fn deletion(line: &[u8]) -> Option<u64> {
     if !contains(line, DELETED.as_bytes()) {
         return None;
     }

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use smallvec::SmallVec;
 use std::net::IpAddr;
 
-use crate::UserIdentity;
+use crate::{AuditError, UserIdentity};
 pub use builder::RecordBuilder;
 
 /// A record, ready to be written.
@@ -126,6 +126,13 @@ pub struct TlsDetails<'a> {
 }
 
 impl Record<'_> {
+    /// The record as JSON, for [`AuditLog::append_json`](crate::AuditLog::append_json).
+    pub fn to_json(&self) -> Result<String, AuditError> {
+        serde_json::to_string(self).map_err(|source| AuditError::Encode {
+            source: source.into(),
+        })
+    }
+
     /// When the event happened.
     pub(crate) fn time(&self) -> Timestamp {
         self.event_time

@@ -35,8 +35,12 @@ pub struct Growth {
 
 impl RecordTree {
     /// Continues the tree of the `full` files, oldest first, with the records of the active one.
-    pub(crate) fn open(full: &[PathBuf], active: Vec<Hash>) -> io::Result<Self> {
-        let mut tree = Self::after(after_all(full)?);
+    /// `start` is the file of [`Self::save_start`]; it counts if the newest full files are gone.
+    pub(crate) fn open(full: &[PathBuf], start: &Path, active: Vec<Hash>) -> io::Result<Self> {
+        let of_files = after_all(full)?;
+        let saved = unless_lost(TreePart::read(start))?.map(|part| part.before);
+        let saved = saved.filter(|saved| saved.size() > of_files.size());
+        let mut tree = Self::after(saved.unwrap_or(of_files));
         active.into_iter().for_each(|leaf| tree.push(leaf));
         Ok(tree)
     }
@@ -66,6 +70,11 @@ impl RecordTree {
         self.active.write(&full.with_extension(TREE))?;
         *self = Self::after(self.now.clone());
         Ok(())
+    }
+
+    /// Saves the tree as it is before the active file, which must be empty.
+    pub(crate) fn save_start(&self, path: &Path) -> io::Result<()> {
+        self.active.write(path)
     }
 
     pub(crate) fn now(&self) -> &Frontier {
@@ -194,7 +203,7 @@ mod tests {
         assert_eq!(tree.now().size(), 20);
         let reopened = || {
             let active = leaves_of(&directory.path().join("audit-1.jsonl")).unwrap();
-            RecordTree::open(&full, active).unwrap()
+            RecordTree::open(&full, Path::new("absent"), active).unwrap()
         };
         assert_eq!(reopened(), tree);
         fs::remove_file(full[2].with_extension(TREE)).unwrap();
@@ -203,7 +212,7 @@ mod tests {
         fs::remove_file(full[1].with_extension(TREE)).unwrap();
         assert_eq!(reopened(), tree);
         assert_eq!(
-            RecordTree::open(&[], Vec::new()).unwrap(),
+            RecordTree::open(&[], Path::new("absent"), Vec::new()).unwrap(),
             RecordTree::default()
         );
     }

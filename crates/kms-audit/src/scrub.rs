@@ -3,7 +3,10 @@
 //!
 //! Repairs nothing, and believes the files' own checksums: forgeries are for `verify.rs`.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
 
 use crate::FullFile;
 
@@ -13,12 +16,36 @@ pub struct Scrub {
     waiting: Vec<FullFile>,
     /// Each with when it had last been changed.
     damaged: BTreeMap<FullFile, Option<(i64, i64)>>,
+    /// When each file had last been changed, as of the last [`Self::follow`].
+    listed: BTreeMap<FullFile, Option<(i64, i64)>>,
 }
 
 impl Scrub {
     /// Begins a pass, from the last of the files to the first.
     pub fn begin(&mut self, files: Vec<FullFile>) {
         self.waiting = files;
+    }
+
+    /// Compares `files` with the previous listing. A file that has changed is read next, and a new
+    /// one at the end of the pass.
+    pub fn follow(&mut self, files: &[FullFile]) {
+        let listed = files.iter().map(|file| (file.clone(), file.changed_at()));
+        let before = mem::replace(&mut self.listed, listed.collect());
+        let mut new = Vec::new();
+        for (file, changed_at) in &self.listed {
+            match before.get(file) {
+                None => new.push(file.clone()),
+                Some(known) if known != changed_at => self.waiting.push(file.clone()),
+                Some(_) => {}
+            }
+        }
+        self.waiting.splice(..0, new);
+        // Each file keeps its earliest turn only, so the queue is never longer than the listing.
+        let mut queued = BTreeSet::new();
+        self.waiting.reverse();
+        self.waiting
+            .retain(|file| self.listed.contains_key(file) && queued.insert(file.clone()));
+        self.waiting.reverse();
     }
 
     /// True when every file of the pass was read.
@@ -35,7 +62,10 @@ impl Scrub {
             // Before it is read: what is put in its place meanwhile is read again.
             let changed_at = file.changed_at();
             match file.is_damaged() {
-                true => self.damaged.insert(file, changed_at),
+                true => {
+                    file.discard_index();
+                    self.damaged.insert(file, changed_at)
+                }
                 false => self.damaged.remove(&file),
             };
         }
@@ -52,6 +82,27 @@ mod tests {
     use super::*;
     use crate::compressed::compress;
     use std::fs;
+
+    #[test]
+    fn a_file_that_is_new_or_changed_does_not_wait_for_the_next_pass() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(format!("audit-1-{name}.jsonl.zst"));
+        let intact = compress(&b"some records\n"[..]).unwrap();
+        let mut scrub = Scrub::default();
+        let mut step = || {
+            scrub.follow(&FullFile::all(directory.path(), "audit-1", 0).unwrap());
+            scrub.step();
+            (scrub.damaged().count(), scrub.is_through())
+        };
+        fs::write(path("a"), &intact).unwrap();
+        assert_eq!(step(), (0, true));
+        fs::write(path("b"), &intact[1..]).unwrap();
+        assert_eq!(step(), (1, true));
+        // Times of files are as coarse as the kernel's tick.
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        fs::write(path("a"), &intact[1..]).unwrap();
+        assert_eq!(step(), (2, true));
+    }
 
     #[test]
     fn damage_is_known_until_the_file_is_replaced_or_gone() {

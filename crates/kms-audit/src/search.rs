@@ -9,19 +9,22 @@
 //! audit-<node>-<first time>.index   what is found where; made anew if it is missing
 //! ```
 
+mod coverage;
 mod facts;
 mod holdings;
 mod index;
 mod query;
 mod uses;
 
+pub(crate) use coverage::Extent;
+pub use coverage::{Coverage, Gap};
 pub use holdings::{CopiedLog, Holdings, unanswered_logs};
-pub use query::{
-    Answer, Coverage, Event, Events, Filter, Page, Position, Question, Term, TermKind,
-};
+pub use query::{Answer, Event, Events, Filter, Page, Position, Question, Term, TermKind};
 pub use uses::{Use, Uses};
 
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, SeekFrom},
     os::unix::fs::MetadataExt,
@@ -30,6 +33,7 @@ use std::{
 };
 
 use crate::{
+    AuditLog,
     active_file::has_room,
     full_file::{self, Lines},
     listing::{Listed, if_there, snapshot},
@@ -38,6 +42,9 @@ use index::{Builder, Head, Index};
 
 /// What the name of an index ends with.
 pub(crate) const INDEX: &str = "index";
+/// How many files that have changed since they were indexed one query reads again, the newest
+/// first. After a data directory was copied that is all of them, and their indexes are still right.
+const MAX_RECHECKED_FILES: usize = 8;
 
 /// The audit files of one folder.
 #[derive(Debug)]
@@ -69,6 +76,8 @@ type Opened = (File, Arc<Vec<u8>>);
 struct Segment {
     path: PathBuf,
     reserve_bytes: u64,
+    /// Its position in the listing, oldest first.
+    order: usize,
     head: Head,
     /// Opened together: the name of the file may pass to another one at any time.
     growing: Option<Opened>,
@@ -90,7 +99,17 @@ impl Segment {
     /// How many lines fewer it has than when it was closed.
     fn missing_lines(&self) -> u64 {
         let had = full_file::records_of(&self.path).map_or(0, |had| had.end - had.start);
-        had.saturating_sub(self.head.records as u64 + u64::from(self.head.damaged))
+        had.saturating_sub(self.lines())
+    }
+
+    fn lines(&self) -> u64 {
+        self.head.records as u64 + u64::from(self.head.damaged)
+    }
+
+    fn is_of_log(&self, stem: &str) -> bool {
+        let name = self.path.file_name().and_then(|name| name.to_str());
+        let rest = name.and_then(|name| name.strip_prefix(stem));
+        rest.is_some_and(|rest| rest.starts_with(['-', '.']))
     }
 }
 
@@ -124,10 +143,44 @@ impl Search {
 
     /// Answers a question.
     pub fn answer(&self, question: &Question) -> io::Result<Answer> {
-        Ok(match question {
-            Question::Events(filter, page) => Answer::Events(self.events(filter, page)?),
-            Question::Uses(filter) => Answer::Uses(self.uses(filter)?),
-        })
+        answer_from(&self.segments()?, question)
+    }
+
+    /// As [`Self::answer`], for the folder of the open `log`. Also reports the records of the log
+    /// whose files are missing.
+    pub fn answer_for_log(&self, question: &Question, log: &AuditLog) -> io::Result<Answer> {
+        // Before the listing, so that every record of the extent is in a file by then.
+        let extent = log.extent();
+        let segments = self.segments()?;
+        let mut answer = answer_from(&segments, question)?;
+        let coverage = answer.coverage_mut();
+        coverage.add_missing_files(&self.directory, &segments, &extent)?;
+        Ok(answer)
+    }
+
+    /// Returns those of `event_ids` that have a readable record from `from_s` on.
+    pub fn existing_event_ids(
+        &self,
+        event_ids: &[String],
+        from_s: u32,
+    ) -> io::Result<BTreeSet<String>> {
+        let mut segments = self.list_segments(true)?;
+        segments.retain(|segment| segment.head.last_s >= from_s);
+        let mut existing = BTreeSet::new();
+        for segment in &segments {
+            let Some((index, mut file)) = segment.open()? else {
+                continue;
+            };
+            for id in event_ids {
+                for number in index.with_term(TermKind::EventId, id)? {
+                    let line = query::read_line(&mut file, index.place(number)?)?;
+                    if facts::Facts::of(&line).is_some_and(|facts| facts.event_id == *id) {
+                        existing.insert(id.clone());
+                    }
+                }
+            }
+        }
+        Ok(existing)
     }
 
     /// The newest events that a filter lets through, newest first.
@@ -142,20 +195,32 @@ impl Search {
 
     /// Newest first.
     fn segments(&self) -> io::Result<Vec<Segment>> {
+        self.list_segments(self.is_of_copies)
+    }
+
+    /// With `skips_unreadable`, a file that cannot be opened counts as damage and is no error.
+    fn list_segments(&self, skips_unreadable: bool) -> io::Result<Vec<Segment>> {
+        let listed = snapshot(&self.directory)?;
+        let full = listed.iter().rev().filter(|file| file.growing.is_none());
+        let changed = full.filter(|file| has_changed_since_indexed(&file.path));
+        for file in changed.take(MAX_RECHECKED_FILES) {
+            recheck_index(&file.path);
+        }
         let mut found = Vec::new();
-        for Listed { path, growing } in snapshot(&self.directory)? {
+        for (order, Listed { path, growing }) in listed.into_iter().enumerate() {
             let opened = match growing {
                 None => open_full(&path, self.reserve_bytes).map(|(index, _)| (index.head(), None)),
                 Some(file) => self.growing(&path, file),
             };
             let opened = opened.or_else(|error| match error.kind() {
-                io::ErrorKind::Other if self.is_of_copies => Ok((Head::of_damaged_file(), None)),
+                io::ErrorKind::Other if skips_unreadable => Ok((Head::of_damaged_file(), None)),
                 _ => Err(error),
             });
             // Retention may have deleted it since the folder was read.
             found.extend(if_there(opened)?.map(|(head, growing)| Segment {
                 path,
                 reserve_bytes: self.reserve_bytes,
+                order,
                 head,
                 growing,
             }));
@@ -185,6 +250,43 @@ impl Search {
         }
         let index = known.newest.1.clone();
         Ok((Index::in_memory(index.clone()).head(), Some((file, index))))
+    }
+}
+
+fn answer_from(segments: &[Segment], question: &Question) -> io::Result<Answer> {
+    Ok(match question {
+        Question::Events(filter, page) => Answer::Events(query::events(segments, filter, page)?),
+        Question::Uses(filter) => Answer::Uses(query::uses(segments, filter)?),
+    })
+}
+
+fn has_changed_since_indexed(path: &Path) -> bool {
+    let indexed_at = full_file::inode_changed_at(&path.with_extension(INDEX));
+    indexed_at.is_some() && indexed_at < full_file::changed_at(path)
+}
+
+/// Keeps the index of a file that was only compressed or moved, and deletes any other.
+fn recheck_index(path: &Path) {
+    let beside = path.with_extension(INDEX);
+    let has_no_damage = || {
+        let length = full_file::open(path).and_then(|mut file| file.seek(SeekFrom::End(0)));
+        let index = length.and_then(|length| Index::open(&beside, length));
+        matches!(index, Ok(Some(index)) if index.head().damaged == 0)
+    };
+    let now = Timespec {
+        tv_sec: 0,
+        tv_nsec: UTIME_NOW,
+    };
+    let times = Timestamps {
+        last_access: now,
+        last_modification: now,
+    };
+    let done = match has_no_damage() && full_file::has_valid_checksums(path) {
+        true => utimensat(CWD, &beside, &times, AtFlags::empty()).map_err(io::Error::from),
+        false => fs::remove_file(&beside),
+    };
+    if let Err(error) = done {
+        tracing::debug!(%error, path = %beside.display(), "cannot update an audit index");
     }
 }
 
@@ -254,5 +356,7 @@ fn write_index(path: &Path, bytes: &[u8], reserve_bytes: u64) -> io::Result<()> 
     written
 }
 
+#[cfg(test)]
+mod gap_tests;
 #[cfg(test)]
 mod tests;

@@ -32,6 +32,8 @@ pub(crate) fn run(mut file: ActiveFile, shared: &Shared) {
             );
             return;
         }
+        // After the responses: no request waits for it.
+        file.update_watermark();
     }
     if let Err(error) = file.checkpoint() {
         tracing::warn!(%error, "the next start completes the audit log from its journal");

@@ -5,7 +5,9 @@ use serde_json::{Map, Value};
 use smallvec::SmallVec;
 
 use super::{Additional, Arn, Record, Resource, Source, TlsDetails, bounded, clip};
-use crate::{Event, UserIdentity, members::shown, user_identity::INTERNAL};
+use crate::{
+    Event, UserIdentity, members::shown, shared_event::shared_event_id, user_identity::INTERNAL,
+};
 
 /// A record in the making.
 #[derive(Debug, Clone)]
@@ -102,6 +104,11 @@ impl<'a> RecordBuilder<'a> {
     }
 
     fn resource(mut self, account: AccountId, arn: Arn) -> Self {
+        if self.0.recipient_account_id != Some(account) {
+            let event_id = self.0.event_id;
+            let shared = &mut self.0.shared_event_id;
+            shared.get_or_insert_with(|| shared_event_id(event_id));
+        }
         self.0.resources.push(Resource {
             account_id: account,
             kind: RESOURCE_TYPE,
@@ -137,6 +144,11 @@ impl<'a> RecordBuilder<'a> {
     /// How many refusals of the same kind have no record since the last one that has.
     pub fn refusals_left_out(self, count: u64) -> Self {
         self.additional("refusalsLeftOut", count.into())
+    }
+
+    /// Marks an error after which the change may have taken effect all the same.
+    pub fn outcome_unknown(self) -> Self {
+        self.additional("outcomeUnknown", true.into())
     }
 
     fn additional(self, name: &str, value: Value) -> Self {

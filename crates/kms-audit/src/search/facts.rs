@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::borrow::Cow;
 
 use super::{TermKind, uses::Tally};
+use crate::shared_event::owner_event_id;
 
 /// The members of a record that are looked for.
 #[derive(Debug, Default, Deserialize)]
@@ -28,6 +29,8 @@ pub(super) struct Facts<'a> {
     source_ip: Option<Cow<'a, str>>,
     #[serde(borrow)]
     recipient_account_id: Option<Cow<'a, str>>,
+    #[serde(borrow, rename = "sharedEventID")]
+    shared_event_id: Option<Cow<'a, str>>,
     read_only: bool,
     #[serde(borrow)]
     user_identity: Identity<'a>,
@@ -78,6 +81,8 @@ struct Issuer<'a> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Resource<'a> {
+    #[serde(borrow, rename = "accountId")]
+    account_id: Cow<'a, str>,
     #[serde(borrow, rename = "ARN")]
     arn: Cow<'a, str>,
 }
@@ -122,6 +127,16 @@ impl<'a> Facts<'a> {
         }
         for resource in &self.resources {
             add(K::Resource, Some(&resource.arn));
+            let owner = &*resource.account_id;
+            if let Some(shared_id) = &self.shared_event_id
+                && self.recipient_account_id.as_deref() != Some(owner)
+            {
+                add(K::Account, Some(owner));
+                add(
+                    K::EventId,
+                    Some(&owner_event_id(shared_id, owner).to_string()),
+                );
+            }
         }
         for arn in self.keys() {
             add(K::Key, key_id(arn));

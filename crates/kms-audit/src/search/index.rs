@@ -9,6 +9,7 @@
 //! uses      { start:4  length:4 }*
 //! postings  numbers of records, or of uses, as differences in LEB128
 //! texts     of uses, as JSON
+//! trailer   oldest:4  disordered:4  damaged from:4  damaged until:4       with `IRREGULAR` only
 //! ```
 //!
 //! A hash may stand for two terms: whoever reads a record judges it again.
@@ -25,13 +26,18 @@ use std::{
 };
 
 use super::{
-    TermKind,
+    Gap, TermKind,
     facts::Facts,
+    query::DISORDER_S,
     uses::{Tally, Use},
 };
 use crate::full_file::Lines;
 
 const MAGIC: [u8; 8] = *b"MKAIDX01";
+/// The magic for a file with damaged lines, or with records far out of order. Releases that do not
+/// know it index the file again.
+const IRREGULAR: [u8; 8] = *b"MKAIDX02";
+const TRAILER_BYTES: usize = 16;
 const HEAD_BYTES: usize = 40;
 const RECORD_BYTES: usize = 8;
 const TERM_BYTES: usize = 16;
@@ -59,6 +65,10 @@ fn use_hash(kind: TermKind, value: &str) -> u64 {
 pub(super) struct Builder {
     indexed_bytes: u64,
     damaged: u32,
+    /// The times of the records around the damaged lines.
+    damage: Gap,
+    newest_s: Option<u32>,
+    is_disordered: bool,
     records: Vec<(u32, u32)>,
     terms: Postings,
     uses: Tally,
@@ -142,9 +152,17 @@ impl Builder {
             u32::try_from(self.indexed_bytes),
             u32::try_from(self.records.len()),
         ) else {
+            if self.damaged == 0 {
+                self.damage.from_s = self.newest_s;
+            }
+            self.damage.until_s = None;
             self.damaged = self.damaged.saturating_add(1);
             return;
         };
+        let newest_s = self.newest_s.unwrap_or_default().max(time_s);
+        self.newest_s = Some(newest_s);
+        self.is_disordered |= newest_s - time_s > DISORDER_S;
+        self.damage.until_s.get_or_insert(newest_s);
         self.records.push((offset, time_s));
         let mut nth = 0;
         facts.each_term(|kind, value| {
@@ -187,8 +205,8 @@ impl Builder {
                 before = *number;
             }
         }
-        let last = self.records.iter().map(|(_, time_s)| *time_s).max();
-        let mut bytes = MAGIC.to_vec();
+        let is_irregular = self.is_disordered || self.damaged > 0;
+        let mut bytes = if is_irregular { IRREGULAR } else { MAGIC }.to_vec();
         bytes.extend(self.indexed_bytes.to_le_bytes());
         for count in [
             self.records.len(),
@@ -199,7 +217,7 @@ impl Builder {
             bytes.extend(short(count));
         }
         bytes.extend(self.damaged.to_le_bytes());
-        bytes.extend(last.unwrap_or_default().to_le_bytes());
+        bytes.extend(self.newest_s.unwrap_or_default().to_le_bytes());
         for (offset, time_s) in &self.records {
             bytes.extend(offset.to_le_bytes());
             bytes.extend(time_s.to_le_bytes());
@@ -211,6 +229,16 @@ impl Builder {
         }
         bytes.extend(postings);
         bytes.extend(texts);
+        if is_irregular {
+            let oldest_s = self.records.iter().map(|(_, time_s)| *time_s).min();
+            let trailer = [
+                oldest_s.unwrap_or_default(),
+                self.is_disordered.into(),
+                self.damage.from_s.unwrap_or(0),
+                self.damage.until_s.unwrap_or(u32::MAX),
+            ];
+            bytes.extend(trailer.into_iter().flat_map(u32::to_le_bytes));
+        }
         bytes
     }
 }
@@ -253,6 +281,10 @@ pub(super) struct Head {
     posting_bytes: usize,
     uses: usize,
     pub(super) damaged: u32,
+    /// When the damaged lines were written, as far as the file itself tells.
+    pub(super) damage: Gap,
+    /// A record is more than [`DISORDER_S`] older than one before it.
+    pub(super) is_disordered: bool,
     pub(super) first_s: u32,
     pub(super) last_s: u32,
 }
@@ -406,7 +438,7 @@ fn array<const N: usize>(bytes: &[u8]) -> io::Result<[u8; N]> {
 fn read_head(bytes: &Bytes) -> io::Result<(Head, u64)> {
     let head = bytes.read(0, HEAD_BYTES)?;
     let (magic, head) = head.split_at(8);
-    if magic != MAGIC {
+    if magic != MAGIC && magic != IRREGULAR {
         return Err(damaged());
     }
     let (indexed_bytes, numbers) = head.split_at(8);
@@ -420,7 +452,7 @@ fn read_head(bytes: &Bytes) -> io::Result<(Head, u64)> {
         0 => 0,
         _ => u32::from_le_bytes(array(&bytes.read(HEAD_BYTES + 4, 4)?)?),
     };
-    let head = Head {
+    let mut head = Head {
         records: records as usize,
         terms: next()? as usize,
         posting_bytes: next()? as usize,
@@ -428,11 +460,32 @@ fn read_head(bytes: &Bytes) -> io::Result<(Head, u64)> {
         damaged: next()?,
         first_s,
         last_s: next()?,
+        ..Head::default()
     };
+    if magic == IRREGULAR {
+        let at = bytes.length()?.saturating_sub(TRAILER_BYTES);
+        let trailer = bytes.read(at, TRAILER_BYTES)?;
+        let [oldest, disordered, from, until] = trailer.as_chunks::<4>().0 else {
+            return Err(damaged());
+        };
+        head.first_s = u32::from_le_bytes(*oldest);
+        head.is_disordered = u32::from_le_bytes(*disordered) != 0;
+        head.damage = Gap {
+            from_s: Some(u32::from_le_bytes(*from)).filter(|from_s| *from_s > 0),
+            until_s: Some(u32::from_le_bytes(*until)).filter(|until_s| *until_s < u32::MAX),
+        };
+    }
     Ok((head, u64::from_le_bytes(array(indexed_bytes)?)))
 }
 
 impl Bytes {
+    fn length(&self) -> io::Result<usize> {
+        match self {
+            Self::Memory(bytes) => Ok(bytes.len()),
+            Self::File(file) => usize::try_from(file.metadata()?.len()).map_err(|_| damaged()),
+        }
+    }
+
     fn read(&self, at: usize, length: usize) -> io::Result<Vec<u8>> {
         match self {
             Self::Memory(bytes) => {

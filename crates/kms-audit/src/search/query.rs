@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, BufReader, Read, SeekFrom};
 
 use super::{
-    CopiedLog, Holdings, Segment,
+    CopiedLog, Coverage, Segment,
     facts::Facts,
     index::{Head, Index, Place},
     uses::{Tally, Uses},
@@ -12,7 +12,7 @@ use super::{
 use crate::full_file::Lines;
 
 /// Records are written in about the order of their times: a later one may be older by so much.
-const DISORDER_S: u32 = 60;
+pub(super) const DISORDER_S: u32 = 60;
 /// Most uses in one answer.
 const MOST_USES: usize = 10_000;
 /// One answer has about so many bytes at most, so that it fits into a message.
@@ -49,7 +49,7 @@ pub enum TermKind {
     Error = 11,
     /// Any error; its value is empty.
     Refused = 12,
-    /// `recipientAccountId`.
+    /// `recipientAccountId`, and the owner of each resource of a shared event.
     Account = 13,
 }
 
@@ -110,27 +110,6 @@ pub struct Event {
     pub position: Position,
     /// The record, as JSON.
     pub record: String,
-}
-
-/// What was looked at.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Coverage {
-    /// The time of the oldest record that is there, in seconds since 1970.
-    pub since_s: Option<u32>,
-    /// That of the newest.
-    #[serde(default)]
-    pub until_s: Option<u32>,
-    /// Records.
-    pub records: u64,
-    /// Lines that are no records: when their file was indexed, or when this question read them.
-    pub damaged_lines: u64,
-    /// Records that full files had when they were closed, and that are not even such lines now.
-    /// Not known of copies.
-    #[serde(default)]
-    pub missing_records: u64,
-    /// In the answer of one node for its own log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub holdings: Option<Holdings>,
 }
 
 /// Events, newest first.
@@ -253,40 +232,6 @@ impl Events {
     }
 }
 
-impl Coverage {
-    fn of(segments: &[Segment]) -> Self {
-        let mut coverage = Self::default();
-        for segment in segments {
-            let head = &segment.head;
-            coverage.add(&Self {
-                since_s: (head.records > 0).then_some(head.first_s),
-                until_s: (head.records > 0).then_some(head.last_s),
-                records: head.records as u64,
-                damaged_lines: head.damaged.into(),
-                missing_records: segment.missing_lines(),
-                holdings: None,
-            });
-        }
-        coverage
-    }
-
-    /// Of a line that was a record when it was indexed.
-    fn facts_of<'a>(&mut self, line: &'a [u8]) -> Option<Facts<'a>> {
-        let facts = Facts::of(line);
-        self.damaged_lines += u64::from(facts.is_none());
-        facts
-    }
-
-    /// Adds what was looked at elsewhere.
-    pub fn add(&mut self, other: &Self) {
-        self.since_s = self.since_s.into_iter().chain(other.since_s).min();
-        self.until_s = self.until_s.max(other.until_s);
-        self.records += other.records;
-        self.damaged_lines += other.damaged_lines;
-        self.missing_records += other.missing_records;
-    }
-}
-
 impl Filter {
     fn allows(&self, facts: &Facts<'_>) -> bool {
         let mut lacking: Vec<&Term> = self.terms.iter().collect();
@@ -386,14 +331,17 @@ fn events_of(
         let place = index.place(number)?;
         let is_late = |oldest: &Event| place.time_s + DISORDER_S < oldest.position.time_s;
         if found.len() >= page.limit && found.last().is_some_and(is_late) {
-            break;
+            match segment.head.is_disordered {
+                true => continue,
+                false => break,
+            }
         }
         if !filter.is_in_time(place.time_s) {
             continue;
         }
         let line = read_line(&mut file, place)?;
         let Some(facts) = coverage
-            .facts_of(&line)
+            .facts_of(&line, place.time_s)
             .filter(|facts| filter.allows(facts))
         else {
             continue;
@@ -495,7 +443,7 @@ fn add_up(
         }
         let line = read_line(file, place)?;
         let Some(facts) = coverage
-            .facts_of(&line)
+            .facts_of(&line, place.time_s)
             .filter(|facts| filter.allows(facts))
         else {
             continue;
@@ -507,7 +455,7 @@ fn add_up(
     Ok(())
 }
 
-fn read_line(file: &mut dyn Lines, place: Place) -> io::Result<Vec<u8>> {
+pub(super) fn read_line(file: &mut dyn Lines, place: Place) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(place.offset))?;
     let mut line = Vec::new();
     BufReader::with_capacity(4096, file)

@@ -346,6 +346,9 @@ fn damage_that_came_after_the_index_is_counted_where_a_question_meets_it() {
     let mut stored = fs::read(&path).unwrap();
     stored[100] ^= 1;
     fs::write(&path, &stored).unwrap();
+    // Bit rot does not change the time of a file: the index stays the newer one.
+    let index = folder.path().join("audit-1-b.index");
+    fs::write(&index, fs::read(&index).unwrap()).unwrap();
     let page = Page {
         limit: 1000,
         before: None,
