@@ -24,6 +24,8 @@ use crate::{entropy::OsEntropy, group::Group, rounds::next_round};
 
 /// Between two looks at whether there is something to do.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// After this many failures a node is left alone until the next round: it is probably down.
+const MAX_FAILED_COPIES: usize = 4;
 
 /// Looks after the full files of this node's log, and after its copies of others'.
 pub(crate) struct AuditFiles {
@@ -39,8 +41,10 @@ pub(crate) struct AuditFiles {
 /// What was done since the process began; what was done before is found out again.
 #[derive(Default)]
 struct Done {
-    /// Who has a copy of each file.
-    copied: BTreeMap<FullFile, (NodeId, NodeIncarnation)>,
+    /// The nodes that `copied` is about, in the order of preference.
+    holders: Vec<(NodeId, NodeIncarnation)>,
+    /// For each file, the nodes that were asked, and whether each has a copy.
+    copied: BTreeMap<FullFile, BTreeMap<NodeId, bool>>,
     /// What the archive has; not known before it was asked.
     archived: Option<BTreeSet<String>>,
 }
@@ -148,33 +152,60 @@ impl AuditFiles {
         blocking(compress).await.unwrap_or_default()
     }
 
-    /// False if a file has no copy yet.
+    /// Copies each file to the preferred holder, so that one node has the whole log, and to the
+    /// next one while that is down. Also completes the partial copies on other nodes. Returns
+    /// `false` if something is left to do.
     async fn copy_all(&self, files: &[FullFile], done: &mut Done) -> bool {
-        let there: BTreeSet<&FullFile> = files.iter().collect();
-        let members = self.group.member_incarnations();
-        let holder = |node: NodeId| Some((node, *members.get(&node)?));
+        let holders = self.group.audit_copy_holders();
         // A copy is gone with the disk that had it.
-        done.copied
-            .retain(|file, known| there.contains(file) && holder(known.0) == Some(*known));
+        if done.holders != holders {
+            done.copied.clear();
+            done.holders.clone_from(&holders);
+        }
+        let there: BTreeSet<&FullFile> = files.iter().collect();
+        done.copied.retain(|file, _| there.contains(file));
         let mut is_done = true;
-        for file in files {
-            if done.copied.contains_key(file) {
-                continue;
-            }
-            match self.group.copy_audit_file(self.audit.id(), file).await {
-                // A Region of one node has no other place for it.
-                Ok(node) => {
-                    let known = node.and_then(holder);
-                    done.copied.extend(known.map(|known| (file.clone(), known)));
+        for (rank, (node, _)) in holders.into_iter().enumerate() {
+            let mut failures = 0;
+            for file in files {
+                let copies = done.copied.entry(file.clone()).or_default();
+                let is_needed = rank == 0 || !copies.values().any(|has_copy| *has_copy);
+                if copies
+                    .get(&node)
+                    .is_some_and(|has_copy| *has_copy || !is_needed)
+                {
+                    continue;
                 }
-                Err(error) => {
-                    let file = file.name();
-                    tracing::debug!(%error, file, "no other node has a copy of an audit file yet");
-                    is_done = false;
+                match self.copy(node, file, is_needed).await {
+                    Ok(has_copy) => _ = copies.insert(node, has_copy),
+                    Err(error) => {
+                        let file = file.name();
+                        tracing::debug!(%error, file, node, "an audit file is not copied yet");
+                        is_done = false;
+                        failures += 1;
+                        if failures == MAX_FAILED_COPIES {
+                            break;
+                        }
+                    }
                 }
             }
         }
         is_done
+    }
+
+    /// Returns whether `node` has a complete copy now. It gets one if it has a partial one.
+    async fn copy(&self, node: NodeId, file: &FullFile, is_needed: bool) -> io::Result<bool> {
+        let log_id = self.audit.id();
+        if !is_needed
+            && !self
+                .group
+                .has_partial_audit_copy(node, log_id, file)
+                .await?
+        {
+            return Ok(false);
+        }
+        self.group.copy_audit_file(node, log_id, file).await?;
+        Ok(true)
     }
 
     async fn keep_all(

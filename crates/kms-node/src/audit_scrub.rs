@@ -1,5 +1,5 @@
-//! Has the compressed audit files of this node, and its copies, read after each start and then once
-//! a week, and tells the operator of damage.
+//! Reads the compressed audit files of this node and its copies after each start, whenever one has
+//! changed, and once a week, and tells the operator of damage.
 
 use kms_audit::{AuditLog, Copies, FullFile, Scrub};
 use kms_raft::blocking;
@@ -18,6 +18,8 @@ use crate::rounds::next_round;
 const STEP: Duration = Duration::from_secs(5);
 /// From the beginning of one pass to that of the next.
 const PERIOD: Duration = Duration::from_secs(7 * 86_400);
+/// The pause between two listings grows by this much with each file, which keeps them cheap.
+const LISTING_PAUSE_PER_FILE: Duration = Duration::from_millis(50);
 
 /// The files, and which of them are damaged.
 pub(crate) struct AuditScrub {
@@ -39,21 +41,30 @@ impl AuditScrub {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut scrub = Scrub::default();
         let mut next_pass = Instant::now();
+        let mut next_listing = Instant::now();
         loop {
             next_round(STEP).await;
-            if scrub.is_through() && Instant::now() >= next_pass {
-                match self.files().await {
-                    Ok(files) => {
-                        scrub.begin(files);
-                        next_pass = Instant::now() + PERIOD;
-                    }
-                    Err(error) => tracing::debug!(%error, "audit files are not listed yet"),
-                }
+            let now = Instant::now();
+            let mut files = None;
+            if now >= next_listing {
+                let listed = self.files().await;
+                files = listed
+                    .inspect_err(|error| tracing::warn!(%error, "cannot list the audit files"))
+                    .ok();
             }
-            if scrub.is_through() && scrub.damaged().next().is_none() {
+            if let Some(files) = &files {
+                next_listing = now + LISTING_PAUSE_PER_FILE.mul_f64(files.len() as f64);
+                if scrub.is_through() && now >= next_pass {
+                    scrub.begin(files.clone());
+                    next_pass = now + PERIOD;
+                }
+            } else if scrub.is_through() && scrub.damaged().next().is_none() {
                 continue;
             }
             let stepped = blocking(move || {
+                if let Some(files) = files {
+                    scrub.follow(&files);
+                }
                 scrub.step();
                 scrub
             });

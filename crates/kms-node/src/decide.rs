@@ -8,13 +8,14 @@ use kms_ops::{
     iam::{self, IamCall, IamDecision, IamError},
     key_stores::KeyStoreError,
 };
-use kms_state::{Outcome, State};
+use kms_state::{Outcome, Proposal, State};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
+    audit_change::ChangeAudit,
     entropy::OsEntropy,
-    group::Group,
+    group::{Committed, Group},
     heavy::{GivenUp, HeavyPool},
     key_stores::{CustomKeyStores, ForCall},
     keyring::RegionKeyRing,
@@ -58,13 +59,14 @@ impl Decider {
     }
 
     /// Decides one call, at first in the view that its signature was verified in. `facts` is filled
-    /// as far as the decision gets, for the audit record.
+    /// as far as the decision gets, for the audit record. A simulation has no `audit`.
     pub(crate) async fn decide(
         &self,
         call: &Call,
         admitted: State,
         facts: &mut AuditFacts,
         course: &mut Course,
+        mut audit: Option<&mut ChangeAudit<'_, AuditFacts>>,
     ) -> Result<Response, Error> {
         let mut admitted = Some(admitted);
         for _ in 0..ATTEMPTS {
@@ -82,11 +84,15 @@ impl Decider {
                 Decision::Answer(response) => return Ok(response),
                 Decision::Propose(pending) => {
                     // Boxed: most calls change nothing, and would carry room for it.
-                    match Box::pin(self.carry_out(*pending, course)).await {
+                    let change = self.carry_out(*pending, facts, course, audit.as_deref_mut());
+                    match Box::pin(change).await {
                         Ok(response) => return Ok(response),
                         Err(RespondError::Failed(error)) => return Err(error),
                         Err(RespondError::Retry(refusal)) => {
-                            tracing::debug!(%refusal, "deciding the call again")
+                            tracing::debug!(%refusal, "deciding the call again");
+                            if let Some(audit) = &mut audit {
+                                audit.before_retry();
+                            }
                         }
                     }
                 }
@@ -102,6 +108,7 @@ impl Decider {
         &self,
         call: &IamCall,
         admitted: State,
+        audit: &mut ChangeAudit<'_, iam::Answer>,
     ) -> Result<iam::Answer, IamError> {
         let mut admitted = Some(admitted);
         for _ in 0..ATTEMPTS {
@@ -112,16 +119,9 @@ impl Decider {
             match self.prepare_iam(call, &view)? {
                 IamDecision::Answer(answer) => return Ok(answer),
                 IamDecision::Propose(pending) => {
-                    let outcome =
-                        self.group
-                            .propose(pending.proposal.clone())
-                            .await
-                            .map_err(|error| {
-                                tracing::warn!(%error, "proposal without a known outcome");
-                                IamError::Internal(
-                                    "the outcome of the change is unknown; look before you retry",
-                                )
-                            })?;
+                    let proposal = pending.proposal.clone();
+                    let committed = self.commit(proposal, pending.answer(), Some(audit)).await;
+                    let outcome = committed.map_err(IamError::Internal)?.outcome;
                     if let Some(answer) = pending.respond(&outcome)? {
                         return Ok(answer);
                     }
@@ -236,24 +236,44 @@ impl Decider {
         state.map_or(Ok(()), |state| copy.check(state))
     }
 
+    /// Commits a caller's change together with its audit record. An error is the reason for an
+    /// internal failure.
+    async fn commit<T: Sync>(
+        &self,
+        mut proposal: Proposal,
+        details: &T,
+        mut audit: Option<&mut ChangeAudit<'_, T>>,
+    ) -> Result<Committed, &'static str> {
+        if let Some(audit) = &mut audit {
+            proposal = audit.before_proposal(proposal, details).map_err(|error| {
+                tracing::error!(%error, "a change is not proposed");
+                "the audit record of the change cannot be encoded"
+            })?;
+        }
+        let committed = self.group.commit(proposal).await;
+        if let Some(audit) = audit {
+            audit.after_proposal(committed.as_ref().map(|committed| &committed.outcome));
+        }
+        committed.map_err(|error| {
+            // Not decided again: if this one is committed after all, the change would be made twice
+            // (B4).
+            tracing::warn!(%error, "proposal without a known outcome");
+            "the outcome of the change is unknown; look before you retry"
+        })
+    }
+
     async fn carry_out(
         &self,
         pending: Pending,
+        facts: &AuditFacts,
         course: &mut Course,
+        audit: Option<&mut ChangeAudit<'_, AuditFacts>>,
     ) -> Result<Response, RespondError> {
         let elsewhere = self.ask_elsewhere(pending.elsewhere.as_ref()).await;
         elsewhere.map_err(RespondError::Failed)?;
         let proposed = Instant::now();
-        let committed = self
-            .group
-            .commit(pending.proposal.clone())
-            .await
-            .map_err(|error| {
-                // Not decided again: if this one is committed after all, the change would be made
-                // twice (B4).
-                tracing::warn!(%error, "proposal without a known outcome");
-                Error::Internal("the outcome of the change is unknown; look before you retry")
-            })?;
+        let committed = self.commit(pending.proposal.clone(), facts, audit).await;
+        let committed = committed.map_err(Error::Internal)?;
         course.committed(proposed, committed.index);
         if matches!(committed.outcome, Outcome::RecordProposed { .. }) {
             let wait = pending.wait.clone();

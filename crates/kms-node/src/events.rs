@@ -1,8 +1,11 @@
 //! CloudTrail's LookupEvents: the records of the caller's account, from all nodes of the Region.
 
-use kms_audit::{Answer, Events, Filter, FoundEvent, Page, Position, Question, Term, TermKind};
+use kms_audit::{
+    Answer, Events, Filter, FoundEvent, Gap, Page, Position, Question, Term, TermKind,
+    as_delivered_to,
+};
 use kms_ops::iam::{IamError, Lookup, LookupAttribute, Params, Tree};
-use kms_types::{AccountId, Timestamp};
+use kms_types::{AccountId, NodeId, Timestamp};
 use serde_json::Value;
 
 use crate::{group::Group, keyring::RegionKeyRing};
@@ -20,9 +23,9 @@ pub(crate) async fn look_up(
 ) -> Result<Tree, IamError> {
     let now_s = u32::try_from(now.as_millis() / 1000).unwrap_or(u32::MAX);
     let lookup = Lookup::read(params, account, now_s, keyring)?;
-    let found = match question(&lookup, account) {
-        Some(question) => search(group, &question, lookup.most).await?,
-        None => Events::default(),
+    let (found, warnings) = match question(&lookup, account) {
+        Some((filter, page)) => search(group, filter, page).await?,
+        None => Default::default(),
     };
     let last = found.events.last().filter(|_| found.is_cut);
     let next = last.map(|last| {
@@ -30,17 +33,24 @@ pub(crate) async fn look_up(
         let last = format!("{time_s} {event_id}");
         Lookup::next_token(params, account, keyring, &last)
     });
-    let events = found.events.iter().filter_map(event).collect();
+    let account = account.to_string();
+    let events = found.events.iter();
+    let events = events
+        .filter_map(|found| event(found, &account, &lookup))
+        .collect();
     let mut members = vec![("Events", Tree::List(events))];
     members.extend(
         next.transpose()?
             .map(|next| ("NextToken", Tree::Text(next))),
     );
+    if !warnings.is_empty() {
+        members.push(("MeridianWarnings", Tree::List(warnings)));
+    }
     Ok(Tree::Struct(members))
 }
 
 /// None where the answer is known to be empty.
-fn question(lookup: &Lookup, account: AccountId) -> Option<Question> {
+fn question(lookup: &Lookup, account: AccountId) -> Option<(Filter, Page)> {
     let mut terms = vec![Term::new(TermKind::Account, account.to_string())];
     if let Some((attribute, value)) = &lookup.attribute {
         let kind = match attribute {
@@ -70,26 +80,83 @@ fn question(lookup: &Lookup, account: AccountId) -> Option<Question> {
         })
     });
     let limit = lookup.most;
-    (!lookup.insights).then_some(Question::Events(filter, Page { limit, before }))
+    (!lookup.insights).then_some((filter, Page { limit, before }))
 }
 
-async fn search(group: &Group, question: &Question, most: usize) -> Result<Events, IamError> {
-    let found = group.search_audit(question).await;
-    // An answer that lacks the records of a node would look whole.
+/// Returns one page and its warnings. Fails if the page may lack records, because the API has no
+/// way to mark a page as incomplete.
+async fn search(
+    group: &Group,
+    filter: Filter,
+    page: Page,
+) -> Result<(Events, Vec<Tree>), IamError> {
+    let (from_s, limit) = (filter.from_s, page.limit);
+    let before_s = page.before.as_ref().map(|before| before.time_s);
+    let until_s = filter.until_s.into_iter().chain(before_s).min();
+    let found = group.search_audit(&Question::Events(filter, page)).await;
     if !found.unseen.is_empty() {
         return Err(IamError::Unavailable(
             "The records of a node of this Region cannot be read at present. Retry.",
         ));
     }
     let events = found.answers.into_iter().filter_map(Answer::into_events);
-    Ok(Events::joined(events, most))
+    let events = Events::joined(events, limit);
+    // Anything older than a full page is the concern of the next one.
+    let last = events.events.last().filter(|_| events.is_cut);
+    let from_s = last.map(|last| last.position.time_s).or(from_s);
+    let mut gaps = events.coverage.gaps.iter();
+    if let Some(gap) = gaps.rfind(|gap| gap.overlaps(from_s, until_s)) {
+        return Err(IamError::IncompleteRecords(describe_gap(gap)));
+    }
+    let copied = found.copied.into_iter();
+    let copied = copied.filter(|(_, newest_s)| until_s.is_none_or(|until_s| *newest_s <= until_s));
+    let warnings = copied.map(|(node, newest_s)| describe_copy(node, newest_s));
+    Ok((events, warnings.collect()))
 }
 
-/// As the API has it; the record itself is one of its members.
-fn event(found: &FoundEvent) -> Option<Tree> {
-    let record: Value = serde_json::from_str(&found.record).ok()?;
+fn describe_gap(gap: &Gap) -> String {
+    let from = gap.from_s.map_or("the start of the log".to_owned(), date);
+    let until = gap.until_s.map_or("now".to_owned(), date);
+    format!(
+        "Audit records from {from} to {until} are damaged or missing, so the result would be \
+         incomplete. Choose a StartTime and an EndTime outside this span, or ask an operator to \
+         restore the audit files; `meridian audit tail` shows the records that are left."
+    )
+}
+
+/// Nobody can tell whether a node that is gone wrote anything after its last copy.
+fn describe_copy(node: NodeId, newest_s: u32) -> Tree {
+    Tree::Text(format!(
+        "Node {node} was removed or replaced. Its records are from a copy that ends at {}.",
+        date(newest_s)
+    ))
+}
+
+fn date(time_s: u32) -> String {
+    Timestamp::from_millis(u64::from(time_s) * 1000).to_rfc3339()
+}
+
+/// The event as the API shows it to `account`; the record itself is one of its members.
+fn event(found: &FoundEvent, account: &str, lookup: &Lookup) -> Option<Tree> {
+    let stored: Value = serde_json::from_str(&found.record).ok()?;
+    let (record, json, username) = match as_delivered_to(&stored, account) {
+        Some(owners) => {
+            let json = owners.to_string();
+            (owners, json, None)
+        }
+        None => (stored, found.record.clone(), found.username()),
+    };
     let text = |pointer: &str| record.pointer(pointer).and_then(Value::as_str);
-    let username = found.username();
+    // The index finds a shared event by what either account sees of it.
+    let is_match = match &lookup.attribute {
+        Some((LookupAttribute::EventId, id)) => text("/eventID") == Some(id),
+        Some((LookupAttribute::Username, _)) => username.is_some(),
+        Some((LookupAttribute::AccessKeyId, _)) => text("/userIdentity/accessKeyId").is_some(),
+        _ => true,
+    };
+    if !is_match {
+        return None;
+    }
     let resource = |resource: &Value| {
         let arn = resource.get("ARN")?.as_str()?;
         let kind = ("ResourceType", RESOURCE_TYPE.into());
@@ -99,13 +166,13 @@ fn event(found: &FoundEvent) -> Option<Tree> {
     let resources = resources.into_iter().flatten().filter_map(resource);
     let read_only = record.get("readOnly").and_then(Value::as_bool)?;
     let mut members = vec![
-        ("EventId", Tree::from(found.position.event_id.as_str())),
+        ("EventId", text("/eventID")?.into()),
         ("EventName", text("/eventName")?.into()),
         ("ReadOnly", read_only.to_string().into()),
         ("EventTime", Tree::Number(found.position.time_s)),
         ("EventSource", text("/eventSource")?.into()),
         ("Resources", Tree::List(resources.collect())),
-        ("CloudTrailEvent", found.record.as_str().into()),
+        ("CloudTrailEvent", json.into()),
     ];
     let optional = [
         ("AccessKeyId", text("/userIdentity/accessKeyId")),

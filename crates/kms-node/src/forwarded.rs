@@ -62,13 +62,14 @@ impl AuditRecords for ForwardedChanges {
     async fn search(&self, mut question: Question) -> io::Result<Answer> {
         let search = self.search.clone();
         let copies = self.copies.clone();
-        let own = self.audit.id().to_owned();
+        let audit = self.audit.clone();
+        let own = audit.id().to_owned();
         let found = blocking(move || {
             if let Some(log) = question.filter_mut().copied.take() {
                 let found = copies.answer(&log, &question)?;
                 return Ok(found.unwrap_or_else(|| question.empty_answer()));
             }
-            let mut answer = search.answer(&question)?;
+            let mut answer = search.answer_for_log(&question, &audit)?;
             let copies = copies.logs().map_err(|error| {
                 io::Error::new(error.kind(), format!("its folder `audit-copies`: {error}"))
             })?;
@@ -143,5 +144,6 @@ fn is_bookkeeping(command: &Command) -> bool {
             | Command::ShowClocks { .. }
             | Command::RecordUsage { .. }
             | Command::ForgetServiceEvents { .. }
+            | Command::AcknowledgeAuditRecords { .. }
     )
 }

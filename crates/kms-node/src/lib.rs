@@ -5,7 +5,10 @@
 
 mod access_keys;
 mod admin;
+mod audit_change;
 mod audit_files;
+mod audit_mirror;
+mod audit_outbox;
 mod audit_scrub;
 pub mod backup;
 mod bootstrap;

@@ -9,7 +9,7 @@ pub(crate) use open::read_signing_keys;
 
 use futures::future::BoxFuture;
 use kms_archive::Archive;
-use kms_audit::{AuditError, AuditLog, Copies};
+use kms_audit::{AuditError, AuditLog, Copies, Search};
 use kms_crypto::{RecoveryKey, SelfTestError, self_test};
 use kms_http::{
     ApiPort,
@@ -217,6 +217,7 @@ struct Node {
     audit: AuditLog,
     audit_archive: Option<Archive>,
     audit_copies: Arc<Copies>,
+    audit_search: Arc<Search>,
     audit_scrub: Arc<AuditScrub>,
     covered: Arc<Covered>,
     traces: Option<Traces>,

@@ -3,6 +3,10 @@
 //! Deliberately absent: how a call is decided (`decide.rs`), HTTP, and the verification of
 //! signatures.
 
+mod completion;
+
+pub(crate) use completion::Completion;
+
 use futures::TryFutureExt;
 use kms_audit::{
     AuditError, AuditLog, Event, Record, RecordBuilder, SessionIssuer, Source, TlsDetails,
@@ -26,7 +30,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::completion::run_to_completion;
 use crate::{
+    audit_change::{Change, ChangeAudit, Effect},
+    audit_outbox::AuditOutbox,
     calls::Calls,
     credentials::{ConfiguredCredentials, OpenedCredentials, StateCredentials},
     decide::Decider,
@@ -63,6 +70,7 @@ pub(crate) struct Service {
     pub(crate) configured: Arc<ConfiguredCredentials>,
     pub(crate) opened: Arc<OpenedCredentials>,
     pub(crate) audit: AuditLog,
+    pub(crate) outbox: Arc<AuditOutbox>,
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) rates: Arc<Rates>,
     pub(crate) usage: Arc<UsageLog>,
@@ -111,6 +119,7 @@ impl Service {
         view: State,
         mut course: Course,
         call: Box<Authenticated<ApiCall>>,
+        completion: Completion,
     ) -> Result<Answer, AuditFailure> {
         course.passed("authenticate");
         let (caller, asked) = call.into_parts();
@@ -126,30 +135,36 @@ impl Service {
             circumstances: circumstances(origin, caller.via.clone(), &self.decider.settings),
         };
         let mut facts = AuditFacts::default();
-        let answer = self
-            .decider
-            .decide(&call, view, &mut facts, &mut course)
-            .await;
-        course.passed("decide");
         // Drawn here, because GetKeyLastUsage names the record of the last use.
         let event_id = id_bytes();
+        let begin = |parameters| {
+            let identity = identity_of(&caller);
+            let record = self.begin(Event::Call(operation), identity, origin, event_id);
+            record.request_parameters(parameters)
+        };
+        let parameters = asked.audit_parameters;
+        let draft = |facts: &AuditFacts| {
+            let record = with_facts(begin(parameters.clone()), facts);
+            record.build().to_json()
+        };
+        let mut audit = ChangeAudit::new(&self.outbox, &completion, event_id, &draft);
+        let answer = self
+            .decider
+            .decide(&call, view, &mut facts, &mut course, Some(&mut audit))
+            .await;
+        let change = audit.finish();
+        course.passed("decide");
+        let error = answer.as_ref().err().map(ApiError::from);
         let durable = {
-            let record = self.begin(
-                Event::Call(operation),
-                identity_of(&caller),
-                origin,
-                event_id,
-            );
-            let record = record.request_parameters(asked.audit_parameters);
-            self.append(concluded(record, &facts, &answer))
+            let record = with_facts(begin(parameters), &facts);
+            let response = answer.as_ref().ok();
+            let elements = response.and_then(|response| facts.response_elements(response));
+            self.conclude(record, elements, error.as_ref(), change)
         };
         // The record is durable before the answer leaves, or there is no answer (invariant G1).
         durable.await?;
         course.passed("record");
-        let error = answer
-            .as_ref()
-            .err()
-            .map(|error| ApiError::from(error).code);
+        let error = error.map(|error| error.code);
         self.answered(("KMS", operation.name()), origin, error, course);
         // A call whose record failed was not answered, and is no use of the key.
         if answer.is_ok() {
@@ -163,6 +178,7 @@ impl Service {
         view: State,
         course: Course,
         call: Authenticated<QueryCall>,
+        completion: Completion,
     ) -> Result<IamAnswer, AuditFailure> {
         let (caller, call) = call.into_parts();
         let used = match call.action.service() {
@@ -174,7 +190,8 @@ impl Service {
         if let Some(used) = used {
             self.note_access_key(&caller.credential, used);
         }
-        self.answer_query(view, course, caller, call).await
+        self.answer_query(view, course, caller, call, completion)
+            .await
     }
 
     /// A call that a token vouches for, and no signature.
@@ -205,7 +222,9 @@ impl Service {
             via: None,
             access_key_id: String::new(),
         };
-        self.answer_query(view, course, caller, call).await
+        // Sessions are signed, not stored: this request proposes nothing.
+        self.answer_query(view, course, caller, call, Completion::default())
+            .await
     }
 
     /// Whom the token of a call was made for.
@@ -225,6 +244,7 @@ impl Service {
         mut course: Course,
         caller: Caller,
         call: QueryCall,
+        completion: Completion,
     ) -> Result<IamAnswer, AuditFailure> {
         let QueryCall {
             action,
@@ -246,7 +266,23 @@ impl Service {
         };
         let now = view.calendar_time();
         course.passed("authenticate");
-        let mut answer = self.decider.decide_iam(&call, view).await;
+        let event = Event::Query {
+            service: action.service(),
+            action: action.name(),
+        };
+        let event_id = id_bytes();
+        let begin = |parameters| {
+            let record = self.begin(event, identity_of(&caller), &origin, event_id);
+            record.request_parameters(parameters)
+        };
+        let draft = |answer: &kms_ops::iam::Answer| {
+            let elements = iam_audit::response(action, answer).unwrap_or_default();
+            let record = begin(parameters.clone()).response_elements(elements);
+            record.build().to_json()
+        };
+        let mut audit = ChangeAudit::new(&self.outbox, &completion, event_id, &draft);
+        let mut answer = self.decider.decide_iam(&call, view, &mut audit).await;
+        let change = audit.finish();
         // The records are in the nodes' logs, and not in the state that calls are decided on.
         if action == Action::LookupEvents && answer.is_ok() {
             let group = &self.decider.group;
@@ -256,32 +292,59 @@ impl Service {
             answer = found.map(Some);
         }
         course.passed("decide");
-        let event = Event::Query {
-            service: action.service(),
-            action: action.name(),
-        };
-        let record = self
-            .begin(event, identity_of(&caller), &origin, id_bytes())
-            .request_parameters(parameters);
-        let record = match &answer {
-            Ok(answer) => match iam_audit::response(action, answer) {
-                Some(elements) => record.response_elements(elements),
-                None => record,
-            },
-            Err(error) => {
-                let shown = ApiError::from(error);
-                record.error(shown.code, shown.message.as_deref().unwrap_or_default())
-            }
-        };
+        let error = answer.as_ref().err().map(ApiError::from);
+        let response = answer.as_ref().ok();
+        let elements = response.and_then(|answer| iam_audit::response(action, answer));
         // No answer without a durable record, here as well (G1).
-        self.append(record.build()).await?;
+        self.conclude(begin(parameters), elements, error.as_ref(), change)
+            .await?;
         course.passed("record");
-        let error = answer
-            .as_ref()
-            .err()
-            .map(|error| ApiError::from(error).code);
+        let error = error.map(|error| error.code);
         self.answered((action.service(), action.name()), &origin, error, course);
         Ok(answer)
+    }
+
+    /// Completes the record of a decided request with its result, and writes it.
+    fn conclude<'s>(
+        &'s self,
+        mut record: RecordBuilder<'_>,
+        response_elements: Option<Value>,
+        error: Option<&ApiError>,
+        change: Change,
+    ) -> impl Future<Output = Result<(), AuditFailure>> + use<'s> {
+        let Change { effect, mut claim } = change;
+        if let Some(elements) = response_elements {
+            record = record.response_elements(elements);
+        }
+        if let Some(error) = error {
+            record = record.error(error.code, error.message.as_deref().unwrap_or_default());
+        }
+        let is_in_doubt = effect != Effect::None && error.is_some_and(|error| error.status >= 500);
+        if is_in_doubt {
+            record = record.outcome_unknown();
+        }
+        let record = record.build();
+        // A change that took effect should not be on record as a failure, so the record waits for
+        // the outcome. Other Regions may take arbitrarily long to decide theirs.
+        let written = if is_in_doubt
+            && effect != Effect::AwaitsRegions
+            && let Ok(failure) = serde_json::to_value(&record)
+            && let Some(claim) = claim.take()
+        {
+            claim.write_unless_committed(failure, self.decider.group.record_time());
+            None
+        } else {
+            Some(self.append(record))
+        };
+        async move {
+            if let Some(written) = written {
+                written.await?;
+            }
+            if let Some(claim) = claim {
+                claim.written();
+            }
+            Ok(())
+        }
     }
 
     /// For the figures, and for whoever follows this one call.
@@ -537,23 +600,6 @@ pub(crate) fn with_facts<'a>(
     record
 }
 
-/// Adds what came of the call.
-fn concluded<'a>(record: RecordBuilder<'a>, facts: &AuditFacts, answer: &Answer) -> Record<'a> {
-    let record = with_facts(record, facts);
-    match answer {
-        Ok(response) => match facts.response_elements(response) {
-            Some(elements) => record.response_elements(elements).build(),
-            None => record.build(),
-        },
-        Err(error) => {
-            let shown = ApiError::from(error);
-            record
-                .error(shown.code, shown.message.as_deref().unwrap_or_default())
-                .build()
-        }
-    }
-}
-
 impl KmsService for Service {
     fn admit(self: Arc<Self>) -> Reply<'static, Result<Box<dyn Admission>, Error>> {
         let mut course = Course::begin(self.traces.is_some());
@@ -641,10 +687,13 @@ impl Admission for Admitted {
         self: Box<Self>,
         call: Box<Authenticated<ApiCall>>,
     ) -> Reply<'static, Result<Answer, AuditFailure>> {
-        Box::pin(async move {
-            self.service
-                .carry_out(self.credentials.view.clone(), self.course, call)
-                .await
+        run_to_completion(|completion| {
+            Box::pin(async move {
+                let view = self.credentials.view.clone();
+                self.service
+                    .carry_out(view, self.course, call, completion)
+                    .await
+            })
         })
     }
 
@@ -663,10 +712,13 @@ impl Admission for Admitted {
         self: Box<Self>,
         call: Authenticated<QueryCall>,
     ) -> Reply<'static, Result<IamAnswer, AuditFailure>> {
-        Box::pin(async move {
-            self.service
-                .carry_out_query(self.credentials.view.clone(), self.course, call)
-                .await
+        run_to_completion(|completion| {
+            Box::pin(async move {
+                let view = self.credentials.view.clone();
+                self.service
+                    .carry_out_query(view, self.course, call, completion)
+                    .await
+            })
         })
     }
 }

@@ -269,7 +269,7 @@ impl SimulatedNode {
         let mut facts = AuditFacts::default();
         let answer = self
             .decider
-            .decide(call, admitted, &mut facts, &mut Course::begin(false))
+            .decide(call, admitted, &mut facts, &mut Course::begin(false), None)
             .await;
         if answer.is_ok() {
             self.note_use(call, &facts);

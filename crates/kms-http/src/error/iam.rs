@@ -61,6 +61,7 @@ impl From<&IamError> for ApiError {
                 "Identities cannot be changed while their home Region changes. Retry.".into(),
             ),
             E::Unavailable(text) => of(503, "ServiceUnavailable", (*text).into()),
+            E::IncompleteRecords(text) => of(503, "ServiceUnavailable", text.clone()),
             E::Internal(reason) => of(500, "ServiceFailure", (*reason).into()),
         }
     }

@@ -1,27 +1,19 @@
 //! What the audit logs of all nodes of the Region have: each node keeps the records of the calls
-//! that it answered, and another one a copy of what is full.
+//! that it answered, and another one a copy of them.
+
+mod copies;
 
 use futures::future::join_all;
-use kms_audit::{Answer, FullFile, Question, unanswered_logs};
-use kms_raft::{NodeIncarnation, TypeConfig, blocking};
-use kms_transport::KeepAuditRequest;
+use kms_audit::{Answer, Question, unanswered_logs};
+use kms_raft::{NodeIncarnation, TypeConfig};
 use kms_types::NodeId;
 use openraft::{async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::{self, Read, Seek, SeekFrom},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use super::{Group, leader::Leader};
 
 /// Reading many files takes a while; who waits for longer asks for less.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The receiver's disk has a part in it.
-const COPY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Of a file that is copied, at a time.
-const PIECE_BYTES: u64 = 1 << 20;
 
 /// What the nodes of the Region say.
 #[derive(Debug, Default)]
@@ -30,6 +22,9 @@ pub struct Found {
     pub answers: Vec<Answer>,
     /// Nodes without one: what they have recorded is not in the answers.
     pub unseen: Vec<NodeId>,
+    /// Logs that only copies have answered for: their node, and the time of the newest copied
+    /// record.
+    pub copied: Vec<(NodeId, u32)>,
 }
 
 impl Group {
@@ -47,7 +42,11 @@ impl Group {
                 .collect();
             let copies = self.search_each(asked, &mut found.unseen).await;
             let copies = copies.into_iter().map(|(_, answer)| answer).collect();
-            found.answers.extend(Answer::of_copies(copies));
+            let answer = Answer::of_copies(copies);
+            let until_s = answer.as_ref().and_then(|answer| answer.coverage().until_s);
+            let node = holders.first().map(|(_, log)| log.node);
+            found.copied.extend(node.zip(until_s));
+            found.answers.extend(answer);
         }
         found.answers.extend(own.into_values());
         found
@@ -88,28 +87,6 @@ impl Group {
         self.core.records.search_copies(of, question).await
     }
 
-    /// Has another node keep a copy of a full file of this one: the next by its number that can.
-    /// None where there is no other.
-    pub async fn copy_audit_file(
-        &self,
-        log_id: &str,
-        file: &FullFile,
-    ) -> io::Result<Option<NodeId>> {
-        let members = self.member_ids();
-        let own = self.core.node;
-        let (before, after): (Vec<NodeId>, Vec<NodeId>) =
-            members.into_iter().partition(|node| *node < own);
-        let others = after.into_iter().chain(before);
-        let mut failure = None;
-        for node in others.filter(|node| *node != own) {
-            match self.copy_to(node, log_id, file).await {
-                Ok(()) => return Ok(Some(node)),
-                Err(error) => failure = Some(error),
-            }
-        }
-        failure.map_or(Ok(None), Err)
-    }
-
     /// The nodes of this Region, in the order of their numbers.
     pub fn member_ids(&self) -> Vec<NodeId> {
         members(&self.core.raft.server_metrics().borrow_watched())
@@ -121,46 +98,6 @@ impl Group {
         members
             .map(|(node, peer)| (node, peer.incarnation))
             .collect()
-    }
-
-    async fn copy_to(&self, node: NodeId, log_id: &str, file: &FullFile) -> io::Result<()> {
-        let peer = self.core.peer(node).ok_or(io::ErrorKind::NotFound)?;
-        let file = file.clone();
-        let stored = blocking(move || file.stored()).await;
-        let (name, file) = stored.map_err(io::Error::other)??;
-        let length_bytes = file.metadata()?.len();
-        let mut kept = None;
-        loop {
-            let offset_bytes = kept.unwrap_or_default();
-            let data = match kept {
-                // A part of it may be there.
-                None => Vec::new(),
-                Some(_) => {
-                    let file = file.try_clone()?;
-                    let piece = blocking(move || read_piece(file, offset_bytes)).await;
-                    piece.map_err(io::Error::other)??
-                }
-            };
-            let piece = KeepAuditRequest {
-                log_id: u64::from_str_radix(log_id, 16).ok(),
-                file: name.clone(),
-                length_bytes,
-                offset_bytes,
-                data: data.into(),
-            };
-            let call = self
-                .core
-                .client
-                .keep_audit(node, &peer, piece, COPY_TIMEOUT);
-            let now = call.await.map_err(io::Error::other)?;
-            if now >= length_bytes {
-                return Ok(());
-            }
-            if kept.is_some_and(|before| now <= before) {
-                return Err(io::Error::other("the other node takes no more of it"));
-            }
-            kept = Some(now);
-        }
     }
 
     async fn search_one(&self, node: NodeId, question: &Question) -> Result<Answer, String> {
@@ -180,13 +117,6 @@ impl Group {
             }
         }
     }
-}
-
-fn read_piece(mut file: File, offset_bytes: u64) -> io::Result<Vec<u8>> {
-    file.seek(SeekFrom::Start(offset_bytes))?;
-    let mut piece = Vec::new();
-    file.take(PIECE_BYTES).read_to_end(&mut piece)?;
-    Ok(piece)
 }
 
 fn members(metrics: &RaftServerMetrics<TypeConfig>) -> Vec<NodeId> {

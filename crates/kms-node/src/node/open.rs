@@ -102,6 +102,8 @@ impl Node {
         let space = Arc::new(space);
         let audit = open_audit(&config, &space)?;
         let audit_copies = Arc::new(copies_of_others(&config, &space));
+        let audit_search = Search::new(audit_directory(&config));
+        let audit_search = Arc::new(audit_search.with_reserve(space.audit_reserve_bytes()));
         let options = StorageOptions {
             knows: config.release().knows,
             ..StorageOptions::default()
@@ -118,7 +120,7 @@ impl Node {
             clock: clock.clone(),
             region_inbox,
             audit: audit.clone(),
-            search: Search::new(audit_directory(&config)).with_reserve(space.audit_reserve_bytes()),
+            search: audit_search.clone(),
             copies: audit_copies.clone(),
             memory: open_memory(&config, &space)?,
             signing: signing.clone(),
@@ -176,6 +178,7 @@ impl Node {
             audit,
             audit_archive,
             audit_copies,
+            audit_search,
             covered: Arc::default(),
             traces,
             clock,
@@ -197,7 +200,7 @@ struct Outside<'a> {
     clock: Arc<dyn Clock>,
     region_inbox: mpsc::Sender<RegionInput>,
     audit: AuditLog,
-    search: Search,
+    search: Arc<Search>,
     copies: Arc<Copies>,
     memory: Memory,
     signing: Arc<SigningKeys>,
@@ -251,7 +254,7 @@ async fn join_group(
     let recorder = ForwardedChanges {
         audit,
         remembered: Arc::new(RememberedLogs { memory, signing }),
-        search: Arc::new(search),
+        search,
         copies,
         region: config.region.clone(),
         applied: storage.applied.clone(),

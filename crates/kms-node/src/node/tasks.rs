@@ -19,6 +19,8 @@ use crate::{
     access_keys::AccessKeys,
     admin::Admin,
     audit_files::AuditFiles,
+    audit_mirror::AuditMirror,
+    audit_outbox::AuditOutbox,
     backup::ScheduledBackups,
     calls::Calls,
     countersigned::Countersigning,
@@ -204,6 +206,10 @@ impl Node {
 
         // The API comes last: what calls need is running by now.
         let service = Arc::new(self.service(region.handle, access_keys.configured.clone()));
+        let outbox = service.outbox.clone();
+        let mirror = AuditMirror::new(self.audit.clone(), self.group.clone());
+        tasks.add_endless(outbox.clone().run(mirror.subscribe()));
+        tasks.add(mirror.run(ends.calls_ended.clone()));
         let reporter = service.clone();
         let end = ending.clone();
         tasks.add(async move { reporter.report_unidentified(end).await });
@@ -244,6 +250,7 @@ impl Node {
         tasks.add(async move {
             let api = kms_http::serve(port, service, auth, end);
             tokio::join!(api, OptionFuture::from(xks_proxy));
+            outbox.drain().await;
             drop(ended);
             // It ends before the others, and is no reason for them to.
             all_end.await;
@@ -397,6 +404,11 @@ impl Node {
             opened: Arc::default(),
             issuers: Arc::new(OidcIssuers::new(&self.config.oidc_issuers)),
             audit: self.audit.clone(),
+            outbox: Arc::new(AuditOutbox::new(
+                self.group.clone(),
+                self.audit.clone(),
+                self.audit_search.clone(),
+            )),
             readiness: self.readiness.clone(),
             rates: Arc::new(Rates::new(&self.config.request_rates)),
             usage: self.usage.clone(),

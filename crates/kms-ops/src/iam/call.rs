@@ -45,6 +45,11 @@ pub struct IamPending {
 }
 
 impl IamPending {
+    /// The response that the caller gets if the change is applied.
+    pub fn answer(&self) -> &Answer {
+        &self.answer
+    }
+
     /// The answer; `Ok(None)` asks to decide the call again on a newer view.
     pub fn respond(self, outcome: &Outcome) -> Result<Option<Answer>, IamError> {
         match outcome {

@@ -83,6 +83,10 @@ pub enum IamError {
     /// may.
     #[error("{0}")]
     Unavailable(&'static str),
+    /// ServiceUnavailable, 503: LookupEvents cannot read all records that it was asked for. The
+    /// message says which are missing.
+    #[error("{0}")]
+    IncompleteRecords(String),
     /// ServiceFailure, 500.
     #[error("{0}")]
     Internal(&'static str),
