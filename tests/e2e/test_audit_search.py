@@ -17,6 +17,10 @@ def audit(cluster, *words, check=True):
     return json.loads(found.stdout) if found.returncode == 0 else found
 
 
+def safe_to_delete(cluster, key) -> dict:
+    return json.loads(meridian("key", "safe-to-delete", key, "--data-dir", cluster.data_dir, "--json", check=False).stdout)
+
+
 def events_client(cluster, credentials, region=HOME):
     return boto3.client("cloudtrail", region_name=region, endpoint_url=cluster.gateway(), **credentials)
 
@@ -76,7 +80,7 @@ def test_a_key_is_called_safe_only_when_everybody_was_asked(cluster, key):
     kms = gateway(cluster, HOME)
     unused = kms.create_key()["KeyMetadata"]["KeyId"]
     assert audit(cluster, "key", "safe-to-delete", unused)["verdict"] == "safe"
-    used = audit(cluster, "key", "safe-to-delete", key)
+    used = safe_to_delete(cluster, key)
     assert used["verdict"] == "in use" and used["aliases"] == ["alias/audited"]
     # The statement that is offered does what it says.
     policy = json.loads(kms.get_key_policy(KeyId=key, PolicyName="default")["Policy"])
@@ -85,12 +89,12 @@ def test_a_key_is_called_safe_only_when_everybody_was_asked(cluster, key):
     refused(lambda: kms.schedule_key_deletion(KeyId=key, PendingWindowInDays=7), "AccessDeniedException")
     # One address leads to one Region, and the others may have used the key.
     access = cluster.operator_access(views(cluster)[HOME]["members"][0]["cluster"])
-    alone = meridian("key", "safe-to-delete", unused, *access, "--json")
+    alone = meridian("key", "safe-to-delete", unused, *access, "--json", check=False)
     assert json.loads(alone.stdout)["verdict"] == "unknown" and SECOND in alone.stdout
     follower = next(n for n in cluster.region(HOME)["nodes"] if n["id"] != cluster.region(HOME)["leader"])["id"]
     cluster.kill(f"{HOME}/{follower}")
     try:
-        doubted = audit(cluster, "key", "safe-to-delete", unused)
+        doubted = safe_to_delete(cluster, unused)
         assert doubted["verdict"] == "unknown"
         assert f"node {follower} of {HOME} was not seen" in doubted["unknown"][0]
     finally:

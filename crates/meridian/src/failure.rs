@@ -68,6 +68,9 @@ pub enum Failure {
     /// Records are not as other Regions remember them, or none does.
     #[error("the audit records are not proven to be as they were written")]
     NotGenuine,
+    /// `key safe-to-delete` has another verdict than `safe`.
+    #[error("the key is not known to be safe to delete: the verdict is `{0}`")]
+    NotSafeToDelete(&'static str),
     /// A file of public keys that has none.
     #[error("`{}` has no keys of Regions; `meridian audit keys` prints them", .0.display())]
     NoKeys(std::path::PathBuf),

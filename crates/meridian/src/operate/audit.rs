@@ -3,13 +3,15 @@
 //!
 //! Each node has the records of the calls that it answered, so that an answer says whose it lacks.
 
+mod escape;
 mod logs;
 mod prove;
 mod signers;
 mod table;
 mod verify;
 
-pub(super) use table::ago;
+pub(super) use escape::{answer, escape_text};
+pub(super) use table::{ago, describe_gap};
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
@@ -24,6 +26,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     time::Duration,
 };
 
@@ -204,8 +207,9 @@ async fn who(args: &WhoArgs) -> Result<(), Failure> {
         "uses": &uses.uses,
         "records": &uses.coverage,
         "unseen": &unseen,
+        "complete": table::gaps(&uses.coverage, &unseen).is_empty(),
     });
-    say::answer(args.place.json, &answer, || {
+    escape::answer(args.place.json, &answer, || {
         match uses.uses.is_empty() {
             true => say!("No record of {} among those that were seen.", args.what),
             false => table::uses(&uses.uses, is_key, asked.now_s),
@@ -261,15 +265,16 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
             "events": records,
             "records": &found.events.coverage,
             "unseen": &found.unseen,
+            "complete": gaps.is_empty(),
         });
-        say::answer(json, &answer, || {
+        escape::answer(json, &answer, || {
             table::events(found.events.events.iter().rev());
             table::coverage(&found.events.coverage, &found.unseen);
         });
         return Ok(());
     }
     let print = |event: &FoundEvent| match json {
-        true => say!("{}", event.record),
+        true => say!("{}", escape::escape_json(&event.record)),
         false => table::event(event),
     };
     found.events.events.iter().rev().for_each(print);
@@ -295,7 +300,7 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
 /// For who reads no table with the gaps below it: on standard error, those that were not told.
 fn warn(gaps: &[String], told: &[String]) {
     for gap in gaps.iter().filter(|gap| !told.contains(gap)) {
-        eprintln!("{gap}");
+        eprintln!("{}", escape_text(gap));
     }
 }
 
@@ -319,6 +324,9 @@ pub(super) struct Unseen {
     pub(super) why: String,
     /// The log is of a machine that was removed or replaced: nobody will ever answer for it.
     pub(super) former: bool,
+    /// The time of the newest record that a copy of the log has, in seconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) copied_until_s: Option<u32>,
 }
 
 /// Whom to ask.
@@ -405,6 +413,7 @@ impl Asked {
             node: None,
             why: "no node there was asked, or none answers".to_owned(),
             former: false,
+            copied_until_s: None,
         });
         let latest = |view: &NodeView| view.region_time_ms;
         let now_ms = views.iter().map(latest).max().unwrap_or_default();
@@ -446,10 +455,22 @@ impl Asked {
             let is_done = !found.events.is_cut || found.events.events.len() >= missing;
             all.events.events.append(&mut found.events.events);
             // Each page counts the damage that it has met, and what the indexes know of.
-            let damaged = all.events.coverage.damaged_lines;
-            all.events.coverage = found.events.coverage;
-            all.events.coverage.damaged_lines = all.events.coverage.damaged_lines.max(damaged);
-            all.unseen = found.unseen;
+            let earlier = mem::replace(&mut all.events.coverage, found.events.coverage);
+            let coverage = &mut all.events.coverage;
+            coverage.damaged_lines = coverage.damaged_lines.max(earlier.damaged_lines);
+            coverage.missing_records = coverage.missing_records.max(earlier.missing_records);
+            coverage.add_gaps_of(&earlier);
+            // A node that has missed one page leaves a hole, even if it responds to the next.
+            for unseen in found.unseen {
+                let log = |of: &Unseen| (of.region.clone(), of.node, of.former);
+                let is_known = |known: &Unseen| match unseen.former {
+                    true => *known == unseen,
+                    false => log(known) == log(&unseen),
+                };
+                if !all.unseen.iter().any(is_known) {
+                    all.unseen.push(unseen);
+                }
+            }
             if is_done {
                 return Ok(all);
             }
@@ -539,8 +560,8 @@ impl Asked {
         // Each node was asked once for each key, and has its records once.
         for coverage in [&mut found.events.coverage, &mut found.uses.coverage] {
             coverage.records /= keys.len() as u64;
-            coverage.damaged_lines /= keys.len() as u64;
-            coverage.missing_records /= keys.len() as u64;
+            coverage.damaged_lines = coverage.damaged_lines.div_ceil(keys.len() as u64);
+            coverage.missing_records = coverage.missing_records.div_ceil(keys.len() as u64);
         }
         Ok(found)
     }
@@ -628,14 +649,16 @@ impl Found {
                 node: Some(node),
                 why,
                 former: false,
+                copied_until_s: None,
             });
         }
     }
 
-    /// A copy lacks what was not full yet.
+    /// A copy may lack the last records that its node wrote.
     fn note_copy(&mut self, region: &str, node: NodeId, until_s: u32) {
         let copied = format!("its records until {} are from a copy", table::date(until_s));
         if let Some(silent) = self.silent(region, node) {
+            silent.copied_until_s = silent.copied_until_s.max(Some(until_s));
             if !silent.why.contains(&copied) {
                 silent.why = format!("{copied}; {}", silent.why);
             }
@@ -646,6 +669,7 @@ impl Found {
             node: Some(node),
             why: format!("{copied}; it was removed or replaced"),
             former: true,
+            copied_until_s: Some(until_s),
         };
         if !self.unseen.contains(&former) {
             self.unseen.push(former);

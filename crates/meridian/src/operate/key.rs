@@ -23,7 +23,9 @@ While the primary lives, `aws kms update-primary-region` moves it without an ope
     #[command(after_help = "Examples:
   meridian key safe-to-delete alias/payments
   meridian key safe-to-delete 1234abcd-... --unused-for 365d --json
-Says `unknown` where a node or Region could not be asked.")]
+  meridian key safe-to-delete \"$KEY\" && aws kms schedule-key-deletion --key-id \"$KEY\"
+Exits with 0 only for `safe`. Says `unknown` if a node or Region could not be asked, or if audit
+records are damaged or missing.")]
     SafeToDelete(SafeToDeleteArgs),
 }
 

@@ -7,7 +7,7 @@ use meridian_local::{say, span::Span};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use super::audit::{Asked, Found, Place, since};
+use super::audit::{Asked, Found, Place, Unseen, answer, describe_gap, escape_text, since};
 use crate::{failure::Failure, operate::access::AccessArgs};
 
 /// Flags of `key safe-to-delete`.
@@ -18,6 +18,10 @@ pub struct SafeToDeleteArgs {
     /// A key that nobody used for so long is not in use.
     #[arg(long, value_name = "SPAN", default_value = "90d")]
     unused_for: Span,
+    /// Accept that the last records of a removed or replaced node may be lost. Without this flag
+    /// the verdict is `unknown` until that loss is older than --unused-for.
+    #[arg(long)]
+    ignore_former_nodes: bool,
     #[command(flatten)]
     access: AccessArgs,
     /// Print JSON.
@@ -46,15 +50,18 @@ impl Verdict {
     }
 }
 
-/// Runs the command.
+/// Runs the command. It fails unless the key is safe to delete.
 pub(super) async fn run(args: &SafeToDeleteArgs) -> Result<(), Failure> {
     let place = Place::everywhere(args.access.clone(), args.json);
     let mut asked = Asked::of(&place).await?;
     asked.about(&args.key).await?;
     let found = asked.ask(&Question::Uses(Filter::default()), 0).await?;
-    let report = Report::of(&found, asked.now_s, args.unused_for);
-    say::answer(args.json, &report.as_json(&found), || report.print(&found));
-    Ok(())
+    let report = Report::of(&found, asked.now_s, args);
+    answer(args.json, &report.as_json(&found), || report.print(&found));
+    match report.verdict {
+        Verdict::Safe => Ok(()),
+        Verdict::InUse | Verdict::Unknown => Err(Failure::NotSafeToDelete(report.verdict.name())),
+    }
 }
 
 struct Report {
@@ -70,7 +77,8 @@ struct Report {
 }
 
 impl Report {
-    fn of(found: &Found, now_s: u32, unused_for: Span) -> Self {
+    fn of(found: &Found, now_s: u32, args: &SafeToDeleteArgs) -> Self {
+        let unused_for = args.unused_for;
         let seconds = |ms: u64| u32::try_from(ms / 1000).unwrap_or(u32::MAX);
         let earliest_s = now_s.saturating_sub(seconds(unused_for.as_ms()));
         let of_records = found.uses.uses.iter().filter(|found| is_crypto(found));
@@ -78,13 +86,23 @@ impl Report {
         // Regions remember the last use of a key for longer than records are kept.
         let remembered = found.keys.iter().filter_map(|reply| reply.last_used_ms);
         let last_s = remembered.map(seconds).max().max(of_records);
+        // A former node can only have lost records from about the time when its copy ends.
+        let is_relevant = |unseen: &&Unseen| {
+            let is_recent = unseen
+                .copied_until_s
+                .is_none_or(|until| until >= earliest_s);
+            !unseen.former || is_recent && !args.ignore_former_nodes
+        };
         let mut doubts: Vec<String> = found
             .unseen
             .iter()
-            // Or no key would ever be safe again. Its Region has heard of its uses, but for the
-            // last 30 s of a machine that was killed.
-            .filter(|unseen| !unseen.former)
+            .filter(is_relevant)
             .map(|unseen| match unseen.node {
+                Some(node) if unseen.former => format!(
+                    "the last records of node {node} of {} may be lost: {}; \
+                     --ignore-former-nodes accepts that",
+                    unseen.region, unseen.why
+                ),
                 Some(node) => format!(
                     "node {node} of {} was not seen: {}",
                     unseen.region, unseen.why
@@ -92,6 +110,9 @@ impl Report {
                 None => format!("{} was not seen: {}", unseen.region, unseen.why),
             })
             .collect();
+        let gaps = found.uses.coverage.gaps.iter();
+        let gaps = gaps.filter(|gap| gap.overlaps(Some(earliest_s), None));
+        doubts.extend(gaps.map(describe_gap));
         let is_known = found.keys.iter().any(|reply| reply.is_there);
         if !is_known {
             doubts.push("no Region that was asked has this key".to_owned());
@@ -131,10 +152,13 @@ impl Report {
             let ago = super::audit::ago(self.now_s.saturating_sub(last));
             format!("last used {ago}")
         });
-        let last = last.unwrap_or_else(|| "never used, as far as is remembered".to_owned());
+        let last = last.unwrap_or_else(|| match self.verdict {
+            Verdict::Unknown => "no use was found, but not everything could be checked".to_owned(),
+            Verdict::Safe | Verdict::InUse => "never used, as far as is remembered".to_owned(),
+        });
         say!("{}: {last}", self.verdict.name());
         for doubt in &self.doubts {
-            say!("  {doubt}");
+            say!("  {}", escape_text(doubt));
         }
         let users = found.uses.uses.iter().filter(|found| is_crypto(found));
         for found in users.take(10) {
@@ -144,7 +168,11 @@ impl Report {
                 true => String::new(),
                 false => format!(", with {}", contexts.join(", ")),
             };
-            say!("  {} {ago}{with}", found.caller);
+            say!(
+                "  {} {ago}{}",
+                escape_text(&found.caller),
+                escape_text(&with)
+            );
         }
         if !self.aliases.is_empty() {
             let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).collect();

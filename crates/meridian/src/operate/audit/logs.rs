@@ -70,6 +70,29 @@ impl Logs {
         }
     }
 
+    /// The `audit` directories of a local cluster that should hold a log and do not, each with the
+    /// `<region>-<node>` of its node.
+    pub(super) fn absent(&self) -> Result<Vec<(String, PathBuf)>, Failure> {
+        let mut absent = Vec::new();
+        if !self.are_all() {
+            return Ok(absent);
+        }
+        // Every node creates this directory when it starts, after its audit log.
+        for remembered in self.of_nodes("remembered")? {
+            let directory = remembered.with_file_name("audit");
+            if directory.is_dir() && !logs_of(std::slice::from_ref(&directory))?.is_empty() {
+                continue;
+            }
+            let name = |up| {
+                let ancestor = directory.ancestors().nth(up).and_then(Path::file_name);
+                ancestor.unwrap_or_default().to_string_lossy().into_owned()
+            };
+            let writer = format!("{}-{}", name(3), name(2).trim_start_matches("node-"));
+            absent.push((writer, directory));
+        }
+        Ok(absent)
+    }
+
     /// What the nodes of a local cluster have of each other's logs.
     pub(super) fn copies(&self) -> Result<Vec<Log>, Failure> {
         let mut directories = Vec::new();

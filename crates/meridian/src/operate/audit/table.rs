@@ -1,12 +1,16 @@
 //! Answers of `meridian audit` for people.
 
-use kms_audit::{Coverage, FoundEvent, Use};
+use kms_audit::{Coverage, FoundEvent, Gap, Use};
 use kms_types::Timestamp;
-use meridian_local::say;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-use super::Unseen;
+use super::{Unseen, escape::escape_text};
+
+/// Prints one line. Any part of it may come from a record.
+macro_rules! say {
+    ($($text:tt)*) => { meridian_local::say!("{}", escape_text(&format!($($text)*))) };
+}
 
 /// What is shown of a long list, in characters.
 const MOST_CHARS: usize = 60;
@@ -115,7 +119,19 @@ pub(super) fn gaps(coverage: &Coverage, unseen: &[Unseen]) -> Vec<String> {
             "{records} records are missing from their files: {named}."
         ));
     }
+    gaps.extend(
+        coverage
+            .gaps
+            .iter()
+            .map(|gap| format!("Incomplete: {}.", describe_gap(gap))),
+    );
     gaps
+}
+
+pub(in crate::operate) fn describe_gap(gap: &Gap) -> String {
+    let from = gap.from_s.map_or("the start of the log".to_owned(), date);
+    let until = gap.until_s.map_or("now".to_owned(), date);
+    format!("records from {from} to {until} are damaged or missing")
 }
 
 /// `role/checkout` of `arn:aws:iam::111122223333:role/checkout`, with the account behind it.

@@ -45,6 +45,10 @@ struct Report {
     unseen: Vec<LogName>,
     /// Remembered, and not where they should be.
     missing: Vec<LogName>,
+    /// Where a node should have a log, which is neither there nor remembered.
+    absent: Vec<PathBuf>,
+    /// A log of `not_remembered` has records, or files that cannot be read.
+    has_unchecked_records: bool,
 }
 
 /// A log that somebody remembers, and what it is worth.
@@ -59,12 +63,18 @@ struct Judged {
 }
 
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
-    let report = Report::of(args)?;
+    let mut report = Report::of(args)?;
+    // The first records of a node may not have reached another Region yet.
+    if args.logs.are_all() && report.has_unchecked_records {
+        thread::sleep(UNTIL_REMEMBERED);
+        report = Report::of(args)?;
+    }
     say::answer(args.json, &report.as_json(), || report.print());
     let is_sound = |log: &Judged| log.verdict.problems.is_empty() && log.text.unreadable.is_empty();
     let is_planted = |log: &Judged| report.not_remembered.contains(&log.directory);
-    // In a whole cluster, a node that has just begun is not remembered yet. No node has two logs.
+    // In a whole cluster, a node without records has nothing to check. No node has two logs.
     let is_answered = match args.logs.are_all() {
+        true if report.has_unchecked_records || !report.absent.is_empty() => false,
         true => !report.judged.is_empty() && !report.judged.iter().any(is_planted),
         false => report.not_remembered.is_empty(),
     };
@@ -83,7 +93,13 @@ impl Report {
         for log in args.logs.logs()? {
             match judge(&log, &memories, keys.as_ref())? {
                 Some(judged) => report.judged.push(judged),
-                None => report.not_remembered.push(log.directory),
+                None => {
+                    let text = LogText::read(&log.directory, log.node);
+                    let text = text.map_err(unreadable(&log.directory))?;
+                    report.has_unchecked_records |=
+                        !text.leaves.is_empty() || !text.unreadable.is_empty();
+                    report.not_remembered.push(log.directory);
+                }
             }
         }
         let read = || report.judged.iter().map(|log| &log.name);
@@ -96,6 +112,11 @@ impl Report {
             .names()
             .filter(|name| read().all(|read| read != *name));
         (report.missing, report.unseen) = absent.cloned().partition(is_expected);
+        for (writer, directory) in args.logs.absent()? {
+            if memories.names().all(|name| name.writer() != writer) {
+                report.absent.push(directory);
+            }
+        }
         Ok(report)
     }
 
@@ -104,6 +125,10 @@ impl Report {
         for directory in &self.not_remembered {
             let directory = directory.display();
             say!("Not checked: `{directory}` has a log that no other Region remembers.");
+        }
+        for directory in &self.absent {
+            let directory = directory.display();
+            say!("Not checked: `{directory}` has no log, and no other Region remembers one.");
         }
         for log in &self.unseen {
             say!("Not seen: the log {log}, which another Region remembers.");
@@ -124,6 +149,7 @@ impl Report {
             "notRemembered": directories.map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
             "unseen": names(&self.unseen),
             "missing": names(&self.missing),
+            "absent": self.absent.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
         })
     }
 }
