@@ -14,7 +14,7 @@ import subprocess
 import time
 
 import pytest
-from harness import audit, settings
+from harness import audit, audited_changes, settings
 from harness.clients import gateway, node
 from harness.cluster import Cluster, wait_until
 from harness.fixtures import serve
@@ -116,3 +116,17 @@ def test_nothing_acknowledged_is_lost_with_the_power(region, disk, dice):
         assert keys <= {entry["KeyId"] for page in pages for entry in page["Keys"]}
     recorded = audit.by_request(region)
     assert all(len(recorded[request]) == 1 for request in requests)
+
+
+def test_every_change_has_one_record_after_power_cuts(region, disk, dice):
+    """G4. Unlike above, also the changes that no client was told of."""
+    nodes = [audited_changes.connect_to(region, REGION, number) for number in (1, 2, 3)]
+    changes = audited_changes.Changes(nodes)
+    for _ in range(settings.rounds("audit_power_cuts", short=2, full=20)):
+        with Load(changes, workers=12, tolerate=True) as load:
+            wait_until(lambda: load.calls > 30, "changes are acknowledged")
+            time.sleep(dice.uniform(0, 0.3))
+            cut(region, disk)
+        region.up()
+    made = audited_changes.check(region.data_dir, nodes[0])
+    print(f"{len(made)} changes, {len(audited_changes.recovered(region.data_dir))} records recovered")

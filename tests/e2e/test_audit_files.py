@@ -136,6 +136,17 @@ def fill_a_file(cluster, number: int, key: str):
         kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={"order": "x" * 5_000})
 
 
+def copied_calls(cluster, holder: int, number: int) -> int:
+    """How many calls of Encrypt through node `number` are in the copies of node `holder`."""
+    folder = cluster.data_dir / HOME / f"node-{holder}" / "data" / "audit-copies" / str(number)
+    try:
+        paths = files_in(folder) + [path for path in folder.glob("*.part") if ".jsonl" not in path.name]
+        return sum('"eventName":"Encrypt"' in line for path in paths for line in whole_lines(path))
+    except FileNotFoundError:
+        # A partial copy was completed meanwhile.
+        return 0
+
+
 def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(three):
     copies = lambda holder, folder: files_in(three.data_dir / HOME, f"node-{holder}/data/audit-copies/{folder}/*")  # noqa: E731
     key = node(three, HOME, 2).create_key()["KeyMetadata"]["KeyId"]
@@ -145,14 +156,14 @@ def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(
     wait_until(lambda: copies(2, 1) and copies(1, 3), "the next node has a copy")
     assert calls() == 400
     lines = whole_lines(copies(2, 1)[0])
-    copied = sum('"eventName":"Encrypt"' in line for line in lines)
+    wait_until(lambda: copied_calls(three, 2, 1) == copied_calls(three, 1, 3) == 200, "the active files are copied")
 
     three.kill(f"{HOME}/1")
     shutil.rmtree(three.data_dir / HOME / "node-1" / "data")
     three.local("start", f"{HOME}/1", check=False)
     meridian("node", "replace", 1, "--in", HOME, "--data-dir", three.data_dir)
     three.wait_ready()
-    assert calls() == 200 + copied
+    assert calls() == 400
     [unseen] = audit(three, "who", key)["unseen"]
     assert (unseen["node"], unseen["former"]) == (1, True)
     trail = client("cloudtrail", three.gateway(), HOME, CREDENTIALS, Config())
@@ -162,11 +173,11 @@ def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(
 
     fill_a_file(three, 1, key)
     wait_until(lambda: copies(2, "1-*") and copies(2, 1), "the two logs of node 1 lie apart")
-    assert calls() == 400 + copied
+    assert calls() == 600
+    wait_until(lambda: copied_calls(three, 1, 3) == 200, "the new node 1 has the whole log of node 3")
     meridian("node", "remove", 3, "--in", HOME, "--confirm", f"{HOME}/3", "--data-dir", three.data_dir)
-    of_third = sum('"eventName":"Encrypt"' in line for line in whole_lines(copies("*", 3)[0]))
     three.kill(f"{HOME}/3")
-    assert calls() == 200 + copied + of_third
+    assert calls() == 600
 
 
 @pytest.fixture

@@ -1,0 +1,97 @@
+"""A node's memory levels off under a steady load with faults, while the number of keys stays the same.
+
+The test runs for an hour; MERIDIAN_SOAK_SECONDS sets another duration. Node 1 is the one that is measured. It is
+paused and cut off, but never killed, since a restart would hide a leak.
+"""
+
+import os
+import pathlib
+import statistics
+import time
+
+import pytest
+from botocore.config import Config
+
+from harness import clients, settings
+from harness.audited_changes import connect_to
+from harness.cluster import Cluster, wait_until
+from harness.fixtures import serve
+from harness.load import Load
+
+REGION = settings.REGIONS[0]
+DURATION_S = float(os.environ.get("MERIDIAN_SOAK_SECONDS", 3600))
+KEYS = 20
+FAULT_EVERY_S = 30
+FAULT_S = 4
+# The last quarter of the run may be this much above the quarter before it.
+MAX_GROWTH = 0.05
+
+
+@pytest.fixture
+def region(binary, tmp_path, monkeypatch):
+    # Small audit files, so that they are rotated, compressed, copied and deleted many times.
+    monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
+    monkeypatch.setenv("MERIDIAN_AUDIT_KEEP_MIB", "1")
+    yield from serve(Cluster(tmp_path / "data", (REGION,)))
+
+
+def heap_mib(pid: int) -> float:
+    """Resident memory without mapped files: the kernel takes pages of the program back whenever it likes."""
+    fields = dict(line.split(":", 1) for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines())
+    return sum(int(fields[name].split()[0]) for name in ("RssAnon", "VmSwap")) / 1024
+
+
+def workload(region, keys):
+    nodes = [connect_to(region, REGION, number) for number in (1, 2, 3)]
+    config = Config(retries=clients.NONE, connect_timeout=5, read_timeout=10)
+    patient = [connect("kms", config) for connect in nodes]
+    impatient = nodes[0]("kms", config.merge(Config(read_timeout=0.005)))
+    trail = nodes[0]("cloudtrail", config)
+
+    def work(_, number):
+        kms, key = patient[number % 3], keys[number % len(keys)]
+        context = {"request": str(number)}
+        sealed = kms.encrypt(KeyId=key, Plaintext=b"soak", EncryptionContext=context)["CiphertextBlob"]
+        kms.decrypt(CiphertextBlob=sealed, EncryptionContext=context)
+        kms.tag_resource(KeyId=key, Tags=[{"TagKey": "round", "TagValue": str(number)}])
+        if number % 100 == 0:
+            trail.lookup_events(MaxResults=5)
+        if number % 10 == 1:
+            impatient.update_key_description(KeyId=key, Description=str(number))
+
+    return work
+
+
+def inject_fault(region, dice) -> str:
+    kind = dice.choice(["kill", "pause", "isolate"])
+    number = dice.choice([2, 3] if kind == "kill" else [1, 2, 3])
+    target = f"{REGION}/{number}"
+    region.local(kind, target)
+    time.sleep(FAULT_S)
+    if kind == "kill":
+        wait_until(lambda: not region.nodes(REGION)[number - 1]["pid"], "the node is dead", every_s=1)
+    region.local(*{"kill": ("start", target), "pause": ("resume", target), "isolate": ("heal",)}[kind])
+    region.wait_ready(timeout_s=180)
+    return f"{kind} {target}"
+
+
+@pytest.mark.full
+def test_memory_levels_off_under_faults_with_a_constant_number_of_keys(region, dice):
+    kms = clients.gateway(region, REGION)
+    keys = [kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(KEYS)]
+    pid = region.nodes(REGION)[0]["pid"]
+    quarters = [[], [], [], []]
+    began = time.monotonic()
+    with Load(workload(region, keys), workers=1, tolerate=True, pause_s=0.35) as load:
+        while (elapsed_s := time.monotonic() - began) < DURATION_S:
+            mib = heap_mib(pid)
+            quarters[int(4 * elapsed_s / DURATION_S)].append(mib)
+            fault = inject_fault(region, dice)
+            print(f"{elapsed_s:5.0f} s {mib:6.1f} MiB, {load.calls} rounds, {load.failed} failed; {fault}", flush=True)
+            time.sleep(FAULT_EVERY_S - FAULT_S)
+    medians = [statistics.median(samples) for samples in quarters]
+    print("median of each quarter, in MiB:", ", ".join(f"{median:.1f}" for median in medians))
+    assert region.nodes(REGION)[0]["pid"] == pid, "the measured node was restarted"
+    assert load.calls > DURATION_S / 4, "too few requests succeeded for the result to mean anything"
+    assert len(kms.list_keys()["Keys"]) == KEYS
+    assert medians[3] <= medians[2] * (1 + MAX_GROWTH), f"memory still grows: {medians}"
