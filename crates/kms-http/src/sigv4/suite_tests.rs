@@ -1,12 +1,14 @@
-//! The published SigV4 test suite, header and query form: canonical request, string to sign and
-//! signature of every case.
+//! SigV4 test vectors in header and query form: canonical request, string to sign and signature of
+//! every case.
 //!
-//! The suite is not part of the repository; it is read from `../shared/vectors/sigv4` beside the
-//! workspace.
+//! The cases in `botocore_cases.json` always run; `tests/tools/sigv4_cases.py` writes them with
+//! botocore's signer. AWS's published suite is not part of the repository. The build script looks
+//! for it, and its tests are reported as ignored when it is absent.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use kms_types::Timestamp;
+use serde::Deserialize;
 
 use super::{
     PathForm, SigningContext,
@@ -16,6 +18,11 @@ use super::{
     sha256_hex,
     sign::{authorization, request_key},
 };
+
+/// The directory in which the build script looked for the published suite.
+const SUITE: &str = env!("SIGV4_SUITE");
+const MIN_SUITE_CASES: usize = 38;
+const MIN_BOTOCORE_CASES: usize = 16;
 
 /// A request of the suite: raw text, because some targets are not legal in HTTP.
 struct Raw {
@@ -77,17 +84,31 @@ impl Raw {
     }
 }
 
+/// A case in the layout of the published suite.
+#[derive(Deserialize)]
 struct Case {
     name: String,
     context: serde_json::Value,
-    dir: std::path::PathBuf,
+    files: BTreeMap<String, String>,
 }
 
 impl Case {
-    fn file(&self, name: &str) -> String {
-        fs::read_to_string(self.dir.join(name))
+    fn read(dir: &Path) -> Self {
+        let name = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
+        let files: BTreeMap<String, String> = fs::read_dir(dir)
             .unwrap()
-            .replace("\r\n", "\n")
+            .map(|entry| entry.unwrap().path())
+            .map(|path| (name(&path), fs::read_to_string(&path).unwrap()))
+            .collect();
+        Self {
+            name: name(dir),
+            context: serde_json::from_str(&files["context.json"]).unwrap(),
+            files,
+        }
+    }
+
+    fn file(&self, name: &str) -> String {
+        self.files[name].replace("\r\n", "\n")
     }
 
     fn text(&self, pointer: &str) -> &str {
@@ -118,34 +139,78 @@ impl Case {
     }
 }
 
-fn cases() -> Vec<Case> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/vectors/sigv4");
-    let Ok(entries) = fs::read_dir(&root) else {
-        eprintln!("SKIPPED: no SigV4 suite at ../shared/vectors/sigv4 beside the workspace");
-        return Vec::new();
-    };
-    let dirs = entries
+fn suite_cases() -> Vec<Case> {
+    let entries = fs::read_dir(SUITE).unwrap_or_else(|error| panic!("{SUITE}: {error}"));
+    let cases: Vec<Case> = entries
         .map(|entry| entry.unwrap().path())
-        .filter(|path| path.join("context.json").is_file());
-    let case = |dir: std::path::PathBuf| Case {
-        name: dir.file_name().unwrap().to_string_lossy().into_owned(),
-        context: serde_json::from_str(&fs::read_to_string(dir.join("context.json")).unwrap())
-            .unwrap(),
-        dir,
-    };
-    let cases: Vec<Case> = dirs.map(case).collect();
+        .filter(|path| path.join("context.json").is_file())
+        .map(|dir| Case::read(&dir))
+        .collect();
     assert!(
-        cases.len() >= 38,
-        "the suite is cut short: {} cases",
+        cases.len() >= MIN_SUITE_CASES,
+        "{SUITE} has only {} cases",
         cases.len()
     );
     cases
 }
 
-/// The verifier's way: from the signed request to its canonical form and signature.
+fn botocore_cases() -> Vec<Case> {
+    let cases: Vec<Case> = serde_json::from_str(include_str!("botocore_cases.json")).unwrap();
+    assert!(
+        cases.len() >= MIN_BOTOCORE_CASES,
+        "only {} cases",
+        cases.len()
+    );
+    cases
+}
+
 #[test]
+#[cfg_attr(not(sigv4_suite), ignore = "the published SigV4 suite is absent")]
 fn signed_requests_of_the_suite_verify() {
-    for case in cases() {
+    check_signed(suite_cases());
+}
+
+#[test]
+fn signed_requests_of_botocore_verify() {
+    check_signed(botocore_cases());
+}
+
+#[test]
+#[cfg_attr(not(sigv4_suite), ignore = "the published SigV4 suite is absent")]
+fn bare_requests_of_the_suite_are_signed_alike() {
+    check_signer(suite_cases());
+}
+
+#[test]
+fn bare_requests_of_botocore_are_signed_alike() {
+    check_signer(botocore_cases());
+}
+
+#[test]
+#[cfg_attr(not(sigv4_suite), ignore = "the published SigV4 suite is absent")]
+fn presigned_requests_of_the_suite_verify() {
+    check_presigned(suite_cases());
+}
+
+#[test]
+fn presigned_requests_of_botocore_verify() {
+    check_presigned(botocore_cases());
+}
+
+/// Cargo cannot watch a missing directory without compiling this crate on every run, so it does not
+/// notice a suite that appears after the build.
+#[test]
+fn the_suite_is_ignored_only_while_it_is_absent() {
+    assert_eq!(
+        cfg!(sigv4_suite),
+        Path::new(SUITE).is_dir(),
+        "{SUITE} appeared after the build: run `touch crates/kms-http/build.rs`"
+    );
+}
+
+/// The verifier's way: from the signed request to its canonical form and signature.
+fn check_signed(cases: Vec<Case>) {
+    for case in cases {
         let raw = Raw::parse(&case.file("header-signed-request.txt"));
         let claim = Authorization::parse(raw.header("authorization").unwrap()).unwrap();
         let signing = case.signing();
@@ -178,9 +243,8 @@ fn signed_requests_of_the_suite_verify() {
 }
 
 /// The signer's way: from the bare request to the suite's `Authorization` header.
-#[test]
-fn bare_requests_of_the_suite_are_signed_alike() {
-    for case in cases() {
+fn check_signer(cases: Vec<Case>) {
+    for case in cases {
         let mut raw = Raw::parse(&case.file("request.txt"));
         let signing = case.signing();
         let payload = sha256_hex(raw.body.as_bytes());
@@ -215,9 +279,8 @@ fn bare_requests_of_the_suite_are_signed_alike() {
 }
 
 /// The presigned form: what is claimed, what of the query the signature covers, and the signature.
-#[test]
-fn presigned_requests_of_the_suite_verify() {
-    for case in cases() {
+fn check_presigned(cases: Vec<Case>) {
+    for case in cases {
         let raw = Raw::parse(&case.file("query-signed-request.txt"));
         let claim =
             Claim::of_query(&raw.query).unwrap_or_else(|error| panic!("{}: {error}", case.name));
