@@ -71,13 +71,8 @@ async fn a_panic_ends_even_a_paused_cluster() {
     );
 }
 
-/// Not a test of its own: what `a_killed_test_takes_its_cluster_along` runs in a process to be
-/// killed.
-#[tokio::test]
+/// Starts a cluster, prints its directory and process ids, and never returns.
 async fn victim() {
-    if std::env::var_os("MERIDIAN_TESTKIT_VICTIM").is_none() {
-        return;
-    }
     let cluster = small().await;
     let pids: Vec<String> = processes(&cluster)
         .await
@@ -94,8 +89,16 @@ async fn victim() {
 
 #[tokio::test]
 async fn a_killed_test_takes_its_cluster_along() {
+    // The test starts itself again as the process to be killed.
+    if std::env::var_os("MERIDIAN_TESTKIT_VICTIM").is_some() {
+        victim().await;
+    }
     let mut test = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "victim", "--nocapture"])
+        .args([
+            "--exact",
+            "a_killed_test_takes_its_cluster_along",
+            "--nocapture",
+        ])
         .env("MERIDIAN_TESTKIT_VICTIM", "1")
         .stdout(Stdio::piped())
         .spawn()
