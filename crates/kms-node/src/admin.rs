@@ -482,6 +482,7 @@ impl AdminHandler for Admin {
             "region": request.region,
             "unsafe": request.unsafe_without_majority,
             "confirmation": request.confirmation,
+            "loseKeys": request.confirmation == request.region,
         });
         self.audited("RegionRemove", parameters, self.remove_region(&request))
             .await

@@ -136,7 +136,9 @@ const FAULT_EXAMPLES: &str = "Examples (kill, stop, pause, resume and start alik
   meridian local start eu-west-1";
 const DOWN_EXAMPLES: &str = "Examples:
   meridian local down
-  meridian local down --wipe       deletes the cluster's data and keys; asks for its name if it has any";
+  meridian local down --wipe       deletes the cluster's data and keys; asks for its name if it has any
+
+MERIDIAN_LOCAL_ASSUME_YES=1 accepts the loss of keys without --confirm.";
 
 /// Runs the command. Boxed: an async function is compiled by the crate that calls it, and the
 /// program that calls this one is compiled last of all.

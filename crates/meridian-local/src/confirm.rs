@@ -6,9 +6,16 @@ use kms_transport::{
     AdminClient,
     admin_messages::{CostRequest, cost_request::Command},
 };
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::{
+    env,
+    io::{self, BufRead, IsTerminal, Write},
+};
 
 use crate::error::{ConfirmError, Error, OperatorError};
+
+/// Set to `1`, this environment variable confirms `local clock advance` and `local down --wipe`.
+/// It confirms no other command, and a console removes it from the commands that it starts.
+pub const ASSUME_YES: &str = "MERIDIAN_LOCAL_ASSUME_YES";
 
 /// What a command takes away that does not come back.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +39,27 @@ impl ConfirmArgs {
     pub fn typed(name: impl ToString) -> Self {
         Self {
             confirm: Some(name.to_string()),
+        }
+    }
+
+    /// Uses `name` as the confirmation unless `--confirm` was given.
+    #[must_use]
+    pub fn or_typed(&self, name: impl ToString) -> Self {
+        Self::typed(self.confirm.clone().unwrap_or_else(|| name.to_string()))
+    }
+
+    /// Like [`Self::of`], but [`ASSUME_YES`] can replace the question. A wrong `--confirm` is
+    /// refused even then.
+    pub(crate) fn of_or_assumed(&self, cost: &Cost) -> Result<(), Error> {
+        if self.confirm.is_none() && env::var_os(ASSUME_YES).is_some_and(|value| value == "1") {
+            for loss in &cost.losses {
+                eprintln!("meridian: {loss}; accepted because {ASSUME_YES}=1");
+            }
+            return Ok(());
+        }
+        match self.of(cost) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(with_alternative(error, format!("set {ASSUME_YES}=1"))),
         }
     }
 
@@ -68,6 +96,7 @@ impl ConfirmArgs {
                 return Err(ConfirmError::Needed {
                     losses: losses.join(".\n"),
                     name: name.clone(),
+                    alternative: None,
                 }
                 .into());
             }
@@ -81,6 +110,15 @@ impl ConfirmArgs {
             .into()),
         }
     }
+}
+
+/// Makes the error of a missing confirmation name another way to confirm. Returns any other error
+/// unchanged.
+pub(crate) fn with_alternative(mut error: Error, advice: String) -> Error {
+    if let Error::Confirm(ConfirmError::Needed { alternative, .. }) = &mut error {
+        *alternative = Some(advice);
+    }
+    error
 }
 
 fn ask(cost: &Cost) -> String {

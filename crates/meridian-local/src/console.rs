@@ -11,6 +11,7 @@ use tokio::process::Command;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
+    confirm::ASSUME_YES,
     console_address::Address,
     control,
     credentials::RootCredential,
@@ -160,6 +161,8 @@ impl Deployment for Local {
             .env("MERIDIAN_DATA_DIR", self.dir.root())
             // It would lead elsewhere.
             .env_remove("MERIDIAN_OPERATOR")
+            // A click must not destroy keys because of how the cluster was started.
+            .env_remove(ASSUME_YES)
             .stdin(Stdio::null());
         Ok(program)
     }

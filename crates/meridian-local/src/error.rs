@@ -416,12 +416,17 @@ pub enum RegionError {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfirmError {
     /// No name was typed, and nobody is there to type one.
-    #[error("{losses}.\nTo accept that, repeat the command with --confirm {name}")]
+    #[error(
+        "{losses}.\nTo accept that, repeat the command with --confirm {name}{}",
+        alternative.as_ref().map(|advice| format!(" (or {advice})")).unwrap_or_default()
+    )]
     Needed {
         /// What would be lost.
         losses: String,
         /// The name.
         name: String,
+        /// Another way to confirm, if the command has one.
+        alternative: Option<String>,
     },
     /// Another name was typed.
     #[error("`{typed}` was typed, and what the command costs is accepted by `{name}`")]

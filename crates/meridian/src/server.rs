@@ -385,8 +385,12 @@ pub(crate) fn read_config(path: &Path) -> Result<NodeConfig, Box<dyn Error + Sen
     config
         .check()
         .map_err(|e| format!("`{}`: {e}", path.display()))?;
-    // The secret of an account's root is in it, or of a service.
-    if !config.credentials.is_empty() || !config.services.is_empty() {
+    let mut roots = config.credentials.iter();
+    let mut services = config.services.iter();
+    let holds_secret = roots.any(|root| root.secret_access_key.is_some())
+        || services.any(|service| service.secret_access_key.is_some());
+    // A local cluster is for development and tests, and `check` has confined it to loopback.
+    if holds_secret && config.local.is_none() {
         kms_transport::check_secret(path)?;
     }
     Ok(config)

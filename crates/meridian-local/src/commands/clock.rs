@@ -27,7 +27,9 @@ pub enum ClockCommand {
   meridian local clock advance 1d12h
   meridian local clock advance 400d --step 30d   everything in between happens in its order
   meridian local clock advance 8d --confirm local    although keys in their waiting period are deleted then
-  meridian local clock advance 0s                brings a Region level that was away before")]
+  meridian local clock advance 0s                brings a Region level that was away before
+
+MERIDIAN_LOCAL_ASSUME_YES=1 accepts the deletion of keys without --confirm.")]
     Advance(AdvanceArgs),
 }
 
@@ -92,7 +94,7 @@ async fn advance(args: &AdvanceArgs) -> Result<(), Error> {
         .losses(start_ms.saturating_add(args.by.as_ms()))
         .await?;
     let name = dir.name();
-    args.confirm.of(&Cost { losses, name })?;
+    args.confirm.of_or_assumed(&Cost { losses, name })?;
     let mut times = before;
     let wait = Duration::from_secs(args.wait);
     // A schedule fires once in a jump, however often it came round in that time; in steps it fires

@@ -83,7 +83,8 @@ pub(super) async fn down(args: &DownArgs) -> Result<(), Error> {
     let was_running = is_supervised(&dir);
     if args.wipe {
         // While its nodes can still say what they hold.
-        args.confirm.of(&cost_of_wipe(&dir, &cluster).await?)?;
+        let cost = cost_of_wipe(&dir, &cluster).await?;
+        args.confirm.of_or_assumed(&cost)?;
     }
     if was_running {
         control::request(&dir, &Request::Down).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     commands::flags::OutputArgs,
-    confirm::ConfirmArgs,
+    confirm::{ConfirmArgs, with_alternative},
     error::Error,
     generate::Places,
     layout::{Cluster, Role, loopback},
@@ -40,6 +40,9 @@ pub struct RemoveRegionArgs {
     region: Region,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    /// The same as `--confirm REGION`.
+    #[arg(long, hide = true)]
+    lose_keys: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -106,7 +109,13 @@ pub(super) async fn add(args: &AddRegionArgs) -> Result<(), Error> {
 /// Runs `local remove-region`.
 pub(super) async fn remove(args: &RemoveRegionArgs) -> Result<(), Error> {
     let dir = args.output.data_dir()?;
-    turn_out(&dir, &args.region, &args.confirm).await?;
+    let confirm = match args.lose_keys {
+        true => args.confirm.or_typed(&args.region),
+        false => args.confirm.clone(),
+    };
+    turn_out(&dir, &args.region, &confirm)
+        .await
+        .map_err(|error| with_alternative(error, "with --lose-keys".to_owned()))?;
     let text = format!(
         "{} is removed; its nodes have ended and its data is deleted",
         args.region

@@ -124,6 +124,7 @@ impl Deployment for Own {
         let place = self.0.folder().map(|folder| ("MERIDIAN_OPERATOR", folder));
         let local = self.0.local().map(|dir| ("MERIDIAN_DATA_DIR", dir.root()));
         program.env_remove("MERIDIAN_OPERATOR");
+        program.env_remove(meridian_local::confirm::ASSUME_YES);
         program.envs(place.or(local));
         Ok(program)
     }

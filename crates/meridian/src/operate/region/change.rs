@@ -4,7 +4,12 @@
 use clap::Args;
 use kms_transport::admin_messages::{self as messages, cost_request::Command};
 use kms_types::Region;
-use meridian_local::{confirm::ConfirmArgs, error::io_error, layout::Role, say};
+use meridian_local::{
+    confirm::{ConfirmArgs, Cost},
+    error::io_error,
+    layout::Role,
+    say,
+};
 use serde_json::{Value, json};
 use std::{fs, path::PathBuf};
 
@@ -63,6 +68,10 @@ pub struct RemoveArgs {
     /// Proceed without a majority of voting Regions.
     #[arg(long = "unsafe")]
     unsafe_removal: bool,
+    /// Give up the keys that only this Region holds. Always needs the name of the Region, typed or
+    /// in --confirm.
+    #[arg(long, hide = true)]
+    lose_keys: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -187,6 +196,10 @@ pub(super) async fn link(args: &LinkArgs) -> Result<(), Failure> {
 
 /// Runs `region remove`.
 pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
+    let confirm = match args.lose_keys {
+        true => ConfirmArgs::typed(args.confirm.of(&cost_of_losing_keys(args))?),
+        false => args.confirm.clone(),
+    };
     let access = args.asked.access.open()?;
     let mut leader = access
         .leader(args.asked.region(&access, &args.region).as_ref())
@@ -197,9 +210,21 @@ pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
         ..messages::RegionRemoveRequest::default()
     };
     let command = Command::RegionRemove(request.clone());
-    request.confirmation = args.confirm.of_command(&mut leader, command).await?;
+    request.confirmation = confirm.of_command(&mut leader, command).await?;
     print_change(&leader.region_remove(request).await?, args.asked.json);
     Ok(())
+}
+
+/// The losses that `--lose-keys` asks to accept, whichever keys the Region holds.
+fn cost_of_losing_keys(args: &RemoveArgs) -> Cost {
+    let name = args.region.to_string();
+    let mut losses = vec![format!(
+        "keys that only `{name}` holds are lost, with everything that was encrypted under them"
+    )];
+    if args.unsafe_removal {
+        losses.push("changes that the unreachable Regions have agreed on may be lost".to_owned());
+    }
+    Cost { losses, name }
 }
 
 /// Runs `region withdraw`.
