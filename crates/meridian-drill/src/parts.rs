@@ -1,6 +1,7 @@
 //! Parts: the names that a definition gives to Regions, so that one file fits any cluster.
 
 use kms_types::Region;
+use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
 use crate::{
@@ -18,6 +19,21 @@ const SUCCESSOR: [&str; 2] = ["successor", "heir"];
 /// The Region that takes over, where the definition has such a part.
 pub fn successor(parts: &Parts) -> Option<&Region> {
     SUCCESSOR.iter().find_map(|name| parts.get(*name))
+}
+
+/// Serializes the parts of a report. The part that takes over appears under both of its names, so
+/// that programs which read either one find it.
+pub(crate) fn serialize_with_both_names<S: Serializer>(
+    parts: &BTreeMap<String, String>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut all = parts.clone();
+    if let Some(region) = SUCCESSOR.iter().find_map(|name| parts.get(*name)) {
+        for name in SUCCESSOR {
+            all.entry(name.to_owned()).or_insert_with(|| region.clone());
+        }
+    }
+    all.serialize(serializer)
 }
 
 /// The part of a definition that a flag names; nothing if there is none.
