@@ -1,0 +1,31 @@
+"""Every observer of the public interface, by name."""
+
+import pathlib
+from collections.abc import Callable
+from typing import NamedTuple
+
+from compat.interface import cluster, command_line, file_formats, harnesses, snapshot, standalone
+from compat.interface.program import Program
+
+
+class Observer(NamedTuple):
+    function: Callable[[Program], snapshot.Surface]
+    sections: tuple[str, ...]
+    # Its results may depend on timing.
+    starts_nodes: bool = False
+
+
+OBSERVERS = {
+    "command-line": Observer(command_line.observe, ("commands", "environment")),
+    "file-formats": Observer(file_formats.observe, ("configuration", "drill-steps")),
+    "harnesses": Observer(harnesses.observe, ("pytest-plugin", "rust-testkit")),
+    "offline": Observer(standalone.observe_offline, ("output-offline",)),
+    "cluster": Observer(cluster.observe, ("output-cluster", "metrics", "routes"), starts_nodes=True),
+    "drill": Observer(standalone.observe_drill, ("output-drill",), starts_nodes=True),
+    "long": Observer(standalone.observe_long, ("output-long",), starts_nodes=True),
+}
+
+
+def observe(name: str, directory: pathlib.Path) -> snapshot.Surface:
+    """Runs one observer in an empty directory."""
+    return OBSERVERS[name].function(Program(directory))
