@@ -327,21 +327,20 @@ fn leader(page: &mut Page, link: &LinkStatus) {
         "How long the longest of them has waited.",
         whole(longest) / 1e3,
     );
-    page.family(
-        "meridian_region_messages_total",
-        Kind::Counter,
-        "Messages of other Regions, by what became of them.",
-    );
-    page.sample(
-        "meridian_region_messages_total",
-        &[("result", "taken")],
-        whole(messages.0),
-    );
-    page.sample(
-        "meridian_region_messages_total",
-        &[("result", "refused")],
-        whole(messages.1),
-    );
+    for (name, help) in [
+        (
+            "meridian_region_messages_total",
+            "Messages of other Regions, by what became of them.",
+        ),
+        (
+            "meridian_region_letters_total",
+            "Deprecated name of meridian_region_messages_total.",
+        ),
+    ] {
+        page.family(name, Kind::Counter, help);
+        page.sample(name, &[("result", "taken")], whole(messages.0));
+        page.sample(name, &[("result", "refused")], whole(messages.1));
+    }
     page.family(
         "meridian_region_alarms_total",
         Kind::Counter,
@@ -420,15 +419,21 @@ fn peers<'a>(page: &mut Page, peers: impl Iterator<Item = (&'a str, &'a PeerStat
         "Rotations that wait for the peer.",
         |status| Some(whole(status.rotations_waiting)),
     );
-    let name = "meridian_region_peer_messages_refused_total";
-    page.family(
-        name,
-        Kind::Counter,
-        "Messages in the peer's name that were refused, by reason.",
-    );
-    for (region, status) in peers {
-        for (reason, count) in &status.refused {
-            page.sample(name, &[("peer", region), ("reason", reason)], whole(*count));
+    for (name, help) in [
+        (
+            "meridian_region_peer_messages_refused_total",
+            "Messages in the peer's name that were refused, by reason.",
+        ),
+        (
+            "meridian_region_peer_letters_refused_total",
+            "Deprecated name of meridian_region_peer_messages_refused_total.",
+        ),
+    ] {
+        page.family(name, Kind::Counter, help);
+        for (region, status) in peers.clone() {
+            for (reason, count) in &status.refused {
+                page.sample(name, &[("peer", region), ("reason", reason)], whole(*count));
+            }
         }
     }
 }
@@ -520,6 +525,7 @@ mod tests {
             "meridian_region_peer_lag_entries{peer=\"eu-west-1\"} 4",
             "meridian_region_peer_canary_age_seconds{peer=\"eu-west-1\"} 2.5",
             "meridian_region_peer_messages_refused_total{peer=\"eu-west-1\",reason=\"removed\"} 7",
+            "meridian_region_peer_letters_refused_total{peer=\"eu-west-1\",reason=\"removed\"} 7",
         ] {
             assert!(
                 page.0.lines().any(|found| found == line),
