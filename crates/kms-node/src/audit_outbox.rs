@@ -212,7 +212,8 @@ impl AuditOutbox {
 
     /// The entries that this node is responsible for and that no request has claimed.
     fn abandoned(&self, state: &State) -> Vec<Arc<OutboxEntry>> {
-        let (node, is_leader) = (self.group.node(), self.group.is_leader());
+        let node = self.group.node();
+        let is_leader = self.group.is_leader();
         let members = self.group.member_ids();
         let entries = state.audit_outbox().filter(|entry| {
             let owner = entry.draft.node;
@@ -268,7 +269,8 @@ impl AuditOutbox {
     }
 
     async fn write(&self, entry: &OutboxEntry) -> Result<(), AuditError> {
-        let (event, node) = (event_id(entry), entry.draft.node);
+        let event = event_id(entry);
+        let node = entry.draft.node;
         let Some((record, time)) = recovered_record(entry) else {
             tracing::error!(
                 event,

@@ -90,7 +90,8 @@ async fn search(
     filter: Filter,
     page: Page,
 ) -> Result<(Events, Vec<Tree>), IamError> {
-    let (from_s, limit) = (filter.from_s, page.limit);
+    let from_s = filter.from_s;
+    let limit = page.limit;
     let before_s = page.before.as_ref().map(|before| before.time_s);
     let until_s = filter.until_s.into_iter().chain(before_s).min();
     let found = group.search_audit(&Question::Events(filter, page)).await;

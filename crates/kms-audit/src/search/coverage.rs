@@ -140,7 +140,8 @@ impl Coverage {
         let starts_s = |file: &Segment| (file.head.records > 0).then_some(file.head.first_s);
         let mut missing: Vec<(Range<u64>, Gap)> = Vec::new();
         // The number of the next record, and the time of the one before it.
-        let (mut next, mut previous_s) = (0, None);
+        let mut next = 0;
+        let mut previous_s = None;
         for file in &files {
             // A file without a tree is taken to follow the one before it.
             let numbers = records_of(&file.path).unwrap_or(next..next + file.lines());

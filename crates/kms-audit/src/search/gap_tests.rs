@@ -169,7 +169,8 @@ async fn a_record_that_is_written_long_after_its_time_is_found_and_keeps_the_fil
 
 #[tokio::test]
 async fn the_copy_of_an_active_file_is_searched_and_becomes_the_copy_of_the_full_file() {
-    let (folder, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let folder = TempDir::new().unwrap();
+    let other = TempDir::new().unwrap();
     let log = open(&folder, 1);
     let copies = Copies::new(other.path().into(), Retention::default(), 0);
     append(&log, [0]).await;
