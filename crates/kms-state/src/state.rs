@@ -200,17 +200,15 @@ impl State {
 
     /// The hash and the exact number of records, in one pass over them.
     pub fn hash_and_count(&self) -> ([u8; 32], u64) {
-        let mut count = 0;
-        let mut hash = Sha256::new();
-        for (key, value) in self.records() {
-            count += 1;
-            // Lengths first: no two lists of records give the same bytes.
-            for part in [&key, &value] {
-                hash.update((part.len() as u64).to_be_bytes());
-                hash.update(part);
-            }
-        }
-        (hash.finalize().into(), count)
+        hash_records(&mut self.records())
+    }
+
+    /// SHA-256 over keys, identities and agreements, without the tables that only keep time and
+    /// usage. Releases have differed in such bookkeeping, which is no reason to stop a node.
+    pub fn lasting_hash(&self) -> [u8; 32] {
+        let is_lasting =
+            |(key, _): &Record| key.first().is_none_or(|table| !BOOKKEEPING.contains(table));
+        hash_records(&mut self.records().filter(is_lasting)).0
     }
 
     /// Rebuilds a state from its records, in any order.
@@ -237,4 +235,19 @@ impl State {
             ..Self::default()
         })
     }
+}
+
+/// Returns the hash and the number of the records.
+fn hash_records(records: &mut dyn Iterator<Item = Record>) -> ([u8; 32], u64) {
+    let mut count = 0;
+    let mut hash = Sha256::new();
+    for (key, value) in records {
+        count += 1;
+        // Lengths first: no two lists of records give the same bytes.
+        for part in [&key, &value] {
+            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(part);
+        }
+    }
+    (hash.finalize().into(), count)
 }

@@ -66,7 +66,7 @@ pub async fn run_state_check(group: Group, region: Region) {
         if let Some(checkpoint) = checkpoint
             && let Some(state) = checkpoint.take_state()
         {
-            match kms_raft::blocking(move || state.hash()).await {
+            match kms_raft::blocking(move || state.lasting_hash()).await {
                 Ok(hash) => group.state_check.add_hash(checkpoint.index, hash),
                 Err(error) => tracing::error!(%error, "the state cannot be hashed"),
             }
@@ -143,7 +143,7 @@ fn is_equal_at_last_common_index(own: &StateHashes, other: &StateHashes) -> Opti
     newest_first.find_map(|(index, hash)| Some(other.get(index)? == hash))
 }
 
-/// Judges by the newest checkpoint at which a majority agrees. One member alone cannot stop another.
+/// Judges by the newest checkpoint at which a majority agrees, so one member cannot stop another.
 fn judge(
     own: &StateHashes,
     all: &BTreeMap<NodeId, StateHashes>,

@@ -211,7 +211,7 @@ impl Admission {
         loop {
             match (self.round().await, refused) {
                 (Verdict::Admitted(_), _) => return self.admit(false).await,
-                // Final: if the other history's nodes restart, this one must not take their place.
+                // Final: this node must not take over when the other history's nodes restart.
                 (
                     Verdict::Refused(refusal @ (Refusal::OtherHistory { .. } | Refusal::Diverged)),
                     _,

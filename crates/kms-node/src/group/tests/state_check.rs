@@ -1,13 +1,19 @@
 use super::cluster::{TestCluster, eventually, tick};
 use crate::group::{AdmissionPhase, run_state_check};
 use kms_raft::Applied;
-use kms_state::Command;
+use kms_state::{Command, History, HistoryOrigin};
+use kms_types::HistoryId;
 use std::collections::BTreeSet;
 
 /// Gives a stopped node a state that no log entry explains.
 async fn corrupt(cluster: &TestCluster, node: u64, mut applied: Applied) {
-    let change = Command::RevokeOperator {
-        key: kms_state::OperatorKey([7; 32]),
+    let change = Command::RecordHistory {
+        region: cluster.region.clone(),
+        incarnation: applied.state.incarnation().unwrap(),
+        history: History {
+            id: HistoryId::from_random([7; 16]),
+            origin: HistoryOrigin::Upgrade,
+        },
     };
     let change = super::cluster::proposal(change);
     applied.state.apply(applied.index, &change);
