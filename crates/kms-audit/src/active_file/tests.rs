@@ -254,6 +254,7 @@ pub(crate) fn on_a_full_disk() -> ActiveFile {
     let file = OpenOptions::new().append(true).open(&path).unwrap();
     let directory = PathBuf::from("/dev");
     let stem = "full".to_owned();
+    let elsewhere = tempfile::tempdir().unwrap();
     ActiveFile {
         directory,
         stem,
@@ -261,7 +262,10 @@ pub(crate) fn on_a_full_disk() -> ActiveFile {
         file,
         journal: Journal::open(tempfile::tempfile().unwrap(), "").unwrap().0,
         length_bytes: 0,
-        first: None,
+        inode: 0,
+        last_name_time: Timestamp::default(),
+        tail: SharedTail::default(),
+        watermark: Watermark::open(&elsewhere.path().join("full"), "", 0).unwrap(),
         id: String::new(),
         tree: SharedTree::default(),
         options: rotated_at(1 << 20),
