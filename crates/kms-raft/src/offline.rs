@@ -4,9 +4,9 @@
 use crate::applied::Applied;
 use crate::disk::{Disk, RealDisk};
 use crate::level_mark::LevelMark;
-use crate::segment_log::{Coverage, SegmentLog};
+use crate::segment_log::{Coverage, SegmentLog, offline::create_with_vote};
 use crate::snapshot_store::SnapshotStore;
-use crate::{Storage, StorageError, storage};
+use crate::{LogId, Storage, StorageError, Vote, storage};
 use kms_state::Level;
 use kms_types::NodeId;
 use std::path::Path;
@@ -40,7 +40,17 @@ pub fn found(dir: &Path, applied: &Applied) -> Result<(), StorageError> {
     found_on(&Arc::new(RealDisk), dir, applied)
 }
 
-/// The same on another disk, for kms-sim.
+/// Like [`found`], for a state whose log id has a term above zero. The node also gets a vote in
+/// that term, so that its first election is in a later one.
+pub fn found_in_term(dir: &Path, node: NodeId, applied: &Applied) -> Result<(), StorageError> {
+    if let Some(LogId { leader_id, .. }) = applied.log_id {
+        let vote = Vote::new(leader_id.term, leader_id.node_id);
+        create_with_vote(&dir.join("log"), node, vote)?;
+    }
+    found(dir, applied)
+}
+
+/// [`found`] on another disk, for kms-sim.
 pub fn found_on(
     disk: &Arc<impl Disk + 'static>,
     dir: &Path,

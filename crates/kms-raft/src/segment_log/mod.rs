@@ -27,6 +27,7 @@
 mod error;
 pub(crate) mod fuzzing;
 mod index;
+pub(crate) mod offline;
 mod record;
 mod replay;
 mod sector;

@@ -72,7 +72,7 @@ pub(super) fn replay(disk: &dyn Disk, dir: &Path, node: u64) -> Result<Replayed,
 }
 
 /// The numbers of all files, ascending and without a gap.
-fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, LogError> {
+pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, LogError> {
     let names = disk.list(dir).map_err(LogError::io("list", dir))?;
     let mut sequences: Vec<u64> = names
         .iter()
