@@ -1,6 +1,6 @@
 //! The command line: what may be typed, and which module does it. Holds no behaviour of its own.
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use meridian_agent::commands as agent;
@@ -8,12 +8,13 @@ use meridian_files::commands;
 use meridian_kubernetes::plugin;
 use std::{
     io::{self, IsTerminal},
+    path::PathBuf,
     process::ExitCode,
 };
 
 use crate::{
-    aws, backup, cert, failure::Failure, init, logging::LogLevels, operate, restore, server,
-    version,
+    aws, backup, cert, failure::Failure, init, logging::LogLevels, migrate, operate, restore,
+    server, version,
 };
 
 /// Meridian: a self-hosted, multi-Region key management service that speaks the AWS KMS API.
@@ -72,6 +73,9 @@ enum Command {
     /// Begin a lost Region anew, from a backup or from what is left of a node.
     #[command(after_help = restore::EXAMPLES)]
     Restore(restore::RestoreArgs),
+    /// Convert the data of release 843016f, offline and into a new directory.
+    #[command(after_help = migrate::EXAMPLES)]
+    Migrate(migrate::MigrateArgs),
     /// Make everything that the nodes of a new deployment are started with.
     #[command(after_help = init::EXAMPLES)]
     Init(init::InitArgs),
@@ -121,11 +125,13 @@ enum Command {
 
 /// Runs the program; the exit code is 0, 1 for a failure, 2 for a wrong command line.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let matches = Cli::command().get_matches();
+    let cli = Cli::from_arg_matches(&matches)
+        .unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
     // Whatever a command or a node writes is its owner's, also what libraries create: data, logs
     // and configuration hold or name secrets.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
-    match execute(cli.command) {
+    match refuse_legacy_data(&matches).and_then(|()| execute(cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("meridian: {}", failure.explain());
@@ -134,10 +140,29 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Stops the commands that would write into a directory of release 843016f. A node checks its own
+/// in [`serve`], once its configuration is read.
+fn refuse_legacy_data(matches: &ArgMatches) -> Result<(), Failure> {
+    let path = |args: &ArgMatches, id| args.get_one::<PathBuf>(id).cloned();
+    match matches.subcommand() {
+        Some(("local", local)) => match local.subcommand() {
+            Some(("up" | "start", args)) => {
+                path(args, "data_dir").map_or(Ok(()), |dir| migrate::refuse_legacy_cluster(&dir))
+            }
+            _ => Ok(()),
+        },
+        Some(("restore", args)) => {
+            path(args, "from_disk").map_or(Ok(()), |dir| migrate::refuse_legacy_node(&dir))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn execute(command: Command) -> Result<(), Failure> {
     match command {
         Command::Server(args) => serve(args),
         Command::Init(args) => init::run(&args),
+        Command::Migrate(args) => migrate::run(&args),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "meridian", &mut io::stdout());
             Ok(())
@@ -203,6 +228,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         // `execute` has dealt with these: a node sets up its own log, the others need no runtime.
         Command::Server(_)
         | Command::Init(_)
+        | Command::Migrate(_)
         | Command::Completions { .. }
         | Command::Pkcs11Module
         | Command::Version(_) => Box::pin(async { Ok(()) }),
@@ -211,6 +237,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
 
 fn serve(args: server::ServerArgs) -> Result<(), Failure> {
     let config = server::read_config(&args.config).map_err(Failure::Server)?;
+    migrate::refuse_legacy_node(args.node_data_dir.as_ref().unwrap_or(&config.data_dir))?;
     let levels = LogLevels::start(args.log.as_deref(), config.log.as_deref(), args.log_format)?;
     let runtime = runtime()?;
     let ran = runtime.block_on(server::run(args, config, levels));

@@ -23,6 +23,9 @@ pub enum Failure {
     /// A file that is not encrypted or decrypted.
     #[error(transparent)]
     Files(#[from] meridian_files::Error),
+    /// Data of release 843016f.
+    #[error(transparent)]
+    Migrate(#[from] meridian_migrate::Error),
     /// The agent.
     #[error(transparent)]
     Agent(#[from] meridian_agent::Error),

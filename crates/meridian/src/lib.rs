@@ -11,6 +11,7 @@ mod disturbances;
 pub mod failure;
 pub mod init;
 pub mod logging;
+mod migrate;
 pub mod opener;
 pub mod operate;
 pub mod restore;

@@ -149,6 +149,17 @@ const LAYERS: &[Layer] = &[
         ],
     ),
     layer(
+        "meridian-migrate",
+        &[
+            "kms-types",
+            "kms-crypto",
+            "kms-state",
+            "kms-region",
+            "kms-raft",
+            "kms-rootkey",
+        ],
+    ),
+    layer(
         "meridian",
         &[
             "kms-types",
@@ -165,6 +176,7 @@ const LAYERS: &[Layer] = &[
             "meridian-bench",
             "meridian-files",
             "meridian-kubernetes",
+            "meridian-migrate",
             "meridian-agent",
             "meridian-console",
         ],
