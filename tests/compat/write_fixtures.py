@@ -18,6 +18,7 @@ import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
+from compat.migration import interrupted
 from compat.stored import archive
 from compat.stored.calls import to_json
 from compat.stored.clock import Clock
@@ -188,8 +189,13 @@ def write(release: str, kind: str) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("release", choices=RELEASES)
-    parser.add_argument("--kind", choices=KINDS, help="write only this fixture of the release")
+    parser.add_argument("--kind", choices=[*KINDS, interrupted.NAME], help="write only this fixture of the release")
     arguments = parser.parse_args()
+    if arguments.kind == interrupted.NAME:
+        if arguments.release != interrupted.RELEASE:
+            parser.error(f"only {interrupted.RELEASE} has a fixture of this kind")
+        interrupted.write()
+        return
     for kind in [arguments.kind] if arguments.kind else KINDS:
         write(arguments.release, kind)
 
