@@ -19,11 +19,11 @@ import tempfile
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from compat.migration import interrupted
-from compat.stored import archive
+from compat.stored import archive, key_stores
 from compat.stored.calls import to_json
 from compat.stored.clock import Clock
 from compat.stored.content import CONTEXT, MESSAGE, Content
-from compat.stored.deployment import HOME, KINDS, NODE, REMOVED, REPLICA, WITNESS, LocalCluster, ProductionRegion
+from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS, LocalCluster, ProductionRegion
 from compat.stored.fixture import DEPLOYMENT, MANIFEST
 from harness import releases
 from harness.cluster import wait_until
@@ -85,7 +85,10 @@ def write_production(release: str, root: pathlib.Path) -> Content:
     """A Region of one node with a real clock; with backups and a sealed root key where the release has them."""
     region = ProductionRegion(root / DEPLOYMENT, releases.binary(release), Clock())
     has_backups = since("bde43bdd", release)
-    (configure_with_init if has_backups else configure_by_hand)(release, region)
+    if has_backups:
+        configure_with_init(release, region, host=f"127.0.93.{RELEASES.index(release)}")
+    else:
+        configure_by_hand(release, region)
     with region:
         content = Content(region)
         add_common(content, release)
@@ -100,6 +103,21 @@ def write_production(release: str, root: pathlib.Path) -> Content:
         sealed = shutil.copy(region.directory / NODE / "root.key", root / "sealed-root.key")
         shares = ["--new-shares", "2/3", "--output", root / "shares"]
         region.run("root-key", "seal", "--file", sealed, "--new-passphrase-file", passphrase, *shares)
+    return content
+
+
+def write_key_stores(release: str, root: pathlib.Path) -> Content:
+    """A Region of one node with custom key stores, and a root key that PKCS#11 tokens hold."""
+    region = ProductionRegion(root / DEPLOYMENT, releases.binary(release), Clock())
+    configure_with_init(release, region, host=f"127.0.94.{RELEASES.index(release)}")
+    region.config.write_text(region.config.read_text() + key_stores.ROOT_KEY_CONFIGURATION)
+    key_stores.create(root)
+    with key_stores.attached(root, region):
+        region.run("root-key", "seal", "--file", region.config.with_name("root.key"), "--new-tokens", region.config)
+        with region:
+            content = Content(region)
+            content.add_key_stores(key_stores.HSM_CLUSTER, (root / "certificates" / "ca.pem").read_text())
+            content.finish()
     return content
 
 
@@ -125,8 +143,7 @@ def generate_without_data(cluster: LocalCluster, *shape: object) -> None:
         shutil.rmtree(data)
 
 
-def configure_with_init(release: str, region: ProductionRegion) -> None:
-    host = f"127.0.93.{RELEASES.index(release)}"
+def configure_with_init(release: str, region: ProductionRegion, host: str) -> None:
     command = [str(region.binary), "init", "--output", str(region.directory), "--region", f"{HOME}={host}"]
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
     (region.directory / "backups").mkdir()
@@ -169,10 +186,18 @@ def wait_for_snapshot(node: pathlib.Path) -> None:
     wait_until(lambda: list(node.glob("data/snapshots/*.snap")), f"{node} has a snapshot")
 
 
+# Each kind of fixture, with the first release that has it.
+KINDS = {
+    "local": (write_local, "843016f"),
+    "production": (write_production, "843016f"),
+    "key-stores": (write_key_stores, "35d5bb8f"),
+}
+
+
 def write(release: str, kind: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         root = pathlib.Path(scratch)
-        content = (write_local if kind == "local" else write_production)(release, root)
+        content = KINDS[kind][0](release, root)
         manifest = {
             "kind": kind,
             "written_at": Clock().now(),
@@ -196,7 +221,10 @@ def main() -> None:
             parser.error(f"only {interrupted.RELEASE} has a fixture of this kind")
         interrupted.write()
         return
-    for kind in [arguments.kind] if arguments.kind else KINDS:
+    kinds = [kind for kind, (_, first) in KINDS.items() if since(first, arguments.release)]
+    if arguments.kind and arguments.kind not in kinds:
+        parser.error(f"release {arguments.release} has only these kinds of fixture: {', '.join(kinds)}")
+    for kind in [arguments.kind] if arguments.kind else kinds:
         write(arguments.release, kind)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from botocore.exceptions import ClientError
+
 from compat.stored.deployment import HOME, Deployment
 
 

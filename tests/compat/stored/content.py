@@ -5,13 +5,15 @@ import os
 import time
 from typing import Any
 
+from cryptography.hazmat.primitives.asymmetric import ec
+
 from compat.stored.calls import Call
 from compat.stored.deployment import HOME, REPLICA, Deployment
 from compat.stored.fixture import LISTINGS, USAGE
-from cryptography.hazmat.primitives.asymmetric import ec
-from harness import identities, imports, public_keys
+from harness import identities, imports, key_stores, public_keys
 from harness.clients import wait_primary, wait_state
 from harness.cluster import wait_until
+from harness.tokens import PIN
 
 MESSAGE = b"stored by an earlier release"
 CONTEXT = {"tenant": "blue", "purpose": "Prüfung"}
@@ -226,6 +228,20 @@ class Content:
         self.create_key("multi-Region import", MultiRegion=True, Origin="EXTERNAL")
         imports.import_material(self.kms, self.keys["multi-Region import"], material)
         self.replicate("multi-Region import", material)
+
+    def add_key_stores(self, hsm_cluster: str, trust_anchor: str) -> None:
+        """Adds a connected custom key store of each type, with a key in it."""
+        hsm = self.kms.create_custom_key_store(
+            CustomKeyStoreName="hsm",
+            CloudHsmClusterId=hsm_cluster,
+            KeyStorePassword=PIN,
+            TrustAnchorCertificate=trust_anchor,
+        )["CustomKeyStoreId"]
+        xks = self.kms.create_custom_key_store(**key_stores.external("xks"))["CustomKeyStoreId"]
+        assert [key_stores.connect(self.kms, store) for store in (hsm, xks)] == ["CONNECTED"] * 2
+        self.use(self.create_key("in a token", Origin="AWS_CLOUDHSM", CustomKeyStoreId=hsm))
+        self.use(self.create_key("external", Origin="EXTERNAL_KEY_STORE", CustomKeyStoreId=xks, XksKeyId="key-1"))
+        self.reads.append(Call("key stores", "describe_custom_key_stores", {}))
 
     def add_late_changes(self) -> None:
         """Changes for after the snapshot, which only the log and the stored state have."""

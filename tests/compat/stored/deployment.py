@@ -162,6 +162,9 @@ class ProductionRegion(Deployment):
         credential = self._settings()["credential"][0]
         return {f"aws_{name}": credential[name] for name in ("access_key_id", "secret_access_key")}
 
+    def account(self) -> str:
+        return self._settings()["credential"][0]["account"]
+
     def operator_flags(self) -> list[Any]:
         files = self.directory / "operator"
         identity = ["--ca", files / "ca.pem", "--cert", files / "operator.pem", "--key-file", files / "operator.key"]
@@ -170,5 +173,3 @@ class ProductionRegion(Deployment):
     def _settings(self) -> dict[str, Any]:
         return tomllib.loads(self.config.read_text())
 
-
-KINDS: dict[str, type[Deployment]] = {"local": LocalCluster, "production": ProductionRegion}

@@ -12,7 +12,7 @@ from typing import Any
 from compat.stored import archive
 from compat.stored.calls import Call, differences, from_json
 from compat.stored.clock import Clock
-from compat.stored.deployment import KINDS, Deployment
+from compat.stored.deployment import Deployment, LocalCluster, ProductionRegion
 from harness import audit, settings
 from harness.cluster import wait_until
 
@@ -45,7 +45,8 @@ class Fixture:
 
     def deployment(self, clock: Clock, directory: pathlib.Path | None = None) -> Any:
         """Returns the current build, not yet started, on the fixture's directory or on one made from it."""
-        return KINDS[self.kind](directory or self.directory, settings.BINARY, clock)
+        runner = LocalCluster if self.kind == "local" else ProductionRegion
+        return runner(directory or self.directory, settings.BINARY, clock)
 
     def recorded(self, subject: str, operation: str) -> list[Call]:
         calls = [call for call in self.calls if (call.subject, call.operation) == (subject, operation)]

@@ -1,0 +1,215 @@
+"""Data that an earlier release stored opens whole in this build.
+
+The fixtures in tests/compat/data were written by the releases' own binaries. If a test here fails, a stored format
+has changed: fix the code, not the fixture. Data of 843016f needs a migration, and is opened by the tests of that.
+"""
+
+import shutil
+
+import pytest
+
+from compat.stored import expiry, fixture, key_stores
+from compat.stored.calls import differences
+from compat.stored.content import CONTEXT
+from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS
+from harness import releases, settings
+from harness.clients import key_state
+from harness.cluster import wait_until
+
+RELEASES = [release for release in releases.COMMITS if release != "843016f"]
+# Of two uses of a key within one second, bde43bdd kept the first by mistake. Replaying its log gives the second.
+CORRECTED_IN_REPLAY = {"bde43bdd": {fixture.USAGE}}
+
+
+@pytest.fixture(params=RELEASES)
+def release(request, binary):
+    return request.param
+
+
+@pytest.fixture
+def local(release, tmp_path):
+    with fixture.unpack(release, "local", tmp_path) as stored:
+        yield stored
+
+
+@pytest.fixture
+def production(release, tmp_path):
+    with fixture.unpack(release, "production", tmp_path) as stored:
+        yield stored
+
+
+def remove(stored, *patterns):
+    for pattern in patterns:
+        folders = list(stored.directory.glob(pattern))
+        assert folders, f"the fixture has no {pattern}"
+        for folder in folders:
+            shutil.rmtree(folder)
+
+
+def assert_nothing_was_set_aside(stored):
+    """A node that cannot decode its state or a snapshot sets it aside and uses the log, which would hide the error."""
+    names = [str(path.relative_to(stored.directory)) for path in stored.directory.rglob("*")]
+    assert not [name for name in names if "broken" in name or "damaged" in name]
+
+
+def raise_feature_level(deployment, region):
+    def levels():
+        shown = deployment.operator("region", "upgrade", "--in", region)
+        return all(node["knows_level"] for node in shown["nodes"]) and shown
+
+    newest = max(node["knows_level"] for node in wait_until(levels, f"all nodes of {region} report")["nodes"])
+    assert deployment.operator("region", "upgrade", "--in", region, "--confirm", region)["level"] == newest
+
+
+def material(kms, key):
+    return kms.describe_key(KeyId=key)["KeyMetadata"]["CurrentKeyMaterialId"]
+
+
+def verify_audit_logs(stored, cluster):
+    removed = {f"--lost={log.name}" for log in stored.directory.glob(f"*/*/data/remembered/{REMOVED}-*")}
+    logs = cluster.operator("audit", "verify", *removed)["logs"]
+    assert sum(log["genuine"] for log in logs) >= len(stored.audit_records)
+
+
+def decrypt_file(stored, cluster):
+    key = f"arn:aws:kms:{REPLICA}:{settings.ACCOUNT}:key/{stored.keys['multi-Region']}"
+    context = [f"--context={name}={value}" for name, value in CONTEXT.items()]
+    decrypted = cluster.run("decrypt", stored.root / "file.encrypted", "--key", key, *context, "--output", "-")
+    assert decrypted.stdout == (stored.root / "file").read_text() != ""
+
+
+@pytest.mark.parametrize(
+    ("found", "count"),
+    [
+        ({"Keys": [{"Id": "a", "New": 1}], "Added": 1}, 0),
+        ({"Keys": [{"Id": "b"}]}, 1),
+        ({"Keys": [{}]}, 1),
+        ({"Keys": []}, 1),
+        ({"Keys": [{"Id": "a"}, {"Id": "b"}]}, 1),
+        ({"Error": "NotFoundException"}, 1),
+    ],
+)
+def test_the_comparison_allows_new_fields_and_nothing_else(found, count):
+    assert len(list(differences({"Keys": [{"Id": "a"}]}, found))) == count
+
+
+def test_a_cluster_opens_whole_before_and_after_its_feature_level_is_raised(local, release):
+    with local.deployment(local.clock()) as cluster:
+        local.compare(cluster)
+        local.compare_audit(cluster)
+        if release != "bde43bdd":  # Which had neither countersigned audit logs nor `meridian encrypt`.
+            verify_audit_logs(local, cluster)
+            decrypt_file(local, cluster)
+        for region in (HOME, REPLICA, WITNESS):
+            raise_feature_level(cluster, region)
+    with cluster:
+        local.compare(cluster, without={fixture.USAGE})
+        local.compare_audit(cluster)
+        assert cluster.operator("node", "compare", "--in", HOME)["same"]
+        # The Regions still agree on changes to the old records.
+        key, kms, replica = local.keys["multi-Region"], cluster.client(), cluster.client(region=REPLICA)
+        before = material(kms, key)
+        kms.rotate_key_on_demand(KeyId=key)
+        wait_until(lambda: material(replica, key) != before, "it is rotated")
+    assert_nothing_was_set_aside(local)
+
+
+def test_a_cluster_is_rebuilt_whole_from_its_logs(local, release):
+    remove(local, "*/node-*/data/state", "*/node-*/data/snapshots")
+    with local.deployment(local.clock()) as cluster:
+        local.compare(cluster, without=CORRECTED_IN_REPLAY.get(release, ()))
+        assert cluster.operator("node", "compare", "--in", HOME)["same"]
+    assert_nothing_was_set_aside(local)
+
+
+def test_a_region_is_rebuilt_whole_from_its_snapshot(production, release):
+    remove(production, f"{NODE}/data/state")
+    with production.deployment(production.clock()) as region:
+        production.compare(region, without=CORRECTED_IN_REPLAY.get(release, ()))
+    assert_nothing_was_set_aside(production)
+
+
+def test_a_cluster_opens_five_years_later(local):
+    cluster = local.deployment(local.clock(expiry.FIVE_YEARS))
+    expiry.renew_certificates(local, cluster, "*/node-*/node.pem")
+    expiry.renew_certificates(local, cluster, "pki/operator.pem")
+    with cluster:
+        # The Regions confirm each other's clocks, so no operator has to.
+        expiry.compare_after_five_years(local, cluster)
+        local.compare_audit(cluster)
+    assert_nothing_was_set_aside(local)
+
+
+def test_a_production_region_opens_whole_with_its_sealed_root_key(production):
+    shutil.copy(production.root / "sealed-root.key", production.directory / NODE / "root.key")
+    shares = [word for number in (1, 3) for word in ("--share", production.root / "shares" / f"{number}.share")]
+    region = production.deployment(production.clock())
+    try:
+        unlock(region, "--passphrase-file", production.root / "passphrase")
+        production.compare(region)
+        production.compare_audit(region)
+        raise_feature_level(region, HOME)
+        region.stop()
+        unlock(region, *shares)
+        production.compare(region, without={fixture.USAGE})
+    finally:
+        region.stop()
+    assert_nothing_was_set_aside(production)
+
+
+def unlock(region, *flags):
+    region.spawn()
+    region.wait_for("health")
+
+    def alarms():
+        return region.run("region", "status", *region.operator_flags(), "--json", check=False).stdout
+
+    wait_until(lambda: "the root key of this node is sealed" in alarms(), "the node waits for its root key")
+    assert not region.probe("ready")
+    region.operator("root-key", "unlock", *flags)
+    region.wait_for("ready")
+
+
+def test_a_production_region_opens_five_years_later(production):
+    region = production.deployment(production.clock(expiry.FIVE_YEARS))
+    assert expiry.days_left(region, f"{NODE}/node.pem") == [0]
+    with region:
+        assert expiry.days_left(region, f"{NODE}/node.pem")[0] > 0, "the node renews its own certificate"
+        assert region.run("region", "status", *region.operator_flags(), check=False).returncode == 1
+        expiry.renew_certificates(production, region, "operator/operator.pem")
+        # A Region on its own destroys nothing until an operator confirms its clock.
+        assert region.operator("region", "clock")["falls_due_count"] == 3
+        assert key_state(region.client(), production.keys["pending deletion"]) == "PendingDeletion"
+        region.operator("region", "clock", "--confirm", HOME)
+        expiry.compare_after_five_years(production, region)
+        production.compare_audit(region)
+    assert_nothing_was_set_aside(production)
+
+
+@pytest.mark.parametrize("release", [release for release in RELEASES if release != "bde43bdd"])
+@pytest.mark.parametrize("source", ["state", "log"])
+def test_custom_key_stores_and_a_root_key_in_tokens_open(binary, release, source, tmp_path):
+    with fixture.unpack(release, "key-stores", tmp_path) as stored:
+        if source == "log":
+            remove(stored, f"{NODE}/data/state")
+        region = stored.deployment(stored.clock())
+        with key_stores.attached(stored.root, region), region:
+            raise_feature_level(region, HOME)
+            stored.compare(region)
+        assert_nothing_was_set_aside(stored)
+
+
+def test_a_backup_restores_whole(production):
+    region = production.deployment(production.clock())
+    backups, key = production.directory / "backups", production.directory / "authority" / "backup.key"
+    assert list(backups.glob("*.backup")) and list(backups.glob("*.changes"))
+    region.run("backup", "verify", backups, "--key", key)
+    remove(production, f"{NODE}/data")
+    for name in ("root.key", "signing.key"):
+        (production.directory / NODE / name).unlink()
+    # With `--others`, the command gives the configuration a new incarnation itself.
+    other = shutil.copy(region.config, region.config.with_name("other.toml"))
+    region.run("restore", backups, "--key", key, "--config", region.config, "--others", other, "--confirm", HOME)
+    with region:
+        production.compare(region, without={"pending deletion", "session", fixture.USAGE})
+        assert key_state(region.client(), production.keys["pending deletion"]) == "PendingDeletion"
