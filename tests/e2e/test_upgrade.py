@@ -1,35 +1,38 @@
-"""A new release comes in node by node, under load, and goes again, until the feature level is raised.
+"""Feature levels, and a rolling upgrade from the previous release to this build and back.
 
-"Previous" is the binary that MERIDIAN_PREVIOUS names, as CI builds it from the last tag; without one, this build, which
-then says that it knows level 1 alone (`[local] knows_level`). "Next" is this build."""
+The test of feature levels runs this build alone, and limits the level that a node knows (`[local] knows_level`).
+The rolling upgrade runs two real binaries. The previous one is what MERIDIAN_PREVIOUS names or, with `--full`, the
+latest release, built from git history."""
 
+import filecmp
 import json
 import os
 import pathlib
 import re
 
 import pytest
-from harness import settings
-from harness.clients import refused
+
+from harness import releases, settings
+from harness.clients import refused, wait_state
 from harness.cluster import wait_until
 from harness.key_stores import external
 from harness.load import Load
 from harness.machines import Machines
 
-REGION = "us-east-1"
-NEXT_LEVEL = 4
+REGION, OTHER = "us-east-1", "eu-west-1"
 NODES = [f"{REGION}-node-{number}" for number in (1, 2, 3)]
-PREVIOUS = pathlib.Path(os.environ.get("MERIDIAN_PREVIOUS", settings.BINARY))
+OTHER_NODE = f"{OTHER}-node-1"
+SITE = f"{REGION}=127.0.79.1,127.0.79.2,127.0.79.3"
 
 
 @pytest.fixture
 def machines(binary, tmp_path, monkeypatch):
-    """A Region of three nodes of the previous release."""
+    """A Region of three nodes that know level 1 alone."""
     monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
-    machines = Machines(tmp_path / "deployment", "--region", f"{REGION}=127.0.79.1,127.0.79.2,127.0.79.3")
+    machines = Machines(tmp_path / "deployment", "--region", SITE)
     for node in NODES:
         machines.configure(node, "[local]\nknows_level = 1")
-        machines.start(node, PREVIOUS)
+        machines.start(node)
     try:
         machines.wait_ready()
         yield machines
@@ -37,29 +40,68 @@ def machines(binary, tmp_path, monkeypatch):
         machines.end()
 
 
-def levels(machines, *arguments, **options) -> dict:
-    return json.loads(machines.operator("region", "upgrade", "--json", *arguments, **options).stdout)
+@pytest.fixture
+def previous() -> pathlib.Path:
+    if named := os.environ.get("MERIDIAN_PREVIOUS"):
+        path = pathlib.Path(named).resolve()
+    elif settings.FULL:
+        path = releases.binary(releases.LATEST)
+    else:
+        pytest.skip("only with --full, or with a binary in MERIDIAN_PREVIOUS")
+    assert not filecmp.cmp(path, settings.BINARY, shallow=False), f"{path} is the build under test"
+    return path
 
 
-def change(machines, node: str, to: str):
-    """Stops the node, and starts the other release on its disk."""
-    assert machines.stop(node) == 0
-    start(machines, node, to)
+@pytest.fixture
+def previous_deployment(binary, previous, tmp_path):
+    """Two Regions that the previous release has configured and runs."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(settings, "BINARY", previous)
+        machines = Machines(tmp_path / "deployment", "--region", SITE, "--region", f"{OTHER}=127.0.79.4")
+    try:
+        for node in machines.hosts:
+            machines.start(node, previous)
+        machines.wait_ready()
+        yield machines
+    finally:
+        machines.end()
 
 
-def start(machines, node: str, to: str):
+def levels(machines, *arguments, region: str = REGION) -> dict:
+    return json.loads(machines.operator("region", "upgrade", "--in", region, "--json", *arguments).stdout)
+
+
+def known_levels(machines) -> list[int]:
+    return sorted(node["knows_level"] for node in levels(machines)["nodes"])
+
+
+def assert_same_state(machines):
+    compared = json.loads(machines.operator("node", "compare", "--in", REGION, "--json").stdout)
+    assert compared["same"] and len(compared["hashes"]) == len(NODES), compared
+
+
+def assert_refuses_to_start(machines, node: str, level: int, knows: int):
+    said = f"the Region is at feature level {level}, and this release knows levels up to {knows}"
+    wait_until(lambda: said in machines.log(node), "it says why")
+    assert machines.running.pop(node).wait(timeout=30) != 0
+
+
+def start_limited(machines, node: str, limited: bool):
+    """Starts a node that knows level 1 alone, or every level of this build."""
     path = machines.configuration(node)
-    path.write_text(re.sub(r"(?<=knows_level = ).*", str(NEXT_LEVEL) if to == "next" else "1", path.read_text()))
-    machines.start(node, settings.BINARY if to == "next" else PREVIOUS)
+    line = "knows_level = 1" if limited else "# knows_level = 1"
+    path.write_text(re.sub(r"(# )?knows_level = 1", line, path.read_text()))
+    machines.start(node)
 
 
-def roll(machines, to: str):
-    for node in NODES:
-        change(machines, node, to)
+def restart(machines, nodes: list[str], limited: bool):
+    for node in nodes:
+        assert machines.stop(node) == 0
+        start_limited(machines, node, limited)
         machines.wait_ready(node)
 
 
-def test_a_release_comes_in_node_by_node_and_goes_until_its_level_is_raised(machines):
+def test_a_feature_level_is_used_only_after_every_node_knows_it_and_an_operator_has_raised_it(machines):
     clients = [machines.kms(node, attempts=10) for node in NODES]
     key = clients[0].create_key()["KeyMetadata"]["KeyId"]
 
@@ -70,24 +112,23 @@ def test_a_release_comes_in_node_by_node_and_goes_until_its_level_is_raised(mach
         kms.update_key_description(KeyId=key, Description=f"{worker} {number}")
 
     with Load(work, workers=len(clients)) as load:
-        change(machines, NODES[2], "next")
+        restart(machines, NODES[2:], limited=False)
         machines.wait_ready()
         some = levels(machines)
         assert (some["level"], some["next_level"]) == (1, 1), "one of three knows more"
-        assert sorted(node["knows_level"] for node in some["nodes"]) == [1, 1, NEXT_LEVEL]
-        for _ in range(settings.rounds("upgrades", 1, 50)):
-            roll(machines, "next")
-            roll(machines, "previous")
-        roll(machines, "next")
-        compared = json.loads(machines.operator("node", "compare", "--json").stdout)
+        *others, newest = known_levels(machines)
+        assert others == [1, 1] and newest >= 4
+        restart(machines, NODES[2:], limited=True)
+        restart(machines, NODES, limited=False)
+        assert_same_state(machines)
     assert not load.failures, load.failures[:3]
-    assert compared["same"] and len(compared["hashes"]) == 3 and load.calls > 0
+    assert load.calls > 0
 
     ready = levels(machines)
-    assert (ready["level"], ready["next_level"]) == (1, NEXT_LEVEL)
+    assert (ready["level"], ready["next_level"]) == (1, newest)
     wrong = machines.operator("region", "upgrade", "--confirm", "eu-west-1", check=False)
     assert wrong.returncode == 1 and "typing the name" in wrong.stderr
-    # Nothing is written that the previous release could not read.
+    # Nothing is written that a node of level 1 could not read.
     create_store = lambda: machines.kms(NODES[0]).create_custom_key_store(**external("new"))  # noqa: E731
     assert "region upgrade" in str(refused(create_store, "LimitExceededException"))
     for _ in range(200):
@@ -95,14 +136,83 @@ def test_a_release_comes_in_node_by_node_and_goes_until_its_level_is_raised(mach
     found = lambda pattern: list(machines.output.glob(f"*/data/{pattern}"))  # noqa: E731
     wait_until(lambda: found("audit-copies/*/*.jsonl"), "a full audit file is looked after")
     assert not found("audit/*.zst")
-    assert levels(machines, "--confirm", REGION)["level"] == NEXT_LEVEL
+    assert levels(machines, "--confirm", REGION)["level"] == newest
     wait_until(lambda: found("audit/*.zst"), "it is compressed")
     refused(create_store, "XksProxyUriUnreachableException")
-    # There is no way back from here: the previous release says why it does not start, and touches nothing.
-    change(machines, NODES[0], "previous")
-    said = f"the Region is at feature level {NEXT_LEVEL}, and this release knows levels up to 1"
-    wait_until(lambda: said in machines.log(NODES[0]), "it says why")
-    assert machines.running.pop(NODES[0]).wait(timeout=30) != 0
-    start(machines, NODES[0], "next")
+    # There is no way back from here: a node that knows less says why it does not start, and touches nothing.
+    assert machines.stop(NODES[0]) == 0
+    start_limited(machines, NODES[0], limited=True)
+    assert_refuses_to_start(machines, NODES[0], level=newest, knows=1)
+    start_limited(machines, NODES[0], limited=False)
     machines.wait_ready()
-    assert json.loads(machines.operator("node", "compare", "--json").stdout)["same"]
+    assert_same_state(machines)
+
+
+def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous_deployment, previous):
+    machines = previous_deployment
+    clients = [machines.kms(node, attempts=10) for node in NODES]
+    other = machines.kms(OTHER_NODE, attempts=10)
+    level = levels(machines)["level"]
+    # Ciphertexts of multi-Region keys, each with its plaintext.
+    shared: list[tuple[bytes, bytes]] = []
+
+    def work(worker: int, number: int):
+        kms, text = clients[worker], f"{worker} {number}"
+        key = kms.create_key(Description=text)["KeyMetadata"]["KeyId"]
+        return key, text, kms.encrypt(KeyId=key, Plaintext=text.encode())["CiphertextBlob"]
+
+    def replicate_and_rotate():
+        kms = clients[len(shared) % len(clients)]
+        metadata = kms.create_key(MultiRegion=True)["KeyMetadata"]
+        key, text = metadata["KeyId"], os.urandom(8)
+        kms.replicate_key(KeyId=key, ReplicaRegion=OTHER)
+        wait_state(other, key)
+        kms.rotate_key_on_demand(KeyId=key)
+
+        def rotated():
+            current = other.describe_key(KeyId=key)["KeyMetadata"]["CurrentKeyMaterialId"]
+            return current != metadata["CurrentKeyMaterialId"]
+
+        wait_until(rotated, f"{key} is rotated in {OTHER}")
+        shared.append((other.encrypt(KeyId=key, Plaintext=text)["CiphertextBlob"], text))
+
+    def roll(binary: pathlib.Path):
+        """Every mix of the two releases serves the load, and agrees on changes between the Regions."""
+        for node in (*NODES, OTHER_NODE):
+            assert machines.stop(node) == 0
+            machines.start(node, binary)
+            machines.wait_ready()
+            calls = load.calls
+            replicate_and_rotate()
+            wait_until(lambda calls=calls: load.calls > calls + len(clients), "the load continues")
+
+    def assert_nothing_is_lost():
+        assert not load.failures, load.failures[:3]
+        for number, (key, text, ciphertext) in enumerate(list(load.noted)):
+            kms = clients[number % len(clients)]
+            assert kms.describe_key(KeyId=key)["KeyMetadata"]["Description"] == text
+            assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == text.encode()
+        for ciphertext, text in shared:
+            assert all(kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == text for kms in (*clients, other))
+        assert_same_state(machines)
+
+    with Load(work, workers=len(clients), pause_s=0.25) as load:
+        for _ in range(settings.rounds("upgrades", 1, 2)):
+            roll(settings.BINARY)
+            assert levels(machines)["level"] == level, "an upgrade does not raise the level by itself"
+            roll(previous)
+        assert_nothing_is_lost()
+        roll(settings.BINARY)
+        newest = known_levels(machines)[0]
+        for region in (REGION, OTHER):
+            assert levels(machines, "--confirm", region, region=region)["level"] == newest
+        replicate_and_rotate()
+    assert_nothing_is_lost()
+
+    if newest > level:
+        assert machines.stop(NODES[0]) == 0
+        machines.start(NODES[0], previous)
+        assert_refuses_to_start(machines, NODES[0], level=newest, knows=level)
+        machines.start(NODES[0])
+        machines.wait_ready()
+        assert_same_state(machines)
