@@ -23,6 +23,7 @@ WELL = {
     BUCKETS % "0.5": "0+3000",
     BUCKETS % "+Inf": "0+3000",
     "meridian_node_ready": "1+0",
+    "up": "1+0",
     "meridian_node_admitted": "1+0",
     "meridian_disk_free_bytes": "9e9+0",
     "meridian_disk_reserve_bytes": "1e9+0",
@@ -38,6 +39,8 @@ WELL = {
     "meridian_access_key_days_left": "88+0",
     "meridian_audit_lag_seconds": "1+0",
     "meridian_audit_files_damaged": "0+0",
+    "meridian_node_foreign_nodes": "0+0",
+    "meridian_node_differing_members": "0+0",
     "meridian_root_keys": "1+0",
     "meridian_root_key_tokens_failing": "0+0",
 }
@@ -61,8 +64,12 @@ ILL = {
     "MeridianAuditFileDamaged": {"meridian_audit_files_damaged": "1+0"},
     "MeridianAccessKeysAge": {"meridian_access_key_days_left": "59+0"},
     "MeridianTokenFails": {"meridian_root_key_tokens_failing": "1+0"},
+    "MeridianSecondHistory": {"meridian_node_foreign_nodes": "1+0"},
+    "MeridianStatesDiffer": {"meridian_node_differing_members": "1+0"},
     "MeridianRootKeysOpen": {"meridian_root_keys": "2+0"},
 }
+
+ABSENCE = {"MeridianNodeDown", "MeridianRegionDown", "MeridianNoNodes", "MeridianNoBackup"}
 
 
 @pytest.fixture(scope="module")
@@ -92,15 +99,77 @@ def case(trouble: str) -> dict:
     return {"interval": "5m", "input_series": series, "alert_rule_test": expected}
 
 
-def test_every_alert_fires_for_its_own_trouble_alone(promtool, tmp_path):
-    assert {rule["alert"] for rule in rules()} == set(ILL)
-    cases = [case(trouble) for trouble in ILL]
+def run(promtool, tmp_path, cases: list[dict], interval: str):
     # JSON is YAML.
     file = tmp_path / "cases.yml"
-    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "5m", "tests": cases}))
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": interval, "tests": cases}))
     for command in (["check", "rules", RULES], ["test", "rules", file]):
         done = subprocess.run([promtool, *command], capture_output=True, text=True, timeout=120, check=False)
         assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
+
+
+def test_every_alert_fires_for_its_own_trouble_alone(promtool, tmp_path):
+    assert {rule["alert"] for rule in rules()} == set(ILL) | ABSENCE
+    run(promtool, tmp_path, [case(trouble) for trouble in ILL], "5m")
+
+
+def node(number: int, region: str = "us-east-1", role: str = "data", **values: str) -> list[dict]:
+    """The series of one node, a value each minute. It runs for an hour unless `values` say otherwise."""
+    target = f'job="kms",instance="{region}/{number}"'
+    values = {"up": "1x60", "meridian_node_ready": "1x60", "meridian_node_info": "1x60"} | values
+    info = {"meridian_node_info": f',kms_deployment="d",kms_region="{region}",kms_role="{role}"'}
+    return [{"series": f"{name}{{{target}{info.get(name, '')}}}", "values": value} for name, value in values.items()]
+
+
+def expect(series: list[dict], at: str, *firing: tuple[str, str]) -> dict:
+    """Exactly these alerts fire, each given by its name and its instance or Region."""
+    query = 'count by (alertname, instance, kms_region) (ALERTS{alertstate="firing"})'
+    samples = []
+    for name, subject in firing:
+        label = "instance" if "/" in subject else "kms_region"
+        about = f',{label}="{subject}"' if subject else ""
+        samples.append({"labels": f'{{alertname="{name}"{about}}}', "value": 1})
+    test = {"expr": query, "eval_time": at, "exp_samples": samples}
+    return {"interval": "1m", "input_series": series, "promql_expr_test": [test]}
+
+
+BACKED_UP = {"meridian_backup_age_seconds": "3x60"}
+# After ten minutes the scrapes fail, or service discovery drops the target.
+DIES = {"up": "1x10 0x50", "meridian_node_ready": "1x10 stale", "meridian_node_info": "1x10 stale"}
+DROPPED = DIES | {"up": "1x10 stale"}
+
+
+def test_dead_nodes_raise_alerts(promtool, tmp_path):
+    down = [("MeridianNodeDown", f"us-east-1/{number}") for number in (1, 2, 3)]
+    region = ("MeridianRegionDown", "us-east-1")
+    dead = node(1, **DIES, meridian_backup_age_seconds="3x10 stale") + node(2, **DIES) + node(3, **DIES)
+    other_job = [{"series": 'up{job="database",instance="db/1"}', "values": "0x60"}]
+    cases = [
+        expect(dead, "9m"),
+        expect(dead, "20m", *down, region, ("MeridianNoNodes", "")),
+        expect(node(1, **BACKED_UP) + node(2, **DIES) + other_job, "50m", down[1]),
+        expect(node(1, **DROPPED) + node(1, "eu-west-1", **BACKED_UP), "14m", region),
+        expect(node(1, **BACKED_UP) + node(2, **DROPPED), "50m"),
+        expect(other_job, "5m", ("MeridianNoNodes", "")),
+    ]
+    run(promtool, tmp_path, cases, "1m")
+
+
+def test_a_region_without_any_backup_raises_an_alert_whoever_leads(promtool, tmp_path):
+    alert = ("MeridianNoBackup", "us-east-1")
+    others = node(1, "eu-west-1", **BACKED_UP) + node(1, "eu-central-1", "witness")
+    # Each leader starts its own wait for `meridian_backup_overdue`.
+    failing = node(1, meridian_backup_overdue="0x4 1x4 stale") + node(2, meridian_backup_overdue="_x10 0x4 1x4")
+    handed_over = node(1, meridian_backup_age_seconds="3x20 stale") + node(2, meridian_backup_age_seconds="_x23 3x37")
+    cases = [expect(node(1) + others, "18m", alert), expect(failing, "18m", alert), expect(handed_over, "40m")]
+    run(promtool, tmp_path, cases, "1m")
+
+
+def test_a_pending_alert_stays_while_its_node_is_down_and_ends_when_the_node_recovers(promtool, tmp_path):
+    overdue = {"meridian_backup_overdue": "0x7 1x2 stale _x18 0x30", "up": "1x10 0x18 1x30"}
+    series = node(1, **overdue) + node(2, **BACKED_UP)
+    firing = [(name, "us-east-1/1") for name in ("MeridianNodeDown", "MeridianBackupOverdue")]
+    run(promtool, tmp_path, [expect(series, "25m", *firing), expect(series, "35m")], "1m")
 
 
 def test_the_rules_ask_for_metrics_that_exist():

@@ -16,6 +16,10 @@ def program(name: str, place: pathlib.Path) -> pathlib.Path:
     unpacked = place / "prometheus"
     if not unpacked.exists():
         place.mkdir(exist_ok=True)
-        subprocess.run(["apt-get", "download", "-qq", "prometheus"], cwd=place, check=True, timeout=120)
+        download = ["apt-get", "download", "-qq", "prometheus"]
+        if subprocess.run(download, cwd=place, check=False, timeout=120).returncode != 0:
+            # A fresh machine has no package lists.
+            subprocess.run(["apt-get", "update", "-qq"], check=True, timeout=120)
+            subprocess.run(download, cwd=place, check=True, timeout=120)
         subprocess.run(["dpkg-deb", "-x", *place.glob("*.deb"), unpacked], check=True)
     return unpacked / "usr/bin" / name

@@ -42,6 +42,7 @@ impl Metrics {
         let mut page = Page::default();
         let state = self.group.applied().state.clone();
         self.node(&mut page, &state);
+        node_info(&mut page, &state);
         calls(&mut page, &self.calls.figures());
         unidentified(&mut page, &self.unidentified.tallies());
         directory(&mut page, &state);
@@ -353,6 +354,28 @@ fn leader(page: &mut Page, link: &LinkStatus) {
             whole(*count),
         );
     }
+}
+
+/// Lets alerting rules group nodes by Region, however the targets are labelled.
+fn node_info(page: &mut Page, state: &State) {
+    let (Some(deployment), Some(region)) = (state.deployment(), state.region()) else {
+        return;
+    };
+    let name = "meridian_node_info";
+    let help = "Always 1; the node's deployment, Region and role are in the labels.";
+    let role = match state.domain_versions().is_empty() {
+        true => "witness",
+        false => "data",
+    };
+    // A prefix tells deployments apart, and this page is served without authentication.
+    let deployment: String = deployment.to_string().chars().take(8).collect();
+    let labels = [
+        ("kms_deployment", deployment.as_str()),
+        ("kms_region", region.as_str()),
+        ("kms_role", role),
+    ];
+    page.family(name, Kind::Gauge, help);
+    page.sample(name, &labels, 1.0);
 }
 
 /// Only the leader makes them, and only it knows.
