@@ -2,9 +2,11 @@
 
 import json
 import shutil
+import subprocess
 
 import pytest
 from botocore.exceptions import ClientError
+from harness import settings
 from harness.audit import records
 from harness.clients import NONE, gateway, key_state, kms, multi_region_key, rotate, wait_state
 from harness.cluster import Cluster, meridian, wait_until
@@ -271,3 +273,31 @@ def test_an_isolated_region_serves_on_holds_up_a_rotation_and_returns(regions):
     wait_until(lambda: not waiting(), "the rotation is complete")
     wait_until(lambda: peer(regions, HOME, SECOND)["canary_age_ms"] < 1_500, "it is level again")
     assert second.decrypt(CiphertextBlob=home.encrypt(KeyId=key, Plaintext=b"new")["CiphertextBlob"])["Plaintext"] == b"new"
+
+
+def test_the_last_holder_of_a_key_outlives_an_eviction_that_its_lost_primary_had_begun(regions):
+    key = multi_region_key(regions, THIRD, SECOND)
+    sealed = gateway(regions, THIRD).encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
+
+    def register() -> dict:
+        return json.loads(operator(regions, "registers", "--key", key, "--in", SECOND, "--json").stdout)
+
+    # The others accept the eviction, and their answers never arrive.
+    regions.local("partition", f"{HOME},{SECOND}", THIRD, "--one-way")
+    evict = ["region", "evict", SECOND, "--key", key, "--in", THIRD, "--confirm", SECOND, "--data-dir", regions.data_dir]
+    with subprocess.Popen([settings.BINARY, *evict], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+        wait_until(lambda: (found := register())["accepted"] != found["committed"], "the eviction is accepted")
+        regions.kill(THIRD)
+    wait_until(lambda: peer(regions, SECOND, THIRD)["last_heard_ms"] > 5_000, "it is missed")
+
+    promote, remove = (("promote", THIRD, "--in", SECOND), ("remove", THIRD, "--in", SECOND, "--confirm", THIRD))
+    assert "promote another Region" in operator(regions, *remove, check=False).stderr
+    refused = operator(regions, *promote, check=False)
+    assert refused.returncode == 1 and "--unsafe undoes that removal" in refused.stdout
+    asked = operator(regions, *promote, "--unsafe", check=False)
+    assert asked.returncode == 1 and "unfinished eviction" in asked.stderr and f"--confirm {SECOND}" in asked.stderr
+    operator(regions, *promote, "--unsafe", "--confirm", SECOND)
+    operator(regions, *remove)
+    wait_until(lambda: register()["members"] == [SECOND], "the key is its own")
+    wait_until(lambda: gateway(regions, SECOND).describe_key(KeyId=key)["KeyMetadata"]["Enabled"], "it is usable")
+    assert gateway(regions, SECOND).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"

@@ -236,7 +236,7 @@ impl Admin {
         let one = |(key, result): (KeyId, KeyResult)| pb::PromotedKey {
             key: key.to_string(),
             promoted: is_promoted(&result),
-            detail: self.promotion_detail(&result, state),
+            detail: self.promotion_detail(&key, &result, state),
         };
         pb::RegionPromoteReply {
             keys: results.into_iter().map(one).collect(),

@@ -51,6 +51,7 @@ mod requests;
 mod rotate;
 mod rounds;
 mod sender;
+mod stranded;
 mod survey;
 mod unfinished;
 mod unheld;
@@ -71,4 +72,5 @@ pub use notary::{Admitted, Attachments, KeyIds, Notary, OrderError, Unproven, en
 pub use order::{Order, OrderAuthority, OrderedAction};
 pub use output::{Alarm, CarryOut, DirectoryResult, KeyResult, Output};
 pub use sender::{Sender, SenderRefused, check_sender};
+pub use stranded::is_last_holder_without_copy;
 pub use unfinished::UnfinishedPromotions;

@@ -11,6 +11,7 @@ mod collect;
 use kms_state::{Command, ControlRecord, Lifecycle, Outcome, PromiseAnswer};
 use kms_types::{Epoch, KeyId, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::{
     Force, KeyResult, PromoteScope,
@@ -20,6 +21,7 @@ use crate::{
     message::{MAX_ITEMS, batches},
     pending::Pending,
     rounds::Rounds,
+    stranded,
     unheld::is_unheld,
     update_primary::is_successor,
 };
@@ -97,6 +99,18 @@ impl Promotions {
         };
         cx.open_request(request, &keys);
         for key in keys {
+            let is_lost = |record: Arc<ControlRecord>| stranded::may_give_up(cx, &record);
+            if force == Force::Unsafe && cx.committed(&key).is_some_and(is_lost) {
+                // A tombstone always needs a majority.
+                let result = match self.has_room() {
+                    true => self.begin(cx, key, Purpose::GiveUp, Force::Safe, Some(request)),
+                    false => Some(KeyResult::InProgress),
+                };
+                if let Some(result) = result {
+                    cx.report_key(Some(request), key, result);
+                }
+                continue;
+            }
             let result = refused(cx, &key)
                 // A primary whose key is unsettled promotes itself again, which ends that.
                 .or_else(|| is_settled_primary(cx, &key).then_some(KeyResult::AlreadyPrimary))
@@ -401,7 +415,7 @@ impl Promotion {
             Purpose::Lead => {
                 self.request.is_none() && record.primary != cx.region && !is_successor(cx, record)
             }
-            Purpose::GiveUp => !is_unheld(cx, &record.key),
+            Purpose::GiveUp => !is_unheld(cx, &record.key) && !stranded::may_give_up(cx, record),
         }
     }
 }

@@ -25,6 +25,8 @@ impl Level {
     pub const HISTORY_ID: Self = Self(5);
     /// Log entries that carry the audit record of their change.
     pub const AUDIT_OUTBOX: Self = Self(5);
+    /// A Region that is listed as the last holder of a key and has no copy may give the key up.
+    pub const HOLDER_GIVES_UP: Self = Self(5);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

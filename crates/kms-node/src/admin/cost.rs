@@ -120,7 +120,9 @@ impl Admin {
     pub(super) fn cost_of_promotion(&self, request: &pb::RegionPromoteRequest) -> Cost {
         let loss = request.unsafe_without_majority.then(|| {
             "without a majority of Regions, changes that the lost ones acknowledged may be missing \
-             for good"
+             for good. Even with a majority, an unfinished eviction or deletion of this Region's \
+             replica is undone if no other Region holds the key, although it may have been \
+             acknowledged; and a key of a removed Region that no Region has a copy of is given up"
                 .to_owned()
         });
         Cost::new(&self.config.region, loss)

@@ -1,7 +1,7 @@
 //! Operators' commands about Regions: who votes, who is reached where, who is not spoken to, and
 //! what keys wait for.
 
-use kms_region::{DirectoryResult, KeyResult, OrderedAction};
+use kms_region::{DirectoryResult, KeyResult, OrderedAction, is_last_holder_without_copy};
 use kms_state::{
     Command, ControlRecord, Directory, DirectoryChange, Level, Membership, Phase, RegionRole,
     Register, State, Voter,
@@ -460,12 +460,26 @@ fn peer(
 
 impl Admin {
     /// What would make a promotion possible, for who may not know the rules (failure case 16).
-    pub(super) fn promotion_detail(&self, result: &KeyResult, state: &State) -> String {
-        let KeyResult::NoMajority { missing } = result else {
-            return result.to_string();
+    pub(super) fn promotion_detail(
+        &self,
+        key: &KeyId,
+        result: &KeyResult,
+        state: &State,
+    ) -> String {
+        let advice = match (result, state.committed(key)) {
+            (KeyResult::NoMajority { missing }, _) => {
+                Some(self.majority_advice(state, missing, "region promote"))
+            }
+            (KeyResult::NotActiveMember, Some(record)) => stranded_advice(state, record),
+            (KeyResult::Destroyed, Some(record)) if record.is_given_up() => {
+                Some("It is given up, because no Region has its material".to_owned())
+            }
+            _ => None,
         };
-        let advice = self.majority_advice(state, missing, "region promote");
-        format!("{result}. {advice}")
+        advice.map_or_else(
+            || result.to_string(),
+            |advice| format!("{result}. {advice}"),
+        )
     }
 
     fn refused(&self, result: &DirectoryResult, state: &State) -> AdminError {
@@ -488,6 +502,25 @@ impl Admin {
         let alive: Vec<Region> = missing.iter().filter(is_alive).cloned().collect();
         advice(state, missing, &alive, command)
     }
+}
+
+/// What to do about a key that lists this Region as a holder, and that it cannot lead.
+fn stranded_advice(state: &State, record: &ControlRecord) -> Option<String> {
+    let own = state.region().filter(|own| record.is_active_member(own))?;
+    let primary = &record.primary;
+    if state.key(&record.key).is_some() {
+        return Some(format!(
+            "`{primary}` had begun to remove it. If no other Region holds the key and `{primary}` \
+             is gone for ever, --unsafe undoes that removal and keeps the key"
+        ));
+    }
+    is_last_holder_without_copy(state, record).then(|| {
+        format!(
+            "It has no copy, and no other Region holds the key. Restore `{primary}` from a backup \
+             to keep the key. To give it up, run `meridian region remove {primary} --in {own}`, \
+             then this command with --unsafe"
+        )
+    })
 }
 
 /// What to do without the answers of `missing`, of which `alive` are heard all the same.

@@ -4,7 +4,7 @@ use kms_state::{ControlRecord, Directory, DirectoryChange};
 use kms_types::Region;
 use std::sync::Arc;
 
-use crate::{DirectoryResult, Force, Losses, context::Context};
+use crate::{DirectoryResult, Force, Losses, context::Context, is_last_holder_without_copy};
 
 pub(super) fn refused(
     cx: &Context,
@@ -78,6 +78,7 @@ fn refused_removal(
         record
             .other_holder(directory, region, cx.state.rules())
             .is_some()
+            && !is_last_holder_without_copy(&cx.state, record)
     };
     let (held, lost): (Vec<_>, Vec<_>) = led.partition(has_successor);
     if !held.is_empty() {

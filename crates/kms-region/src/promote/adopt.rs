@@ -8,7 +8,7 @@ use kms_types::KeyId;
 use super::{Promotions, Purpose};
 use crate::{
     Alarm, Force, KeyResult, ballot::Phase, context::Context, learn::Learning, message::batches,
-    pending::Pending, unheld::newest_record,
+    pending::Pending, stranded, unheld::newest_record,
 };
 
 impl Promotions {
@@ -30,6 +30,12 @@ impl Promotions {
             // Nobody who has promised has accepted anything: there is no such key.
             self.finish(cx, key, KeyResult::NotFound);
             return None;
+        };
+        let is_forced = (promotion.purpose, promotion.force) == (Purpose::Lead, Force::Unsafe);
+        let earlier = stranded::before_removal(cx, &highest, &promises.given);
+        let (highest, how) = match earlier.filter(|_| is_forced) {
+            Some(earlier) => (earlier, Force::Unsafe),
+            None => (highest, how),
         };
         promotion.unsafely = how == Force::Unsafe;
         let directory = cx.state.directory()?;

@@ -17,6 +17,7 @@ mod imports;
 mod many_keys;
 mod renewal;
 mod rules;
+mod stranded;
 mod unfinished;
 mod unheld;
 mod world;

@@ -30,7 +30,13 @@ fn renew(name: &str, n: u8) -> DirectoryChange {
 
 /// The disks of `name` are gone: the others, commanded at `at`, agree on its new incarnation, and
 /// it goes on from `backup`.
-fn lose_and_renew(world: &mut World, name: &str, at: &str, backup: &State, force: Force) {
+pub(super) fn lose_and_renew(
+    world: &mut World,
+    name: &str,
+    at: &str,
+    backup: &State,
+    force: Force,
+) {
     world.stop(name);
     let incarnation = 77 + u8::try_from(world.directory(at).generation).unwrap();
     let request = u64::from(incarnation);

@@ -24,7 +24,7 @@ fn add_again(name: &str) -> DirectoryChange {
 }
 
 /// `a`, which is gone, is removed in `at`; everybody that is up goes by it.
-fn a_is_removed(world: &mut World, at: &str, request: u64) {
+pub(super) fn a_is_removed(world: &mut World, at: &str, request: u64) {
     world.remove_losing_keys(at, "a", request);
     world.settle(5_000);
     let result = &world.directory_reports[&request];
@@ -35,7 +35,7 @@ fn a_is_removed(world: &mut World, at: &str, request: u64) {
 }
 
 /// `a` comes back with nothing.
-fn a_is_let_in(world: &mut World, at: &str, request: u64) {
+pub(super) fn a_is_let_in(world: &mut World, at: &str, request: u64) {
     world.change_directory(at, add_again("a"), Force::Safe, request);
     world.settle(5_000);
     let result = &world.directory_reports[&request];

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{
-    AcceptAnswer, Applying, ControlRecord, Key, Membership, Outcome, Phase, PromiseAnswer,
+    AcceptAnswer, Applying, ControlRecord, Key, Level, Membership, Outcome, Phase, PromiseAnswer,
     Register, State,
 };
 
@@ -158,6 +158,7 @@ fn may_write_tombstone(state: &State, register: &Register, record: &ControlRecor
 
 /// Rule 12: no Region of the deployment is known to hold the key. The proposer, which holds
 /// nothing, may be named as the primary: its name had another incarnation when the key was made.
+/// Or it is named as a holder of a key whose primary has left, and knows that it has no copy.
 fn is_unheld(state: &State, register: &Register, proposer: &Region) -> bool {
     let Some(directory) = state.directory() else {
         return false;
@@ -166,7 +167,9 @@ fn is_unheld(state: &State, register: &Register, proposer: &Region) -> bool {
     let Some(known) = register.known().filter(|known| !known.is_destroyed()) else {
         return true;
     };
-    let before = (known.primary == *proposer).then_some(proposer);
+    let may_lack_copy =
+        state.level() >= Level::HOLDER_GIVES_UP && !directory.voters.contains_key(&known.primary);
+    let before = (known.primary == *proposer || may_lack_copy).then_some(proposer);
     known
         .holders(directory, state.rules())
         .all(|region| Some(region) == before)

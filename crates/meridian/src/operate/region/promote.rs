@@ -50,7 +50,7 @@ struct HowArgs {
     #[arg(long = "in", value_name = "REGION")]
     candidate: Option<Region>,
     /// Proceed without a majority of voting Regions. What the lost Regions acknowledged last may be
-    /// missing.
+    /// missing. Also resolves keys whose lost primary had begun to remove their last replica.
     #[arg(long = "unsafe")]
     unsafe_promotion: bool,
     #[command(flatten)]
