@@ -337,6 +337,7 @@ impl AdminHandler for Admin {
                 .iter()
                 .map(RecipientId::to_string)
                 .collect(),
+            backups_configured: Some(self.backups.is_some()),
             root_key_tokens: self.root_tokens.holding(),
             own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),
             signing_keys: domain_keys::signing_keys(&self.access_keys.keyring),

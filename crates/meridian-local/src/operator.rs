@@ -64,6 +64,8 @@ pub struct NodeView {
     pub own_root_key: String,
     /// The labels of the PKCS#11 tokens that open that file.
     pub root_key_tokens: Vec<String>,
+    /// True if it makes scheduled backups when it leads. Earlier releases do not report it.
+    pub backups_configured: Option<bool>,
     /// The public halves of the keys in the node's signing key file.
     pub signing_keys: Vec<String>,
     /// The one by which the other Regions know this one.
@@ -360,6 +362,7 @@ fn view(status: messages::NodeStatus) -> NodeView {
             .collect(),
         root_keys: status.root_keys,
         own_root_key: status.own_root_key,
+        backups_configured: status.backups_configured,
         root_key_tokens: status.root_key_tokens,
         signing_keys: status.signing_keys,
         signing_key: status.known_signing_key,

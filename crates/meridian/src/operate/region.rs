@@ -4,6 +4,7 @@
 mod change;
 mod clock;
 mod found;
+mod health;
 mod prepare;
 mod promote;
 mod recovery_key;

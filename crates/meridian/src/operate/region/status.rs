@@ -8,6 +8,7 @@ use meridian_local::{
     span::Span,
 };
 
+use super::health::Report;
 use crate::{failure::Failure, operate::access::AccessArgs};
 
 /// Flags of `region status`.
@@ -25,7 +26,17 @@ pub struct StatusArgs {
 
 /// Runs the command.
 pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
-    let mut views = args.access.open()?.views().await?;
+    let access = args.access.open()?;
+    let responses = access.views().await?;
+    let mut views = responses.clone();
+    let expected = access.regions().map(|(region, _)| region);
+    let silent: Vec<String> = expected
+        .filter(|region| args.region.as_ref().is_none_or(|only| only == *region))
+        .filter(|region| responses.iter().all(|view| view.region != region.as_str()))
+        // The operators' folder still lists a Region that was removed.
+        .filter(|region| responses.iter().any(|view| has_voter(view, region)))
+        .map(Region::to_string)
+        .collect();
     if let Some(region) = &args.region {
         views.retain(|view| view.region == region.as_str());
         if views.is_empty() {
@@ -52,8 +63,20 @@ pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
             }
         }
     }
-    say::answer(args.json, &views, || views.iter().for_each(print_view));
+    let report = |view| Report::new(view, &responses, &silent);
+    let reports: Vec<Report> = views.into_iter().map(report).collect();
+    say::answer(args.json, &reports, || {
+        reports.iter().for_each(print_report);
+        for region in &silent {
+            say!("{region}\n  alarm: no node of this Region responds");
+        }
+    });
     Ok(())
+}
+
+fn has_voter(view: &NodeView, region: &Region) -> bool {
+    let mut voters = view.directory.iter().flat_map(|it| &it.voters);
+    voters.any(|voter| voter == region.as_str())
 }
 
 fn refusal(view: &NodeView) -> Option<String> {
@@ -61,7 +84,7 @@ fn refusal(view: &NodeView) -> Option<String> {
     Some(format!("takes no part in its Region: {why}"))
 }
 
-fn print_view(view: &NodeView) {
+fn print_report(Report { view, warnings, .. }: &Report) {
     say!(
         "{}  node {} ({})  term {}  applied {}  keys {} ({} multi-Region)",
         view.region,
@@ -104,6 +127,9 @@ fn print_view(view: &NodeView) {
     view.alarms
         .iter()
         .for_each(|alarm| say!("  alarm: {alarm}"));
+    warnings
+        .iter()
+        .for_each(|warning| say!("  warning: {warning}"));
     view.peers.iter().for_each(print_peer);
 }
 
