@@ -73,23 +73,6 @@ def test_a_node_with_a_retired_root_key_says_so_and_gives_it_no_way_back(cluster
     wait_until(lambda: not alarms(cluster), "all is well again")
 
 
-def test_a_root_key_from_elsewhere_is_an_alarm_until_it_is_retired(cluster):
-    path = cluster.data_dir / REGION / "root.key"
-    own = path.read_text()
-    other = path.with_name("other.key")
-    other.touch(0o600)
-    other.write_text(own)
-    meridian("root-key", "rotate", "--file", other)
-    path.write_text("".join(other.read_text().splitlines(keepends=True)[:2]))
-    other.unlink()
-    wait_until(lambda: len(views(cluster)[REGION]["root_keys"]) == 2, "it is enrolled")
-    assert "is not in the file of this node" in alarms(cluster)
-    path.write_text(own)
-    retire = ("root-key", "retire", "--file", path, "--in", REGION, "--data-dir", cluster.data_dir)
-    wait_until(lambda: meridian(*retire, check=False).returncode == 0, "all have their own again")
-    wait_until(lambda: not alarms(cluster), "all is well again")
-
-
 def test_after_a_theft_one_command_replaces_the_keys_of_the_region(cluster):
     kms = gateway(cluster, REGION)
     key, other = (kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))

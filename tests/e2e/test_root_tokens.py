@@ -140,6 +140,25 @@ def test_a_refused_pin_is_sent_once_by_three_nodes_that_restart(machines, tokens
     wait_until(lambda: "held by tokens first, second" in status(machines), "the right one is sent")
 
 
+def test_a_byte_order_mark_is_no_part_of_a_pin_and_costs_no_attempt(machines, tokens, serves):
+    before = tokens.wrong_pins()
+    write_secret(tokens.home / "pin", f"\ufeff{PIN}\r\n")
+    root_key(machines, "rotate")
+    restart(machines)
+    wait_until(lambda: "held by tokens first, second" in status(machines), "both hold")
+    assert tokens.wrong_pins() == before
+
+
+def test_a_token_whose_pin_begins_with_a_byte_order_mark_still_opens_the_file(tokens, tmp_path):
+    pin = write_secret(tmp_path / "pin", "\ufeffmarked\n")
+    tokens.run("softhsm2-util", "--init-token", "--free", "--label", "marked", "--pin", "\ufeffmarked", "--so-pin", "12345678")
+    entries = write_secret(tmp_path / "tokens.toml", f'[[root_key.token]]\nmodule = "{tokens.real}"\nlabel = "marked"\npin_file = "{pin}"')
+    meridian("region", "prepare", "us-east-1", "--output", tmp_path)
+    file = ("--file", tmp_path / "root.key")
+    meridian("root-key", "seal", *file, "--new-tokens", entries, "--new-shares", "2/2", "--output", tmp_path / "shares")
+    assert "begins with root key" in meridian("root-key", "rotate", *file, "--tokens", entries).stdout
+
+
 def test_nodes_without_the_module_pass_calls_to_the_one_that_has_it(machines):
     first, second = (machines.kms(node, attempts=5) for node in NODES[:2])
     anchor = (machines.output / "operator" / "ca.pem").read_text()

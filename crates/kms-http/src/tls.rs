@@ -248,9 +248,11 @@ pub fn mutual_client_config(
 fn trusting(
     authorities_pem: &[u8],
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
+    let authorities_pem = kms_keyfile::normalize(authorities_pem)
+        .map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut roots = RootCertStore::empty();
     // Among those of a system are some that nobody can use any more.
-    let found = CertificateDer::pem_slice_iter(authorities_pem).flatten();
+    let found = CertificateDer::pem_slice_iter(&authorities_pem).flatten();
     let (usable, _) = roots.add_parsable_certificates(found);
     if usable == 0 {
         return Err(rustls::Error::General(
@@ -328,8 +330,10 @@ impl Contents {
 }
 
 async fn read(path: &Path) -> Result<Vec<u8>, ApiTlsError> {
-    tokio::fs::read(path)
+    let owned = path.to_owned();
+    tokio::task::spawn_blocking(move || kms_keyfile::read(&owned).map(|text| text.to_vec()))
         .await
+        .unwrap_or_else(|error| Err(error.into()))
         .map_err(|source| ApiTlsError::File {
             path: path.to_owned(),
             source,

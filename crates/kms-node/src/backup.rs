@@ -23,7 +23,6 @@ use kms_state::State;
 use kms_types::Entropy;
 use std::{
     collections::BTreeSet,
-    fs,
     io::{self, Write},
     path::{Path, PathBuf},
     sync::Arc,
@@ -162,7 +161,7 @@ pub enum RecipientError {
 
 /// The public half of a key that `meridian backup key` has made.
 pub fn read_recipient(path: &Path) -> Result<RecoveryPublic, RecipientError> {
-    let text = fs::read_to_string(path).map_err(|source| RecipientError::File {
+    let text = kms_keyfile::read_to_string(path).map_err(|source| RecipientError::File {
         path: path.to_owned(),
         source,
     })?;

@@ -12,8 +12,7 @@ use kms_transport::{
 };
 use kms_types::{Region, Timestamp};
 use std::{
-    fmt, fs,
-    io::Write,
+    fmt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -23,7 +22,6 @@ use tokio::time::Instant;
 use crate::{
     clock::Clock,
     config::{NodeConfig, TlsFiles},
-    data_dir::private_file,
     file_changes::{FileChanges, UnusableFiles, before_restart},
     rounds::next_round,
 };
@@ -195,7 +193,7 @@ impl Certificates {
         let end = |purpose, file: &Path| {
             Some(CertificateEnd {
                 purpose,
-                at: end_of_certificate(&fs::read(file).ok()?)?,
+                at: end_of_certificate(&kms_keyfile::read(file).ok()?)?,
                 file: file.to_owned(),
             })
         };
@@ -244,7 +242,7 @@ pub(crate) fn renew_own(region: &Region, files: &TlsFiles, now: Timestamp) -> Re
         return Ok(());
     };
     let read = |path: &PathBuf| {
-        fs::read_to_string(path).map_err(|source| PkiError::File {
+        kms_keyfile::read_to_string(path).map_err(|source| PkiError::File {
             path: path.clone(),
             source,
         })
@@ -262,13 +260,7 @@ pub(crate) fn renew_own(region: &Region, files: &TlsFiles, now: Timestamp) -> Re
     let Some(renewed) = issuer.renew(&earlier, now)? else {
         return Ok(());
     };
-    // Written aside and renamed: half a certificate is none.
-    let aside = files.cert.with_extension("pem.new");
-    let written = private_file(&aside).and_then(|mut file| {
-        file.write_all(renewed.certificate_pem.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&aside, &files.cert)
-    });
+    let written = kms_keyfile::replace(&files.cert, renewed.certificate_pem.as_bytes());
     written.map_err(|source| PkiError::File {
         path: files.cert.clone(),
         source,
@@ -353,7 +345,7 @@ mod tests {
         };
         let left = |day: u64| {
             renew_own(&region, &files, at(day)).unwrap();
-            let end = end_of_certificate(&fs::read(file("node.pem")).unwrap()).unwrap();
+            let end = end_of_certificate(&std::fs::read(file("node.pem")).unwrap()).unwrap();
             end.millis_since(at(day)) / DAY_MS
         };
         assert_eq!((left(0), left(700)), (824, 124));

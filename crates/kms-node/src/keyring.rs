@@ -17,6 +17,9 @@ use crate::signing_keys::SigningKeys;
 /// The domain keys that this node could open, and the signing key.
 pub struct RegionKeyRing {
     roots: RwLock<Option<RootKeys>>,
+    /// Those before the last change, which still open new domain keys while a wrong file is in
+    /// place.
+    previous_roots: RwLock<Option<RootKeys>>,
     signing: Arc<SigningKeys>,
     /// The one of them that the Region signs with.
     known: RwLock<Arc<SigningKey>>,
@@ -28,6 +31,7 @@ impl RegionKeyRing {
     pub fn new(roots: Option<RootKeys>, signing: Arc<SigningKeys>) -> Self {
         Self {
             roots: RwLock::new(roots),
+            previous_roots: RwLock::default(),
             known: RwLock::new(signing.newest()),
             signing,
             opened: RwLock::default(),
@@ -47,7 +51,8 @@ impl RegionKeyRing {
             if self.domain_key(wrapped.version).is_some() {
                 continue;
             }
-            let Some(root) = self.root_key(wrapped.recipient) else {
+            let root = self.root_key(wrapped.recipient);
+            let Some(root) = root.or_else(|| self.previous_root_key(wrapped.recipient)) else {
                 continue;
             };
             match root.unwrap_domain_key(wrapped) {
@@ -91,7 +96,16 @@ impl RegionKeyRing {
     /// From now on these are the root keys. Domain keys that are open stay so.
     pub(crate) fn set_root_keys(&self, keys: RootKeys) {
         let mut roots = self.roots.write().unwrap_or_else(PoisonError::into_inner);
-        *roots = Some(keys);
+        if roots.as_ref() != Some(&keys) {
+            let previous = self.previous_roots.write();
+            *previous.unwrap_or_else(PoisonError::into_inner) = roots.replace(keys);
+        }
+    }
+
+    fn previous_root_key(&self, recipient: RecipientId) -> Option<Arc<RootKey>> {
+        let previous = self.previous_roots.read();
+        let previous = previous.unwrap_or_else(PoisonError::into_inner);
+        previous.as_ref()?.find(recipient).cloned()
     }
 
     fn insert(&self, key: DomainKey) {

@@ -2,11 +2,11 @@
 //! operator puts a new one in front of the earlier ones; the node takes it up without a restart,
 //! and wraps the Region's domain keys for a root key. Files are written by operators alone.
 
-use kms_crypto::RootKey;
+use kms_crypto::{RecipientId, RootKey};
+use kms_keyfile::read_secret_verbatim;
 use kms_ops::KeyRing;
 use kms_rootkey::{FileProvider, Opener, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{Command, Outcome, State};
-use kms_transport::read_secret;
 use kms_types::NodeId;
 use std::{
     path::PathBuf,
@@ -50,7 +50,7 @@ pub(crate) fn open_file(config: &NodeConfig) -> Result<Option<FileProvider>, Roo
     }
     let passphrase = match (&root_key.passphrase, &root_key.passphrase_file) {
         (Some(Passphrase(typed)), _) => typed.clone(),
-        (None, Some(path)) => match read_secret(path) {
+        (None, Some(path)) => match read_secret_verbatim(path) {
             Ok(text) => Zeroizing::new(text.trim_end_matches('\n').to_owned()),
             Err(error) => {
                 tracing::error!(%error, "cannot read the passphrase of the root key");
@@ -183,6 +183,14 @@ impl KeyFiles {
         Ok(())
     }
 
+    /// The command that enrolls the newest key of this node's file, related or not, if an operator
+    /// has named that key.
+    pub(crate) fn enrollment_of(&self, state: &State, named: RecipientId) -> Option<Command> {
+        let keys = self.keyring.root_keys()?;
+        let newest = Some(keys.newest()).filter(|newest| newest.recipient() == named)?;
+        enrollment(state, &self.keyring, self.group.node(), newest)
+    }
+
     /// Has the Region open with the newest key of the file, and know that this node has it.
     async fn enroll(&self) -> Result<(), String> {
         let state = self.group.applied().state.clone();
@@ -192,6 +200,9 @@ impl KeyFiles {
         let newest = keys.newest();
         if is_known(&state, self.group.node(), newest) {
             return Ok(());
+        }
+        if !is_related(&state, &keys) {
+            return Err(alarm(&state, &self.keyring).unwrap_or_default());
         }
         self.keyring.follow(&state);
         let Some(command) = enrollment(&state, &self.keyring, self.group.node(), newest) else {
@@ -224,6 +235,13 @@ fn is_known(state: &State, node: NodeId, newest: &RootKey) -> bool {
     }
 }
 
+/// Returns `true` if the file has a key that opens the Region. A rotation leaves the earlier key in
+/// the file, and the file of another deployment has none.
+fn is_related(state: &State, keys: &RootKeys) -> bool {
+    let enrolled = state.root_keys();
+    enrolled.is_empty() || enrolled.iter().any(|name| keys.find(*name).is_some())
+}
+
 /// None while a domain key is closed here: the new root key would open a part of the Region.
 fn enrollment(
     state: &State,
@@ -245,19 +263,27 @@ fn enrollment(
 /// What is wrong with the root keys of this node, if anything.
 pub(crate) fn alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     closed_alarm(state, keyring).or_else(|| {
-        let newest = keyring.root_keys()?.newest().recipient();
+        let keys = keyring.root_keys()?;
+        let newest = keys.newest().recipient();
         // Domain keys are open in memory. After a restart they would not be.
-        state.is_root_key_retired(newest).then(|| {
-            format!(
+        if state.is_root_key_retired(newest) {
+            return Some(format!(
                 "root key {newest} of this node was retired: put the file of another node in its \
                  place before this one restarts"
+            ));
+        }
+        (!is_related(state, &keys)).then(|| {
+            format!(
+                "root key {newest} of this node is not enrolled: its file contains no key of this \
+                 Region, and may belong to another deployment. Put the right file back before \
+                 this node restarts. To move the Region to this key instead, put the file on \
+                 every node and run `meridian root-key retire --file FILE`"
             )
         })
     })
 }
 
-/// A file does not say whose it is, and any new key in it is enrolled: so a Region whose files were
-/// all written over can still restart. But then whoever else has that key opens the Region.
+/// Whoever has a key that another node has enrolled opens the Region.
 fn lacking_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     let keys = keyring.root_keys()?;
     let mut enrolled = state.root_keys().into_iter();
@@ -344,7 +370,7 @@ mod tests {
     /// What a node with these keys does in one round.
     fn round(log: &mut Log, node: NodeId, keys: &RootKeys) {
         let ring = ring(keys);
-        if !is_known(&log.state, node, keys.newest()) {
+        if !is_known(&log.state, node, keys.newest()) && is_related(&log.state, keys) {
             ring.follow(&log.state);
             log.run(enrollment(&log.state, &ring, node, keys.newest()).unwrap());
         }

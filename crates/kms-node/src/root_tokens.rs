@@ -46,7 +46,7 @@ pub async fn new_recipient(
         .map_err(|error| RootKeyError::Tokens(failure(config, &error)))
 }
 
-/// The file, opened by the first of the tokens that can. Each gets its PIN once. Blocks its thread,
+/// The file, opened by the first of the tokens that can. No PIN is sent twice. Blocks its thread,
 /// which is one of a runtime with several.
 pub fn open(file: &FileProvider, tokens: &[RootTokenConfig]) -> Result<FileProvider, RootKeyError> {
     let mut said = vec![format!("no token opens `{}`", file.path().display())];
@@ -64,10 +64,16 @@ pub fn open(file: &FileProvider, tokens: &[RootTokenConfig]) -> Result<FileProvi
 }
 
 async fn logged_in(config: &RootTokenConfig) -> Result<Token, TokenError> {
-    let pin = config.pin().map_err(TokenError::Module)?;
+    let pins = config.pins().map_err(TokenError::Module)?;
     let token = Token::attach(&config.address()).await?;
-    token.login(&pin).await?;
-    Ok(token)
+    // `login` does not use a token's last try, so the second PIN cannot lock it.
+    for pin in pins {
+        match token.login(&pin).await {
+            Err(TokenError::WrongPin) => {}
+            outcome => return outcome.map(|()| token),
+        }
+    }
+    Err(TokenError::WrongPin)
 }
 
 fn secret_for(file: &FileProvider, config: &RootTokenConfig) -> Result<TokenSecret, TokenError> {

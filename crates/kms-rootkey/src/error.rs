@@ -1,5 +1,6 @@
 //! Why a root key is not available. Never holds a byte of it.
 
+use kms_keyfile::EncodingError;
 use std::{io, path::PathBuf};
 
 /// A root key that a provider cannot yield or store.
@@ -84,6 +85,29 @@ pub enum RootKeyError {
         path.display()
     )]
     Full {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The file is not in a supported encoding.
+    #[error("root key file `{}`: {cause}", path.display())]
+    Encoding {
+        /// The file.
+        path: PathBuf,
+        /// What it is instead.
+        cause: EncodingError,
+    },
+    /// The passphrase is not in a supported encoding.
+    #[error("the passphrase: {0}")]
+    PassphraseEncoding(EncodingError),
+    /// Anybody could open the file.
+    #[error("the new passphrase is empty: nothing is sealed")]
+    EmptyPassphrase,
+    /// The file does not have the keys that were just written to it, or would not have them.
+    #[error(
+        "root key file `{}` does not have the expected keys: is another command changing it?",
+        path.display()
+    )]
+    Unverified {
         /// The file.
         path: PathBuf,
     },

@@ -4,9 +4,9 @@
 use kms_crypto::{RecipientId, RootKey, SealingKey};
 use kms_types::Entropy;
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt, chown},
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     Opener, Recipients, RootKeyError, RootKeyProvider, RootKeys, TokenSecret, WrittenShare,
-    file_format,
+    file_format, passphrase,
     sealed_format::{self, MOST_BYTES, SealedKeys},
 };
 
@@ -33,7 +33,6 @@ enum Content {
 
 /// Any permission of group or others.
 const OTHERS: u32 = 0o077;
-const MODE: u32 = 0o600;
 /// So many fit into a file that is read again.
 const MOST_TOKENS: usize = 16;
 
@@ -64,6 +63,11 @@ impl FileProvider {
         })
     }
 
+    /// Returns `true` if the file is sealed for the set that `share` belongs to.
+    pub fn is_sealed_for(&self, share: &WrittenShare) -> Result<bool, RootKeyError> {
+        Ok(matches!(self.content()?, Content::Sealed(sealed) if sealed.is_sealed_for(share)))
+    }
+
     /// The same file, open from now on, also after other keys are put into it. Nothing has to be
     /// opened in a clear one.
     pub fn opened_by(&self, opener: &Opener) -> Result<Self, RootKeyError> {
@@ -71,7 +75,7 @@ impl FileProvider {
             Content::Clear(_) => None,
             Content::Sealed(sealed) => {
                 let opened = sealed.open_by(opener);
-                Some(Arc::new(opened.ok_or_else(|| self.not_opened())?))
+                Some(Arc::new(opened.ok_or_else(|| self.refused(opener))?))
             }
         };
         Ok(Self {
@@ -100,11 +104,30 @@ impl FileProvider {
             _ => {}
         }
         let keys = self.root_keys()?;
-        let sealed = SealedKeys::seal(&keys, recipients, entropy);
+        let passphrase = recipients.passphrase.as_ref();
+        let recipients = Recipients {
+            passphrase: passphrase
+                .map(|it| passphrase::for_sealing(it))
+                .transpose()?,
+            ..recipients.clone()
+        };
+        let sealed = SealedKeys::seal(&keys, &recipients, entropy);
         let (sealed, _, shares) = sealed.ok_or_else(none)?;
+        let text = sealed.encode();
+        let opens = |opener| {
+            let sealed = SealedKeys::decode(&text)?;
+            sealed.open(&sealed.open_by(&opener)?)
+        };
+        let mut openers = (recipients.tokens.into_iter())
+            .map(|(secret, _)| Opener::Token(secret))
+            .chain(recipients.passphrase.map(Opener::Passphrase))
+            .chain(recipients.shares.map(|_| Opener::Shares(shares.clone())));
+        if !openers.all(|opener| opens(opener).as_ref() == Some(&keys)) {
+            return Err(self.unverified().into());
+        }
         // First: with the file sealed and its shares lost, nobody could open it.
         keep(&shares)?;
-        Ok(self.replace_text(sealed.encode().as_bytes())?)
+        Ok(self.replace_text(text.as_bytes())?)
     }
 
     /// Writes a fresh root key to a new file, durably. Never overwrites: a lost root key loses its
@@ -115,13 +138,13 @@ impl FileProvider {
     ) -> Result<Self, RootKeyError> {
         let path = path.into();
         let keys = RootKeys::one(RootKey::generate(entropy));
-        write_new(&path, &file_format::encode(&keys))?;
-        sync_parent(&path).map_err(io_error("write", &path))?;
+        let text = file_format::encode(&keys);
+        kms_keyfile::create(&path, &text).map_err(io_error("create", &path))?;
         Ok(Self::new(path))
     }
 
     /// Puts a fresh root key in front of those in the file; its name. They stay until the Region is
-    /// under the new one alone ([`Self::keep_newest`]).
+    /// under the new one alone ([`Self::keep_only`]).
     pub fn add(&self, entropy: &mut dyn Entropy) -> Result<RecipientId, RootKeyError> {
         let keys = self.root_keys()?;
         if keys.iter().count() >= file_format::MOST_KEYS {
@@ -135,9 +158,17 @@ impl FileProvider {
         Ok(name)
     }
 
-    /// Removes the earlier root keys from the file.
-    pub fn keep_newest(&self, entropy: &mut dyn Entropy) -> Result<(), RootKeyError> {
-        self.replace(&self.root_keys()?.newest_alone(), entropy)
+    /// Removes the earlier root keys from the file. Fails unless `keep` is still the newest.
+    pub fn keep_only(
+        &self,
+        keep: RecipientId,
+        entropy: &mut dyn Entropy,
+    ) -> Result<(), RootKeyError> {
+        let keys = self.root_keys()?;
+        if keys.newest().recipient() != keep {
+            return Err(self.unverified());
+        }
+        self.replace(&keys.newest_alone(), entropy)
     }
 
     /// Other keys for whoever could read those before.
@@ -165,20 +196,28 @@ impl FileProvider {
         }
     }
 
-    /// All at once: whoever reads the file finds the keys of before or of after.
+    /// Names the encoding if that may be why a passphrase did not open the file.
+    fn refused(&self, opener: &Opener) -> RootKeyError {
+        match opener {
+            Opener::Passphrase(given) => kms_keyfile::normalize_line(given)
+                .map_or_else(RootKeyError::PassphraseEncoding, |_| self.not_opened()),
+            Opener::Shares(_) | Opener::Token(_) => self.not_opened(),
+        }
+    }
+
+    fn unverified(&self) -> RootKeyError {
+        RootKeyError::Unverified {
+            path: self.path.clone(),
+        }
+    }
+
+    /// Replaces the file atomically, and reads it back.
     fn replace_text(&self, text: &[u8]) -> Result<(), RootKeyError> {
-        // A link stays one: what it leads to is replaced.
-        let path = fs::canonicalize(&self.path).map_err(io_error("find", &self.path))?;
-        let mut aside = path.clone().into_os_string();
-        aside.push(".new");
-        let aside = PathBuf::from(aside);
-        // Left by a command that was interrupted.
-        let _ = fs::remove_file(&aside);
-        write_new(&aside, text)?;
-        keep_owner(&path, &aside)
-            .and_then(|()| fs::rename(&aside, &path))
-            .and_then(|()| sync_parent(&path))
-            .map_err(io_error("replace", &self.path))
+        kms_keyfile::update(&self.path, text).map_err(io_error("replace", &self.path))?;
+        match self.read()?.as_slice() == text {
+            true => Ok(()),
+            false => Err(self.unverified()),
+        }
     }
 
     fn read(&self) -> Result<Zeroizing<Vec<u8>>, RootKeyError> {
@@ -189,21 +228,32 @@ impl FileProvider {
             .take(MOST_BYTES + 1)
             .read_to_end(&mut text)
             .map_err(io_error("read", &self.path))?;
-        Ok(text)
+        match text.len() as u64 <= MOST_BYTES {
+            true => Ok(text),
+            false => Err(self.malformed()),
+        }
     }
 
     fn content(&self) -> Result<Content, RootKeyError> {
-        let text = self.read()?;
+        let text = kms_keyfile::normalize(&self.read()?).map_err(|cause| {
+            let path = self.path.clone();
+            RootKeyError::Encoding { path, cause }
+        })?;
+        let text = trim_lines(&text);
         let content = match std::str::from_utf8(&text) {
             Ok(sealed) if sealed.starts_with(sealed_format::HEADER) => {
                 SealedKeys::decode(sealed).map(Content::Sealed)
             }
             _ => file_format::decode(&text).map(Content::Clear),
         };
-        content.ok_or_else(|| RootKeyError::Malformed {
+        content.ok_or_else(|| self.malformed())
+    }
+
+    fn malformed(&self) -> RootKeyError {
+        RootKeyError::Malformed {
             path: self.path.clone(),
             header: file_format::HEADER,
-        })
+        }
     }
 }
 
@@ -221,6 +271,17 @@ impl RootKeyProvider for FileProvider {
     fn describe(&self) -> String {
         format!("file `{}`", self.path.display())
     }
+}
+
+/// Removes blank lines and the spaces around each line, and ends the last line.
+fn trim_lines(text: &[u8]) -> Zeroizing<Vec<u8>> {
+    let mut trimmed = Zeroizing::new(Vec::with_capacity(text.len() + 1));
+    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    for line in lines.filter(|line| !line.is_empty()) {
+        trimmed.extend_from_slice(line);
+        trimmed.push(b'\n');
+    }
+    trimmed
 }
 
 /// Opens a regular file after the checks that keep a key from being read, or planted, by others.
@@ -272,41 +333,6 @@ fn check_mode(path: &Path, opened: &fs::Metadata) -> Result<(), RootKeyError> {
     Ok(())
 }
 
-fn write_new(path: &Path, text: &[u8]) -> Result<(), RootKeyError> {
-    let mut file = open_new(path).map_err(io_error("create", path))?;
-    let written = file.write_all(text).and_then(|()| file.sync_all());
-    written.map_err(|source| {
-        // Half a key is of no use and would stand in the way of the next attempt.
-        let _ = fs::remove_file(path);
-        io_error("write", path)(source)
-    })
-}
-
-/// An administrator may replace a file that is the service's.
-fn keep_owner(of: &Path, on: &Path) -> io::Result<()> {
-    let before = fs::metadata(of)?;
-    match before.uid() == fs::metadata(on)?.uid() {
-        true => Ok(()),
-        false => chown(on, Some(before.uid()), Some(before.gid())),
-    }
-}
-
-fn open_new(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(MODE)
-        .open(path)
-}
-
-/// The name of a new file is durable only after its directory is.
-fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
-}
-
 fn io_error<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> RootKeyError + 'a {
     move |source| RootKeyError::Io {
         action,
@@ -320,7 +346,7 @@ mod tests {
     use super::*;
     use crate::seeded::Seeded;
     use kms_crypto::ShareCount;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::{PermissionsExt, chown, symlink};
 
     fn created(directory: &Path) -> FileProvider {
         FileProvider::create(directory.join("root.key"), &mut Seeded::new(1)).unwrap()
@@ -349,7 +375,9 @@ mod tests {
         assert_eq!(both.newest().recipient(), added);
         assert!(both.find(first.newest().recipient()).is_some());
         assert_eq!(fs::metadata(&provider.path).unwrap().mode() & 0o7777, 0o600);
-        provider.keep_newest(entropy).unwrap();
+        let earlier = provider.keep_only(first.newest().recipient(), entropy);
+        assert!(matches!(earlier, Err(RootKeyError::Unverified { .. })));
+        provider.keep_only(added, entropy).unwrap();
         assert_eq!(provider.root_keys().unwrap(), both.newest_alone());
         assert!(link.is_symlink());
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
@@ -400,6 +428,25 @@ mod tests {
             .unwrap();
         assert!(open("one").is_err());
         assert_eq!(open("two").unwrap().root_keys().unwrap(), both);
+    }
+
+    #[test]
+    fn a_file_that_was_sealed_with_a_byte_order_mark_or_a_carriage_return_still_opens() {
+        let directory = tempfile::tempdir().unwrap();
+        let provider = created(directory.path());
+        let keys = provider.root_keys().unwrap();
+        for (sealed_with, typed) in [("\u{feff}one\r", "one"), ("o\r\nne", "o\r\nne")] {
+            let recipients = Recipients {
+                passphrase: Some(sealed_with.to_owned().into()),
+                ..Recipients::default()
+            };
+            let (sealed, ..) = SealedKeys::seal(&keys, &recipients, &mut Seeded::new(3)).unwrap();
+            fs::write(&provider.path, sealed.encode()).unwrap();
+            for given in [sealed_with, typed] {
+                let opened = provider.opened_by(&Opener::Passphrase(given.to_owned().into()));
+                assert_eq!(opened.unwrap().root_keys().unwrap(), keys, "{given:?}");
+            }
+        }
     }
 
     #[test]

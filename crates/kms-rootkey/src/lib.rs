@@ -5,6 +5,7 @@ mod error;
 mod file;
 mod file_format;
 mod keys;
+mod passphrase;
 mod sealed_format;
 #[cfg(test)]
 mod seeded;

@@ -17,7 +17,7 @@ use kms_types::Entropy;
 use std::str::FromStr;
 use zeroize::Zeroizing;
 
-use crate::RootKeys;
+use crate::{RootKeys, passphrase};
 
 pub(crate) const HEADER: &str = "meridian-sealed-root-key-v1";
 /// No file is longer.
@@ -181,11 +181,26 @@ impl SealedKeys {
 
     /// What the keys lie under, if `opener` is one of the recipients. A passphrase takes a moment.
     pub(crate) fn open_by(&self, opener: &Opener) -> Option<SealingKey> {
+        match opener {
+            Opener::Passphrase(given) => passphrase::spellings(given)
+                .into_iter()
+                .find_map(|spelling| self.open_exactly_by(&Opener::Passphrase(spelling))),
+            Opener::Shares(_) | Opener::Token(_) => self.open_exactly_by(opener),
+        }
+    }
+
+    fn open_exactly_by(&self, opener: &Opener) -> Option<SealingKey> {
         let mut recipients = self.recipients.iter();
         recipients.find_map(|recipient| {
             let person = recipient.key_of(opener)?;
             SealingKey::opened_by(&person, &recipient.about(), recipient.sealed())
         })
+    }
+
+    /// Returns `true` if `share` belongs to the set that the keys are sealed for.
+    pub(crate) fn is_sealed_for(&self, share: &WrittenShare) -> bool {
+        let mut recipients = self.recipients.iter();
+        recipients.any(|it| matches!(it, Recipient::Shares { set, .. } if *set == share.set))
     }
 
     /// The keys, with what they lie under.
@@ -343,7 +358,7 @@ impl FromStr for WrittenShare {
     type Err = NotAShare;
 
     fn from_str(text: &str) -> Result<Self, NotAShare> {
-        let words: Vec<&str> = text.trim().split(' ').collect();
+        let words: Vec<&str> = text.split_whitespace().collect();
         let [SHARE_HEADER, set, needed, made, share] = words.as_slice() else {
             return Err(NotAShare);
         };

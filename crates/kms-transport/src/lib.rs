@@ -27,7 +27,6 @@ mod order;
 mod order_action;
 mod peer_links;
 pub mod pki;
-mod private_file;
 mod proto;
 mod raft_codec;
 mod raft_network;
@@ -48,6 +47,7 @@ pub use call_error::CallError;
 pub use caller_history::Participation;
 pub use current_tls::{CurrentTls, Renewed};
 pub use dialer::Dialer;
+pub use kms_keyfile::{PrivateFileError, check_secret, read_secret};
 pub use limits::{
     MAX_APPEND_BYTES, MAX_REGION_MESSAGE_BYTES, MAX_SNAPSHOT_BYTES, SNAPSHOT_CHUNK_BYTES,
 };
@@ -59,7 +59,6 @@ pub use node_service::{
 pub use order::OperatorOrders;
 pub use order_action::OrderedRequest;
 pub use peer_links::PeerLinks;
-pub use private_file::{PrivateFileError, check_secret, read_secret};
 pub use proto::{admin as admin_messages, raft::KeepAuditRequest, region as region_messages};
 pub use raft_network::{RaftConnection, RaftNetwork};
 pub use region_link::{LinkError, TonicRegionLink};

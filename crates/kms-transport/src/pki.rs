@@ -17,8 +17,6 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::{
     fmt, fs, io,
-    io::Write,
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -46,6 +44,9 @@ pub enum PkiError {
     /// The certificate to renew is nobody's.
     #[error("the file holds no certificate of a node or an operator")]
     Nobody,
+    /// A certificate and the key beside it are not a pair.
+    #[error("`{}` is not the key of the certificate beside it", .0.display())]
+    KeyMismatch(PathBuf),
     /// The time is outside what a certificate can say.
     #[error("`{0}` is not a date that a certificate can carry")]
     Date(String),
@@ -67,10 +68,31 @@ impl fmt::Debug for Issued {
 
 impl Issued {
     /// Writes `<name>.pem` and `<name>.key` into `dir`; never over an existing file, readable by
-    /// the owner only.
+    /// the owner only. Can be repeated after an interruption.
     pub fn write(&self, dir: &Path, name: &str) -> Result<(), PkiError> {
-        write_new(&dir.join(format!("{name}.pem")), &self.certificate_pem)?;
-        write_new(&dir.join(format!("{name}.key")), &self.key_pem)
+        let certificate = dir.join(format!("{name}.pem"));
+        let key = dir.join(format!("{name}.key"));
+        // The key gets its name last. Until then it proves that the certificate was never in use.
+        let pending_key = dir.join(format!(".{name}.key.pending"));
+        if key.try_exists().map_err(file_error(&key))? {
+            return Err(file_error(&key)(io::ErrorKind::AlreadyExists.into()));
+        }
+        if pending_key.exists() && certificate.exists() {
+            let unused = KeyPair::from_pem(&read(&pending_key)?)?;
+            if certifies(&read(&certificate)?, &unused) {
+                kms_keyfile::remove(&certificate).map_err(file_error(&certificate))?;
+            }
+        }
+        if certificate.exists() {
+            let exists = io::ErrorKind::AlreadyExists;
+            return Err(file_error(&certificate)(exists.into()));
+        }
+        kms_keyfile::replace(&pending_key, self.key_pem.as_bytes()).map_err(file_error(&key))?;
+        kms_keyfile::create(&certificate, self.certificate_pem.as_bytes())
+            .map_err(file_error(&certificate))?;
+        fs::rename(&pending_key, &key)
+            .and_then(|()| kms_keyfile::sync_parent(&key))
+            .map_err(file_error(&key))
     }
 }
 
@@ -103,6 +125,9 @@ impl Authority {
     pub fn load(dir: &Path) -> Result<Self, PkiError> {
         let certificate_pem = read(&dir.join("ca.pem"))?;
         let key = KeyPair::from_pem(&read(&dir.join("ca.key"))?)?;
+        if !certifies(&certificate_pem, &key) {
+            return Err(PkiError::KeyMismatch(dir.join("ca.key")));
+        }
         // Signing needs the authority's name, key and key identifier, which are fixed by
         // `authority_params` and the key, so the stored certificate does not have to be parsed.
         Ok(Self {
@@ -244,29 +269,22 @@ fn calendar(time: Timestamp) -> Result<(i32, u8, u8), PkiError> {
     date.ok_or_else(|| PkiError::Date(text.clone()))
 }
 
-/// Durable before it returns: a node whose key was handed out must find it again after a power cut.
-fn write_new(path: &Path, text: &str) -> Result<(), PkiError> {
-    let write = || {
-        let mut file = fs::File::options()
-            .write(true)
-            // Never over an existing file: a key that is overwritten cannot be made again.
-            .create_new(true)
-            .mode(0o600)
-            .open(path)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    };
-    write().map_err(|source| PkiError::File {
-        path: path.to_owned(),
-        source,
-    })
+/// Returns `true` if the first certificate in `pem` contains the public half of `key`.
+fn certifies(pem: &str, key: &KeyPair) -> bool {
+    let public = key.public_key_raw();
+    let certificate = CertificateDer::from_pem_slice(pem.as_bytes());
+    certificate.is_ok_and(|der| der.windows(public.len()).any(|bytes| bytes == public))
 }
 
 fn read(path: &Path) -> Result<String, PkiError> {
-    fs::read_to_string(path).map_err(|source| PkiError::File {
+    kms_keyfile::read_to_string(path).map_err(file_error(path))
+}
+
+fn file_error(path: &Path) -> impl Fn(io::Error) -> PkiError + '_ {
+    |source| PkiError::File {
         path: path.to_owned(),
         source,
-    })
+    }
 }
 
 #[cfg(test)]

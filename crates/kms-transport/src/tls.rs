@@ -4,16 +4,16 @@
 
 use crate::{
     order::OrderSigner,
-    private_file::{PrivateFileError, read_secret},
     tls_peer::{TlsPeer, TlsPeerError, key_pin},
 };
+use kms_keyfile::{PrivateFileError, read_secret};
 use kms_raft::KeyPin;
 use rustls::{
     RootCertStore, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{VerifierBuilderError, WebPkiClientVerifier},
 };
-use std::{fmt, fs, io, path::Path, path::PathBuf, sync::Arc};
+use std::{fmt, io, path::Path, path::PathBuf, sync::Arc};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 /// Why a party's TLS files are not usable.
@@ -176,7 +176,7 @@ fn install_provider() {
 }
 
 fn read(path: &Path) -> Result<String, TlsError> {
-    fs::read_to_string(path).map_err(|source| TlsError::File {
+    kms_keyfile::read_to_string(path).map_err(|source| TlsError::File {
         path: path.to_owned(),
         source,
     })

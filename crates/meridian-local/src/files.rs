@@ -1,46 +1,30 @@
 //! Files and directories that hold keys: only their owner may read them.
 
-use std::{
-    fs::{self, OpenOptions},
-    io::Write,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
-    path::Path,
-};
+use std::{fs, os::unix::fs::DirBuilderExt, path::Path};
 
 use crate::error::{Error, io_error};
 
 /// A directory that only its owner may enter, with its parents.
 pub fn private_dir(path: &Path) -> Result<(), Error> {
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(path)
+        .and_then(|()| missing.into_iter().try_for_each(kms_keyfile::sync_parent))
         .map_err(io_error("create", path))
 }
 
-/// A new file that only its owner may read.
+/// A new file that only its owner may read. A key that is there may protect data: it is never
+/// written over.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        // A key that is there may protect data: it is never written over.
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
-        .map_err(io_error("create", path))?;
-    file.write_all(bytes)
-        .and_then(|()| file.sync_all())
-        .map_err(io_error("write", path))
+    kms_keyfile::create(path, bytes).map_err(io_error("create", path))
 }
 
 /// A file that only its owner may read, in the place of an earlier one that others perhaps could.
 pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {
-    let mut aside = path.as_os_str().to_owned();
-    aside.push(".new");
-    let aside = Path::new(&aside);
-    // Left by a command that was interrupted.
-    let _ = fs::remove_file(aside);
-    write_private(aside, bytes)?;
-    fs::rename(aside, path).map_err(io_error("write", path))
+    kms_keyfile::replace(path, bytes).map_err(io_error("write", path))
 }
 
 #[cfg(test)]

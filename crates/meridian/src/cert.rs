@@ -229,7 +229,7 @@ fn renew_all(args: &RenewArgs) -> Result<(), Failure> {
 
 fn renew(authority: &Authority, path: &Path) -> Result<(), Failure> {
     let key = path.with_extension("key");
-    let text = |path: &Path| fs::read_to_string(path).map_err(io_error("read", path));
+    let text = |path: &Path| kms_keyfile::read_to_string(path).map_err(io_error("read", path));
     let earlier = Issued {
         certificate_pem: text(path)?,
         key_pem: text(&key)?,
@@ -241,7 +241,7 @@ fn renew(authority: &Authority, path: &Path) -> Result<(), Failure> {
 
 async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     let path = &args.certificate;
-    let text = fs::read(path).map_err(io_error("read", path))?;
+    let text = kms_keyfile::read(path).map_err(io_error("read", path))?;
     let key = operator_of(&text).ok_or_else(|| Failure::NoOperator(path.clone()))?;
     let access = args.access.open()?;
     // Who revokes the own certificate could not repeat the command for a Region that was away.
@@ -301,7 +301,7 @@ struct View {
 impl View {
     /// None for a file that holds no certificate, as keys do.
     fn read(path: &Path) -> Result<Option<Self>, Failure> {
-        let text = fs::read(path).map_err(io_error("read", path))?;
+        let text = kms_keyfile::read(path).map_err(io_error("read", path))?;
         Ok(end_of_certificate(&text).map(|end| Self {
             file: path.to_owned(),
             owner: certificate_owner(&text).map(|owner| owner.to_string()),

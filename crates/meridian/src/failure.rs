@@ -113,6 +113,9 @@ pub enum Failure {
     /// A root key file that cannot be read or changed.
     #[error(transparent)]
     RootKey(#[from] kms_rootkey::RootKeyError),
+    /// A Region's keys are not created or replaced.
+    #[error(transparent)]
+    Keys(#[from] crate::operate::key_error::KeyError),
     /// Only the files of a local cluster are known here.
     #[error("name your copy of the Region's root key file: --file FILE")]
     NoRootKeyFile,

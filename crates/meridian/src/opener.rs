@@ -2,9 +2,9 @@
 //! PKCS#11 token.
 
 use clap::Args;
+use kms_keyfile::{read_secret, read_secret_verbatim};
 use kms_node::{config::RootTokenConfig, root_tokens};
 use kms_rootkey::{FileProvider, Opener, RootKeyError, WrittenShare};
-use kms_transport::read_secret;
 use meridian_local::error::cannot_create;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde::Deserialize;
@@ -80,9 +80,9 @@ pub fn read_tokens(path: &std::path::Path) -> Result<Vec<RootTokenConfig>, Failu
     Ok(tokens)
 }
 
-/// The one line of a file.
+/// The one line of a file, verbatim: `kms-rootkey` normalizes passphrases.
 pub fn read_passphrase(path: &std::path::Path) -> Result<Zeroizing<String>, Failure> {
-    let text = Zeroizing::new(read_secret(path)?);
+    let text = read_secret_verbatim(path)?;
     Ok(Zeroizing::new(text.trim_end_matches('\n').to_owned()))
 }
 

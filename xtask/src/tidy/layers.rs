@@ -42,10 +42,12 @@ const LAYERS: &[Layer] = &[
         "kms-ops",
         &["kms-types", "kms-crypto", "kms-policy", "kms-state"],
     ),
+    layer("kms-keyfile", &[]),
     layer("kms-raft", &["kms-types", "kms-state"]),
     layer(
         "kms-transport",
         &[
+            "kms-keyfile",
             "kms-types",
             "kms-crypto",
             "kms-state",
@@ -53,10 +55,13 @@ const LAYERS: &[Layer] = &[
             "kms-raft",
         ],
     ),
-    layer("kms-http", &["kms-types", "kms-crypto", "kms-ops"]),
+    layer(
+        "kms-http",
+        &["kms-types", "kms-keyfile", "kms-crypto", "kms-ops"],
+    ),
     layer("kms-tlog", &["kms-crypto"]),
     layer("kms-audit", &["kms-types", "kms-tlog"]),
-    layer("kms-rootkey", &["kms-types", "kms-crypto"]),
+    layer("kms-rootkey", &["kms-types", "kms-keyfile", "kms-crypto"]),
     layer("kms-backup", &["kms-types", "kms-crypto", "kms-state"]),
     // AWS takes the signatures that the API checks.
     layer("kms-client", &["kms-types", "kms-http"]),
@@ -75,6 +80,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "kms-node",
         &[
+            "kms-keyfile",
             "kms-pkcs11",
             "kms-xks",
             "kms-types",
@@ -99,6 +105,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "meridian-local",
         &[
+            "kms-keyfile",
             "kms-types",
             "kms-crypto",
             "kms-transport",
@@ -162,6 +169,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "meridian",
         &[
+            "kms-keyfile",
             "kms-types",
             "kms-crypto",
             "kms-tlog",

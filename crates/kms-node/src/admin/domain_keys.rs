@@ -49,7 +49,14 @@ impl Admin {
         request: &pb::RetireRootKeysRequest,
     ) -> Reply<pb::ChangeReply> {
         let keep: RecipientId = parse(&request.keep)?;
-        let state = self.confirmed().await?;
+        let mut state = self.confirmed().await?;
+        if request.enroll
+            && !state.root_keys().contains(&keep)
+            && let Some(enrollment) = self.key_files.enrollment_of(&state, keep)
+        {
+            self.change(enrollment).await?;
+            state = self.confirmed().await?;
+        }
         let enrolled = state.root_keys();
         if enrolled.is_empty() {
             return Err(witness());

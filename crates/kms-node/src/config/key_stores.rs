@@ -1,7 +1,7 @@
 //! Tokens and proxies. A node loads no library and calls no host that is not named here.
 
+use kms_keyfile::{normalize_line, read_secret_verbatim};
 use kms_pkcs11::TokenAddress;
-use kms_transport::read_secret;
 use kms_types::{AccountId, ServiceName};
 use serde::Deserialize;
 use std::{
@@ -45,23 +45,28 @@ impl RootTokenConfig {
         }
     }
 
+    /// The PINs to try in order: the normalized one and, only if it differs, the one with its byte
+    /// order mark, which a token may have been initialized with.
     #[expect(
         clippy::disallowed_methods,
         reason = "the configuration names the variable"
     )]
-    pub(crate) fn pin(&self) -> Result<Zeroizing<String>, String> {
-        let text = Zeroizing::new(match (&self.pin_file, &self.pin_variable) {
-            (Some(path), None) => read_secret(path).map_err(|error| error.to_string())?,
+    pub(crate) fn pins(&self) -> Result<Vec<Zeroizing<String>>, String> {
+        let text = match (&self.pin_file, &self.pin_variable) {
+            (Some(path), None) => read_secret_verbatim(path).map_err(|error| error.to_string())?,
             (None, Some(name)) => {
-                std::env::var(name).map_err(|_| format!("`{name}` is not set"))?
+                Zeroizing::new(std::env::var(name).map_err(|_| format!("`{name}` is not set"))?)
             }
             _ => return Err("it needs either `pin_file` or `pin_variable`".into()),
-        });
-        match text.trim_end_matches(['\r', '\n']) {
-            // A file that is being written must not use up a try.
-            "" => Err("the PIN is empty".into()),
-            pin => Ok(pin.to_owned().into()),
+        };
+        let pin = normalize_line(&text).map_err(|error| format!("the PIN: {error}"))?;
+        // A file that is being written must not use up a try.
+        if pin.is_empty() {
+            return Err("the PIN is empty".into());
         }
+        let mut pins = vec![pin, text.trim_end_matches(['\r', '\n']).to_owned().into()];
+        pins.dedup();
+        Ok(pins)
     }
 }
 

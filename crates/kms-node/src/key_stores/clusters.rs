@@ -8,7 +8,6 @@ use kms_state::{Backend, KeyStore, State, decode, encode};
 use kms_transport::{TokenHandler, async_trait, certificate_from_pem};
 use kms_types::{ConnectionState, KeyArn, NodeId};
 use std::{
-    fs,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -217,7 +216,7 @@ impl Cluster {
     fn open(config: &HsmClusterConfig) -> Result<Self, String> {
         let path = &config.trust_anchor;
         let failed = |why: String| format!("[[hsm_cluster]] `{}`: {why}", path.display());
-        let text = fs::read(path).map_err(|error| failed(error.to_string()))?;
+        let text = kms_keyfile::read(path).map_err(|error| failed(error.to_string()))?;
         Ok(Self {
             config: config.clone(),
             trust_anchor: certificate_from_pem(&text)

@@ -7,7 +7,7 @@ use kms_state::{Backend, KeyStore, XksProxy};
 use kms_transport::read_secret;
 use kms_types::{AccountId, Region};
 use kms_xks::{Caller, RequestMetadata, XksClient};
-use std::{fs, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -91,8 +91,9 @@ impl Proxies {
 }
 
 fn client(entry: &XksEndpointConfig) -> Result<XksClient, BoxError> {
-    let read =
-        |path: &Path| fs::read(path).map_err(|error| format!("`{}`: {error}", path.display()));
+    let read = |path: &Path| {
+        kms_keyfile::read(path).map_err(|error| format!("`{}`: {error}", path.display()))
+    };
     let authorities = read(&entry.ca)?;
     let tls = match (&entry.cert, &entry.key) {
         (Some(cert), Some(key)) => mutual_client_config(

@@ -14,7 +14,6 @@ use kms_transport::{
 };
 use kms_types::Entropy;
 use std::{
-    fs,
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::{Arc, RwLock},
@@ -278,7 +277,7 @@ async fn join_group(
 
 /// By whom operators' commands are certified.
 fn read_operators(authority: &Path) -> Result<OperatorOrders, NodeError> {
-    let text = fs::read(authority).map_err(|source| TlsError::File {
+    let text = kms_keyfile::read(authority).map_err(|source| TlsError::File {
         path: authority.to_owned(),
         source,
     })?;
@@ -355,7 +354,7 @@ fn read_attestation_root(path: &Path) -> Result<Vec<u8>, NodeError> {
         path: path.to_owned(),
         why,
     };
-    let text = fs::read(path).map_err(|e| fail(e.to_string()))?;
+    let text = kms_keyfile::read(path).map_err(|e| fail(e.to_string()))?;
     kms_transport::certificate_from_pem(&text).ok_or_else(|| fail("no PEM certificate".into()))
 }
 

@@ -107,12 +107,22 @@ impl RootTokens {
     ) -> Result<(), TokenError> {
         let file = self.files.file().ok_or(TokenError::KeyNotFound)?;
         let secret = secret_for(&file, token)?;
-        let pin = Pin::Configured(token.pin().map_err(TokenError::Module)?, scope.to_owned());
-        session.take_if(|session| *session.pin() != pin);
-        let session =
-            session.get_or_insert_with(|| Session::new(token.address(), pin, self.logins.clone()));
-        let opener = Opener::Token(session.run(&opening(&secret)).await?);
-        self.files.unlock(opener).await.map_err(TokenError::Module)
+        let pins = token.pins().map_err(TokenError::Module)?.into_iter();
+        let pins: Vec<Pin> = pins.map(|pin| Pin::Configured(pin, scope.into())).collect();
+        // The PINs before that of the current session have been refused.
+        let current = session.as_ref().map(|session| session.pin());
+        let refused = pins.iter().position(|pin| Some(pin) == current);
+        for pin in pins.into_iter().skip(refused.unwrap_or(0)) {
+            session.take_if(|session| *session.pin() != pin);
+            let session = session
+                .get_or_insert_with(|| Session::new(token.address(), pin, self.logins.clone()));
+            let opener = match session.run(&opening(&secret)).await {
+                Err(TokenError::WrongPin) => continue,
+                opened => Opener::Token(opened?),
+            };
+            return self.files.unlock(opener).await.map_err(TokenError::Module);
+        }
+        Err(TokenError::WrongPin)
     }
 
     fn outcomes(&self) -> MutexGuard<'_, BTreeMap<String, Result<(), TokenError>>> {

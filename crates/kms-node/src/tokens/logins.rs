@@ -109,9 +109,10 @@ impl Logins {
     }
 
     async fn send(&self, token: &Token, pin: &Pin, refused: &[PinId]) -> Result<(), TokenError> {
-        if !refused.is_empty() || self.refused_here.exists() {
+        // A disk that cannot be read may say that the PIN was refused.
+        if !refused.is_empty() || self.refused_here.try_exists().map_err(lost)? {
             let id = pin.id().await?;
-            if refused.contains(&id) || self.file(token, id).exists() {
+            if refused.contains(&id) || self.file(token, id).try_exists().map_err(lost)? {
                 return Err(TokenError::WrongPin);
             }
         }

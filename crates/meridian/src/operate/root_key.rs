@@ -1,39 +1,41 @@
 //! `meridian root-key` and `meridian domain-key`: the keys that everything in a Region lies under
 //! (docs/operate/root-keys.md).
 
+mod share_directory;
+
 use clap::{Args, Subcommand};
 use kms_crypto::{RecipientId, ShareCount};
 use kms_node::root_tokens;
-use kms_rootkey::{FileProvider, Opener, Recipients, RootKeyProvider, WrittenShare};
+use kms_rootkey::{FileProvider, Opener, Recipients, RootKeyProvider};
 use kms_transport::{AdminClient, AdminError, admin_messages as messages};
 use kms_types::Region;
 use meridian_local::{
-    error::{Error, OperatorError, io_error},
-    files::write_private,
+    error::{Error, OperatorError},
     layout::Cluster,
     say,
     system::OsEntropy,
 };
 use serde_json::json;
 use std::{
-    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
 
+use self::share_directory::ShareDirectory;
 use crate::{
     failure::Failure,
     opener::{OpenerArgs, ask, read_passphrase, read_tokens},
     operate::{
         access::{Access, AccessArgs},
+        key_error::KeyError,
         region::print_change,
     },
 };
 
 /// Nodes look at their files every second.
 const TAKEN_UP_WITHIN: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Commands of `meridian root-key`.
 #[derive(Debug, Subcommand)]
@@ -44,7 +46,9 @@ pub enum RootKeyCommand {
   meridian root-key rotate --file root.key      adds a key to the file; put that on every node then, and go on with
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Rotate(RotateArgs),
-    /// End that earlier root keys open a Region, once every node has the newest in its file.
+    /// End that earlier root keys open a Region, once every node has the newest in its file. Also
+    /// enrolls a key from a file without any of the Region's keys, which nodes do not do by
+    /// themselves.
     #[command(after_help = "Examples:
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Retire(RetireArgs),
@@ -103,7 +107,7 @@ pub struct SealArgs {
     /// key; two are needed, or one beside a passphrase or shares.
     #[arg(long, value_name = "FILE")]
     new_tokens: Option<PathBuf>,
-    /// Where to write the shares, one file for each person. Must not exist.
+    /// Where to write the shares, one file for each person. Must be new or empty.
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     #[command(flatten)]
@@ -200,8 +204,12 @@ fn next_key(file: &FileProvider) -> Result<RecipientId, Failure> {
 }
 
 fn prepare(path: &Path, file: &FileProvider, as_json: bool) -> Result<(), Failure> {
+    let is_under_way = file.root_keys()?.iter().count() > 1;
     let name = next_key(file)?;
     let path = path.display();
+    if is_under_way {
+        eprintln!("No key was added: `{path}` has a rotation that `retire` has not finished.");
+    }
     if as_json {
         say!(
             "{}",
@@ -237,15 +245,10 @@ async fn rotate(args: &RotateArgs) -> Result<(), Failure> {
     };
     let region = &region.ok_or(Failure::NoRegion)?.name;
     let file = opener.open(FileProvider::new(dir.root_key(region)))?;
+    check_related(&file, &leader_status(&access, Some(region)).await?)?;
     let keep = next_key(&file)?;
-    let deadline = Instant::now() + TAKEN_UP_WITHIN;
-    let reply = loop {
-        match retire_others(&access, Some(region), keep).await {
-            Err(error) if is_early(&error) && Instant::now() < deadline => sleep(PAUSE).await,
-            done => break done?,
-        }
-    };
-    file.keep_newest(&mut OsEntropy)?;
+    let reply = retire_when_enrolled(&access, Some(region), keep, false).await?;
+    drop_retired_keys(&access, Some(region), &file, keep).await?;
     print_change(&reply, args.json);
     Ok(())
 }
@@ -254,8 +257,12 @@ async fn retire(args: &RetireArgs) -> Result<(), Failure> {
     let file = args.opener.open(FileProvider::new(&args.file))?;
     let keep = file.root_keys()?.newest().recipient();
     let access = args.region.access.open()?;
-    let reply = retire_others(&access, args.region.region.as_ref(), keep).await?;
-    file.keep_newest(&mut OsEntropy)?;
+    let region = args.region.region.as_ref();
+    let reply = match is_unrelated_on_all_nodes(&access, region, keep).await? {
+        true => retire_when_enrolled(&access, region, keep, true).await?,
+        false => retire_others(&access, region, keep, false).await?,
+    };
+    drop_retired_keys(&access, region, &file, keep).await?;
     print_change(&reply, args.region.json);
     if !args.region.json {
         say!(
@@ -267,9 +274,22 @@ async fn retire(args: &RetireArgs) -> Result<(), Failure> {
 }
 
 async fn seal(args: &SealArgs) -> Result<(), Failure> {
-    let file = args.opener.open(FileProvider::new(&args.file))?;
-    let passphrase = match (&args.new_passphrase_file, args.new_shares) {
-        (Some(path), _) => Some(read_passphrase(path)?),
+    let file = FileProvider::new(&args.file);
+    let output = args.output.as_deref();
+    let output = output.map(|path| ShareDirectory::check(path, &file));
+    let output = output.transpose()?;
+    let from_file = args.new_passphrase_file.as_deref().map(read_passphrase);
+    let from_file = from_file.transpose()?;
+    let file = match (args.opener.open(file.clone()), &from_file) {
+        // An interrupted run may already have sealed it for the new passphrase.
+        (Err(error), Some(new)) => {
+            let opened = file.opened_by(&Opener::Passphrase(new.clone()));
+            opened.map_err(|_| error)?
+        }
+        (opened, _) => opened?,
+    };
+    let passphrase = match (from_file, args.new_shares) {
+        (Some(passphrase), _) => Some(passphrase),
         (None, Some(_)) => None,
         (None, None) if args.new_tokens.is_some() => None,
         (None, None) => {
@@ -293,11 +313,12 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
     }
     let mut written = Vec::new();
     file.seal(&recipients, &mut OsEntropy, |shares| {
-        if let Some(output) = &args.output {
-            written = write_shares(output, shares)?;
+        if let Some(output) = &output {
+            written = output.write(shares)?;
         }
         Ok::<_, Failure>(())
     })?;
+    output.iter().try_for_each(ShareDirectory::finish)?;
     let answer = json!({ "file": args.file, "shares": written });
     say::answer(args.json, &answer, || {
         say!(
@@ -323,19 +344,6 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
         }
     });
     Ok(())
-}
-
-/// One file for each person. The folder must be new, so that no share of another key is in it.
-fn write_shares(output: &Path, shares: &[WrittenShare]) -> Result<Vec<PathBuf>, Error> {
-    fs::create_dir(output).map_err(io_error("create", output))?;
-    let paths = (1..=shares.len()).map(|number| output.join(format!("{number}.share")));
-    let paths: Vec<PathBuf> = paths.collect();
-    for (path, share) in paths.iter().zip(shares) {
-        write_private(path, share.to_text().as_bytes())?;
-    }
-    let folder = fs::File::open(output).and_then(|folder| folder.sync_all());
-    folder.map_err(io_error("write", output))?;
-    Ok(paths)
 }
 
 /// Each node has its own memory: all are told.
@@ -374,13 +382,92 @@ async fn unlock(args: &UnlockArgs) -> Result<(), Failure> {
     }
 }
 
+pub(super) async fn leader_status(
+    access: &Access,
+    region: Option<&Region>,
+) -> Result<messages::NodeStatus, Failure> {
+    let mut leader = access.leader(region).await?;
+    Ok(leader.status(messages::StatusRequest::default()).await?)
+}
+
+/// Refuses a file that has none of the keys that open the Region.
+pub(super) fn check_related(
+    file: &FileProvider,
+    status: &messages::NodeStatus,
+) -> Result<(), Failure> {
+    let keys = file.root_keys()?;
+    let mut names = keys.iter().map(|key| key.recipient().to_string());
+    if names.any(|name| status.root_keys.contains(&name)) {
+        return Ok(());
+    }
+    let (path, region) = (file.path().to_owned(), status.region.clone());
+    Err(KeyError::UnrelatedFile { path, region }.into())
+}
+
+/// Returns `true` if `key` does not open the Region although it is the newest on every node. A
+/// file that was copied to some nodes by mistake does not meet that.
+async fn is_unrelated_on_all_nodes(
+    access: &Access,
+    region: Option<&Region>,
+    key: RecipientId,
+) -> Result<bool, Failure> {
+    let status = leader_status(access, region).await?;
+    let key = key.to_string();
+    if status.root_keys.contains(&key) {
+        return Ok(false);
+    }
+    for member in &status.members {
+        if access
+            .operator()
+            .status(&member.cluster)
+            .await?
+            .own_root_key
+            != key
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Retires the other keys, after waiting for the nodes to read their files and enroll `keep`.
+pub(super) async fn retire_when_enrolled(
+    access: &Access,
+    region: Option<&Region>,
+    keep: RecipientId,
+    enroll: bool,
+) -> Result<messages::ChangeReply, Failure> {
+    let deadline = Instant::now() + TAKEN_UP_WITHIN;
+    loop {
+        match retire_others(access, region, keep, enroll).await {
+            Err(error) if is_early(&error) && Instant::now() < deadline => sleep(PAUSE).await,
+            done => return done,
+        }
+    }
+}
+
+/// Removes the earlier keys from the file, after checking that `keep` alone opens the Region.
+pub(super) async fn drop_retired_keys(
+    access: &Access,
+    region: Option<&Region>,
+    file: &FileProvider,
+    keep: RecipientId,
+) -> Result<(), Failure> {
+    if leader_status(access, region).await?.root_keys != [keep.to_string()] {
+        return Err(KeyError::Unverified("another root key still opens the Region").into());
+    }
+    Ok(file.keep_only(keep, &mut OsEntropy)?)
+}
+
 async fn retire_others(
     access: &Access,
     region: Option<&Region>,
     keep: RecipientId,
+    enroll: bool,
 ) -> Result<messages::ChangeReply, Failure> {
     let request = messages::RetireRootKeysRequest {
         keep: keep.to_string(),
+        enroll,
     };
     let retire =
         async |leader: &mut AdminClient| Ok(leader.retire_root_keys(request.clone()).await?);

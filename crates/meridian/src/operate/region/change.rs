@@ -11,7 +11,10 @@ use meridian_local::{
     say,
 };
 use serde_json::{Value, json};
-use std::{fs, path::PathBuf};
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+};
 
 use super::{prepare::PreparedRegion, print_change};
 use crate::{
@@ -158,7 +161,7 @@ pub(super) async fn invite(args: &InviteArgs) -> Result<(), Failure> {
         region,
     })?;
     if let Some(path) = &args.output {
-        fs::write(path, &reply.invitation).map_err(io_error("write", path))?;
+        write_invitation(path, &reply.invitation)?;
     }
     // Parsed for `--json` only. The file has the text as the Region wrote it.
     let invitation: Value = serde_json::from_str(&reply.invitation).unwrap_or_default();
@@ -169,6 +172,18 @@ pub(super) async fn invite(args: &InviteArgs) -> Result<(), Failure> {
         None => say!("{}\n{}", reply.summary, reply.invitation),
     });
     Ok(())
+}
+
+/// Writes an invitation durably. It is no secret, and repeating the command writes it again.
+pub(super) fn write_invitation(path: &Path, invitation: &str) -> Result<(), Failure> {
+    let written = fs::write(path, invitation).and_then(|()| match path.is_file() {
+        true => File::open(path)?
+            .sync_all()
+            .and_then(|()| kms_keyfile::sync_parent(&fs::canonicalize(path)?)),
+        // A pipe or a terminal.
+        false => Ok(()),
+    });
+    Ok(written.map_err(io_error("write", path))?)
 }
 
 /// Runs `region link`.

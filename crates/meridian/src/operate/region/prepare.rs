@@ -2,22 +2,24 @@
 //! nobody.
 
 use clap::Args;
+use kms_rootkey::{FileProvider, RootKeyProvider};
 use kms_transport::pki::{Authority, PkiError};
 use kms_types::{Entropy, Incarnation, NodeId, Region};
 use meridian_local::{
     error::{cannot_create, damaged, io_error},
-    files::private_dir,
+    files::{private_dir, write_private},
     generate::write_region_keys,
     say,
     system::{OsEntropy, now},
 };
 use serde::{Deserialize, Serialize};
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
-use crate::failure::Failure;
+use super::rekey::key_files::{name, read_seeds};
+use crate::{
+    failure::Failure,
+    operate::{key_error::KeyError, progress_marker::ProgressMarker},
+};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region prepare ap-south-1 --output /etc/meridian/ap-south-1
@@ -71,7 +73,7 @@ impl PreparedRegion {
         } else {
             path.to_owned()
         };
-        let text = fs::read(&path).map_err(io_error("read", &path))?;
+        let text = kms_keyfile::read(&path).map_err(io_error("read", &path))?;
         Ok(serde_json::from_slice(&text).map_err(damaged(&path))?)
     }
 }
@@ -79,32 +81,37 @@ impl PreparedRegion {
 /// Runs the command.
 pub(super) fn run(args: &PrepareArgs) -> Result<(), Failure> {
     private_dir(&args.output)?;
-    let entropy: &mut dyn Entropy = &mut OsEntropy;
-
-    // First, because it fails where a key lies already: a second `prepare` must not replace the
-    // keys of a Region that runs. A witness holds no key material, and so needs nothing that
-    // protects it.
-    let root_key = args.output.join("root.key");
-    let root_key = (!args.witness).then_some(root_key.as_path());
-    let verifying_key = write_region_keys(&args.output.join("signing.key"), root_key, entropy)?;
-    let prepared = PreparedRegion {
-        region: args.region.clone(),
-        role: if args.witness {
-            "witness".into()
-        } else {
-            "data".into()
-        },
-        incarnation: Incarnation::from_random(entropy.array()),
-        verifying_key,
-    };
+    let role = if args.witness { "witness" } else { "data" };
+    let command = format!("region prepare {} ({role})", args.region);
+    let marker = ProgressMarker::new(args.output.join(".unfinished"), &command);
+    let files = files(args);
+    // The files of an interrupted run are completed. Any others may be those of a running Region.
+    if !marker.is_set()? {
+        if let Some(existing) = files.iter().find(|file| file.exists()) {
+            return Err(KeyError::OutputExists(existing.clone()).into());
+        }
+        marker.set()?;
+    }
+    let verifying_key = write_missing_keys(args)?;
     if let (Some(ca), Some(nodes)) = (&args.ca_dir, args.nodes) {
         let what = format!("the certificates of {}", args.region);
         certificates(args, ca, nodes).map_err(cannot_create(what))?;
     }
-    let json = serde_json::to_string_pretty(&prepared).unwrap_or_default();
     // Last: `invite` reads this file, so that a directory with it has everything else, too.
     let path = args.output.join("region.json");
-    fs::write(&path, &json).map_err(io_error("write", &path))?;
+    if !path.exists() {
+        let entropy: &mut dyn Entropy = &mut OsEntropy;
+        let prepared = PreparedRegion {
+            region: args.region.clone(),
+            role: role.into(),
+            incarnation: Incarnation::from_random(entropy.array()),
+            verifying_key,
+        };
+        let json = serde_json::to_vec_pretty(&prepared).map_err(damaged(&path))?;
+        write_private(&path, &json)?;
+    }
+    let prepared = PreparedRegion::read(&path)?;
+    marker.clear()?;
     say::answer(args.json, &prepared, || {
         say!(
             "{} is prepared in `{}`: `meridian region invite` lets it in",
@@ -115,9 +122,38 @@ pub(super) fn run(args: &PrepareArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Every file that the command writes.
+fn files(args: &PrepareArgs) -> Vec<PathBuf> {
+    let nodes = 1..=args.nodes.unwrap_or(0);
+    let of_nodes = nodes.flat_map(|node| ["pem", "key"].map(|it| format!("node-{node}.{it}")));
+    let names = ["signing.key", "root.key", "region.json"].map(String::from);
+    let names = names.into_iter().chain(of_nodes);
+    names.map(|name| args.output.join(name)).collect()
+}
+
+/// Returns the public half of the signing key. A witness holds no key material, and so needs
+/// nothing that protects it.
+fn write_missing_keys(args: &PrepareArgs) -> Result<String, Failure> {
+    let signing_key = args.output.join("signing.key");
+    if !signing_key.exists() {
+        write_region_keys(&signing_key, None, &mut OsEntropy)?;
+    }
+    let root_key = args.output.join("root.key");
+    if !args.witness {
+        if !root_key.exists() {
+            FileProvider::create(&root_key, &mut OsEntropy)?;
+        }
+        FileProvider::new(root_key).root_keys()?;
+    }
+    let newest = read_seeds(&signing_key)?.first().map(name);
+    newest.ok_or(Failure::NoSigningKey(signing_key))
+}
+
 fn certificates(args: &PrepareArgs, ca: &Path, nodes: NodeId) -> Result<(), PkiError> {
     let authority = Authority::load(ca)?;
-    (1..=nodes).try_for_each(|node| {
+    // A certificate's key is written last.
+    let is_missing = |node: &NodeId| !args.output.join(format!("node-{node}.key")).exists();
+    (1..=nodes).filter(is_missing).try_for_each(|node| {
         let issued = authority.issue_node(&args.region, node, now())?;
         issued.write(&args.output, &format!("node-{node}"))
     })

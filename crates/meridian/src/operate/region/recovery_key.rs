@@ -12,13 +12,13 @@ use meridian_local::{
     system::OsEntropy,
 };
 use serde_json::json;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{
+    failure::Failure,
+    operate::{access::AccessArgs, key_error::KeyError, progress_marker::ProgressMarker},
+};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region recovery-key --output recovery.key
@@ -41,12 +41,20 @@ pub struct RecoveryKeyArgs {
 /// Runs the command.
 pub(super) async fn run(args: &RecoveryKeyArgs) -> Result<(), Failure> {
     let access = args.access.open()?;
-    let entropy: &mut dyn Entropy = &mut OsEntropy;
-    let seed = Zeroizing::new(entropy.array::<32>());
-    let key = RecoveryKey::from_seed(&seed).map_err(cannot_create("the recovery key"))?;
+    let marker = args.output.with_added_extension("unfinished");
+    let marker = ProgressMarker::new(marker, "region recovery-key");
     // First: a key that secrets are sealed for and nobody has would be worse than an unused file.
-    let text = Zeroizing::new(hex::encode(seed.as_slice()));
-    write_private(&args.output, text.as_bytes())?;
+    if !args.output.exists() {
+        marker.set()?;
+        let entropy: &mut dyn Entropy = &mut OsEntropy;
+        let seed = Zeroizing::new(entropy.array::<32>());
+        let text = Zeroizing::new(hex::encode(seed.as_slice()));
+        write_private(&args.output, text.as_bytes())?;
+    } else if !marker.is_set()? {
+        return Err(KeyError::OutputExists(args.output.clone()).into());
+    }
+    let seed = read_seed(&args.output)?;
+    let key = RecoveryKey::from_seed(&seed).map_err(cannot_create("the recovery key"))?;
     let mut client = access.leader(None).await?;
     // The asked node says where the home is; behind `--admin` only that node can be reached.
     let status = client.status(messages::StatusRequest::default()).await?;
@@ -58,6 +66,7 @@ pub(super) async fn run(args: &RecoveryKeyArgs) -> Result<(), Failure> {
         public_key: key.public().bytes().to_vec(),
     };
     let done = client.set_recovery_key(request).await?;
+    marker.clear()?;
     let answer = json!({ "summary": done.summary, "file": args.output });
     say::answer(args.json, &answer, || {
         say!("{}; keep `{}` safe", done.summary, args.output.display());
@@ -67,7 +76,7 @@ pub(super) async fn run(args: &RecoveryKeyArgs) -> Result<(), Failure> {
 
 /// The seed in a file that [`run`] wrote.
 pub(super) fn read_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, Failure> {
-    let text = Zeroizing::new(fs::read_to_string(path).map_err(io_error("read", path))?);
+    let text = Zeroizing::new(kms_keyfile::read_to_string(path).map_err(io_error("read", path))?);
     let mut seed = Zeroizing::new([0; 32]);
     match hex::decode_to_slice(text.trim(), seed.as_mut_slice()) {
         Ok(()) => Ok(seed),

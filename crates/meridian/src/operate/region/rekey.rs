@@ -1,31 +1,34 @@
 //! `meridian region rekey`: after the theft of a machine, the keys of its Region are replaced, and
 //! the operator is told what the thief could open (docs/operate/root-keys.md).
 //!
-//! Typed again it goes on where it stopped: what is done already is found in the files and at the
-//! nodes.
+//! Every step can be repeated, so an interrupted command continues when it is run again.
+
+pub(super) mod key_files;
 
 use clap::Args;
-use kms_crypto::SigningKey;
-use kms_rootkey::{FileProvider, RootKeyProvider};
+use kms_rootkey::FileProvider;
 use kms_transport::{
     AdminClient,
     admin_messages::{self as messages, cost_request::Command},
-    read_secret,
 };
-use kms_types::{Entropy, Region};
-use meridian_local::{confirm::ConfirmArgs, files::replace_private, say, system::OsEntropy};
+use kms_types::Region;
+use meridian_local::{confirm::ConfirmArgs, say};
 use serde_json::json;
 use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
-use zeroize::Zeroizing;
 
+use self::key_files::{KeyFiles, NewKeys};
 use crate::{
     failure::Failure,
     opener::OpenerArgs,
-    operate::access::{Access, AccessArgs},
+    operate::{
+        access::{Access, AccessArgs},
+        key_error::KeyError,
+        root_key::{drop_retired_keys, leader_status, retire_when_enrolled},
+    },
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -37,7 +40,7 @@ pub(super) const EXAMPLES: &str = "Examples:
 
 /// Nodes look at their files every second.
 const TAKEN_UP_WITHIN: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_millis(100);
 /// Keys that are printed for a person; JSON has all.
 const SHOWN: usize = 20;
 
@@ -62,18 +65,6 @@ pub struct RekeyArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-}
-
-/// The operator's copies; a witness has no root key.
-struct Files {
-    root_key: Option<FileProvider>,
-    signing_key: PathBuf,
-}
-
-/// The keys that the Region goes over to, by their public names.
-struct Next {
-    root_key: Option<String>,
-    signing_key: String,
 }
 
 /// Runs the command.
@@ -115,109 +106,72 @@ async fn replace_keys(
     };
     let command = Command::RegionRekey(request.clone());
     request.confirmation = args.confirm.of_command(&mut leader, command).await?;
-    let files = Files::find(args, access, &status)?;
-    let next = files.next(&status.known_signing_key)?;
+    let files = find_files(args, access, &status)?;
+    let next = files.add_new_keys(&status)?;
     until_taken_up(access, &status, &next, args.files.as_deref()).await?;
     // The signing key goes first: the node checks what was confirmed before anything is lost.
-    request.verifying_key = next.signing_key;
+    request.verifying_key = next.signing_key.clone();
     let rekey = async |leader: &mut AdminClient| Ok(leader.region_rekey(request.clone()).await?);
     done.push(access.command(region, rekey).await?.summary);
-    let (Some(keep), Some(file)) = (next.root_key, &files.root_key) else {
-        return Ok(());
+    if let (Some(keep), Some(file)) = (next.root_key, &files.root_key) {
+        done.push(
+            retire_when_enrolled(access, region, keep, false)
+                .await?
+                .summary,
+        );
+        let add = async |leader: &mut AdminClient| {
+            let request = messages::AddDomainKeyRequest {};
+            Ok(leader.add_domain_key(request).await?)
+        };
+        done.push(access.command(region, add).await?.summary);
+        drop_retired_keys(access, region, file, keep).await?;
+    }
+    verify(&status, &leader_status(access, region).await?, &next)?;
+    files.finish()
+}
+
+fn find_files(
+    args: &RekeyArgs,
+    access: &Access,
+    status: &messages::NodeStatus,
+) -> Result<KeyFiles, Failure> {
+    let (root_key, signing_key) = match (&args.files, access.local()) {
+        (Some(dir), _) => (dir.join("root.key"), dir.join("signing.key")),
+        (None, Some(dir)) => (dir.root_key(&args.region), dir.signing_key(&args.region)),
+        (None, None) => return Err(Failure::NoKeyFiles),
     };
-    let retire = async |leader: &mut AdminClient| {
-        let request = messages::RetireRootKeysRequest { keep: keep.clone() };
-        Ok(leader.retire_root_keys(request).await?)
+    let holds_material = !status.root_keys.is_empty();
+    let root_key = match holds_material {
+        true => Some(args.opener.open(FileProvider::new(root_key))?),
+        false => None,
     };
-    done.push(access.command(region, retire).await?.summary);
-    let add = async |leader: &mut AdminClient| {
-        let request = messages::AddDomainKeyRequest {};
-        Ok(leader.add_domain_key(request).await?)
-    };
-    done.push(access.command(region, add).await?.summary);
-    file.keep_newest(&mut OsEntropy)?;
+    Ok(KeyFiles {
+        root_key,
+        signing_key,
+    })
+}
+
+/// Checks the signing key and the domain key; `drop_retired_keys` has checked the root key.
+fn verify(
+    before: &messages::NodeStatus,
+    after: &messages::NodeStatus,
+    next: &NewKeys,
+) -> Result<(), KeyError> {
+    if after.known_signing_key != next.signing_key {
+        return Err(KeyError::Unverified("the Region uses another signing key"));
+    }
+    let domain_key = |status: &messages::NodeStatus| status.domain_keys.last().map(|it| it.version);
+    if next.root_key.is_some() && domain_key(after) <= domain_key(before) {
+        return Err(KeyError::Unverified("the Region has no new domain key"));
+    }
     Ok(())
-}
-
-impl Files {
-    fn find(
-        args: &RekeyArgs,
-        access: &Access,
-        status: &messages::NodeStatus,
-    ) -> Result<Self, Failure> {
-        let (root_key, signing_key) = match (&args.files, access.local()) {
-            (Some(dir), _) => (dir.join("root.key"), dir.join("signing.key")),
-            (None, Some(dir)) => (dir.root_key(&args.region), dir.signing_key(&args.region)),
-            (None, None) => return Err(Failure::NoKeyFiles),
-        };
-        let holds_material = !status.root_keys.is_empty();
-        let root_key = match holds_material {
-            true => Some(args.opener.open(FileProvider::new(root_key))?),
-            false => None,
-        };
-        Ok(Self {
-            root_key,
-            signing_key,
-        })
-    }
-
-    /// The keys in front of the files. New ones are made unless some are there that the Region does
-    /// not go by yet.
-    fn next(&self, known: &str) -> Result<Next, Failure> {
-        let seeds = read_seeds(&self.signing_key)?;
-        let newest = seeds.first().map(name).unwrap_or_default();
-        let root_keys = match &self.root_key {
-            Some(file) => Some(file.root_keys()?),
-            None => None,
-        };
-        let is_behind = root_keys
-            .as_ref()
-            .is_some_and(|keys| keys.iter().count() > 1);
-        if newest != known || is_behind {
-            return Ok(Next {
-                root_key: root_keys.map(|keys| keys.newest().recipient().to_string()),
-                signing_key: newest,
-            });
-        }
-        let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let fresh = Zeroizing::new(entropy.array::<32>());
-        // Sessions that other Regions have made are sealed to the present key, for a day and a
-        // half.
-        let text = [&fresh].into_iter().chain(seeds.first());
-        let lines = text.map(|seed| format!("{}\n", hex::encode(seed.as_slice())));
-        let text = Zeroizing::new(lines.collect::<String>());
-        replace_private(&self.signing_key, text.as_bytes())?;
-        let root_key = match &self.root_key {
-            Some(file) => Some(file.add(&mut OsEntropy)?.to_string()),
-            None => None,
-        };
-        Ok(Next {
-            root_key,
-            signing_key: name(&fresh),
-        })
-    }
-}
-
-fn name(seed: &Zeroizing<[u8; 32]>) -> String {
-    hex::encode(SigningKey::from_seed(seed.clone()).verifying().0)
-}
-
-fn read_seeds(path: &Path) -> Result<Vec<Zeroizing<[u8; 32]>>, Failure> {
-    let text = Zeroizing::new(read_secret(path)?);
-    let seeds = text.trim().lines().map(|line| {
-        let mut seed = Zeroizing::new([0; 32]);
-        let decoded = hex::decode_to_slice(line.trim(), seed.as_mut_slice());
-        decoded.map_err(|_| Failure::NoSigningKey(path.to_owned()))?;
-        Ok(seed)
-    });
-    seeds.collect()
 }
 
 /// Nothing is replaced before every node has what comes next: one without it would be shut out.
 async fn until_taken_up(
     access: &Access,
     status: &messages::NodeStatus,
-    next: &Next,
+    next: &NewKeys,
     copies: Option<&Path>,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + TAKEN_UP_WITHIN;
@@ -229,8 +183,7 @@ async fn until_taken_up(
                     node.signing_keys.contains(&next.signing_key)
                         && next
                             .root_key
-                            .as_ref()
-                            .is_none_or(|key| *key == node.own_root_key)
+                            .is_none_or(|key| key.to_string() == node.own_root_key)
                 }
                 Err(_) => false,
             };

@@ -4,11 +4,11 @@
 use clap::Args;
 use kms_transport::admin_messages as messages;
 use kms_types::Region;
-use meridian_local::{error::io_error, say};
+use meridian_local::say;
 use serde_json::json;
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
-use super::prepare::PreparedRegion;
+use super::{change::write_invitation, prepare::PreparedRegion};
 use crate::{failure::Failure, operate::access::AccessArgs};
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -72,7 +72,7 @@ pub(super) async fn run(args: &RenewArgs) -> Result<(), Failure> {
         order: None,
     };
     let reply = leader.region_invite(request).await?;
-    fs::write(&args.output, &reply.invitation).map_err(io_error("write", &args.output))?;
+    write_invitation(&args.output, &reply.invitation)?;
     let answer = json!({ "summary": reply.summary, "invitation": args.output });
     say::answer(args.json, &answer, || say!("{}", reply.summary));
     Ok(())
