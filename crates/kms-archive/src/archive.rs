@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use tokio::task::spawn_blocking;
 
 use crate::{
-    ArchiveError, BoxError, Location,
+    ArchiveError, BackupName, BoxError, Location,
     bucket::{Bucket, BucketOptions},
     folder::Folder,
 };
@@ -35,6 +35,13 @@ pub struct Stored {
     pub name: String,
     /// How long it is.
     pub bytes: u64,
+}
+
+/// What happens when the name of a new file is taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfExists {
+    Replace,
+    Fail,
 }
 
 /// A place for backups. Every call may take long, and ends.
@@ -75,32 +82,65 @@ impl Archive {
 
     /// Everything that has a name there.
     pub async fn list(&self) -> Result<Vec<Stored>, ArchiveError> {
+        self.list_prefix("").await
+    }
+
+    /// Lists the files whose names begin with `prefix`.
+    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Stored>, ArchiveError> {
         match &self.place {
             Place::Folder(folder) => {
                 let folder = folder.clone();
-                blocking(move || folder.list()).await
+                let prefix = prefix.to_owned();
+                blocking(move || folder.list(&prefix)).await
             }
-            Place::Bucket(bucket) => bucket.list().await,
+            Place::Bucket(bucket) => bucket.list(prefix).await,
         }
     }
 
+    /// Returns `name`, or the first name with a later time that no file has. Two histories, or a
+    /// manual and a scheduled backup, can reach the same log index in the same second.
+    ///
+    /// A location that cannot be listed prevents no backup: [`Self::keep_new`] still refuses a name
+    /// that is taken.
+    pub async fn unused_name(&self, mut name: BackupName) -> BackupName {
+        let is_taken = |listed: Result<Vec<Stored>, _>| listed.is_ok_and(|files| !files.is_empty());
+        while is_taken(self.list_prefix(&name.chain_prefix()).await) {
+            name = name.one_second_later();
+        }
+        name
+    }
+
     /// Keeps the content under this name: all of it, or nothing.
-    pub async fn keep<C: Content>(
+    pub async fn keep<C: Content>(&self, name: &str, content: C) -> Result<Kept<C>, ArchiveError> {
+        self.store(name, content, IfExists::Replace).await
+    }
+
+    /// Like [`Self::keep`], but fails with [`ArchiveError::AlreadyExists`] if the name is taken.
+    pub async fn keep_new<C: Content>(
+        &self,
+        name: &str,
+        content: C,
+    ) -> Result<Kept<C>, ArchiveError> {
+        self.store(name, content, IfExists::Fail).await
+    }
+
+    async fn store<C: Content>(
         &self,
         name: &str,
         mut content: C,
+        if_exists: IfExists,
     ) -> Result<Kept<C>, ArchiveError> {
         match &self.place {
             Place::Folder(folder) => {
                 let folder = folder.clone();
                 let name = name.to_owned();
                 blocking(move || {
-                    let bytes = folder.keep(&name, &mut content)?;
+                    let bytes = folder.keep(&name, &mut content, if_exists)?;
                     Ok(Kept { content, bytes })
                 })
                 .await
             }
-            Place::Bucket(bucket) => bucket.keep(name, content).await,
+            Place::Bucket(bucket) => bucket.keep(name, content, if_exists).await,
         }
     }
 

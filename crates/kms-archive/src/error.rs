@@ -59,6 +59,9 @@ pub enum ArchiveError {
     /// Nobody said with which access key to sign.
     #[error("no credentials for S3: {0}")]
     Credentials(String),
+    /// A file of this name exists, and is not replaced.
+    #[error("`{0}` exists already and is not overwritten; try again")]
+    AlreadyExists(String),
     /// The backup could not be made, or is not what was written.
     #[error("the backup is refused")]
     Content(#[source] BoxError),

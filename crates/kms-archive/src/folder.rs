@@ -2,13 +2,13 @@
 
 use rustix::fs::statvfs;
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, TryLockError},
     io::{self, BufReader, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
-use crate::{ArchiveError, Content, Stored};
+use crate::{ArchiveError, Content, Stored, archive::IfExists};
 
 /// Only its owner reads a backup: it says how many keys a Region has.
 const FILE_MODE: u32 = 0o600;
@@ -35,17 +35,21 @@ impl Folder {
         }
     }
 
-    pub(crate) fn list(&self) -> Result<Vec<Stored>, ArchiveError> {
+    pub(crate) fn list(&self, prefix: &str) -> Result<Vec<Stored>, ArchiveError> {
         let fail = || ArchiveError::file(&self.dir);
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(fail())? {
             let entry = entry.map_err(fail())?;
+            let name = entry.file_name();
+            let Some(name) = name.to_str().filter(|name| name.starts_with(prefix)) else {
+                continue;
+            };
             let about = match fs::metadata(entry.path()) {
                 // It was removed after the folder was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 about => about.map_err(ArchiveError::file(entry.path()))?,
             };
-            if let Some(name) = entry.file_name().to_str().filter(|_| about.is_file()) {
+            if about.is_file() {
                 found.push(Stored {
                     name: name.to_owned(),
                     bytes: about.len(),
@@ -55,32 +59,63 @@ impl Folder {
         Ok(found)
     }
 
-    pub(crate) fn keep(&self, name: &str, content: &mut impl Content) -> Result<u64, ArchiveError> {
-        // One name for each writer: what a process leaves that is killed, its next one replaces.
-        let aside = self.dir.join(format!(".{}.part", self.writer));
-        let kept = self.write(&aside, content).and_then(|bytes| {
+    pub(crate) fn keep(
+        &self,
+        name: &str,
+        content: &mut impl Content,
+        if_exists: IfExists,
+    ) -> Result<u64, ArchiveError> {
+        self.remove_abandoned_parts()?;
+        // Two deployments that share a folder have writers of the same name.
+        let aside = self.dir.join(format!(".{}.{name}.part", self.writer));
+        let mut options = OpenOptions::new();
+        let opened = options.write(true).create_new(true).mode(FILE_MODE);
+        let file = opened.open(&aside).map_err(ArchiveError::file(&aside))?;
+        // Without locks, another writer may remove the file. Then this backup fails, and no other.
+        let _ = file.try_lock();
+        let kept = self.write(&aside, &file, content).and_then(|bytes| {
             let path = self.dir.join(name);
-            fs::rename(&aside, &path).map_err(ArchiveError::file(&path))?;
+            let named = match if_exists {
+                IfExists::Replace => fs::rename(&aside, &path),
+                IfExists::Fail => link_new(&aside, &path),
+            };
+            named.map_err(|source| match source.kind() {
+                io::ErrorKind::AlreadyExists => ArchiveError::AlreadyExists(name.to_owned()),
+                _ => ArchiveError::File { path, source },
+            })?;
             // The name is durable only after its folder is.
             let synced = File::open(&self.dir).and_then(|dir| dir.sync_all());
             synced.map_err(ArchiveError::file(&self.dir))?;
             Ok(bytes)
         });
-        if kept.is_err() {
-            // Half a backup is of no use, and takes room.
-            let _ = fs::remove_file(&aside);
-        }
+        // It is half a backup, or a second name of a complete one.
+        let _ = fs::remove_file(&aside);
         kept
     }
 
-    fn write(&self, aside: &Path, content: &mut impl Content) -> Result<u64, ArchiveError> {
-        let opened = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(FILE_MODE)
-            .open(aside);
-        let file = opened.map_err(ArchiveError::file(aside))?;
+    /// Removes the temporary files that killed processes with this writer's name have left.
+    fn remove_abandoned_parts(&self) -> Result<(), ArchiveError> {
+        for stored in self.list(&format!(".{}.", self.writer))? {
+            let path = self.dir.join(&stored.name);
+            let is_abandoned = |file: File| {
+                let locked = file.try_lock_shared();
+                !matches!(locked, Err(TryLockError::WouldBlock))
+            };
+            if stored.name.ends_with(".part") && File::open(&path).is_ok_and(is_abandoned) {
+                // A file that stays only takes space.
+                let _ = fs::remove_file(path);
+            }
+        }
+        Ok(())
+    }
+
+    fn write(
+        &self,
+        aside: &Path,
+        file: &File,
+        content: &mut impl Content,
+    ) -> Result<u64, ArchiveError> {
+        let file = file.try_clone().map_err(ArchiveError::file(aside))?;
         let mut out = RoomLeft::new(&self.dir, file);
         let written = content.write(&mut out);
         // The backup says that it was not written; this says why.
@@ -111,6 +146,18 @@ impl Folder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(ArchiveError::file(path)),
         }
+    }
+}
+
+/// Gives a file the name `to`, unless that name is taken.
+fn link_new(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::hard_link(from, to) {
+        // Some file systems have no hard links. There the check and the rename are two steps.
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => match fs::exists(to)? {
+            true => Err(io::ErrorKind::AlreadyExists.into()),
+            false => fs::rename(from, to),
+        },
+        linked => linked,
     }
 }
 
@@ -217,16 +264,25 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::new(dir.path(), "node-1");
         let names = || -> Vec<String> {
-            let found = folder.list().unwrap();
+            let found = folder.list("").unwrap();
             found.into_iter().map(|found| found.name).collect()
         };
         // What a process has left that was killed while it wrote.
         fs::write(dir.path().join(".node-1.part"), "half").unwrap();
         for mut refused in [bytes(true, true), bytes(false, false)] {
-            assert!(folder.keep("a.backup", &mut refused).is_err());
+            assert!(
+                folder
+                    .keep("a.backup", &mut refused, IfExists::Fail)
+                    .is_err()
+            );
             assert_eq!(names(), [""; 0], "nothing is left behind");
         }
-        assert_eq!(folder.keep("a.backup", &mut bytes(false, true)).unwrap(), 7);
+        assert_eq!(
+            folder
+                .keep("a.backup", &mut bytes(false, true), IfExists::Fail)
+                .unwrap(),
+            7
+        );
         assert_eq!(names(), ["a.backup"]);
         folder.remove("a.backup").unwrap();
         folder.remove("a.backup").unwrap();
@@ -234,10 +290,28 @@ mod tests {
     }
 
     #[test]
+    fn the_files_of_another_writer_with_the_same_name_are_not_touched() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder::new(dir.path(), "node-1");
+        let theirs = dir.path().join("a.backup");
+        fs::write(&theirs, "theirs").unwrap();
+        let in_progress = File::create(dir.path().join(".node-1.b.backup.part")).unwrap();
+        in_progress.lock().unwrap();
+        let refused = folder.keep("a.backup", &mut bytes(false, true), IfExists::Fail);
+        assert!(matches!(refused, Err(ArchiveError::AlreadyExists(_))));
+        assert_eq!(fs::read(theirs).unwrap(), b"theirs");
+        assert_eq!(folder.list("").unwrap().len(), 2);
+    }
+
+    #[test]
     fn a_folder_that_is_not_there_is_not_made() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::new(&dir.path().join("not-mounted"), "node-1");
-        assert!(folder.keep("a.backup", &mut bytes(false, true)).is_err());
-        assert!(folder.list().is_err());
+        assert!(
+            folder
+                .keep("a.backup", &mut bytes(false, true), IfExists::Fail)
+                .is_err()
+        );
+        assert!(folder.list("").is_err());
     }
 }

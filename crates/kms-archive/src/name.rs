@@ -85,6 +85,21 @@ impl BackupName {
         }
     }
 
+    /// Returns the text with which the names of a whole backup and of all its changes begin.
+    pub fn chain_prefix(&self) -> String {
+        format!("{}-{}.", self.region, self.whole)
+    }
+
+    pub(crate) fn one_second_later(&self) -> Self {
+        let time = Timestamp::from_millis(self.whole.region_time.as_millis() + 1_000);
+        Self::whole(self.region.clone(), time, self.whole.log_index)
+    }
+
+    /// Returns the Region time of the state in the file, in whole seconds.
+    pub fn region_time(&self) -> Timestamp {
+        self.changes.unwrap_or(self.whole).region_time
+    }
+
     /// The last log entry that is in it.
     pub fn log_index(&self) -> u64 {
         self.changes.unwrap_or(self.whole).log_index

@@ -14,8 +14,8 @@ pub struct Retention {
     pub every_s: u64,
 }
 
-/// What may go now that `newest` is whole. Never `newest`, and never what is later: that is of
-/// another history, from before the Region was restored, and somebody may want it.
+/// Returns those of `names` that may be deleted now that `newest` is complete: never `newest`, and
+/// never a later one. Names prove nothing, so the caller passes only files that `newest` continues.
 pub fn outdated<'a>(
     names: &'a [BackupName],
     newest: &BackupName,

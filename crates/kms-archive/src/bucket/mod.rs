@@ -25,7 +25,10 @@ use sha2::{Digest, Sha256};
 use std::{fmt, io, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::sleep};
 
-use crate::{ArchiveError, Content, Kept, Stored, archive::blocking};
+use crate::{
+    ArchiveError, Content, Kept, Stored,
+    archive::{IfExists, blocking},
+};
 use download::Download;
 use upload::{PartWriter, Upload};
 
@@ -48,6 +51,8 @@ pub struct BucketOptions {
     pub region: Option<String>,
     /// Where credentials come from, and what is not said here.
     pub environment: AwsEnvironment,
+    /// The pause before each attempt of a request [default: 0, 0.2, 1 and 5 seconds].
+    pub pauses: Option<[Duration; 4]>,
 }
 
 pub(crate) struct Bucket {
@@ -58,6 +63,7 @@ pub(crate) struct Bucket {
     region: String,
     credentials: Credentials,
     clock: Clock,
+    pauses: [Duration; 4],
 }
 
 impl fmt::Debug for Bucket {
@@ -67,6 +73,7 @@ impl fmt::Debug for Bucket {
 }
 
 /// What is asked of S3.
+#[derive(Clone)]
 struct Call {
     method: Method,
     /// The object; none for the bucket.
@@ -75,6 +82,8 @@ struct Call {
     body: Bytes,
     /// Only the object's bytes from here on.
     from_byte: u64,
+    /// With [`IfExists::Fail`], S3 responds with 412 if the object exists.
+    if_exists: IfExists,
 }
 
 impl Call {
@@ -85,6 +94,7 @@ impl Call {
             query: String::new(),
             body: Bytes::new(),
             from_byte: 0,
+            if_exists: IfExists::Replace,
         }
     }
 }
@@ -115,14 +125,16 @@ impl Bucket {
             region: region.to_owned(),
             credentials: Credentials::new(environment.clone()),
             clock,
+            pauses: options.pauses.unwrap_or(PAUSES),
         })
     }
 
-    pub(crate) async fn list(&self) -> Result<Vec<Stored>, ArchiveError> {
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Stored>, ArchiveError> {
+        let full_prefix = xml::in_query(&format!("{}{prefix}", self.prefix));
         let mut found = Vec::new();
         let mut next: Option<String> = None;
         loop {
-            let mut query = format!("list-type=2&prefix={}", xml::in_query(&self.prefix));
+            let mut query = format!("list-type=2&prefix={full_prefix}");
             if let Some(token) = &next {
                 query.push_str(&format!("&continuation-token={}", xml::in_query(token)));
             }
@@ -136,8 +148,8 @@ impl Bucket {
                 let name = name.and_then(|key| Some(key.strip_prefix(&self.prefix)?.to_owned()));
                 let bytes = xml::element(object, "Size").and_then(|size| size.parse().ok());
                 // What lies deeper is somebody else's.
-                if let Some((name, bytes)) = name.zip(bytes).filter(|(name, _)| !name.contains('/'))
-                {
+                let name = name.filter(|name| name.starts_with(prefix) && !name.contains('/'));
+                if let Some((name, bytes)) = name.zip(bytes) {
                     found.push(Stored { name, bytes });
                 }
             }
@@ -153,6 +165,7 @@ impl Bucket {
         self: &Arc<Self>,
         name: &str,
         mut content: C,
+        if_exists: IfExists,
     ) -> Result<Kept<C>, ArchiveError> {
         let (parts, mut written) = mpsc::channel(1);
         let writing = blocking(move || {
@@ -161,7 +174,7 @@ impl Bucket {
             Ok((content, result))
         });
         let sending = async {
-            let mut upload = Upload::new(self, name);
+            let mut upload = Upload::new(self, name, if_exists);
             while let Some(part) = written.recv().await {
                 if let Err(error) = upload.add(part).await {
                     // Whoever writes is told that nobody takes it any more.
@@ -177,7 +190,16 @@ impl Bucket {
             upload.abort().await;
             return Err(error);
         }
-        let bytes = upload.complete().await?;
+        let bytes = upload.bytes();
+        match upload.complete().await {
+            // The object may be this one, stored by an attempt whose response was lost.
+            Err(ArchiveError::Refused { status: 412, .. }) => {
+                let content = self.check(name, content).await;
+                let content = content.map_err(|_| ArchiveError::AlreadyExists(name.to_owned()))?;
+                return Ok(Kept { content, bytes });
+            }
+            completed => completed?,
+        }
         let checked = self.check(name, content).await;
         if checked.is_err()
             && let Err(error) = self.remove(name).await
@@ -214,7 +236,25 @@ impl Bucket {
             from_byte,
             ..Call::new(Method::GET, Some(name.to_owned()))
         };
-        self.send(&call).await
+        let answer = self.send(&call).await?;
+        // The whole object again would look like a damaged one.
+        if from_byte > 0 && answer.status() != StatusCode::PARTIAL_CONTENT {
+            let ignored = io::Error::other("the download broke off, and cannot be resumed");
+            return Err(self.unreachable(ignored));
+        }
+        Ok(answer)
+    }
+
+    /// Sends the request that gives an object its name.
+    async fn create(&self, mut call: Call) -> Result<String, ArchiveError> {
+        match self.text(&call).await {
+            // Some S3-compatible servers have no conditional writes.
+            Err(ArchiveError::Refused { status: 501, .. }) if call.if_exists == IfExists::Fail => {
+                call.if_exists = IfExists::Replace;
+                self.text(&call).await
+            }
+            result => result,
+        }
     }
 
     pub(crate) async fn remove(&self, name: &str) -> Result<(), ArchiveError> {
@@ -232,7 +272,7 @@ impl Bucket {
     /// leaves one without parts.
     async fn send(&self, call: &Call) -> Result<Response<Incoming>, ArchiveError> {
         let mut result = Err(self.unreachable(io::ErrorKind::TimedOut.into()));
-        for pause in PAUSES {
+        for pause in self.pauses {
             sleep(pause).await;
             result = self.attempt(call).await;
             match &result {
@@ -283,6 +323,9 @@ impl Bucket {
         if let Some(token) = &keys.session_token {
             let token = HeaderValue::from_str(token).map_err(|error| settings(&error))?;
             headers.insert("x-amz-security-token", token);
+        }
+        if call.if_exists == IfExists::Fail {
+            headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         }
         if call.from_byte > 0 {
             headers.insert(

@@ -23,12 +23,15 @@ struct Server {
     busy: u32,
     /// Flips a byte of what it is given.
     damages: bool,
+    /// Responds with 501 to conditional writes.
+    lacks_conditions: bool,
     /// Method and query of every request that it took.
     seen: Vec<String>,
 }
 
 impl Server {
-    fn answer(&mut self, method: &Method, uri: &http::Uri, body: &[u8]) -> (u16, String, Vec<u8>) {
+    fn answer(&mut self, head: &http::request::Parts, body: &[u8]) -> (u16, String, Vec<u8>) {
+        let (method, uri) = (&head.method, &head.uri);
         if self.busy > 0 {
             self.busy -= 1;
             return (
@@ -40,6 +43,14 @@ impl Server {
         let name = uri.path().strip_prefix("/bucket/").unwrap().to_owned();
         let query = uri.query().unwrap_or_default().to_owned();
         self.seen.push(format!("{method} {query}"));
+        if head.headers.contains_key(header::IF_NONE_MATCH) {
+            if self.lacks_conditions {
+                return (501, String::new(), Vec::new());
+            }
+            if self.objects.contains_key(&name) {
+                return (412, String::new(), Vec::new());
+            }
+        }
         let part = query
             .strip_prefix("partNumber=")
             .and_then(|rest| rest.split_once('&'))
@@ -82,7 +93,9 @@ impl Server {
                 ),
             },
             ("DELETE", _) => {
-                self.objects.remove(&name);
+                if query.is_empty() {
+                    self.objects.remove(&name);
+                }
                 self.parts.clear();
                 ok("")
             }
@@ -97,6 +110,7 @@ async fn serve() -> (Arc<Mutex<Server>>, Arc<Bucket>) {
     let options = BucketOptions {
         endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
         region: None,
+        pauses: None,
         environment: AwsEnvironment::read(|name| match name {
             "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("test".into()),
             _ => None,
@@ -114,11 +128,7 @@ async fn serve() -> (Arc<Mutex<Server>>, Arc<Bucket>) {
                     let body = body.collect().await.unwrap().to_bytes();
                     let hash = &head.headers["x-amz-content-sha256"];
                     assert_eq!(hash, &hex::encode(Sha256::digest(&body)));
-                    let (status, tag, text) =
-                        server
-                            .lock()
-                            .unwrap()
-                            .answer(&head.method, &head.uri, &body);
+                    let (status, tag, text) = server.lock().unwrap().answer(&head, &body);
                     let answer = Response::builder().status(status).header("etag", tag);
                     answer.body(Full::new(Bytes::from(text)))
                 }
@@ -162,10 +172,13 @@ async fn short_objects_are_sent_at_once_and_long_ones_in_parts() {
     let (server, bucket) = serve().await;
     server.lock().unwrap().busy = 1;
     for (name, bytes) in [("short", 9), ("long", (16 << 20) + 9)] {
-        let kept = bucket.keep(name, Zeros(bytes)).await.unwrap();
+        let kept = bucket
+            .keep(name, Zeros(bytes), IfExists::Fail)
+            .await
+            .unwrap();
         assert_eq!(kept.bytes, bytes as u64);
     }
-    let names: Vec<_> = bucket.list().await.unwrap();
+    let names: Vec<_> = bucket.list("").await.unwrap();
     let names: Vec<_> = names
         .iter()
         .map(|stored| (stored.name.as_str(), stored.bytes))
@@ -195,10 +208,28 @@ async fn what_does_not_come_back_as_it_was_sent_is_taken_away() {
     let (server, bucket) = serve().await;
     server.lock().unwrap().damages = true;
     for bytes in [9, (16 << 20) + 9] {
-        let refused = bucket.keep("damaged", Zeros(bytes)).await.unwrap_err();
+        let refused = bucket
+            .keep("damaged", Zeros(bytes), IfExists::Fail)
+            .await
+            .unwrap_err();
         assert!(matches!(refused, ArchiveError::Content(_)), "{refused:?}");
         assert!(server.lock().unwrap().objects.is_empty());
     }
+}
+
+#[tokio::test]
+async fn an_existing_object_is_neither_replaced_nor_removed() {
+    let (server, bucket) = serve().await;
+    bucket.keep("a", Zeros(9), IfExists::Fail).await.unwrap();
+    for bytes in [10, (16 << 20) + 9] {
+        let refused = bucket.keep("a", Zeros(bytes), IfExists::Fail).await;
+        assert!(matches!(refused, Err(ArchiveError::AlreadyExists(_))));
+        assert_eq!(server.lock().unwrap().objects["kms/a"].len(), 9);
+    }
+    // The same content: a repeated request finds what its first attempt has stored.
+    bucket.keep("a", Zeros(9), IfExists::Fail).await.unwrap();
+    server.lock().unwrap().lacks_conditions = true;
+    bucket.keep("b", Zeros(9), IfExists::Fail).await.unwrap();
 }
 
 #[tokio::test]

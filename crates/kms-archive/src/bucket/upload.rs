@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use tokio::sync::mpsc;
 
 use super::{Bucket, Call, xml};
-use crate::ArchiveError;
+use crate::{ArchiveError, archive::IfExists};
 
 /// S3 takes parts from 5 MiB on, and ten thousand of them: objects of 80 GB.
 const PART_BYTES: usize = 8 << 20;
@@ -55,6 +55,7 @@ impl Write for PartWriter {
 pub(super) struct Upload<'a> {
     bucket: &'a Bucket,
     name: &'a str,
+    if_exists: IfExists,
     /// Kept back until another one comes: a single part is sent as it is.
     held: Option<Bytes>,
     sent: Option<Parts>,
@@ -68,10 +69,11 @@ struct Parts {
 }
 
 impl<'a> Upload<'a> {
-    pub(super) fn new(bucket: &'a Bucket, name: &'a str) -> Self {
+    pub(super) fn new(bucket: &'a Bucket, name: &'a str, if_exists: IfExists) -> Self {
         Self {
             bucket,
             name,
+            if_exists,
             held: None,
             sent: None,
             bytes: 0,
@@ -135,16 +137,21 @@ impl<'a> Upload<'a> {
         })
     }
 
-    /// Gives the object its name; how long it is.
-    pub(super) async fn complete(mut self) -> Result<u64, ArchiveError> {
+    /// Returns the size of all parts so far.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Gives the object its name.
+    pub(super) async fn complete(mut self) -> Result<(), ArchiveError> {
         let last = self.held.take().unwrap_or_default();
         if self.sent.is_none() {
             let call = Call {
                 body: last,
+                if_exists: self.if_exists,
                 ..self.call(Method::PUT)
             };
-            self.bucket.text(&call).await?;
-            return Ok(self.bytes);
+            return self.bucket.create(call).await.map(drop);
         }
         let completed = match self.send(last).await {
             Ok(()) => self.join_parts().await,
@@ -154,7 +161,7 @@ impl<'a> Upload<'a> {
             self.abort().await;
             return Err(error);
         }
-        Ok(self.bytes)
+        Ok(())
     }
 
     async fn join_parts(&self) -> Result<(), ArchiveError> {
@@ -168,9 +175,10 @@ impl<'a> Upload<'a> {
         let call = Call {
             query: format!("uploadId={}", xml::in_query(upload_id)),
             body: format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>").into(),
+            if_exists: self.if_exists,
             ..self.call(Method::POST)
         };
-        let answer = self.bucket.text(&call).await?;
+        let answer = self.bucket.create(call.clone()).await?;
         // S3 begins to answer before it knows how it ends [S3:API].
         match answer.contains("<Error>") {
             true => Err(self.bucket.refused(&call, http::StatusCode::OK, &answer)),

@@ -44,5 +44,6 @@ pub(super) fn bucket(
         endpoint: endpoint.clone(),
         region: region.clone(),
         environment: aws.clone(),
+        pauses: None,
     }
 }
