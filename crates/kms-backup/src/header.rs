@@ -16,13 +16,17 @@ impl BackupId {
     }
 }
 
-impl fmt::Debug for BackupId {
+/// The first four bytes, in hex.
+impl fmt::Display for BackupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [first, second, third, fourth, ..] = self.0;
-        write!(
-            f,
-            "BackupId({first:02x}{second:02x}{third:02x}{fourth:02x}..)"
-        )
+        write!(f, "{first:02x}{second:02x}{third:02x}{fourth:02x}")
+    }
+}
+
+impl fmt::Debug for BackupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "BackupId({self}..)")
     }
 }
 
@@ -51,7 +55,8 @@ pub struct Header {
 /// One Region at one entry of its log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
-    /// The version of the program that wrote it.
+    /// The version of the program that wrote it, followed by the provenance. See
+    /// [`Self::release`] and [`Self::provenance`].
     pub version: String,
     /// The deployment.
     pub deployment: DeploymentId,

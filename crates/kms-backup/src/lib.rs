@@ -19,7 +19,9 @@
 mod content;
 mod error;
 mod header;
+mod provenance;
 
 pub use content::{BackupReader, BackupWriter, SealedBackup};
 pub use error::BackupError;
 pub use header::{About, BackupId, Base, Header, SealedKey};
+pub use provenance::{Lineage, Provenance, Trigger};
