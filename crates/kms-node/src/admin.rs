@@ -179,7 +179,7 @@ impl Admin {
     /// What is wrong with this node, and what its Region's leader noticed last.
     fn alarms(&self) -> Vec<String> {
         let of_region = self.region.link().map(|link| link.alarms);
-        let backups = self.backups.as_ref();
+        let backups = self.backups.iter();
         self.space
             .alarm()
             .into_iter()
@@ -190,7 +190,7 @@ impl Admin {
             .chain(self.peer_histories.alarms())
             .chain(self.key_files.unusable.alarm())
             .chain(self.group.clock_error_ms().and_then(clock::own_alarm))
-            .chain(backups.and_then(|plan| plan.watch.alarm(Instant::now())))
+            .chain(backups.flat_map(|plan| plan.watch.alarms(Instant::now())))
             .chain(of_region.unwrap_or_default())
             .collect()
     }

@@ -10,12 +10,16 @@ mod chain;
 mod content;
 pub(crate) mod evidence;
 mod find;
+mod histories;
+pub mod manual;
+mod retention;
 mod scheduled;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod writer;
 
-use kms_backup::{BackupId, BackupWriter, Base, Header, SealedKey};
+use kms_backup::{BackupId, BackupWriter, Base, Header, Provenance, SealedKey};
 use kms_crypto::{DomainKey, RecoveryPublic, backup::BackupKey};
 use kms_ops::KeyRing;
 use kms_raft::Applied;
@@ -31,12 +35,13 @@ use std::{
 use crate::keyring::RegionKeyRing;
 
 pub use catalog::{BackupFile, Catalog, FileError, FileHeader};
-pub use find::{LeftOut, Wanted};
+pub use find::{BackupSource, Selection};
+pub use histories::{HistorySummary, LeftOut};
 pub use kms_archive::{
     Archive, ArchiveError, AwsEnvironment, BackupName, BoxError, BucketOptions, Content, Kept,
-    Location, Retention, Stored, outdated,
+    Location, Retention, Stored,
 };
-pub use kms_backup::{About, BackupError, SealedBackup};
+pub use kms_backup::{About, BackupError, SealedBackup, Trigger};
 pub(crate) use scheduled::{BackupPlan, ScheduledBackups};
 pub(crate) use watch::{BackupWatch, LastBackup};
 
@@ -95,11 +100,11 @@ impl Source {
 }
 
 /// What a backup of this state says of itself; none before the Region is bootstrapped.
-pub(crate) fn about(applied: &Applied) -> Option<About> {
+pub(crate) fn about(applied: &Applied, trigger: Option<Trigger>) -> Option<About> {
     let state = &applied.state;
     let directory = state.directory()?;
     let (keys, multi_region_keys) = state.key_counts();
-    Some(About {
+    let about = About {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         deployment: state.deployment()?,
         region: state.region()?.clone(),
@@ -111,7 +116,37 @@ pub(crate) fn about(applied: &Applied) -> Option<About> {
         keys,
         multi_region_keys,
         identity_records: u64::try_from(state.identity().len()).unwrap_or(u64::MAX),
-    })
+    };
+    Some(about.with_provenance(Provenance::of(state, trigger)))
+}
+
+/// Why a state is not backed up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UnfitState {
+    #[error("the Region is not bootstrapped yet")]
+    NotBootstrapped,
+    /// Its state is outdated, and a backup would pass for the newest one.
+    #[error("the other Regions have excluded this Region, so it writes no backups")]
+    Excluded,
+}
+
+/// Describes a new backup of this state, or refuses it.
+pub(crate) fn about_new(applied: &Applied, trigger: Trigger) -> Result<About, UnfitState> {
+    match applied.state.is_excluded() {
+        true => Err(UnfitState::Excluded),
+        false => about(applied, Some(trigger)).ok_or(UnfitState::NotBootstrapped),
+    }
+}
+
+/// An error with what lies behind it.
+fn causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut next = error.source();
+    while let Some(cause) = next {
+        text = format!("{text}: {cause}");
+        next = cause.source();
+    }
+    text
 }
 
 /// A domain key that this node cannot open.

@@ -15,6 +15,8 @@ use std::{
 use crate::config::NodeConfig;
 
 const FILE_NAME: &str = "node.json";
+/// Exists from the moment that a restore is confirmed until its result has been checked.
+pub(crate) const RESTORE_MARKER: &str = "restore-unfinished";
 /// Only the owner may enter a directory ...
 const DIR_MODE: u32 = 0o700;
 /// ... or read a file.
@@ -58,6 +60,13 @@ pub enum DataDirError {
         /// What the configuration says.
         incarnation: Incarnation,
     },
+    /// A restore into the directory has failed, was interrupted, or is still running.
+    #[error(
+        "a restore into `{}` has not finished: run `meridian restore` again. To give the restore \
+         up, empty the directory",
+        .0.display()
+    )]
+    UnfinishedRestore(PathBuf),
     /// The file does not parse.
     #[error("`{}` is damaged", path.display())]
     Damaged {
@@ -139,6 +148,21 @@ fn close(path: &Path) -> Result<usize, DataDirError> {
 
 /// Claims the data directory for this node, or confirms that it is this node's.
 pub(crate) fn claim(config: &NodeConfig) -> Result<(), DataDirError> {
+    refuse_unfinished_restore(&config.data_dir)?;
+    claim_during_restore(config)
+}
+
+fn refuse_unfinished_restore(dir: &Path) -> Result<(), DataDirError> {
+    let path = dir.join(RESTORE_MARKER);
+    match fs::exists(&path) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(DataDirError::UnfinishedRestore(dir.to_owned())),
+        Err(source) => Err(DataDirError::Io { path, source }),
+    }
+}
+
+/// Like [`claim`], for the restore that holds the marker.
+pub(crate) fn claim_during_restore(config: &NodeConfig) -> Result<(), DataDirError> {
     let path = config.data_dir.join(FILE_NAME);
     let io = |source| DataDirError::Io {
         path: path.clone(),
@@ -160,6 +184,7 @@ pub(crate) fn claim(config: &NodeConfig) -> Result<(), DataDirError> {
 
 /// Whose data lies in a directory that is there.
 pub(crate) fn node_of(dir: &Path) -> Result<NodeId, DataDirError> {
+    refuse_unfinished_restore(dir)?;
     let path = dir.join(FILE_NAME);
     let bytes = fs::read(&path).map_err(|source| DataDirError::Io {
         path: path.clone(),

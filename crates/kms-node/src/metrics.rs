@@ -50,6 +50,11 @@ impl Metrics {
         if let Some(link) = self.region.link() {
             leader(&mut page, &link);
         }
+        page.gauge(
+            "meridian_backup_configured",
+            "1 when this node makes backups while it leads.",
+            flag(self.backups.is_some()),
+        );
         if let Some(plan) = &self.backups {
             backups(&mut page, &plan.watch, Instant::now());
         }
@@ -388,6 +393,22 @@ fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
         "1 when no backup has what was changed in the last minutes, or no whole one was made for \
          long.",
         flag(is_overdue),
+    );
+    page.gauge(
+        "meridian_backup_succeeded",
+        "1 when a backup has succeeded since this node became the leader.",
+        flag(watch.last().is_some()),
+    );
+    let report = watch.report();
+    page.gauge(
+        "meridian_backup_foreign_files",
+        "Files in the backup location that belong to another history of this Region.",
+        whole(report.foreign.len() as u64),
+    );
+    page.gauge(
+        "meridian_backup_unreadable_files",
+        "Files of this Region in the backup location whose header cannot be read.",
+        whole(report.unreadable.len() as u64),
     );
     let Some(last) = watch.last() else {
         return;

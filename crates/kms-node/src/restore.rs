@@ -3,20 +3,20 @@
 //!
 //! Runs where no node does. Asks nobody for leave: who may do it can read the keys of the Region.
 
+mod unfinished;
+
 use kms_archive::ArchiveError;
 use kms_backup::{About, BackupError};
-use kms_crypto::{
-    CryptoError, DomainKey, RootKey, SigningKey, VerifyingKey, WrappedDomainKey, material_id,
-};
+use kms_crypto::{CryptoError, DomainKey, SigningKey, VerifyingKey, WrappedDomainKey, material_id};
 use kms_raft::{Applied, SnapshotError, StorageError};
 use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{
     DirectoryError, RegionClock, RegionRole, Restoration, RestoredPlace, State, Voter,
 };
 use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, KeyId, Region, Timestamp};
+use sha2::{Digest, Sha256};
 use std::{
-    collections::BTreeMap,
-    fs,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Write},
     path::{Path, PathBuf},
     sync::Arc,
@@ -24,9 +24,10 @@ use std::{
 use zeroize::Zeroizing;
 
 pub use kms_state::RestoredKeys;
+pub use unfinished::UnfinishedRestore;
 
 use crate::{
-    backup::{self, LeftOut},
+    backup::{self, FileError, HistorySummary, LeftOut},
     config::{NodeConfig, Role},
     data_dir::{self, DataDirError},
     entropy::OsEntropy,
@@ -45,16 +46,99 @@ pub enum RestoreError {
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     /// There is nothing to go on from.
-    #[error("there is no backup of `{region}` in `{place}`")]
+    #[error("there is no backup{} in {places}", of_region(region.as_ref()))]
     NoBackup {
-        /// The Region.
-        region: Region,
+        /// The Region, if one was asked for.
+        region: Option<Region>,
+        /// Where it was looked for.
+        places: String,
+    },
+    /// A backup that was asked for by its name does not exist.
+    #[error("there is no file `{name}` in `{place}`")]
+    NoSuchFile {
+        /// The file.
+        name: String,
         /// Where it was looked for.
         place: String,
     },
-    /// Changes follow others that are not there.
-    #[error("the changes up to log entry {0}, which it continues, are gone")]
-    BaseIsGone(u64),
+    /// The location did not deliver a file, so the newest state is not known.
+    #[error(
+        "cannot read `{path}`: {why}\nThe file may be intact, so no older state is used in its \
+         place. Try again, or name the backups to use instead of their location"
+    )]
+    Unavailable {
+        /// The file.
+        path: String,
+        /// Why.
+        why: FileError,
+    },
+    /// No state can be read.
+    #[error("cannot use `{path}`: {why}")]
+    Unusable {
+        /// The newest file that was tried.
+        path: String,
+        /// Why.
+        why: String,
+    },
+    /// The operator has to choose a history.
+    #[error(
+        "the backups belong to {} histories; choose one with --history:{}",
+        .0.len(),
+        lines(.0)
+    )]
+    SeveralHistories(Vec<HistorySummary>),
+    /// The chosen history is not among those found.
+    #[error(
+        "no history is named `{name}`; choose one with --history:{}",
+        lines(found)
+    )]
+    UnknownHistory {
+        /// The name as it was typed.
+        name: String,
+        /// The histories that exist.
+        found: Vec<HistorySummary>,
+    },
+    /// The restore would differ from the plan that was confirmed.
+    #[error(
+        "nothing is restored: the plan is now {current}, not {confirmed}. Read it again, and \
+         confirm it with --plan {current}"
+    )]
+    PlanChanged {
+        /// The id that the operator has passed.
+        confirmed: String,
+        /// The id of what would be done now.
+        current: String,
+    },
+    /// Later backups are unusable, and the operator has not accepted their loss.
+    #[error(
+        "nothing is restored: later backups cannot be used, such as `{}`: {}\nRepair them, or add \
+         --plan {plan} to accept their loss",
+        first.name,
+        first.why
+    )]
+    LossUnconfirmed {
+        /// The newest file that is left out.
+        first: LeftOut,
+        /// The id of the plan.
+        plan: String,
+    },
+    /// A node's configuration cannot be given the Region's new identity.
+    #[error("cannot update the configuration `{}`: {why}", path.display())]
+    Configuration {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        why: String,
+    },
+    /// Another process holds the marker of the data directory.
+    #[error("another restore is writing `{}`", .0.display())]
+    InProgress(PathBuf),
+    /// The data directory does not hold what was written to it.
+    #[error(
+        "`{}` does not hold the state that was written to it: check the disk, and restore again",
+        .0.display()
+    )]
+    ReadBackDiffers(PathBuf),
     /// Its content was changed, cut short, or is none.
     #[error("the content of the backup cannot be read")]
     Content(#[from] SnapshotError),
@@ -138,11 +222,24 @@ pub enum RestoreError {
     #[error(transparent)]
     Invitation(#[from] InvitationError),
     /// There is something that might still be needed.
-    #[error("`{}` is not empty: move it away", .0.display())]
+    #[error(
+        "`{}` is not empty. If an earlier restore into it has finished, start the node; otherwise \
+         move it away",
+        .0.display()
+    )]
     NotEmpty(PathBuf),
     /// The clock of a local cluster was moved by hand.
     #[error("the Region follows another kind of clock than the configuration says")]
     Clock,
+}
+
+fn of_region(region: Option<&Region>) -> String {
+    region.map_or_else(String::new, |region| format!(" of `{region}`"))
+}
+
+fn lines(histories: &[HistorySummary]) -> String {
+    let lines = histories.iter().map(|history| format!("\n  {history}"));
+    lines.collect()
 }
 
 /// The state of a Region outside of its nodes, with the keys that open it.
@@ -152,6 +249,8 @@ pub struct Recovered {
     pub(crate) applied: Applied,
     pub(crate) domain_keys: BTreeMap<u32, DomainKey>,
     pub(crate) left_out: Vec<LeftOut>,
+    /// The incarnations of all backups that were found beside this state.
+    pub(crate) other_incarnations: BTreeSet<Incarnation>,
 }
 
 /// What was written.
@@ -169,7 +268,7 @@ impl Recovered {
         let node = data_dir::node_of(dir)?;
         let applied = kms_raft::read_stopped(dir, node)?;
         let none = || RestoreError::NoRegion(dir.to_owned());
-        let about = backup::about(&applied).ok_or_else(none)?;
+        let about = backup::about(&applied, None).ok_or_else(none)?;
         let roots = root_key.root_keys()?;
         let domain_keys = open_domain_keys(&applied.state, &roots, root_key.path())?;
         Ok(Self {
@@ -177,6 +276,7 @@ impl Recovered {
             applied,
             domain_keys,
             left_out: Vec::new(),
+            other_incarnations: BTreeSet::new(),
         })
     }
 
@@ -214,6 +314,44 @@ impl Recovered {
         Ok(opened)
     }
 
+    /// Returns a short id of what a restore would do: which state it writes, to which node, and
+    /// which files it leaves out.
+    pub fn plan_id(&self, config: &NodeConfig) -> String {
+        let left_out: Vec<&str> = self.left_out.iter().map(|file| &*file.name).collect();
+        let plan = (
+            self.applied.state.hash(),
+            self.applied.index,
+            left_out,
+            config.node,
+            config.invitation.is_some(),
+        );
+        let digest = Sha256::digest(kms_state::encode(&plan));
+        hex::encode(digest.iter().take(6).copied().collect::<Vec<u8>>())
+    }
+
+    /// Checks that the operator has confirmed this very plan. Without a plan id, only a restore
+    /// that leaves nothing out counts as confirmed.
+    pub fn check_plan(
+        &self,
+        config: &NodeConfig,
+        confirmed: Option<&str>,
+    ) -> Result<(), RestoreError> {
+        match (confirmed, self.left_out.first()) {
+            (None, None) => Ok(()),
+            (None, Some(first)) => Err(RestoreError::LossUnconfirmed {
+                first: first.clone(),
+                plan: self.plan_id(config),
+            }),
+            (Some(confirmed), _) => match self.plan_id(config) {
+                current if current.eq_ignore_ascii_case(confirmed) => Ok(()),
+                current => Err(RestoreError::PlanChanged {
+                    confirmed: confirmed.to_owned(),
+                    current,
+                }),
+            },
+        }
+    }
+
     /// Refuses what [`Self::restore`] would refuse, before anybody is asked to confirm it.
     pub fn check(&self, config: &NodeConfig) -> Result<(), RestoreError> {
         let About {
@@ -230,20 +368,28 @@ impl Recovered {
         if config.role == Role::Witness {
             return Err(RestoreError::Witness);
         }
-        if self.about.incarnation == config.incarnation {
+        let directory = self.applied.state.directory();
+        if self.about.incarnation == config.incarnation
+            || self.other_incarnations.contains(&config.incarnation)
+            || directory.is_some_and(|known| known.removed.contains_key(&config.incarnation))
+        {
             return Err(RestoreError::SameIncarnation(config.incarnation));
         }
         let is_real = |clock| matches!(clock, RegionClock::Real);
         if is_real(self.applied.state.clock()) != is_real(config.clock()) {
             return Err(RestoreError::Clock);
         }
-        check_empty(&config.data_dir)
+        if !config.initial_members().contains_key(&config.node) {
+            return Err(RestoreError::NotAMember);
+        }
+        unfinished::check_available(&config.data_dir)
     }
 
     /// Writes the data directory of the node that the configuration is for. It begins the Region
-    /// anew, alone: other nodes join it.
+    /// anew, alone: other nodes join it. The directory is read back before a node may use it.
     pub fn restore(
         &self,
+        mut target: UnfinishedRestore,
         config: &NodeConfig,
         keys: RestoredKeys,
         clocks: Timestamp,
@@ -254,9 +400,9 @@ impl Recovered {
             .remove(&config.node)
             .ok_or(RestoreError::NotAMember)?;
         let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let mut made = Vec::new();
-        let root = root_key(config, entropy, &mut made)?;
-        let signing = signing_key(config, entropy, &mut made)?;
+        let roots = root_keys(config, entropy, &mut target)?;
+        let root = roots.newest();
+        let signing = signing_key(config, entropy, &mut target)?;
         let wrapped = self.domain_keys.values();
         let with = Restoration {
             history: HistoryId::from_random(entropy.array()),
@@ -279,14 +425,34 @@ impl Recovered {
             .filter(|key| key.lifecycle.is_scheduled())
             .count();
         let applied = Applied::alone(config.node, own, self.applied.index, state);
+        target.remove_earlier_attempt()?;
         data_dir::make_private(&config.data_dir)?;
         kms_raft::found(&config.data_dir, &applied)?;
-        // Last: what was interrupted before is no node's directory.
-        data_dir::claim(config)?;
+        data_dir::claim_during_restore(config)?;
+        self.read_back(config, &applied, &roots)?;
         Ok(Restored {
-            made,
+            made: target.finish()?,
             scheduled: u64::try_from(scheduled).unwrap_or(u64::MAX),
         })
+    }
+
+    /// Opens the data directory as a node does, and compares it with what was written.
+    fn read_back(
+        &self,
+        config: &NodeConfig,
+        written: &Applied,
+        roots: &RootKeys,
+    ) -> Result<(), RestoreError> {
+        let root_key = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
+        let found = kms_raft::read_stopped(&config.data_dir, config.node)?;
+        let domain_keys = open_domain_keys(&found.state, roots, &root_key.file)?;
+        let is_same = found.index == written.index
+            && found.state.hash() == written.state.hash()
+            && domain_keys.keys().eq(self.domain_keys.keys());
+        match is_same {
+            true => Ok(()),
+            false => Err(RestoreError::ReadBackDiffers(config.data_dir.clone())),
+        }
     }
 }
 
@@ -322,16 +488,16 @@ fn place(config: &NodeConfig, signing: VerifyingKey) -> Result<RestoredPlace, Re
 }
 
 /// The Region's root key. One that was lost with the Region is made anew: nothing lies under it.
-fn root_key(
+fn root_keys(
     config: &NodeConfig,
     entropy: &mut dyn Entropy,
-    made: &mut Vec<PathBuf>,
-) -> Result<Arc<RootKey>, RestoreError> {
+    target: &mut UnfinishedRestore,
+) -> Result<RootKeys, RestoreError> {
     let file = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
-    if !file.file.exists() {
-        FileProvider::create(&file.file, entropy)?;
-        made.push(file.file.clone());
-    }
+    target.create_key_if_missing(&file.file, |aside| {
+        FileProvider::create(aside, entropy)?;
+        Ok(())
+    })?;
     let opened = root_keys::open_file(config)?.ok_or(RestoreError::Witness)?;
     let keys = match opened.root_keys() {
         Err(RootKeyError::Sealed { .. }) if !file.tokens.is_empty() => {
@@ -339,45 +505,32 @@ fn root_key(
         }
         keys => keys,
     };
-    Ok(keys?.newest().clone())
+    Ok(keys?)
 }
 
 /// The same for the key that the Region signs with. Others who have invited it know that already.
 fn signing_key(
     config: &NodeConfig,
     entropy: &mut dyn Entropy,
-    made: &mut Vec<PathBuf>,
+    target: &mut UnfinishedRestore,
 ) -> Result<Arc<SigningKey>, RestoreError> {
     let path = &config.signing_key;
-    if !path.exists() && config.invitation.is_none() {
-        let seed = Zeroizing::new(entropy.array::<32>());
-        let text = Zeroizing::new(hex::encode(seed.as_slice()));
-        let written = data_dir::private_file(path).and_then(|mut file| {
-            file.write_all(text.as_bytes())
-                .and_then(|()| file.sync_all())
-        });
-        written.map_err(io_error(path))?;
-        made.push(path.to_owned());
+    if config.invitation.is_none() {
+        target.create_key_if_missing(path, |aside| {
+            let seed = Zeroizing::new(entropy.array::<32>());
+            let text = Zeroizing::new(hex::encode(seed.as_slice()));
+            let written = data_dir::private_file(aside).and_then(|mut file| {
+                file.write_all(text.as_bytes())
+                    .and_then(|()| file.sync_all())
+            });
+            written.map_err(io_error(aside))
+        })?;
     }
     let keys = read_signing_keys(path).map_err(|error| RestoreError::SigningKey {
         path: path.to_owned(),
         why: error.to_string(),
     })?;
     Ok(keys.newest())
-}
-
-fn check_empty(dir: &Path) -> Result<(), RestoreError> {
-    let found = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        found => found.map_err(io_error(dir))?,
-    };
-    for entry in found {
-        // A file system of its own begins with this one.
-        if entry.map_err(io_error(dir))?.file_name() != "lost+found" {
-            return Err(RestoreError::NotEmpty(dir.to_owned()));
-        }
-    }
-    Ok(())
 }
 
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RestoreError + '_ {

@@ -15,9 +15,17 @@ pub(crate) fn environment() -> AwsEnvironment {
 
 /// Opens a place for backups as the environment says.
 pub(crate) fn open(location: Location) -> Result<Archive, ArchiveError> {
+    open_with(location, BucketOptions::default())
+}
+
+/// Opens a place for backups. The environment supplies what `options` leaves open.
+pub(crate) fn open_with(
+    location: Location,
+    options: BucketOptions,
+) -> Result<Archive, ArchiveError> {
     let options = BucketOptions {
         environment: environment(),
-        ..BucketOptions::default()
+        ..options
     };
     Archive::open(location, "backup", &options, Arc::new(now))
 }

@@ -1,43 +1,32 @@
 //! `meridian backup`: keys of recipients, backups of a Region that runs, and what is in them
 //! (docs/operate/backup.md).
 
+mod create;
+mod describe;
 mod received;
+pub(crate) mod select;
 
 use clap::{Args, Subcommand};
 use kms_crypto::RecoveryKey;
-use kms_node::{
-    backup::{
-        About, Archive, BackupName, Location, Retention, SealedBackup, Wanted, outdated,
-        read_recipient,
-    },
-    restore::Recovered,
-};
-use kms_transport::{admin_messages as messages, read_secret};
+use kms_node::backup::{Archive, BackupName, BucketOptions, Catalog, Location, SealedBackup};
+use kms_transport::read_secret;
 use kms_types::{Entropy, Region};
 use meridian_local::{
-    backup::receive,
-    error::io_error,
     files::{replace_private, write_private},
     say,
     system::OsEntropy,
 };
-use received::Received;
 use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
-    io::IsTerminal,
-    num::NonZeroU32,
     path::{Path, PathBuf},
-    sync::Arc,
-    time::{Duration, Instant},
 };
 use zeroize::Zeroizing;
 
-use crate::{aws, failure::Failure, operate::access::AccessArgs};
+use crate::{aws, failure::Failure};
 
-/// Whoever waits longer is told how far it is.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub use create::CreateArgs;
+pub(crate) use describe::{describe, left_out, text};
 
 /// Commands of `meridian backup`.
 #[derive(Debug, Subcommand)]
@@ -65,7 +54,8 @@ Every recipient can open it alone. Nodes make them by themselves with [backup] i
     #[command(after_help = "Examples:
   meridian backup verify us-east-1.backup --key backup.key
   meridian backup verify /backups --in us-east-1 --key backup.key      the newest one there
-  meridian backup verify s3://backups/kms --key backup.key")]
+  meridian backup verify s3://backups/kms --key backup.key
+It chooses the state that `meridian restore` would choose.")]
     Verify(VerifyArgs),
 }
 
@@ -75,30 +65,6 @@ pub struct KeyArgs {
     /// Where the private half is written, or is already.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
-}
-
-/// Flags of `backup create`.
-#[derive(Debug, Args)]
-pub struct CreateArgs {
-    /// The Region [default: that of --admin, or a local cluster's first].
-    #[arg(long = "in", value_name = "REGION")]
-    region: Option<Region>,
-    /// The public half of a key that can open the backup. May be repeated [default: that of the
-    /// operator's folder].
-    #[arg(long, value_name = "FILE")]
-    recipient: Vec<PathBuf>,
-    /// Where to write it: a new file; or a directory or `s3://BUCKET/PREFIX`, where it gets a name
-    /// by Region and time.
-    #[arg(long, value_name = "FILE|DIR|S3")]
-    output: Location,
-    /// In a directory or in S3: remove older backups of the Region, but for so many in all.
-    #[arg(long, value_name = "N")]
-    keep: Option<NonZeroU32>,
-    #[command(flatten)]
-    access: AccessArgs,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -118,9 +84,12 @@ pub struct ShowArgs {
 /// Flags of `backup verify`.
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// The backup, or the place that has it.
-    #[arg(value_name = "FILE|DIR|S3")]
-    file: Location,
+    /// The backups, or the places that have them. The newest state among them is verified.
+    #[arg(value_name = "FILE|DIR|S3", required = true)]
+    files: Vec<Location>,
+    /// Which history to verify, if there are several. The command lists them.
+    #[arg(long, value_name = "NAME")]
+    history: Option<String>,
     /// In a place: of which Region [default: the only one there].
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
@@ -136,7 +105,7 @@ pub struct VerifyArgs {
 pub async fn run(command: &BackupCommand) -> Result<(), Failure> {
     match command {
         BackupCommand::Key(args) => key(args),
-        BackupCommand::Create(args) => create(args).await,
+        BackupCommand::Create(args) => create::run(args).await,
         BackupCommand::Show(args) => show(args).await,
         BackupCommand::Verify(args) => verify(args).await,
     }
@@ -151,7 +120,7 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
     }
     let key = read_key(&args.file)?;
     let id = key.public().id();
-    let public = with_suffix(&args.file, ".pub");
+    let public = args.file.with_added_extension("pub");
     replace_private(&public, hex::encode(key.public().bytes()).as_bytes())?;
     match args.json {
         true => say!(
@@ -174,137 +143,6 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn create(args: &CreateArgs) -> Result<(), Failure> {
-    let access = args.access.open()?;
-    let usual = access
-        .backup_recipient()
-        .filter(|_| args.recipient.is_empty());
-    let paths: Vec<&PathBuf> = args.recipient.iter().chain(&usual).collect();
-    if paths.is_empty() {
-        return Err(Failure::NoRecipient);
-    }
-    let recipients = paths.iter().map(|path| read_recipient(path));
-    let recipients = recipients
-        .map(|public| Ok(public?.bytes().to_vec()))
-        .collect::<Result<_, Failure>>()?;
-    let mut leader = access.leader(args.region.as_ref()).await?;
-    let parts = leader
-        .backup(messages::BackupRequest { recipients })
-        .await?;
-    let Taken {
-        file,
-        about,
-        bytes,
-        removed,
-    } = match &args.output {
-        Location::Folder(path) if !path.is_dir() => to_file(parts, path).await?,
-        place => to_archive(parts, aws::open(place.clone())?, args.keep).await?,
-    };
-    match args.json {
-        true => say!(
-            "{}",
-            json!({ "file": file, "removed": removed, "bytes": bytes, "about": describe(&about) })
-        ),
-        false => say!("`{file}`, {} KiB: {}", bytes.div_ceil(1024), text(&about)),
-    }
-    Ok(())
-}
-
-/// A backup that is whole.
-struct Taken {
-    file: String,
-    about: About,
-    bytes: u64,
-    /// How many older ones had to go.
-    removed: usize,
-}
-
-async fn to_file(parts: kms_transport::BackupParts, path: &Path) -> Result<Taken, Failure> {
-    // Beside the file: only there renaming replaces nothing half-way.
-    let aside = with_suffix(path, ".part");
-    // Left by a command that was interrupted.
-    let _ = fs::remove_file(&aside);
-    let written = match receive(parts, &aside, progress()).await {
-        Ok(bytes) => name(&aside, path).map(|about| (about, bytes)),
-        Err(error) => Err(error.into()),
-    };
-    let (about, bytes) = written.inspect_err(|_| {
-        // Half a backup is of no use.
-        let _ = fs::remove_file(&aside);
-    })?;
-    Ok(Taken {
-        file: path.display().to_string(),
-        about,
-        bytes,
-        removed: 0,
-    })
-}
-
-async fn to_archive(
-    parts: kms_transport::BackupParts,
-    archive: Archive,
-    keep: Option<NonZeroU32>,
-) -> Result<Taken, Failure> {
-    let received = Received::begin(parts, progress()).await?;
-    let about = received.about.clone();
-    let name = BackupName::whole(about.region.clone(), about.region_time, about.log_index);
-    let kept = archive.keep(&name.to_string(), received).await?;
-    // Only now: the new one is whole, and durable.
-    let mut removed = 0;
-    if let Some(keep) = keep {
-        // Each counts, however soon after another it was taken.
-        let retention = Retention { keep, every_s: 0 };
-        for outdated in outdated(&names(&archive).await?, &name, retention) {
-            archive.remove(&outdated.to_string()).await?;
-            removed += usize::from(outdated.is_whole());
-        }
-    }
-    Ok(Taken {
-        file: in_place(&archive, &name),
-        about,
-        bytes: kept.bytes,
-        removed,
-    })
-}
-
-/// What this program has named there.
-async fn names(archive: &Archive) -> Result<Vec<BackupName>, Failure> {
-    let stored = archive.list().await?;
-    Ok(stored
-        .iter()
-        .filter_map(|stored| stored.name.parse().ok())
-        .collect())
-}
-
-fn in_place(archive: &Archive, name: &BackupName) -> String {
-    let place = archive.location().to_string();
-    format!("{}/{name}", place.trim_end_matches('/'))
-}
-
-/// Says how far it is to who waits for long.
-fn progress() -> impl FnMut(u64) {
-    let mut told = Instant::now();
-    move |bytes| {
-        if told.elapsed() > PATIENCE && std::io::stderr().is_terminal() {
-            told = Instant::now();
-            eprintln!("{} MiB so far", bytes >> 20);
-        }
-    }
-}
-
-/// Gives a backup that is whole its name.
-fn name(aside: &Path, path: &Path) -> Result<About, Failure> {
-    let file = File::open(aside).map_err(io_error("read", aside))?;
-    let about = SealedBackup::read(file)?.header().about.clone();
-    fs::rename(aside, path).map_err(io_error("write", path))?;
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let dir = dir.unwrap_or(Path::new("."));
-    // The name is durable only after its directory is.
-    let synced = File::open(dir).and_then(|dir| dir.sync_all());
-    synced.map_err(io_error("write", dir))?;
-    Ok(about)
-}
-
 async fn show(args: &ShowArgs) -> Result<(), Failure> {
     let (place, name) = args.file.clone().of_backup();
     let archive = aws::open(place)?;
@@ -323,35 +161,46 @@ async fn show(args: &ShowArgs) -> Result<(), Failure> {
 }
 
 async fn list(archive: &Archive, as_json: bool) -> Result<(), Failure> {
-    let stored = archive.list().await?;
-    let named = stored
-        .into_iter()
-        .filter_map(|stored| Some((stored.name.parse::<BackupName>().ok()?, stored.bytes)));
-    let mut named: Vec<_> = named.collect();
-    named.sort_unstable();
+    let mut catalog = Catalog::new(archive.clone());
+    let is_named = |name: &str| name.parse::<BackupName>().is_ok();
+    catalog
+        .refresh(|name| is_named(name) || name.ends_with(".backup"))
+        .await?;
+    let mut files: Vec<_> = catalog.files().collect();
+    files.sort_by_key(|file| file.parsed_name());
     if as_json {
-        let backups = named
-            .iter()
-            .map(|(name, bytes)| json!({ "name": name.to_string(), "bytes": bytes }));
+        let backups = files.iter().map(|file| {
+            let header = file.header.as_ref();
+            json!({
+                "name": file.name,
+                "bytes": file.bytes,
+                "about": header.ok().map(|header| describe(&header.about)),
+                "error": header.err().map(ToString::to_string),
+            })
+        });
         say!("{}", backups.collect::<Value>());
         return Ok(());
     }
-    for (name, bytes) in named {
-        say!("{name}  {} KiB", bytes.div_ceil(1024));
+    for file in files {
+        let content = match &file.header {
+            Ok(header) => describe::origin(&header.about),
+            Err(why) => format!("cannot be read: {why}"),
+        };
+        let (name, size) = (file.name.escape_debug(), file.bytes.div_ceil(1024));
+        say!("{name}  {size} KiB  {content}");
     }
     Ok(())
 }
 
 async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
-    let (place, name) = args.file.clone().of_backup();
-    let archive = aws::open(place)?;
-    let wanted = match (name, &args.region) {
-        (Some(name), _) => Wanted::Named(name),
-        (None, Some(region)) => Wanted::Newest(region.clone()),
-        (None, None) => Wanted::Newest(only_region(&archive).await?),
+    let sources = select::sources(&args.files, &BucketOptions::default())?;
+    let place = sources.iter().find(|source| source.name.is_none());
+    let region = match (&args.region, place) {
+        (None, Some(place)) => Some(only_region(&place.archive).await?),
+        (region, _) => region.clone(),
     };
-    let key = Arc::new(read_key(&args.key)?);
-    let backup = Recovered::from_archive(&archive, wanted, &key).await?;
+    let key = read_key(&args.key)?;
+    let backup = select::newest(sources, region, args.history.clone(), key).await?;
     let materials = backup.open_materials()?;
     match args.json {
         true => say!(
@@ -379,7 +228,9 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
 }
 
 async fn only_region(archive: &Archive) -> Result<Region, Failure> {
-    let names = names(archive).await?;
+    let stored = archive.list().await?;
+    let names = stored.iter().filter_map(|stored| stored.name.parse().ok());
+    let names: Vec<BackupName> = names.collect();
     let regions: BTreeSet<&Region> = names.iter().map(BackupName::region).collect();
     let mut found = regions.iter();
     match (found.next(), found.next()) {
@@ -397,44 +248,6 @@ async fn only_region(archive: &Archive) -> Result<Region, Failure> {
     }
 }
 
-/// Later backups that do not open, as JSON.
-pub(crate) fn left_out(found: &Recovered) -> Value {
-    let files = found.left_out().iter();
-    files
-        .map(|file| json!({ "name": file.name, "why": file.why }))
-        .collect()
-}
-
-/// What a Region's state is of, in words.
-pub(crate) fn text(about: &About) -> String {
-    format!(
-        "`{}` at {}, log entry {}: {} keys, {} of them multi-Region keys, and {} identity records",
-        about.region,
-        about.region_time.to_rfc3339(),
-        about.log_index,
-        about.keys,
-        about.multi_region_keys,
-        about.identity_records,
-    )
-}
-
-/// The same as JSON.
-pub(crate) fn describe(about: &About) -> Value {
-    json!({
-        "region": about.region.to_string(),
-        "deployment": about.deployment.to_string(),
-        "incarnation": about.incarnation.to_string(),
-        "version": about.version,
-        "region_time": about.region_time.to_rfc3339(),
-        "log_index": about.log_index,
-        "generation": about.generation,
-        "voters": about.voters.iter().map(Region::to_string).collect::<Vec<_>>(),
-        "keys": about.keys,
-        "multi_region_keys": about.multi_region_keys,
-        "identity_records": about.identity_records,
-    })
-}
-
 /// The private half of a recipient's key.
 pub(crate) fn read_key(path: &Path) -> Result<RecoveryKey, Failure> {
     let none = || Failure::NoRecoveryKey(path.to_owned());
@@ -442,10 +255,4 @@ pub(crate) fn read_key(path: &Path) -> Result<RecoveryKey, Failure> {
     let mut seed = Zeroizing::new([0; 32]);
     hex::decode_to_slice(text.trim(), seed.as_mut_slice()).map_err(|_| none())?;
     RecoveryKey::from_seed(&seed).map_err(|_| none())
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    name.into()
 }

@@ -1,60 +1,66 @@
 //! `meridian restore`: a Region begins anew from a backup, or from what is left on the disk of one
 //! of its nodes (docs/operate/backup.md).
 
+mod config_file;
+
 use clap::Args;
 use kms_node::{
     NodeConfig,
-    backup::{Location, Wanted},
-    restore::{Recovered, RestoreError, Restored, RestoredKeys},
+    backup::Location,
+    config::{BackupConfig, Role},
+    restore::{Recovered, RestoreError, Restored, RestoredKeys, UnfinishedRestore},
 };
 use kms_rootkey::FileProvider;
 use kms_types::{Entropy, Incarnation, Region};
 use meridian_local::{
-    error::io_error,
-    files::replace_private,
+    error::explain,
     say,
     span::Span,
     system::{OsEntropy, now},
 };
-use serde_json::json;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
 
 use crate::{
-    aws,
-    backup::{describe, left_out, read_key, text},
+    backup::{describe, left_out, read_key, select, text},
     failure::Failure,
     opener::OpenerArgs,
     server,
 };
+use config_file::ConfigFile;
 
 /// Examples of the command.
 pub const EXAMPLES: &str = "Examples:
   meridian restore /backups --key backup.key --config /etc/meridian/meridian.toml     the newest one there
   meridian restore s3://backups/kms --key backup.key --config /etc/meridian/meridian.toml
+  meridian restore /backups --key backup.key --config meridian.toml --history NAME     if it lists several histories
+  meridian restore /backups --key backup.key --config meridian.toml --confirm us-east-1 --plan ID     exactly what was shown
   meridian restore us-east-1.backup --key backup.key --config /etc/meridian/meridian.toml --confirm us-east-1
   meridian restore us-east-1.backup --key backup.key --config node-1.toml --others node-2.toml --confirm us-east-1
   meridian restore --from-disk /var/lib/meridian.old --config /etc/meridian/meridian.toml    when most nodes are lost
-Without --confirm it says what would come back and what would not, and writes nothing.";
+Without --confirm it says what would come back and what would not, and writes nothing.
+With it, a node refuses the data directory until the command has succeeded. If it fails or is
+interrupted, run it again.";
 
 /// Flags of `restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The backup, with all changes that follow it; or the place that has the newest one.
+    /// Backups, each with all changes that follow it, or places that have backups. The newest state
+    /// among them is restored. S3 is reached as [backup] in the configuration says.
     #[arg(
         value_name = "FILE|DIR|S3",
         requires = "key",
         required_unless_present = "from_disk"
     )]
-    file: Option<Location>,
+    files: Vec<Location>,
+    /// Which history to restore, if the backups belong to several. The command lists them.
+    #[arg(long, value_name = "NAME", requires = "files")]
+    history: Option<String>,
     /// The private half of a recipient's key.
-    #[arg(long, value_name = "FILE", requires = "file")]
+    #[arg(long, value_name = "FILE", requires = "files")]
     key: Option<PathBuf>,
     /// Instead of a backup: the data directory of a node that is left, and does not run.
-    #[arg(long, value_name = "DIR", conflicts_with = "file")]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "history"])]
     from_disk: Option<PathBuf>,
     /// The root key of that node [default: the one of the configuration].
     #[arg(long, value_name = "FILE", requires = "from_disk")]
@@ -74,6 +80,10 @@ pub struct RestoreArgs {
     /// The name of the Region, typed: what is left of it elsewhere must never run again.
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
+    /// The id that the command has shown without --confirm: fail unless exactly that is restored.
+    /// Required if later backups are damaged.
+    #[arg(long, value_name = "ID")]
+    plan: Option<String>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -82,62 +92,90 @@ pub struct RestoreArgs {
 /// Runs the command.
 pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let mut config = server::read_config(&args.config).map_err(Failure::Server)?;
+    let is_confirmed = args.confirm.as_ref() == Some(&config.region);
+    let own = ConfigFile::open(&args.config, &config)?;
+    // Before anything that may fail: a node must not found an empty Region in this directory.
+    let target = (is_confirmed && config.role == Role::Data).then(|| begin(&own, &config));
+    let others = args
+        .others
+        .iter()
+        .map(|path| ConfigFile::open(path, &config));
+    let others: Vec<_> = others.collect::<Result<_, _>>()?;
     let found = read(args, &config).await?;
+    let materials = found.open_materials()?;
     let mut checked = found.check(&config);
-    if let Err(RestoreError::SameIncarnation(lost)) = checked
-        && !args.others.is_empty()
-        && args.confirm.as_ref() == Some(&config.region)
-    {
-        renew_identity(args, lost)?;
-        config = server::read_config(&args.config).map_err(Failure::Server)?;
+    // An invitation names the incarnation, so a random one would not match it.
+    let may_renew = !others.is_empty() && config.invitation.is_none();
+    if may_renew && matches!(checked, Err(RestoreError::SameIncarnation(_))) {
+        config.incarnation = new_incarnation();
         checked = found.check(&config);
     }
     checked.map_err(|error| advise(error, &args.config))?;
-    let materials = found.open_materials()?;
+    let plan_id = found.plan_id(&config);
+    let mut answer = json!({
+        "about": describe(found.about()),
+        "materials": materials,
+        "left_out": left_out(&found),
+        "data_dir": config.data_dir,
+        "plan": plan_id,
+    });
     if !args.json {
         say!("{}", plan(&found, materials, &config));
     }
-    if args.confirm.as_ref() != Some(&config.region) {
+    let Some(target) = target else {
+        say::answer(args.json, &answer, || {
+            let region = &config.region;
+            say!("To restore exactly this, add: --confirm {region} --plan {plan_id}");
+        });
         return Err(Failure::RestoreUnconfirmed {
             region: config.region,
             data_dir: config.data_dir,
         });
+    };
+    let target = target?;
+    found.check_plan(&config, args.plan.as_deref())?;
+    if !others.is_empty() {
+        // This node's comes first: a repeated command copies the identity from it to the others.
+        for file in [&own].into_iter().chain(&others) {
+            file.set_incarnation(config.incarnation)?;
+            file.disable_bootstrap()?;
+        }
     }
     let keys = match args.keys_disabled {
         true => RestoredKeys::Disabled,
         false => RestoredKeys::AsTheyWere,
     };
-    let restored = found.restore(&config, keys, now())?;
-    let answer = json!({
-        "about": describe(found.about()),
-        "materials": materials,
-        "made": restored.made,
-        "left_out": left_out(&found),
-        "scheduled": restored.scheduled,
-        "data_dir": config.data_dir,
-    });
+    let restored = found.restore(target, &config, keys, now())?;
+    if let Value::Object(fields) = &mut answer {
+        fields.insert("made".into(), json!(restored.made));
+        fields.insert("scheduled".into(), json!(restored.scheduled));
+    }
     say::answer(args.json, &answer, || say!("{}", done(&config, &restored)));
     Ok(())
 }
 
-/// The Region's identity is in its nodes' configurations, and in the list of voters beside it.
-fn renew_identity(args: &RestoreArgs, lost: Incarnation) -> Result<(), Failure> {
-    let entropy: &mut dyn Entropy = &mut OsEntropy;
-    let new = Incarnation::from_random(entropy.array()).to_string();
-    for path in args.others.iter().chain([&args.config]) {
-        let text = fs::read_to_string(path).map_err(io_error("read", path))?;
-        replace_private(path, text.replace(&lost.to_string(), &new).as_bytes())?;
+/// Marks the data directory, and stops the configuration from founding the Region.
+fn begin(file: &ConfigFile, config: &NodeConfig) -> Result<UnfinishedRestore, RestoreError> {
+    let target = UnfinishedRestore::begin(&config.data_dir);
+    // A configuration may be read-only. The marker protects this directory in any case.
+    if let Err(error) = file.disable_bootstrap() {
+        let error = explain(&error);
+        eprintln!("warning: {error}\nSet `bootstrap = false` in it yourself.");
     }
-    Ok(())
+    target
+}
+
+fn new_incarnation() -> Incarnation {
+    let entropy: &mut dyn Entropy = &mut OsEntropy;
+    Incarnation::from_random(entropy.array())
 }
 
 async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Failure> {
-    if let (Some(file), Some(key)) = (&args.file, &args.key) {
-        let (place, name) = file.clone().of_backup();
-        let newest = || Wanted::Newest(config.region.clone());
-        let wanted = name.map_or_else(newest, Wanted::Named);
-        let key = Arc::new(read_key(key)?);
-        return Ok(Recovered::from_archive(&aws::open(place)?, wanted, &key).await?);
+    if let Some(key) = &args.key {
+        let bucket = config.backup.as_ref().map(BackupConfig::bucket);
+        let sources = select::sources(&args.files, &bucket.unwrap_or_default())?;
+        let region = Some(config.region.clone());
+        return select::newest(sources, region, args.history.clone(), read_key(key)?).await;
     }
     let configured = config.root_key.as_ref().map(|root_key| &root_key.file);
     let root_key = args.root_key.as_ref().or(configured);
@@ -168,7 +206,8 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
     for file in found.left_out() {
         text.push_str(&format!(
             "\nLater changes are lost: `{}` is left out: {}",
-            file.name, file.why
+            file.name.escape_debug(),
+            file.why
         ));
     }
     if config.invitation.is_some() {
@@ -219,11 +258,14 @@ fn done(config: &NodeConfig, restored: &Restored) -> String {
 fn advise(error: RestoreError, config: &Path) -> Failure {
     let command = match &error {
         RestoreError::SameIncarnation(old) => {
-            let entropy: &mut dyn Entropy = &mut OsEntropy;
-            let new = Incarnation::from_random(entropy.array());
-            format!("sed -i 's/{old}/{new}/' {}", config.display())
+            let config = config.to_string_lossy();
+            let (new, config) = (new_incarnation(), shell_words::quote(&config));
+            format!("sed -i 's/{old}/{new}/' {config}")
         }
-        RestoreError::NotEmpty(dir) => format!("mv {0} {0}.old", dir.display()),
+        RestoreError::NotEmpty(dir) => {
+            let dir = dir.to_string_lossy();
+            format!("mv {0} {0}.old", shell_words::quote(&dir))
+        }
         _ => return error.into(),
     };
     Failure::RestoreAdvised {

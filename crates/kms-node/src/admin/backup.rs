@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::{Admin, Reply, audited::Answer};
 use crate::{
-    backup::{self, Source},
+    backup::{self, Source, Trigger, UnfitState, manual},
     entropy::OsEntropy,
 };
 
@@ -25,13 +25,16 @@ impl Answer for BackupParts {}
 
 impl Admin {
     pub(super) async fn take_backup(&self, request: pb::BackupRequest) -> Reply<BackupParts> {
-        let recipients = self.recipients(request)?;
+        let recipients = self.recipients(request.recipients)?;
         let unconfirmed = |error| AdminError::Unavailable(format!("no backup is taken: {error}"));
         // Whatever was acknowledged before the command is in it.
         self.group.read_view().await.map_err(unconfirmed)?;
         let applied = self.group.applied();
-        let none = || AdminError::Unavailable("the Region is not bootstrapped yet".to_owned());
-        let about = backup::about(&applied).ok_or_else(none)?;
+        let about = backup::about_new(&applied, Trigger::Manual).map_err(|error| match error {
+            UnfitState::NotBootstrapped => AdminError::Unavailable(error.to_string()),
+            UnfitState::Excluded => AdminError::Refused(error.to_string()),
+        })?;
+        let continued = manual::continued_positions(&applied.state, request.earlier_positions);
         let domain_keys = backup::domain_keys(&self.access_keys.keyring, &applied.state);
         let source = Source {
             applied,
@@ -43,7 +46,7 @@ impl Admin {
         let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
         // The state is one version that later entries do not change: nobody waits for this.
         tokio::task::spawn_blocking(move || {
-            let mut out = PartWriter::new(parts);
+            let mut out = PartWriter::new(parts, continued);
             let written = source.write(&mut OsEntropy, &mut out);
             out.end(written.map(drop));
         });
@@ -55,7 +58,7 @@ impl Admin {
 
     /// Only whom the configuration names: an operator's certificate opens no key material, and
     /// would if it could choose who can open a backup.
-    fn recipients(&self, request: pb::BackupRequest) -> Reply<Vec<RecoveryPublic>> {
+    fn recipients(&self, requested: Vec<Vec<u8>>) -> Reply<Vec<RecoveryPublic>> {
         let recovery = self.access_keys.recovery.as_deref();
         let own = recovery.map(|key| key.public().id());
         let scheduled = self.backups.iter().flat_map(|plan| plan.recipients.iter());
@@ -67,7 +70,7 @@ impl Admin {
             .chain(own)
             .chain(scheduled.map(RecoveryPublic::id))
             .collect();
-        let keys = request.recipients.into_iter().map(|bytes| {
+        let keys = requested.into_iter().map(|bytes| {
             let key = RecoveryPublic::try_from(bytes);
             let key = key.map_err(|error| AdminError::Invalid(error.to_string()))?;
             let id = key.id();
@@ -96,13 +99,16 @@ impl Admin {
 struct PartWriter {
     parts: mpsc::Sender<Reply<pb::BackupPart>>,
     content: Vec<u8>,
+    /// Sent with the first part.
+    continued_positions: Vec<Vec<u8>>,
 }
 
 impl PartWriter {
-    fn new(parts: mpsc::Sender<Reply<pb::BackupPart>>) -> Self {
+    fn new(parts: mpsc::Sender<Reply<pb::BackupPart>>, continued_positions: Vec<Vec<u8>>) -> Self {
         Self {
             parts,
             content: Vec::new(),
+            continued_positions,
         }
     }
 
@@ -110,6 +116,7 @@ impl PartWriter {
         let part = pb::BackupPart {
             content: std::mem::take(&mut self.content),
             is_last,
+            continued_positions: std::mem::take(&mut self.continued_positions),
         };
         // Nobody waits for the rest any more.
         let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);

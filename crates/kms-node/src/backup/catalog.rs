@@ -10,7 +10,7 @@ use std::{
     io::{self, Read},
 };
 
-use super::scheduled::causes;
+use super::causes;
 use crate::restore::RestoreError;
 
 /// Maximum number of headers that are read at the same time.
@@ -104,6 +104,11 @@ impl Catalog {
         .await
     }
 
+    /// Returns the location.
+    pub fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
     /// Returns all files, ordered by name.
     pub fn files(&self) -> impl Iterator<Item = &BackupFile> {
         self.files.values()
@@ -112,6 +117,12 @@ impl Catalog {
     /// Returns the files of `region`, including those that may be and cannot be checked.
     pub fn files_of<'a>(&'a self, region: &'a Region) -> impl Iterator<Item = &'a BackupFile> {
         self.files().filter(move |file| match &file.header {
+            _ if file
+                .parsed_name()
+                .is_some_and(|name| name.region() == region) =>
+            {
+                true
+            }
             Ok(header) => header.about.region == *region,
             Err(FileError::Unusable(_)) => file.name.starts_with(region.as_str()),
             Err(FileError::Removed | FileError::Unavailable(_)) => true,
@@ -135,6 +146,19 @@ impl BackupFile {
             name: stored.name,
             bytes: stored.bytes,
         }
+    }
+
+    /// Returns the parts of the name, if this program has chosen it.
+    pub fn parsed_name(&self) -> Option<BackupName> {
+        self.name.parse().ok()
+    }
+
+    /// Runs `decode` on the file's bytes, on a thread that may block.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        decode: impl FnOnce(&mut dyn Read) -> Result<T, RestoreError> + Send + 'static,
+    ) -> Result<T, FileError> {
+        read(&self.archive, &self.name, self.bytes, decode).await
     }
 
     /// Returns the file's path or S3 URL.

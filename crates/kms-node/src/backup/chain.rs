@@ -63,10 +63,14 @@ impl Chain {
         self.changes.last().map_or(&self.whole, |(_, link)| link)
     }
 
+    /// Returns the files that lead to the newest state, beginning with the whole backup.
+    pub(super) fn links(&self) -> impl Iterator<Item = &Link> {
+        std::iter::once(&self.whole).chain(self.changes.iter().map(|(_, link)| link))
+    }
+
     /// Of all files that lead to the newest state.
     pub(super) fn bytes(&self) -> u64 {
-        let changes = self.changes.iter().map(|(_, link)| link.bytes);
-        self.whole.bytes + changes.sum::<u64>()
+        self.links().map(|link| link.bytes).sum()
     }
 
     /// What the next changes continue.

@@ -4,7 +4,7 @@ use kms_archive::Archive;
 use kms_types::{DeploymentId, Incarnation, Region};
 use std::sync::Arc;
 
-use super::{Catalog, FileError, scheduled::causes};
+use super::{Catalog, FileError, causes};
 use crate::{
     clock::{Clock, SystemClock},
     config::{NodeConfig, Role},

@@ -1,223 +1,149 @@
-//! Reads the newest state that can be had from an archive: a whole one, and the changes that lead
-//! on from it (docs/adr/0039-backups-by-themselves.md).
-//!
-//! What does not open is left out, and named: a state that is a little older is worth more than
-//! none.
+//! Chooses the state that is restored or verified: the highest log position within one history.
 
 use kms_archive::{Archive, BackupName};
-use kms_backup::{About, BackupId, Base, SealedBackup};
-use kms_crypto::{DomainKey, RecoveryKey};
-use kms_raft::{Applied, AppliedChanges, blocking};
+use kms_crypto::RecoveryKey;
 use kms_types::Region;
-use std::{io::Read, sync::Arc};
+use std::sync::Arc;
 
-use super::scheduled::causes;
+use super::{
+    BackupFile, Catalog, FileError,
+    histories::{self, History},
+};
 use crate::restore::{Recovered, RestoreError};
 
-/// Which state is wanted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wanted {
-    /// The newest one of this Region.
-    Newest(Region),
-    /// The one of this file. After a whole state everything follows that was changed since.
-    Named(String),
+/// Maximum number of attempts while a running Region replaces the files that are being read.
+const MAX_ATTEMPTS: u32 = 5;
+
+/// A location, or one backup in it.
+#[derive(Debug, Clone)]
+pub struct BackupSource {
+    /// The location.
+    pub archive: Archive,
+    /// A whole backup with all its changes, or a file of changes with those before it. `None`
+    /// stands for all backups in the location.
+    pub name: Option<String>,
 }
 
-/// A file that does not open, or follows one that does not.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeftOut {
-    /// Its name.
-    pub name: String,
-    /// Why.
-    pub why: String,
-}
-
-/// What a file has, but for its state or changes.
-struct Opened<T> {
-    id: BackupId,
-    base: Option<Base>,
-    about: About,
-    domain_keys: Vec<DomainKey>,
-    content: T,
+/// The backups to choose from.
+#[derive(Debug, Clone)]
+pub struct Selection {
+    /// Where they are.
+    pub sources: Vec<BackupSource>,
+    /// Backups of other Regions are ignored.
+    pub region: Option<Region>,
+    /// The name of the history to use. It is required if there are several.
+    pub history: Option<String>,
 }
 
 impl Recovered {
-    /// The newest state of what is wanted that can be read, with what had to be left out for it.
-    pub async fn from_archive(
-        archive: &Archive,
-        wanted: Wanted,
-        with: &Arc<RecoveryKey>,
+    /// Reads the newest state of the selected history. `progress` is called with the path of each
+    /// whole backup before it is decrypted.
+    ///
+    /// A damaged file is left out and named. A file that its location does not deliver is an error,
+    /// because it may hold a newer state.
+    pub async fn from_backups(
+        selection: &Selection,
+        key: &Arc<RecoveryKey>,
+        progress: &dyn Fn(&str),
     ) -> Result<Self, RestoreError> {
-        let stored = archive.list().await?;
-        let mut names: Vec<BackupName> = stored
+        let mut catalogs: Vec<_> = selection
+            .sources
             .iter()
-            .filter_map(|stored| stored.name.parse().ok())
+            .map(|source| (source, Catalog::new(source.archive.clone())))
             .collect();
-        names.sort_unstable();
-        let source = Source {
-            archive,
-            names,
-            with,
-        };
-        match wanted {
-            Wanted::Newest(region) => source.newest(&region).await,
-            Wanted::Named(name) => match name.parse() {
-                Ok(name) => source.state(&name).await,
-                // Somebody else has named it: nothing follows it.
-                Err(()) => source
-                    .whole(&name)
-                    .await
-                    .map(|whole| recovered(whole, Vec::new())),
-            },
-        }
-    }
-}
-
-struct Source<'a> {
-    archive: &'a Archive,
-    /// In the order of what is in them.
-    names: Vec<BackupName>,
-    with: &'a Arc<RecoveryKey>,
-}
-
-impl Source<'_> {
-    async fn newest(&self, region: &Region) -> Result<Recovered, RestoreError> {
-        let own = |name: &&BackupName| name.is_whole() && name.region() == region;
-        let mut left_out = Vec::new();
-        let mut first_error = None;
-        for name in self.names.iter().rev().filter(own) {
-            match self.state(name).await {
-                Ok(mut recovered) => {
-                    left_out.append(&mut recovered.left_out);
-                    recovered.left_out = left_out;
-                    return Ok(recovered);
-                }
-                Err(error) => {
-                    left_out.push(leave_out(name, &error));
-                    first_error.get_or_insert(error);
-                }
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let mut files = Vec::new();
+            for (source, catalog) in &mut catalogs {
+                files.extend(source.files(catalog, selection.region.as_ref()).await?);
             }
-        }
-        Err(first_error.unwrap_or_else(|| RestoreError::NoBackup {
-            region: region.clone(),
-            place: self.archive.location().to_string(),
-        }))
-    }
-
-    /// The state of a whole backup with all changes that follow it; of changes with those up to
-    /// them.
-    async fn state(&self, wanted: &BackupName) -> Result<Recovered, RestoreError> {
-        let whole_name = wanted.of_whole();
-        let mut whole = self.whole(&whole_name.to_string()).await?;
-        let follows = |name: &&BackupName| {
-            !name.is_whole()
-                && name.of_whole() == whole_name
-                && (wanted.is_whole() || *name <= wanted)
-        };
-        let mut left_out = Vec::new();
-        for name in self.names.iter().rev().filter(follows) {
-            match self.way(whole.id, name).await {
-                Ok(way) => {
-                    whole.content = whole.content.followed_by(way.changes)?;
-                    whole.about = way.about;
-                    whole.domain_keys = way.domain_keys;
-                    break;
-                }
-                Err(error) => left_out.push(leave_out(name, &error)),
-            }
-        }
-        Ok(recovered(whole, left_out))
-    }
-
-    /// From a whole state to the changes of this name, through all that they continue.
-    async fn way(&self, whole: BackupId, name: &BackupName) -> Result<Way, RestoreError> {
-        let newest = self.changes(name).await?;
-        let mut base = newest.base;
-        let mut way = Way {
-            about: newest.about,
-            domain_keys: newest.domain_keys,
-            changes: vec![newest.content],
-        };
-        while let Some(next) = base.filter(|base| base.id != whole) {
-            let is_next = |other: &&BackupName| {
-                !other.is_whole()
-                    && other.of_whole() == name.of_whole()
-                    && other.log_index() == next.log_index
+            let found = match histories::group(&files, key, progress).await {
+                Err(RestoreError::Unavailable {
+                    why: FileError::Removed,
+                    ..
+                }) if attempts < MAX_ATTEMPTS => continue,
+                found => found?,
             };
-            let gone = || RestoreError::BaseIsGone(next.log_index);
-            let found = self.names.iter().find(is_next).ok_or_else(gone)?;
-            let link = self.changes(found).await?;
-            // Each goes further back, or somebody has made a ring of them.
-            let goes_back = link
-                .base
-                .is_some_and(|base| base.log_index < next.log_index);
-            if link.id != next.id || !goes_back {
-                return Err(gone());
-            }
-            base = link.base;
-            way.changes.push(link.content);
+            let mut recovered = selection.choose(found)?;
+            let headers = files.iter().filter_map(|file| file.header.as_ref().ok());
+            recovered.other_incarnations = headers.map(|header| header.about.incarnation).collect();
+            return Ok(recovered);
         }
-        way.changes.reverse();
-        Ok(way)
+    }
+}
+
+impl Selection {
+    fn choose(&self, mut found: Vec<History>) -> Result<Recovered, RestoreError> {
+        let summaries = || found.iter().map(|one| one.summary.clone()).collect();
+        let at = match &self.history {
+            _ if found.is_empty() => return Err(self.no_backup()),
+            None if found.len() == 1 => 0,
+            None => return Err(RestoreError::SeveralHistories(summaries())),
+            Some(name) => found
+                .iter()
+                .position(|one| one.summary.name.eq_ignore_ascii_case(name))
+                .ok_or_else(|| RestoreError::UnknownHistory {
+                    name: name.clone(),
+                    found: summaries(),
+                })?,
+        };
+        found.swap_remove(at).newest
     }
 
-    async fn whole(&self, name: &str) -> Result<Opened<Applied>, RestoreError> {
-        self.open(name, |input| Ok(Applied::read_from(input)?))
-            .await
+    fn no_backup(&self) -> RestoreError {
+        let places = self.sources.iter().map(|source| source.archive.location());
+        let mut places: Vec<String> = places.map(|place| format!("`{place}`")).collect();
+        places.dedup();
+        RestoreError::NoBackup {
+            region: self.region.clone(),
+            places: places.join(", "),
+        }
     }
+}
 
-    async fn changes(&self, name: &BackupName) -> Result<Opened<AppliedChanges>, RestoreError> {
-        self.open(&name.to_string(), |input| {
-            Ok(AppliedChanges::read_from(input)?)
-        })
-        .await
-    }
-
-    async fn open<T: Send + 'static>(
+impl BackupSource {
+    async fn files(
         &self,
-        name: &str,
-        read: fn(&mut dyn Read) -> Result<T, RestoreError>,
-    ) -> Result<Opened<T>, RestoreError> {
-        let input = self.archive.read(name).await?;
-        let with = self.with.clone();
-        let opened = blocking(move || {
-            let sealed = SealedBackup::read(input)?;
-            let id = sealed.id();
-            let base = sealed.base().copied();
-            let mut reader = sealed.open(&with)?;
-            let content = read(&mut reader)?;
-            Ok(Opened {
-                id,
-                base,
-                about: reader.header().about.clone(),
-                domain_keys: reader.domain_keys()?,
-                content,
-            })
-        });
-        opened.await.map_err(kms_backup::BackupError::from)?
+        catalog: &mut Catalog,
+        region: Option<&Region>,
+    ) -> Result<Vec<BackupFile>, RestoreError> {
+        match (&self.name, region) {
+            (Some(name), _) => catalog.refresh(|other| belongs_to(name, other)).await?,
+            (None, None) => {
+                let is_backup =
+                    |name: &str| name.ends_with(".backup") || name.ends_with(".changes");
+                catalog.refresh(is_backup).await?;
+            }
+            (None, Some(region)) => {
+                catalog.refresh_region(region).await?;
+                return Ok(catalog.files_of(region).cloned().collect());
+            }
+        }
+        if let Some(name) = &self.name
+            && !catalog.files().any(|file| file.name == *name)
+        {
+            return Err(RestoreError::NoSuchFile {
+                name: name.clone(),
+                place: self.archive.location().to_string(),
+            });
+        }
+        let is_wanted = |file: &&BackupFile| {
+            let by_name = file.parsed_name().map(|name| name.region().clone());
+            let by_header = file.header.as_ref().ok().map(|it| it.about.region.clone());
+            let regions = region.zip(by_name.or(by_header));
+            regions.is_none_or(|(wanted, found)| *wanted == found)
+        };
+        Ok(catalog.files().filter(is_wanted).cloned().collect())
     }
 }
 
-/// What leads from a whole state to a later one.
-struct Way {
-    about: About,
-    domain_keys: Vec<DomainKey>,
-    changes: Vec<AppliedChanges>,
-}
-
-fn recovered(whole: Opened<Applied>, left_out: Vec<LeftOut>) -> Recovered {
-    let domain_keys = whole.domain_keys.into_iter();
-    Recovered {
-        about: whole.about,
-        applied: whole.content,
-        domain_keys: domain_keys.map(|key| (key.version(), key)).collect(),
-        left_out,
-    }
-}
-
-fn leave_out(name: &BackupName, error: &RestoreError) -> LeftOut {
-    LeftOut {
-        name: name.to_string(),
-        why: causes(error),
+/// Returns `true` if the file `other` is part of the backup that the operator calls `named`.
+fn belongs_to(named: &str, other: &str) -> bool {
+    match (named.parse::<BackupName>(), other.parse::<BackupName>()) {
+        (Ok(named), Ok(other)) => {
+            other.of_whole() == named.of_whole() && (named.is_whole() || other <= named)
+        }
+        _ => named == other,
     }
 }

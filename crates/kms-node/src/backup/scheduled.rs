@@ -5,17 +5,17 @@
 //! here says, and no clock that somebody can set. A leader that is deposed goes on for a moment:
 //! what it writes is true, and named by what is in it.
 
-use kms_archive::{Archive, ArchiveError, BackupName, BoxError, Kept, Retention, outdated};
+use kms_archive::{Archive, BoxError, Retention};
 use kms_crypto::RecoveryPublic;
 use kms_raft::Applied;
+use kms_types::Region;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    BackupWatch, LastBackup, NoDomainKey, Source, about,
-    chain::{Chain, Link},
-    content::NewBackup,
-    domain_keys, read_recipient,
+    BackupWatch, LastBackup, NoDomainKey, causes, domain_keys, read_recipient,
+    watch::LocationReport,
+    writer::{ChainWriter, WriteError},
 };
 use crate::{
     clock::Clock,
@@ -30,12 +30,15 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Without a change a backup says so as often: whoever restores it knows until when nothing is
 /// missing.
 const QUIET_FOR: Duration = Duration::from_secs(60);
+/// Between two searches of the location for files of other histories.
+const INSPECT_EVERY: Duration = Duration::from_secs(60);
 /// After a failure.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// What the node's configuration says of them, opened.
 pub(crate) struct BackupPlan {
     archive: Archive,
+    region: Region,
     pub(crate) recipients: Arc<[RecoveryPublic]>,
     retention: Retention,
     pub(crate) watch: BackupWatch,
@@ -59,6 +62,7 @@ impl BackupPlan {
         Ok(Some(Self {
             watch: BackupWatch::new(archive.location().to_string(), every),
             archive,
+            region: config.region.clone(),
             recipients: recipients.into(),
             retention: Retention {
                 keep: backup.keep,
@@ -78,31 +82,23 @@ pub(crate) struct ScheduledBackups {
 /// Why there is no backup.
 #[derive(Debug, thiserror::Error)]
 enum NoBackup {
-    #[error("the Region is not bootstrapped yet")]
-    NotBootstrapped,
-    #[error("`{0}` is gone, and what follows it is of no use")]
-    WholeIsGone(BackupName),
     #[error(transparent)]
     NotConfirmed(#[from] ReadError),
     #[error(transparent)]
     DomainKey(#[from] NoDomainKey),
     #[error(transparent)]
-    Archive(#[from] ArchiveError),
+    Write(#[from] WriteError),
 }
 
 /// What there is since this node leads.
 struct Series {
-    chain: Option<Written>,
+    writer: ChainWriter,
     whole_at: Instant,
     changes_at: Instant,
-}
-
-/// Backups that can be continued, as the states of all are in memory.
-struct Written {
-    chain: Chain,
+    inspect_at: Instant,
+    /// When the states of the writer's chain were taken.
     whole_taken: Instant,
     newest_taken: Instant,
-    looked_at: Instant,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -112,17 +108,24 @@ enum Due {
 }
 
 impl Series {
-    fn begin(now: Instant) -> Self {
+    fn begin(plan: &BackupPlan, now: Instant) -> Self {
         Self {
-            chain: None,
+            writer: ChainWriter::new(
+                plan.archive.clone(),
+                plan.recipients.clone(),
+                plan.retention,
+            ),
             whole_at: now,
             changes_at: now,
+            inspect_at: now,
+            whole_taken: now,
+            newest_taken: now,
         }
     }
 
     /// True when nothing would be lost.
     fn has_all_of(&self, applied: &Applied) -> bool {
-        let newest = self.chain.as_ref().map(|written| written.chain.newest());
+        let newest = self.writer.chain().map(|chain| chain.newest());
         newest.is_some_and(|newest| {
             !applied
                 .state
@@ -131,7 +134,7 @@ impl Series {
     }
 
     fn due(&self, now: Instant, applied: &Applied) -> Option<Due> {
-        let newest = self.chain.as_ref().map(|written| written.chain.newest());
+        let newest = self.writer.chain().map(|chain| chain.newest());
         // Of one entry there is one backup: a second one would take the name of the first.
         if newest.is_some_and(|newest| applied.index <= newest.applied.index) {
             return None;
@@ -139,9 +142,8 @@ impl Series {
         if now >= self.whole_at {
             return Some(Due::Whole);
         }
-        let written = self.chain.as_ref().filter(|_| now >= self.changes_at)?;
-        let is_quiet = now - written.newest_taken >= QUIET_FOR;
-        let newest = &newest?.applied.state;
+        let newest = &newest.filter(|_| now >= self.changes_at)?.applied.state;
+        let is_quiet = now - self.newest_taken >= QUIET_FOR;
         let is_due = is_quiet || applied.state.has_lasting_changes_since(newest);
         is_due.then_some(Due::Changes)
     }
@@ -162,9 +164,12 @@ impl ScheduledBackups {
             let series = series.get_or_insert_with(|| {
                 let now = Instant::now();
                 self.plan.watch.begin(now);
-                Series::begin(now)
+                Series::begin(&self.plan, now)
             });
             self.work(series).await;
+            if Instant::now() >= series.inspect_at {
+                self.inspect(series).await;
+            }
         }
     }
 
@@ -174,6 +179,10 @@ impl ScheduledBackups {
         // A moment after the first start of a Region's first node: names of backups begin with its
         // time, and retention goes by them.
         if !applied.state.is_bootstrapped() || applied.state.region_time().as_millis() == 0 {
+            return;
+        }
+        // Equally brief. No later backup could prove that it continues one without a leadership.
+        if applied.state.leadership().is_none() && !applied.state.is_excluded() {
             return;
         }
         let result = match series.due(began, &applied) {
@@ -202,8 +211,7 @@ impl ScheduledBackups {
         match result {
             Ok(()) => self.succeeded(series),
             Err(error) => {
-                if let NoBackup::WholeIsGone(_) = &error {
-                    series.chain = None;
+                if let NoBackup::Write(WriteError::ChainBroken(_)) = &error {
                     series.whole_at = began;
                 }
                 self.failed(&error);
@@ -212,11 +220,11 @@ impl ScheduledBackups {
     }
 
     fn succeeded(&self, series: &Series) {
-        if let Some(written) = &series.chain {
+        if let Some(chain) = series.writer.chain() {
             self.plan.watch.succeeded(LastBackup {
-                taken: written.newest_taken,
-                whole_taken: written.whole_taken,
-                bytes: written.chain.bytes(),
+                taken: series.newest_taken,
+                whole_taken: series.whole_taken,
+                bytes: chain.bytes(),
             });
         }
     }
@@ -237,42 +245,11 @@ impl ScheduledBackups {
         self.group.read_view().await?;
         let taken = Instant::now();
         let applied = self.group.applied();
-        let about = about(&applied).ok_or(NoBackup::NotBootstrapped)?;
-        let name = BackupName::whole(about.region, about.region_time, about.log_index);
-        let whole = self.keep(name.clone(), applied, None).await?;
-        let bytes = whole.bytes;
-        let place = self.plan.watch.place();
-        tracing::info!(%name, bytes, place, "backup made, and read back");
-        series.chain = Some(Written {
-            chain: Chain::begin(whole),
-            whole_taken: taken,
-            newest_taken: taken,
-            looked_at: taken,
-        });
-        // The new one is whole and has its name: only now others may go.
-        match self.names().await {
-            Ok(names) => {
-                let outdated = outdated(&names, &name, self.plan.retention);
-                self.remove(outdated.into_iter().cloned().collect()).await;
-            }
-            Err(error) => tracing::warn!(place, %error, "cannot look for outdated backups"),
-        }
+        let keys = domain_keys(&self.keyring, &applied.state)?;
+        series.writer.write_whole(applied, keys).await?;
+        series.whole_taken = taken;
+        series.newest_taken = taken;
         Ok(())
-    }
-
-    /// What stays is removed with the next ones: for its sake no backup is made again.
-    async fn remove(&self, names: Vec<BackupName>) {
-        for name in names {
-            if let Err(error) = self.plan.archive.remove(&name.to_string()).await {
-                let why = causes(&error);
-                tracing::warn!(
-                    %name,
-                    place = self.plan.watch.place(),
-                    %why,
-                    "cannot remove an outdated backup"
-                );
-            }
-        }
     }
 
     async fn take_changes(
@@ -280,68 +257,26 @@ impl ScheduledBackups {
         series: &mut Series,
         applied: Arc<Applied>,
     ) -> Result<(), NoBackup> {
-        let Some(written) = &mut series.chain else {
-            return Ok(());
-        };
         let taken = Instant::now();
-        let whole = written.chain.whole().name.clone();
-        if taken - written.looked_at >= QUIET_FOR {
-            if !self.names().await?.contains(&whole) {
-                return Err(NoBackup::WholeIsGone(whole));
-            }
-            written.looked_at = taken;
-        }
-        let name = whole.changes(applied.state.region_time(), applied.index);
-        let base = written.chain.next_base().clone();
-        let link = self.keep(name, applied, Some(base)).await?;
-        written.newest_taken = taken;
-        let needless = written.chain.push(link);
-        self.remove(needless).await;
+        let keys = domain_keys(&self.keyring, &applied.state)?;
+        series.writer.write_changes(applied, keys).await?;
+        series.newest_taken = taken;
         Ok(())
     }
 
-    async fn keep(
-        &self,
-        name: BackupName,
-        applied: Arc<Applied>,
-        base: Option<Link>,
-    ) -> Result<Link, NoBackup> {
-        let source = Source {
-            about: about(&applied).ok_or(NoBackup::NotBootstrapped)?,
-            since: base.map(|base| (base.applied.clone(), base.base())),
-            domain_keys: domain_keys(&self.keyring, &applied.state)?,
-            recipients: self.plan.recipients.clone(),
-            applied: applied.clone(),
+    async fn inspect(&self, series: &mut Series) {
+        let current = || self.group.applied();
+        let report = series.writer.inspect(&self.plan.region, current).await;
+        let pause = match &report {
+            Ok(Some(report)) if *report == LocationReport::default() => INSPECT_EVERY,
+            Ok(None) => LOOK_EVERY,
+            // An alarm should end soon after its cause.
+            Ok(Some(_)) | Err(_) => AGAIN_AFTER,
         };
-        let text = name.to_string();
-        let kept = self.plan.archive.keep(&text, NewBackup::new(source));
-        let Kept { content, bytes } = kept.await?;
-        let unread = || ArchiveError::Content("the archive has not read it back".into());
-        Ok(Link {
-            id: content.id.ok_or_else(unread)?,
-            name,
-            applied,
-            bytes,
-        })
+        series.inspect_at = Instant::now() + pause;
+        // The next changes list the location too, and report it if that fails.
+        if let Ok(Some(report)) = report {
+            self.plan.watch.inspected(report);
+        }
     }
-
-    async fn names(&self) -> Result<Vec<BackupName>, ArchiveError> {
-        let stored = self.plan.archive.list().await?;
-        // What was put there under another name is somebody's choice.
-        Ok(stored
-            .iter()
-            .filter_map(|stored| stored.name.parse().ok())
-            .collect())
-    }
-}
-
-/// An error with what lies behind it.
-pub(super) fn causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        text = format!("{text}: {cause}");
-        next = cause.source();
-    }
-    text
 }

@@ -1,8 +1,12 @@
 //! A series of backups in a folder, and what is had back from it when files are damaged or gone.
 
+mod property;
+mod s3;
+
 use super::{
     chain::{Chain, Link},
     content::NewBackup,
+    writer::{ChainWriter, WriteError},
     *,
 };
 use crate::{
@@ -12,52 +16,74 @@ use crate::{
 use kms_crypto::{Commitment, RecoveryKey, VerifyingKey, WrappedMaterial};
 use kms_raft::Peer;
 use kms_state::{
-    Command, CreateKey, Directory, NewMaterial, Origin, Outcome, Proposal, RegionClock, RegionRole,
-    Voter,
+    Command, CreateKey, Directory, LeadershipId, NewMaterial, Origin, Outcome, Proposal,
+    RegionClock, RegionRole, Voter,
 };
 use kms_types::{DeploymentId, Incarnation, KeyId, KeyIdKind, MaterialId, ProposalId, Timestamp};
 use tempfile::TempDir;
 use zeroize::Zeroizing;
 
-/// A Region, and the folder that it is backed up to.
-struct Site {
-    dir: TempDir,
-    archive: Archive,
-    key: Arc<RecoveryKey>,
+/// The applied state of a Region, without a node around it.
+#[derive(Clone, Default)]
+struct Log {
     state: State,
     index: u64,
 }
 
-impl Site {
-    fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let clock = Arc::new(Timestamp::default);
-        let location = Location::Folder(dir.path().into());
-        let archive = Archive::open(location, "test", &BucketOptions::default(), clock);
-        let mut site = Self {
-            archive: archive.unwrap(),
-            dir,
-            key: Arc::new(RecoveryKey::from_seed(&Zeroizing::new([1; 32])).unwrap()),
-            state: State::new(),
-            index: 0,
-        };
-        let incarnation = Incarnation::from_random([2; 16]);
-        let voter = Voter {
+fn region() -> kms_types::Region {
+    "us-east-1".parse().unwrap()
+}
+
+fn voter(incarnation: Incarnation) -> Voter {
+    Voter {
+        incarnation,
+        verifying_key: VerifyingKey([3; 32]),
+        role: RegionRole::Data,
+    }
+}
+
+fn recovery_key() -> Arc<RecoveryKey> {
+    Arc::new(RecoveryKey::from_seed(&Zeroizing::new([1; 32])).unwrap())
+}
+
+fn new_domain_keys() -> Vec<Arc<DomainKey>> {
+    vec![Arc::new(DomainKey::generate(1, &mut OsEntropy))]
+}
+
+fn open_folder(dir: &Path) -> Archive {
+    let clock = Arc::new(Timestamp::default);
+    let location = Location::Folder(dir.into());
+    Archive::open(location, "test", &BucketOptions::default(), clock).unwrap()
+}
+
+async fn read_newest(
+    archive: &Archive,
+    name: Option<String>,
+    history: Option<String>,
+) -> Result<Recovered, RestoreError> {
+    let archive = archive.clone();
+    let selection = Selection {
+        sources: vec![BackupSource { archive, name }],
+        region: Some(region()),
+        history,
+    };
+    Recovered::from_backups(&selection, &recovery_key(), &|_| {}).await
+}
+
+impl Log {
+    fn found(deployment: DeploymentId, incarnation: Incarnation, level: kms_state::Level) -> Self {
+        let mut log = Self::default();
+        log.run(Command::Bootstrap {
+            deployment,
+            region: region(),
             incarnation,
-            verifying_key: VerifyingKey([3; 32]),
-            role: RegionRole::Data,
-        };
-        site.run(Command::Bootstrap {
-            deployment: DeploymentId::from_random([1; 16]),
-            region: "us-east-1".parse().unwrap(),
-            incarnation,
-            directory: Directory::first([("us-east-1".parse().unwrap(), voter)].into()),
+            directory: Directory::first([(region(), voter(incarnation))].into()),
             domain_keys: Vec::new(),
-            level: kms_state::Level::NEWEST,
+            level,
             clock: RegionClock::Real,
             identity_key: None,
         });
-        site
+        log
     }
 
     fn run(&mut self, command: Command) {
@@ -72,50 +98,99 @@ impl Site {
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
 
-    fn create_key(&mut self) {
-        let n = u8::try_from(self.index).unwrap();
+    fn begin_leadership(&mut self, id: [u8; 16]) {
+        let leadership = LeadershipId(id);
+        self.run(Command::BeginLeadership { leadership });
+    }
+
+    fn create_key(&mut self, id: [u8; 16]) {
         let material = NewMaterial {
-            id: MaterialId::from_bytes([n; 32]),
-            commitment: Commitment([n; 32]),
+            id: MaterialId::from_bytes([id, id].concat().try_into().unwrap()),
+            commitment: Commitment([1; 32]),
             public_key: None,
             wrapped: WrappedMaterial {
                 domain_version: 1,
-                nonce: [n; 12],
-                sealed: vec![n; 48],
+                nonce: [1; 12],
+                sealed: vec![1; 48],
             },
         };
-        let key = KeyId::from_random(KeyIdKind::SingleRegion, [n; 16]);
+        let key = KeyId::from_random(KeyIdKind::SingleRegion, id);
         let account = "111122223333".parse().unwrap();
         let create = CreateKey::symmetric(account, key, material);
         self.run(Command::CreateKey(Box::new(create)));
     }
 
+    fn applied(&self) -> Arc<Applied> {
+        let state = self.state.clone();
+        Arc::new(Applied::alone(1, Peer::default(), self.index, state))
+    }
+
+    /// Returns a backup of this state. Without a trigger it is one of an earlier release.
+    fn backup(&self, trigger: Option<Trigger>, base: Option<&Link>) -> NewBackup {
+        let applied = self.applied();
+        let about = about(&applied, trigger).unwrap();
+        NewBackup::new(Source {
+            applied,
+            about: match trigger {
+                Some(_) => about,
+                None => about.with_provenance(Provenance::default()),
+            },
+            since: base.map(|base| (base.applied.clone(), base.base())),
+            domain_keys: new_domain_keys(),
+            recipients: [recovery_key().public().clone()].into(),
+        })
+    }
+}
+
+/// A Region, and the folder that it is backed up to in the format of an earlier release.
+struct Site {
+    dir: TempDir,
+    archive: Archive,
+    log: Log,
+}
+
+impl Site {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let deployment = DeploymentId::from_random([1; 16]);
+        let incarnation = Incarnation::from_random([2; 16]);
+        let mut log = Log::found(deployment, incarnation, kms_state::Level::NEWEST);
+        log.begin_leadership([1; 16]);
+        Self {
+            archive: open_folder(dir.path()),
+            dir,
+            log,
+        }
+    }
+
+    fn create_key(&mut self) {
+        self.log.create_key([self.log.index as u8; 16]);
+    }
+
     async fn keep(&self, whole: Option<&BackupName>, base: Option<&Link>) -> Link {
-        let peer = Peer::default();
-        let applied = Arc::new(Applied::alone(1, peer, self.index, self.state.clone()));
-        let about = about(&applied).unwrap();
-        let at = about.region_time;
-        let index = about.log_index;
+        let (at, index) = (self.log.state.region_time(), self.log.index);
         let name = match whole {
             Some(whole) => whole.changes(at, index),
-            None => BackupName::whole(about.region.clone(), at, index),
-        };
-        let source = Source {
-            applied: applied.clone(),
-            about,
-            since: base.map(|base| (base.applied.clone(), base.base())),
-            domain_keys: vec![Arc::new(DomainKey::generate(1, &mut OsEntropy))],
-            recipients: [self.key.public().clone()].into(),
+            None => BackupName::whole(region(), at, index),
         };
         let text = name.to_string();
-        let kept = self.archive.keep(&text, NewBackup::new(source));
+        let kept = self.archive.keep_new(&text, self.log.backup(None, base));
         let kept = kept.await.unwrap();
         Link {
             name,
             id: kept.content.id.unwrap(),
-            applied,
+            applied: self.log.applied(),
             bytes: kept.bytes,
         }
+    }
+
+    fn writer(&self) -> ChainWriter {
+        let retention = Retention {
+            keep: 1.try_into().unwrap(),
+            every_s: 0,
+        };
+        let recipients = [recovery_key().public().clone()].into();
+        ChainWriter::new(self.archive.clone(), recipients, retention)
     }
 
     /// A whole backup, and so many times a new key and the changes.
@@ -137,14 +212,13 @@ impl Site {
         }
     }
 
-    async fn recovered(&self, wanted: Wanted) -> Result<Recovered, RestoreError> {
-        Recovered::from_archive(&self.archive, wanted, &self.key).await
+    async fn recovered(&self, name: Option<String>) -> Result<Recovered, RestoreError> {
+        read_newest(&self.archive, name, None).await
     }
 
     /// The last log entry of what is had back, and how many files were left out for it.
     async fn newest(&self) -> (u64, usize) {
-        let region = "us-east-1".parse().unwrap();
-        let recovered = self.recovered(Wanted::Newest(region)).await.unwrap();
+        let recovered = self.recovered(None).await.unwrap();
         assert_eq!(recovered.about().log_index, recovered.applied.index);
         (recovered.about().log_index, recovered.left_out().len())
     }
@@ -164,13 +238,13 @@ async fn the_newest_state_is_had_back_from_a_whole_backup_and_its_changes() {
     let sixth = chain.newest().clone();
     site.go_on(&mut chain).await;
     let name = chain.whole().name.to_string();
-    let recovered = site.recovered(Wanted::Named(name)).await.unwrap();
-    assert_eq!(recovered.applied.state.hash(), site.state.hash());
+    let recovered = site.recovered(Some(name)).await.unwrap();
+    assert_eq!(recovered.applied.state.hash(), site.log.state.hash());
     assert_eq!(recovered.about().keys, 8);
     assert!(recovered.left_out().is_empty());
-    assert_eq!(site.newest().await, (site.index, 0));
+    assert_eq!(site.newest().await, (site.log.index, 0));
     // An earlier moment, by the name of its changes.
-    let named = site.recovered(Wanted::Named(sixth.name.to_string())).await;
+    let named = site.recovered(Some(sixth.name.to_string())).await;
     let earlier = sixth.applied.state.hash();
     assert_eq!(named.unwrap().applied.state.hash(), earlier);
 }
@@ -179,10 +253,10 @@ async fn the_newest_state_is_had_back_from_a_whole_backup_and_its_changes() {
 async fn what_does_not_open_is_left_out_and_named() {
     let mut site = Site::new();
     let first = site.series(1).await;
-    let last_of_first = site.index;
+    let last_of_first = site.log.index;
     let second = site.series(3).await;
     site.damage(&second.newest().name);
-    assert_eq!(site.newest().await, (site.index - 1, 1));
+    assert_eq!(site.newest().await, (site.log.index - 1, 1));
     // What the changes continue is gone as well: nothing leads on from the whole one.
     let base = second.next_base().name.clone();
     assert!(base.is_whole(), "the fourth changes begin anew");
@@ -196,17 +270,19 @@ async fn what_does_not_open_is_left_out_and_named() {
     let (index, left_out) = site.newest().await;
     assert_eq!(
         (index, left_out),
-        (site.index - 3, 2),
+        (site.log.index - 3, 2),
         "the first were removed"
     );
     // The whole one, too: the state before it is worth more than none.
     site.damage(&base);
-    assert_eq!(site.newest().await, (last_of_first, 1));
+    assert_eq!(site.newest().await, (last_of_first, 3));
     site.damage(&first.whole().name);
-    let region = "us-east-1".parse().unwrap();
-    assert!(site.recovered(Wanted::Newest(region)).await.is_err());
-    let other = "eu-west-1".parse().unwrap();
-    let none = site.recovered(Wanted::Newest(other)).await.unwrap_err();
+    let unusable = site.recovered(None).await.unwrap_err();
+    assert!(
+        matches!(unusable, RestoreError::Unusable { .. }),
+        "{unusable}"
+    );
+    let none = Site::new().recovered(None).await.unwrap_err();
     assert!(matches!(none, RestoreError::NoBackup { .. }), "{none}");
 }
 
@@ -244,4 +320,86 @@ async fn a_backup_of_the_same_incarnation_is_evidence_of_an_earlier_founding() {
     assert!(found.contains("its header cannot be read"), "{found}");
     fs::remove_dir_all(site.dir.path()).unwrap();
     assert!(search(1, 2).await.is_err(), "the folder is not mounted");
+}
+
+#[tokio::test]
+async fn a_misspelled_name_selects_no_other_state() {
+    let mut site = Site::new();
+    let chain = site.series(1).await;
+    let name = chain.whole().name.changes(Timestamp::default(), 999);
+    let error = site.recovered(Some(name.to_string())).await.unwrap_err();
+    assert!(matches!(error, RestoreError::NoSuchFile { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn no_changed_header_byte_makes_the_newest_backup_go_unnoticed() {
+    let mut site = Site::new();
+    site.series(0).await;
+    site.create_key();
+    let mut writer = site.writer();
+    let written = writer.write_whole(site.log.applied(), new_domain_keys());
+    written.await.unwrap();
+    let name = writer.chain().unwrap().whole().name.to_string();
+    let path = site.dir.path().join(name);
+    let intact = fs::read(&path).unwrap();
+    // The description of the state comes first, and is shorter than this.
+    for at in 0..320 {
+        let mut changed = intact.clone();
+        changed[at] ^= 4;
+        fs::write(&path, changed).unwrap();
+        if let Ok(older) = site.recovered(None).await {
+            assert_eq!(older.left_out().len(), 1, "byte {at}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_files_that_are_provably_foreign_or_unreadable_are_reported() {
+    let mut site = Site::new();
+    site.series(0).await;
+    // A copy of the disk runs on its own, and gets ahead.
+    let mut copy = site.log.clone();
+    copy.begin_leadership([2; 16]);
+    let mut theirs = site.writer();
+    let written = theirs.write_whole(copy.applied(), new_domain_keys());
+    written.await.unwrap();
+    let damaged = BackupName::whole(region(), Timestamp::default(), 1).to_string();
+    fs::write(site.dir.path().join(&damaged), "damaged").unwrap();
+
+    site.log.begin_leadership([3; 16]);
+    site.create_key();
+    let mut own = site.writer();
+    let written = own.write_whole(site.log.applied(), new_domain_keys());
+    written.await.unwrap();
+    let report = own.inspect(&region(), || site.log.applied()).await;
+    let report = report.unwrap().unwrap();
+    let foreign = theirs.chain().unwrap().whole().name.to_string();
+    assert_eq!(report.foreign, [foreign]);
+    assert_eq!(report.unreadable.len(), 1);
+    assert_eq!(report.unreadable[0].0, damaged);
+    assert_eq!(site.archive.list().await.unwrap().len(), 4);
+}
+
+#[tokio::test]
+async fn an_excluded_region_writes_no_backup() {
+    let mut site = Site::new();
+    let mut writer = site.writer();
+    let written = writer.write_whole(site.log.applied(), new_domain_keys());
+    written.await.unwrap();
+    let peer = "eu-west-1".parse().unwrap();
+    let memory = kms_state::RegionPosition {
+        leadership: LeadershipId([9; 16]),
+        index: 99,
+    };
+    site.log.run(Command::NoteRollback { peer, memory });
+    let applied = site.log.applied();
+    let whole = writer.write_whole(applied.clone(), new_domain_keys()).await;
+    let changes = writer.write_changes(applied, new_domain_keys()).await;
+    for result in [whole, changes] {
+        assert!(matches!(
+            result,
+            Err(WriteError::Unfit(UnfitState::Excluded))
+        ));
+    }
+    assert_eq!(site.archive.list().await.unwrap().len(), 1);
 }

@@ -21,11 +21,21 @@ pub(crate) struct LastBackup {
     pub(crate) bytes: u64,
 }
 
+/// Files under the Region's name that retention leaves alone and an operator should look at.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct LocationReport {
+    /// Files of another deployment, incarnation or history.
+    pub(crate) foreign: Vec<String>,
+    /// Files whose header could not be read, each with the reason.
+    pub(crate) unreadable: Vec<(String, String)>,
+}
+
 #[derive(Debug, Clone)]
 struct Watched {
     began: Instant,
     last: Option<LastBackup>,
     failure: Option<String>,
+    report: LocationReport,
 }
 
 /// Since this node leads.
@@ -61,12 +71,52 @@ impl BackupWatch {
         Some(self.overdue(&watched, now).is_some())
     }
 
-    /// What an operator should know.
-    pub(crate) fn alarm(&self, now: Instant) -> Option<String> {
+    /// Returns the result of the last inspection of the location.
+    pub(crate) fn report(&self) -> LocationReport {
+        let report = self.change(|watched| Some(watched.as_ref()?.report.clone()));
+        report.unwrap_or_default()
+    }
+
+    /// Returns what an operator should know. It is empty while this node does not lead.
+    pub(crate) fn alarms(&self, now: Instant) -> Vec<String> {
+        let place = &self.place;
+        let LocationReport {
+            foreign,
+            unreadable,
+        } = self.report();
+        let foreign = foreign.first().map(|name| {
+            format!(
+                "`{place}` holds {} backup files of another history of this Region, such as \
+                 {name:?}; they are never deleted. `meridian backup show` lists them: move them \
+                 away, and give each deployment a location of its own",
+                foreign.len()
+            )
+        });
+        let unreadable = unreadable.first().map(|(name, why)| {
+            format!(
+                "{} backup files in `{place}` cannot be read, such as {name:?}: {why}",
+                unreadable.len()
+            )
+        });
+        let alarms = [self.alarm(now), foreign, unreadable];
+        alarms.into_iter().flatten().collect()
+    }
+
+    /// Returns the alarm about backups that are missing or late.
+    fn alarm(&self, now: Instant) -> Option<String> {
         let watched = self.change(|watched| watched.clone())?;
-        let overdue = self.overdue(&watched, now)?;
-        let why = watched.failure.unwrap_or_else(|| "it takes long".into());
-        Some(format!("{overdue}: {why}"))
+        let problem = match watched.last {
+            None => format!(
+                "no backup to `{}` has succeeded since this node became the leader",
+                self.place
+            ),
+            Some(_) => self.overdue(&watched, now)?,
+        };
+        let why = watched.failure.as_deref();
+        Some(format!(
+            "{problem}: {}",
+            why.unwrap_or("one is in progress")
+        ))
     }
 
     fn overdue(&self, watched: &Watched, now: Instant) -> Option<String> {
@@ -96,7 +146,16 @@ impl BackupWatch {
                 began,
                 last: None,
                 failure: None,
+                report: LocationReport::default(),
             });
+        });
+    }
+
+    pub(super) fn inspected(&self, report: LocationReport) {
+        self.change(|watched| {
+            if let Some(watched) = watched {
+                watched.report = report;
+            }
         });
     }
 
@@ -153,8 +212,13 @@ mod tests {
         watch.begin(began);
         assert!(watch.failed("no room") && !watch.failed("no room"));
         assert_eq!(watch.is_overdue(began), Some(false));
-        let alarm = watch.alarm(began + 6 * MINUTE).unwrap();
-        assert!(alarm.contains("in the last 6 minutes: no room"), "{alarm}");
+        let alarm = watch.alarm(began).unwrap();
+        assert!(
+            alarm.contains("no backup to `/backups` has succ"),
+            "{alarm}"
+        );
+        assert!(alarm.ends_with("no room"), "{alarm}");
+        assert_eq!(watch.is_overdue(began + 6 * MINUTE), Some(true));
         let backup = |taken| LastBackup {
             taken,
             whole_taken: began,
@@ -162,6 +226,8 @@ mod tests {
         };
         watch.succeeded(backup(began + 6 * MINUTE));
         assert_eq!(watch.alarm(began + 7 * MINUTE), None);
+        let alarm = watch.alarm(began + 12 * MINUTE).unwrap();
+        assert!(alarm.contains("in the last 6 minutes"), "{alarm}");
         watch.is_level(began + 20 * MINUTE);
         assert_eq!(watch.alarm(began + 21 * MINUTE), None, "nothing to lose");
         // Changes are still written, and no whole backup.

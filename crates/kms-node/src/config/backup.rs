@@ -52,7 +52,8 @@ impl BackupConfig {
         }
     }
 
-    pub(crate) fn bucket(&self) -> BucketOptions {
+    /// Returns how the bucket is reached.
+    pub fn bucket(&self) -> BucketOptions {
         archive::bucket(&self.s3_endpoint, &self.s3_region, &self.aws)
     }
 }

@@ -36,6 +36,7 @@ pub async fn back_up(dir: &DataDir, region: &Region, to: &Path) -> Result<(), Er
     let key = RecoveryKey::from_seed(&seed).map_err(cannot_create(what))?;
     let request = messages::BackupRequest {
         recipients: vec![key.public().bytes().to_vec()],
+        earlier_positions: Vec::new(),
     };
     let cluster = Cluster::open(dir)?;
     let plan = cluster.region(region);

@@ -47,7 +47,9 @@ impl<P: FnMut(u64)> Received<P> {
     }
 }
 
-async fn next(parts: &mut BackupParts) -> Result<kms_transport::admin_messages::BackupPart, Error> {
+pub(super) async fn next(
+    parts: &mut BackupParts,
+) -> Result<kms_transport::admin_messages::BackupPart, Error> {
     match parts.next().await {
         Some(part) => Ok(part.map_err(OperatorError::Refused)?),
         None => Err(RegionError::BackupBrokenOff.into()),

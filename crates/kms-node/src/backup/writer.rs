@@ -1,0 +1,185 @@
+//! Writes the scheduled backups of one leadership. The schedule decides when.
+
+use kms_archive::{Archive, ArchiveError, BackupName, Kept, Retention};
+use kms_backup::{About, Lineage, Trigger};
+use kms_crypto::{DomainKey, RecoveryPublic};
+use kms_raft::Applied;
+use kms_types::Region;
+use std::sync::Arc;
+
+use super::{
+    Catalog, FileError, Source, UnfitState, about, about_new, causes,
+    chain::{Chain, Link},
+    content::NewBackup,
+    retention,
+    watch::LocationReport,
+};
+
+/// Why a backup was not written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WriteError {
+    #[error(transparent)]
+    Unfit(#[from] UnfitState),
+    /// The next backup has to be a whole one.
+    #[error("`{0}`, which the next changes would continue, is gone")]
+    ChainBroken(BackupName),
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+}
+
+/// Writes whole backups and their changes to one location, and applies the retention.
+#[derive(Debug)]
+pub(super) struct ChainWriter {
+    catalog: Catalog,
+    recipients: Arc<[RecoveryPublic]>,
+    retention: Retention,
+    chain: Option<Chain>,
+}
+
+impl ChainWriter {
+    pub(super) fn new(
+        archive: Archive,
+        recipients: Arc<[RecoveryPublic]>,
+        retention: Retention,
+    ) -> Self {
+        Self {
+            catalog: Catalog::new(archive),
+            recipients,
+            retention,
+            chain: None,
+        }
+    }
+
+    /// Returns the chain that the next changes continue.
+    pub(super) fn chain(&self) -> Option<&Chain> {
+        self.chain.as_ref()
+    }
+
+    /// Begins a new chain, and then deletes the backups that have expired.
+    pub(super) async fn write_whole(
+        &mut self,
+        applied: Arc<Applied>,
+        domain_keys: Vec<Arc<DomainKey>>,
+    ) -> Result<(), WriteError> {
+        let about = about_new(&applied, Trigger::Scheduled)?;
+        let archive = self.catalog.archive().clone();
+        let place = archive.location().to_string();
+        let name = BackupName::whole(about.region.clone(), about.region_time, about.log_index);
+        let name = archive.unused_name(name).await;
+        let source = self.source(&applied, about.clone(), domain_keys, None);
+        let whole = self.store(name.clone(), source).await?;
+        tracing::info!(%name, bytes = whole.bytes, place, "backup made, and read back");
+        self.chain = Some(Chain::begin(whole));
+        // Nothing is deleted because of a header that was read an hour ago.
+        self.catalog = Catalog::new(archive);
+        if let Err(error) = self.catalog.refresh_region(&about.region).await {
+            tracing::warn!(place, %error, "cannot look for outdated backups");
+            return Ok(());
+        }
+        let has_been_at = |position: &_| applied.state.has_been_at(position);
+        let expired = retention::expired(&self.catalog, &name, &about, has_been_at, self.retention);
+        self.remove(expired).await;
+        Ok(())
+    }
+
+    /// Adds the changes up to `applied` to the chain. Does nothing if there is no chain.
+    pub(super) async fn write_changes(
+        &mut self,
+        applied: Arc<Applied>,
+        domain_keys: Vec<Arc<DomainKey>>,
+    ) -> Result<(), WriteError> {
+        let about = about_new(&applied, Trigger::Scheduled)?;
+        let Some(chain) = &self.chain else {
+            return Ok(());
+        };
+        // An operator, or a copy of this Region that shares the location, may have deleted files.
+        let prefix = chain.whole().name.chain_prefix();
+        let stored = self.catalog.archive().list_prefix(&prefix).await?;
+        let is_gone = |name: &BackupName| {
+            let name = name.to_string();
+            !stored.iter().any(|file| file.name == name)
+        };
+        let gone = chain.links().map(|link| link.name.clone()).find(is_gone);
+        if let Some(name) = gone {
+            self.chain = None;
+            return Err(WriteError::ChainBroken(name));
+        }
+        let name = &chain.whole().name;
+        let name = name.changes(about.region_time, about.log_index);
+        let source = self.source(&applied, about, domain_keys, Some(chain.next_base()));
+        let link = self.store(name, source).await?;
+        let needless = self.chain.as_mut().map(|chain| chain.push(link));
+        self.remove(needless.unwrap_or_default()).await;
+        Ok(())
+    }
+
+    /// Looks for foreign and unreadable files. Returns `None` before the Region is bootstrapped.
+    ///
+    /// `current` is called after the listing, so that no manual backup is ahead of its result.
+    pub(super) async fn inspect(
+        &mut self,
+        region: &Region,
+        current: impl FnOnce() -> Arc<Applied>,
+    ) -> Result<Option<LocationReport>, ArchiveError> {
+        self.catalog.refresh_region(region).await?;
+        let applied = current();
+        let Some(own) = about(&applied, None) else {
+            return Ok(None);
+        };
+        let mut report = LocationReport::default();
+        for file in self.catalog.files_of(region) {
+            let lineage = file.header.as_ref().map(|header| {
+                own.lineage(&header.about, |position| {
+                    applied.state.has_been_at(position)
+                })
+            });
+            match lineage {
+                Ok(Lineage::Continues | Lineage::Unknown) | Err(FileError::Removed) => {}
+                Ok(Lineage::Diverges) => report.foreign.push(file.name.clone()),
+                Err(why) => report.unreadable.push((file.name.clone(), why.to_string())),
+            }
+        }
+        Ok(Some(report))
+    }
+
+    fn source(
+        &self,
+        applied: &Arc<Applied>,
+        about: About,
+        domain_keys: Vec<Arc<DomainKey>>,
+        base: Option<&Link>,
+    ) -> Source {
+        Source {
+            applied: applied.clone(),
+            about,
+            since: base.map(|base| (base.applied.clone(), base.base())),
+            domain_keys,
+            recipients: self.recipients.clone(),
+        }
+    }
+
+    async fn store(&self, name: BackupName, source: Source) -> Result<Link, ArchiveError> {
+        let applied = source.applied.clone();
+        let text = name.to_string();
+        let archive = self.catalog.archive();
+        let Kept { content, bytes } = archive.keep_new(&text, NewBackup::new(source)).await?;
+        let unread = || ArchiveError::Content("the archive has not read it back".into());
+        Ok(Link {
+            id: content.id.ok_or_else(unread)?,
+            name,
+            applied,
+            bytes,
+        })
+    }
+
+    /// A file that cannot be removed is tried again after the next whole backup.
+    async fn remove(&self, names: Vec<BackupName>) {
+        let archive = self.catalog.archive();
+        for name in names {
+            if let Err(error) = archive.remove(&name.to_string()).await {
+                let (place, why) = (archive.location().to_string(), causes(&error));
+                tracing::warn!(%name, place, %why, "cannot remove an outdated backup");
+            }
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! `meridian backup create`: takes a backup of a running Region.
+
+use clap::Args;
+use futures::{StreamExt, stream};
+use kms_node::backup::{
+    About, Archive, Location, SealedBackup,
+    manual::{EarlierBackups, ManualBackup, Pruned, encoded_position},
+    read_recipient,
+};
+use kms_transport::{BackupParts, admin_messages as messages};
+use kms_types::Region;
+use meridian_local::{backup::receive, error::io_error, say, system::now};
+use serde_json::json;
+use std::{
+    fs::{self, File},
+    io::{self, IsTerminal},
+    num::NonZeroU32,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use super::{
+    describe::{describe, text},
+    received::{Received, next},
+};
+use crate::{aws, failure::Failure, operate::access::AccessArgs};
+
+/// Whoever waits longer is told how far it is.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Flags of `backup create`.
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    /// The Region [default: that of --admin, or a local cluster's first].
+    #[arg(long = "in", value_name = "REGION")]
+    region: Option<Region>,
+    /// The public half of a key that can open the backup. May be repeated [default: that of the
+    /// operator's folder].
+    #[arg(long, value_name = "FILE")]
+    recipient: Vec<PathBuf>,
+    /// Where to write it: a new file; or a directory or `s3://BUCKET/PREFIX`, where it gets a name
+    /// by Region and time.
+    #[arg(long, value_name = "FILE|DIR|S3")]
+    output: Location,
+    /// In a directory or in S3: delete earlier manual backups that this one provably continues,
+    /// until so many are left. Scheduled backups and those of other histories are never deleted.
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroU32>,
+    #[command(flatten)]
+    access: AccessArgs,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// A backup that is whole.
+struct Taken {
+    file: String,
+    about: About,
+    bytes: u64,
+    /// How many older ones had to go.
+    removed: usize,
+}
+
+pub(super) async fn run(args: &CreateArgs) -> Result<(), Failure> {
+    let Taken {
+        file,
+        about,
+        bytes,
+        removed,
+    } = match &args.output {
+        Location::Folder(path) if !path.is_dir() => to_file(args, path).await?,
+        place => to_archive(args, aws::open(place.clone())?).await?,
+    };
+    match args.json {
+        true => say!(
+            "{}",
+            json!({ "file": file, "removed": removed, "bytes": bytes, "about": describe(&about) })
+        ),
+        false => say!("`{file}`, {} KiB: {}", bytes.div_ceil(1024), text(&about)),
+    }
+    Ok(())
+}
+
+/// Requests a backup. Returns its parts, and those of `earlier_positions` that it continues.
+async fn request(
+    args: &CreateArgs,
+    earlier_positions: Vec<Vec<u8>>,
+) -> Result<(BackupParts, Vec<Vec<u8>>), Failure> {
+    let access = args.access.open()?;
+    let usual = access
+        .backup_recipient()
+        .filter(|_| args.recipient.is_empty());
+    let paths: Vec<&PathBuf> = args.recipient.iter().chain(&usual).collect();
+    if paths.is_empty() {
+        return Err(Failure::NoRecipient);
+    }
+    let recipients = paths.iter().map(|path| read_recipient(path));
+    let recipients = recipients
+        .map(|public| Ok(public?.bytes().to_vec()))
+        .collect::<Result<_, Failure>>()?;
+    let mut leader = access.leader(args.region.as_ref()).await?;
+    let request = messages::BackupRequest {
+        recipients,
+        earlier_positions,
+    };
+    let mut parts = leader.backup(request).await?;
+    let mut first = next(&mut parts).await?;
+    let continued = std::mem::take(&mut first.continued_positions);
+    Ok((stream::iter([Ok(first)]).chain(parts).boxed(), continued))
+}
+
+async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failure> {
+    let earlier = match args.keep {
+        Some(_) => Some(EarlierBackups::read(archive.clone()).await?),
+        None => None,
+    };
+    let positions = earlier.iter().flat_map(EarlierBackups::positions);
+    let (parts, continued_positions) = request(args, positions.collect()).await?;
+    let received = Received::begin(parts, progress()).await?;
+    let backup = ManualBackup {
+        about: received.about.clone(),
+        continued_positions,
+    };
+    let (name, bytes) = backup.store(&archive, received).await?;
+    // Only now: the new one is whole, and durable.
+    let Pruned { removed, unproven } = match earlier.zip(args.keep) {
+        Some((earlier, keep)) => backup.prune(&name, &earlier, keep).await?,
+        None => Pruned::default(),
+    };
+    let place = archive.location().to_string();
+    if unproven > 0 {
+        eprintln!(
+            "warning: --keep leaves {unproven} backups in `{place}` alone, because this one does \
+             not provably continue them; `meridian backup show` lists them"
+        );
+    }
+    Ok(Taken {
+        file: format!("{}/{name}", place.trim_end_matches('/')),
+        about: backup.about,
+        bytes,
+        removed,
+    })
+}
+
+async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
+    let earlier = read_about(path).ok();
+    let positions = earlier.iter().filter_map(encoded_position);
+    let (parts, continued_positions) = request(args, positions.collect()).await?;
+    // Beside the file: only there renaming replaces nothing half-way.
+    let aside = path.with_added_extension("part");
+    // Left by a command that was interrupted.
+    let _ = fs::remove_file(&aside);
+    let written = async {
+        let bytes = receive(parts, &aside, progress()).await?;
+        let backup = ManualBackup {
+            about: read_about(&aside)?,
+            continued_positions,
+        };
+        if !earlier.is_some_and(|earlier| backup.continues(&earlier)) {
+            preserve(path)?;
+        }
+        rename(&aside, path)?;
+        Ok::<_, Failure>((backup.about, bytes))
+    };
+    let (about, bytes) = written.await.inspect_err(|_| {
+        // Half a backup is of no use.
+        let _ = fs::remove_file(&aside);
+    })?;
+    Ok(Taken {
+        file: path.display().to_string(),
+        about,
+        bytes,
+        removed: 0,
+    })
+}
+
+fn read_about(path: &Path) -> Result<About, Failure> {
+    let file = File::open(path).map_err(io_error("read", path))?;
+    Ok(SealedBackup::read(file)?.header().about.clone())
+}
+
+/// Moves the file at `path` to another name, unless it is missing or empty.
+fn preserve(path: &Path) -> Result<(), Failure> {
+    let bytes = match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+        found => found.map_err(io_error("read", path))?.len(),
+    };
+    if bytes > 0 {
+        let kept = path.with_added_extension(format!("replaced-{}", now().as_millis()));
+        rename(path, &kept)?;
+        eprintln!(
+            "warning: the new backup does not provably continue `{}`, which is kept as `{}`",
+            path.display(),
+            kept.display()
+        );
+    }
+    Ok(())
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
+    fs::rename(from, to).map_err(io_error("write", to))?;
+    let dir = to.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = dir.unwrap_or(Path::new("."));
+    // The name is durable only after its directory is.
+    let synced = File::open(dir).and_then(|dir| dir.sync_all());
+    Ok(synced.map_err(io_error("write", dir))?)
+}
+
+/// Says how far it is to who waits for long.
+fn progress() -> impl FnMut(u64) {
+    let mut told = Instant::now();
+    move |bytes| {
+        if told.elapsed() > PATIENCE && io::stderr().is_terminal() {
+            told = Instant::now();
+            eprintln!("{} MiB so far", bytes >> 20);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Finds the newest state among the backups that a command names. `restore` and `backup verify`
+//! share this, so that they choose alike.
+
+use kms_crypto::RecoveryKey;
+use kms_node::{
+    backup::{ArchiveError, BackupName, BackupSource, BucketOptions, Location, Selection},
+    restore::Recovered,
+};
+use kms_types::Region;
+use std::{
+    io::{self, IsTerminal},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use crate::{aws, failure::Failure};
+
+/// Progress is shown once the command has run for this long.
+const PROGRESS_AFTER: Duration = Duration::from_secs(1);
+
+/// Opens the location of each file or location on the command line.
+pub(crate) fn sources(
+    named: &[Location],
+    options: &BucketOptions,
+) -> Result<Vec<BackupSource>, ArchiveError> {
+    let sources = named.iter().map(|location| {
+        let (place, name) = location.clone().of_backup();
+        let archive = aws::open_with(place, options.clone())?;
+        Ok(BackupSource { archive, name })
+    });
+    sources.collect()
+}
+
+/// Reads the newest state of `region` in `sources`. A single file is read whatever its Region.
+pub(crate) async fn newest(
+    sources: Vec<BackupSource>,
+    region: Option<Region>,
+    history: Option<String>,
+    key: RecoveryKey,
+) -> Result<Recovered, Failure> {
+    let single_file = match sources.as_slice() {
+        [source] if source.name.is_some() => Some(source.archive.clone()),
+        _ => None,
+    };
+    let selection = Selection {
+        region: region.filter(|_| single_file.is_none()),
+        sources,
+        history,
+    };
+    let began = Instant::now();
+    let progress = |path: &str| {
+        if began.elapsed() > PROGRESS_AFTER && io::stderr().is_terminal() {
+            eprintln!("reading {path:?}");
+        }
+    };
+    let found = Recovered::from_backups(&selection, &Arc::new(key), &progress).await?;
+    if let Some(archive) = single_file {
+        let about = found.about();
+        let stored = archive.list().await?;
+        let names = stored
+            .iter()
+            .filter_map(|it| it.name.parse::<BackupName>().ok());
+        let later = names
+            .filter(|name| *name.region() == about.region && name.log_index() > about.log_index)
+            .max_by_key(BackupName::log_index);
+        if let Some(later) = later {
+            eprintln!(
+                "note: `{}` also holds `{later}`, which has a higher log position; name the \
+                 location instead of a file to use the newest state",
+                archive.location()
+            );
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,131 @@
+//! Edits the configurations of a Region's nodes in place, keeping their comments and layout.
+
+use kms_node::{NodeConfig, restore::RestoreError};
+use kms_types::{DeploymentId, Incarnation, Region};
+use serde::Deserialize;
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
+    path::{Path, PathBuf},
+};
+use toml::Spanned;
+use zeroize::Zeroizing;
+
+/// The configuration file of one node of the Region that is restored.
+pub(super) struct ConfigFile(PathBuf);
+
+/// The settings that a restore reads or changes.
+#[derive(Deserialize)]
+struct Settings {
+    deployment: DeploymentId,
+    region: Region,
+    incarnation: Incarnation,
+    bootstrap: Option<Spanned<bool>>,
+}
+
+impl ConfigFile {
+    /// Checks that the file is for the same deployment and Region as `config`.
+    pub(super) fn open(path: &Path, config: &NodeConfig) -> Result<Self, RestoreError> {
+        let file = Self(path.to_owned());
+        let (_, found) = file.read()?;
+        if (found.deployment, &found.region) != (config.deployment, &config.region) {
+            return Err(file.error(format!(
+                "it is for `{}` of deployment {}, not for `{}` of {}",
+                found.region, found.deployment, config.region, config.deployment
+            )));
+        }
+        Ok(file)
+    }
+
+    /// Replaces the Region's incarnation, which the list of voters repeats.
+    pub(super) fn set_incarnation(&self, new: Incarnation) -> Result<(), RestoreError> {
+        let (text, found) = self.read()?;
+        if found.incarnation == new {
+            return Ok(());
+        }
+        let old = found.incarnation.to_string();
+        self.write(&Zeroizing::new(text.replace(&old, &new.to_string())))?;
+        match self.read()?.1.incarnation == new {
+            true => Ok(()),
+            false => Err(self.error(format!("set its incarnation to {new} yourself"))),
+        }
+    }
+
+    /// Turns `bootstrap = true` into `false`, so that an empty disk does not found the Region.
+    pub(super) fn disable_bootstrap(&self) -> Result<(), RestoreError> {
+        let (mut text, found) = self.read()?;
+        let Some(enabled) = found.bootstrap.filter(|value| *value.get_ref()) else {
+            return Ok(());
+        };
+        text.replace_range(enabled.span(), "false");
+        self.write(&text)
+    }
+
+    fn read(&self) -> Result<(Zeroizing<String>, Settings), RestoreError> {
+        let text = fs::read_to_string(&self.0).map_err(|error| self.error(error.to_string()))?;
+        let text = Zeroizing::new(text);
+        // `message` does not quote the line, which may hold the secret of a credential (F1).
+        let settings = toml::from_str(&text).map_err(|error| self.error(error.message().into()))?;
+        Ok((text, settings))
+    }
+
+    fn write(&self, text: &str) -> Result<(), RestoreError> {
+        replace(&self.0, text).map_err(|error| self.error(error.to_string()))
+    }
+
+    fn error(&self, why: String) -> RestoreError {
+        RestoreError::Configuration {
+            path: self.0.clone(),
+            why,
+        }
+    }
+}
+
+/// Replaces a file atomically. It keeps its owner and mode, and a symbolic link to it stays one.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let path = fs::canonicalize(path)?;
+    let before = fs::metadata(&path)?;
+    let aside = path.with_added_extension("restoring");
+    // Left by a command that was interrupted.
+    let _ = fs::remove_file(&aside);
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&aside)?;
+    let replaced = fchown(&file, Some(before.uid()), Some(before.gid()))
+        .and_then(|()| file.write_all(text.as_bytes()))
+        .and_then(|()| file.set_permissions(before.permissions()))
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&aside, &path));
+    replaced.inspect_err(|_| drop(fs::remove_file(&aside)))?;
+    path.parent()
+        .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    #[test]
+    fn only_the_value_changes_and_the_file_keeps_its_mode_and_its_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, link) = (dir.path().join("real.toml"), dir.path().join("link.toml"));
+        let id = Incarnation::from_random([1; 16]);
+        let text = |value| {
+            format!(
+                "\u{feff}# bootstrap = true\r\ndeployment = \"{id}\"\r\nregion = \"us-east-1\"\r\n\
+                 incarnation = \"{id}\"\r\nbootstrap={value} # true\r\n"
+            )
+        };
+        fs::write(&path, text(true)).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+        symlink(&path, &link).unwrap();
+        ConfigFile(link).disable_bootstrap().unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), text(false));
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
+    }
+}
