@@ -304,6 +304,10 @@ def test_an_old_copy_of_a_regions_disk_is_refused_by_the_others_and_is_as_good_a
     found = lambda: (views(cluster).get(REGION, {}).get("directory") or {}).get("rolled_back_by")  # noqa: E731
     assert wait_until(found, "the others remember more")
     refused(lambda: gateway(cluster, REGION, retries=NONE).encrypt(KeyId=single, Plaintext=b"x"), "ServiceUnavailableException")
+    key = cluster.data_dir / "pki" / "recovery.key"
+    meridian("backup", "key", key)
+    excluded = take(cluster, key, tmp_path / "excluded.backup", check=False)
+    assert excluded.returncode == 1 and "writes no backups" in excluded.stderr
 
     cluster.kill(REGION)
     cluster.region_promote(REGION, OTHER)

@@ -21,6 +21,8 @@ class S3:
         self.objects: dict[str, bytes] = {}
         self.parts: dict[int, bytes] = {}
         self.refused: list[str] = []
+        # Reading an object whose name ends like one of these gets 503 SlowDown.
+        self.throttled: tuple[str, ...] = ()
         handler = type("Handler", (Handler,), {"s3": self})
         self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
         self.thread = threading.Thread(target=self.server.serve_forever, daemon=True)
@@ -37,6 +39,7 @@ class S3:
         """What a client is told, in AWS's variables."""
         return {
             "AWS_ENDPOINT_URL_S3": f"http://127.0.0.1:{self.server.server_port}",
+            "AWS_EC2_METADATA_DISABLED": "true",
             "AWS_REGION": REGION,
             "AWS_ACCESS_KEY_ID": KEY,
             "AWS_SECRET_ACCESS_KEY": SECRET,
@@ -88,13 +91,18 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
+    def would_overwrite(self, name: str) -> bool:
+        return self.headers.get("If-None-Match") == "*" and name in self.s3.objects
+
     def put(self, name, parameters, body):
+        if self.would_overwrite(name):
+            return self.answer(412, b"<Error><Code>PreconditionFailed</Code></Error>")
         number = parameters.get("partNumber")
         if number:
             self.s3.parts[int(number)] = body
         else:
             self.s3.objects[name] = body
-        self.answer(200, ETag=f'"{hashlib.md5(body).hexdigest()}"')
+        return self.answer(200, ETag=f'"{hashlib.md5(body).hexdigest()}"')
 
     def post(self, name, parameters, body):
         if "uploads" in parameters:
@@ -109,6 +117,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.answer(204)
 
     def get(self, name, parameters, _body):
+        if name.endswith(self.s3.throttled):
+            return self.answer(503, b"<Error><Code>SlowDown</Code></Error>")
         if name:
             found = self.s3.objects.get(name)
             if found is None:
