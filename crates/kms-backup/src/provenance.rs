@@ -69,7 +69,7 @@ impl About {
     /// Returns the version of the program that wrote the backup, without the provenance.
     pub fn release(&self) -> &str {
         let parts = self.version.split_once('+');
-        parts.map_or(&self.version, |(release, _)| release)
+        parts.map_or(self.version.as_str(), |(release, _)| release)
     }
 
     /// Returns the provenance. Fields that this release does not know are ignored.

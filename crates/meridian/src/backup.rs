@@ -186,7 +186,8 @@ async fn list(archive: &Archive, as_json: bool) -> Result<(), Failure> {
             Ok(header) => describe::origin(&header.about),
             Err(why) => format!("cannot be read: {why}"),
         };
-        let (name, size) = (file.name.escape_debug(), file.bytes.div_ceil(1024));
+        let name = file.name.escape_debug();
+        let size = file.bytes.div_ceil(1024);
         say!("{name}  {size} KiB  {content}");
     }
     Ok(())

@@ -93,7 +93,7 @@ pub struct RestoreArgs {
 pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let mut config = server::read_config(&args.config).map_err(Failure::Server)?;
     let is_confirmed = args.confirm.as_ref() == Some(&config.region);
-    let own = ConfigFile::open(&args.config, &config)?;
+    let own = ConfigFile::new(&args.config);
     // Before anything that may fail: a node must not found an empty Region in this directory.
     let target = (is_confirmed && config.role == Role::Data).then(|| begin(&own, &config));
     let others = args
@@ -259,7 +259,8 @@ fn advise(error: RestoreError, config: &Path) -> Failure {
     let command = match &error {
         RestoreError::SameIncarnation(old) => {
             let config = config.to_string_lossy();
-            let (new, config) = (new_incarnation(), shell_words::quote(&config));
+            let config = shell_words::quote(&config);
+            let new = new_incarnation();
             format!("sed -i 's/{old}/{new}/' {config}")
         }
         RestoreError::NotEmpty(dir) => {

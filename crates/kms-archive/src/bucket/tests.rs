@@ -31,7 +31,7 @@ struct Server {
 
 impl Server {
     fn answer(&mut self, head: &http::request::Parts, body: &[u8]) -> (u16, String, Vec<u8>) {
-        let (method, uri) = (&head.method, &head.uri);
+        let http::request::Parts { method, uri, .. } = head;
         if self.busy > 0 {
             self.busy -= 1;
             return (

@@ -241,7 +241,8 @@ impl<'a> ChainReader<'a> {
         file: &'a BackupFile,
     ) -> Result<Option<(BackupId, Recovered)>, ReadError<'a>> {
         let header = file.header.as_ref().map_err(|why| (file, why.clone()))?;
-        let (mut whole, mut whole_header) = (file, header);
+        let mut whole = file;
+        let mut whole_header = header;
         let mut links = Vec::new();
         // An id is the hash of a header that contains the id of its base, so there is no cycle.
         while let Some(base) = whole_header.base {

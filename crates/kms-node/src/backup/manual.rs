@@ -17,7 +17,9 @@ pub fn encoded_position(about: &About) -> Option<Vec<u8>> {
 
 /// Returns those of the encoded `positions` that the log of `state` went through.
 pub(crate) fn continued_positions(state: &State, mut positions: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-    positions.retain(|bytes| decode(bytes).is_ok_and(|position| state.has_been_at(&position)));
+    positions.retain(|bytes| {
+        decode::<RegionPosition>(bytes).is_ok_and(|position| state.has_been_at(&position))
+    });
     positions
 }
 
@@ -47,7 +49,7 @@ impl EarlierBackups {
     /// Reads their headers.
     pub async fn read(archive: Archive) -> Result<Self, ArchiveError> {
         let mut catalog = Catalog::new(archive);
-        let is_whole = |name: &str| name.parse().as_ref().is_ok_and(BackupName::is_whole);
+        let is_whole = |name: &str| name.parse::<BackupName>().is_ok_and(|it| it.is_whole());
         catalog.refresh(is_whole).await?;
         Ok(Self(catalog))
     }

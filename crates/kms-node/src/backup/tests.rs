@@ -168,7 +168,8 @@ impl Site {
     }
 
     async fn keep(&self, whole: Option<&BackupName>, base: Option<&Link>) -> Link {
-        let (at, index) = (self.log.state.region_time(), self.log.index);
+        let at = self.log.state.region_time();
+        let index = self.log.index;
         let name = match whole {
             Some(whole) => whole.changes(at, index),
             None => BackupName::whole(region(), at, index),
@@ -186,7 +187,7 @@ impl Site {
 
     fn writer(&self) -> ChainWriter {
         let retention = Retention {
-            keep: 1.try_into().unwrap(),
+            keep: std::num::NonZeroU32::MIN,
             every_s: 0,
         };
         let recipients = [recovery_key().public().clone()].into();

@@ -177,7 +177,8 @@ impl ChainWriter {
         let archive = self.catalog.archive();
         for name in names {
             if let Err(error) = archive.remove(&name.to_string()).await {
-                let (place, why) = (archive.location().to_string(), causes(&error));
+                let place = archive.location().to_string();
+                let why = causes(&error);
                 tracing::warn!(%name, place, %why, "cannot remove an outdated backup");
             }
         }

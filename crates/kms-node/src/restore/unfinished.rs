@@ -16,7 +16,9 @@ use crate::data_dir::{self, RESTORE_MARKER};
 
 /// What a restore writes. Any other entry, such as the audit log of a node that has run, is data
 /// that may still be needed.
-const WRITTEN_BY_RESTORE: [&str; 8] = [
+const WRITTEN_BY_RESTORE: [&str; 10] = [
+    "history",
+    "history.part",
     "level",
     "level.part",
     "lock",

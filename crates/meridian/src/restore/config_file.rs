@@ -25,9 +25,13 @@ struct Settings {
 }
 
 impl ConfigFile {
+    pub(super) fn new(path: &Path) -> Self {
+        Self(path.to_owned())
+    }
+
     /// Checks that the file is for the same deployment and Region as `config`.
     pub(super) fn open(path: &Path, config: &NodeConfig) -> Result<Self, RestoreError> {
-        let file = Self(path.to_owned());
+        let file = Self::new(path);
         let (_, found) = file.read()?;
         if (found.deployment, &found.region) != (config.deployment, &config.region) {
             return Err(file.error(format!(
@@ -113,7 +117,8 @@ mod tests {
     #[test]
     fn only_the_value_changes_and_the_file_keeps_its_mode_and_its_link() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, link) = (dir.path().join("real.toml"), dir.path().join("link.toml"));
+        let path = dir.path().join("real.toml");
+        let link = dir.path().join("link.toml");
         let id = Incarnation::from_random([1; 16]);
         let text = |value| {
             format!(

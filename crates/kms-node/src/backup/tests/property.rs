@@ -301,7 +301,7 @@ async fn the_newest_backed_up_state_of_each_history_can_always_be_restored() {
             folder,
             s3,
             retention: Retention {
-                keep: [1, 2, 48][seed as usize % 3].try_into().unwrap(),
+                keep: [1_u32, 2, 48][seed as usize % 3].try_into().unwrap(),
                 every_s: 10,
             },
             now_ms: 1_800_000_000_000,

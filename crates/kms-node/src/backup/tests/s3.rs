@@ -67,7 +67,8 @@ impl FaultyS3 {
         let mut body = vec![0; header("content-length: ").map_or(0, |n| n.parse().unwrap())];
         stream.read_exact(&mut body).await?;
         let words: Vec<&str> = head.split(' ').collect();
-        let (method, target) = (words[0], words[1]);
+        let method = words[0];
+        let target = words[1];
         let fault = self.fault_seed.lock().unwrap().map(|seed| {
             let mut hasher = DefaultHasher::new();
             (seed, method, target).hash(&mut hasher);
