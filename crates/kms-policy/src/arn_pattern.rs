@@ -35,6 +35,17 @@ impl ArnPattern {
         }
     }
 
+    /// Returns whether one of the variables names a key that is unevaluated in this request.
+    pub(crate) fn uses_unevaluated_key(&self, context: &dyn ContextSource) -> bool {
+        match self {
+            Self::Any | Self::Never => false,
+            Self::Fields(fields) => fields
+                .iter()
+                .any(|field| field.uses_unevaluated_key(context)),
+            Self::Expanding(whole) => whole.uses_unevaluated_key(context),
+        }
+    }
+
     /// A Resource: `*`, or an ARN. Fields that are left out at the end stand for any
     /// [IAM:policy-grammar]. None when a variable stands before the sixth field, where it is not
     /// allowed (section 9.9).

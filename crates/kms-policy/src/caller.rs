@@ -51,8 +51,8 @@ pub struct SessionFacts {
     pub issued_at: Timestamp,
     /// `aws:SourceIdentity`.
     pub source_identity: Option<String>,
-    /// `aws:FederatedProvider`: the ARN of the provider whose token it was made for.
-    pub federated_provider: Option<String>,
+    /// The token that the session was issued for, if AssumeRoleWithWebIdentity issued it.
+    pub web_identity: Option<WebIdentity>,
 }
 
 impl Caller {
@@ -84,6 +84,7 @@ impl Caller {
         context.add("kms:CallerAccount", account.as_str());
         context.add("aws:PrincipalType", principal.principal_type());
         context.add("aws:userid", principal.user_id());
+        context.add("aws:ViaAWSMCPService", false);
         if let Some(name) = principal.user_name() {
             context.add("aws:username", name);
         }
@@ -146,6 +147,8 @@ fn describe_web_identity(identity: &WebIdentity, context: &mut Context) {
     context.add("aws:FederatedProvider", identity.provider_arn());
     context.add(&format!("{provider}:sub"), subject.as_str());
     context.add(&format!("{provider}:aud"), audience.as_str());
+    // Which other claims AWS turns into keys, and under which names, differs by provider.
+    context.mark_unevaluated(&format!("{provider}:"));
 }
 
 impl SessionFacts {
@@ -156,8 +159,8 @@ impl SessionFacts {
         if let Some(identity) = &self.source_identity {
             context.add("aws:SourceIdentity", identity.as_str());
         }
-        if let Some(provider) = &self.federated_provider {
-            context.add("aws:FederatedProvider", provider.as_str());
+        if let Some(identity) = &self.web_identity {
+            describe_web_identity(identity, context);
         }
     }
 }

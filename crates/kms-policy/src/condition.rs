@@ -25,7 +25,7 @@ pub(crate) enum Sight {
     Request,
     /// Nothing: the key has no meaning in a policy of this kind.
     Absent,
-    /// No request ever carries the key.
+    /// AWS documents no such key, so the name is probably misspelt.
     Unknown,
 }
 
@@ -41,8 +41,12 @@ impl Condition {
         if !steps.take(LOOK_UP_STEPS) {
             return in_doubt;
         }
+        if self.uses_unevaluated_key(context) {
+            return in_doubt;
+        }
+        let values = self.values(context);
         // Asked before the operator: a negated one would hold for a misspelt name.
-        if self.sight == Sight::Unknown && effect == Effect::Allow {
+        if self.sight == Sight::Unknown && values.is_empty() && effect == Effect::Allow {
             return false;
         }
         // `Null` asks about absence itself, and so comes before absence is judged.
@@ -51,7 +55,6 @@ impl Condition {
                 .operands
                 .contains(&Operand::Bool(self.is_null(context)));
         }
-        let values = self.values(context);
         if values.is_empty() {
             return self.holds_when_absent();
         }
@@ -68,15 +71,31 @@ impl Condition {
     /// The values that the condition sees.
     pub(crate) fn values<'a>(&self, context: &'a Context) -> &'a [Value] {
         match self.sight {
-            Sight::Request => context.values(&self.key),
-            Sight::Absent | Sight::Unknown => &[],
+            Sight::Request | Sight::Unknown => context.values(&self.key),
+            Sight::Absent => &[],
         }
+    }
+
+    /// Returns whether the key, or a variable in a value, is unevaluated in this request.
+    fn uses_unevaluated_key(&self, context: &Context) -> bool {
+        let in_operand = |operand: &Operand| match operand {
+            Operand::Template(template) => template.uses_unevaluated_key(context),
+            Operand::Arn(pattern) => pattern.uses_unevaluated_key(context),
+            Operand::Number(_)
+            | Operand::Binary(_)
+            | Operand::Time(_)
+            | Operand::Bool(_)
+            | Operand::Network(_) => false,
+        };
+        context.has_unevaluated_keys()
+            && (self.sight != Sight::Absent && context.is_unevaluated(&self.key)
+                || self.operands.iter().any(in_operand))
     }
 
     fn is_null(&self, context: &Context) -> bool {
         match self.sight {
-            Sight::Request => context.is_null(&self.key),
-            Sight::Absent | Sight::Unknown => true,
+            Sight::Request | Sight::Unknown => context.is_null(&self.key),
+            Sight::Absent => true,
         }
     }
 

@@ -9,7 +9,11 @@ use crate::keys;
 
 /// The condition keys of one request. Names are case-insensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Context(BTreeMap<Name, Values>);
+pub struct Context {
+    keys: BTreeMap<Name, Values>,
+    /// Prefixes of the keys that AWS could have for this request and whose values are not known.
+    unevaluated: Vec<Name>,
+}
 
 /// Where a decision gets the condition keys. It asks only for a condition or a variable of a
 /// statement that applies, or for a grant; without such, they need not be gathered.
@@ -66,7 +70,7 @@ pub enum Value {
 impl Context {
     /// Adds a value to a key. Two names that differ only in case give one key with two values.
     pub fn add(&mut self, key: &str, value: impl Into<Value>) {
-        self.0
+        self.keys
             .entry(name(key))
             .or_default()
             .values
@@ -80,7 +84,7 @@ impl Context {
             values: smallvec![value.into()],
             assumed: true,
         };
-        self.0.insert(name(key), values);
+        self.keys.insert(name(key), values);
     }
 
     /// Replaces every value of a key.
@@ -89,12 +93,30 @@ impl Context {
             values: values.into_iter().collect(),
             assumed: false,
         };
-        self.0.insert(name(key), values);
+        self.keys.insert(name(key), values);
+    }
+
+    /// Declares that the keys starting with `prefix` may have values that are not known here,
+    /// unless a value is added. A statement that uses such a key fails closed: an Allow does not
+    /// apply and a Deny does (B3).
+    pub fn mark_unevaluated(&mut self, prefix: &str) {
+        self.unevaluated.push(name(prefix));
+    }
+
+    pub(crate) fn has_unevaluated_keys(&self) -> bool {
+        !self.unevaluated.is_empty()
+    }
+
+    /// Returns whether a key, given in lower case, is neither known to be absent nor has a value.
+    pub(crate) fn is_unevaluated(&self, key: &str) -> bool {
+        let key = key.as_bytes();
+        let mut prefixes = self.unevaluated.iter();
+        prefixes.any(|prefix| key.starts_with(prefix)) && !self.keys.contains_key(key)
     }
 
     /// Every key, in lower case and in order, with its values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[Value])> {
-        self.0.iter().map(|(key, values)| {
+        self.keys.iter().map(|(key, values)| {
             (
                 str::from_utf8(key).unwrap_or_default(),
                 values.values.as_slice(),
@@ -104,7 +126,7 @@ impl Context {
 
     /// The values of a key given in lower case, empty when it is absent.
     pub(crate) fn values(&self, key: &str) -> &[Value] {
-        self.0
+        self.keys
             .get(key.as_bytes())
             .map_or(&[], |values| values.values.as_slice())
     }
@@ -112,7 +134,7 @@ impl Context {
     /// What the `Null` operator asks: the request does not say, or says nothing.
     pub(crate) fn is_null(&self, key: &str) -> bool {
         let empty = |value: &Value| matches!(value, Value::Text(text) if text.is_empty());
-        self.0
+        self.keys
             .get(key.as_bytes())
             .is_none_or(|values| values.assumed || values.values.iter().all(empty))
     }

@@ -1,18 +1,23 @@
-//! The condition keys that can ever be present (sections 9.7 and 9.8), in lower case.
+//! The condition keys that AWS documents for the implemented actions (sections 9.7 and 9.8), in
+//! lower case. Some describe things that do not exist here, such as a VPC, and are always absent.
 //!
 //! A key that is not here is one that no request carries. A positive operator on it fails anyway; a
 //! negated one would let an Allow through on a misspelt name, so an Allow with an unknown key never
 //! holds (B3).
 
 const KNOWN: &[&str] = &[
+    "aws:assumedroot",
     "aws:calledvia",
+    "aws:calledviaawsmcp",
     "aws:calledviafirst",
     "aws:calledvialast",
+    "aws:chatbotsourcearn",
     "aws:currenttime",
     "aws:ec2instancesourceprivateipv4",
     "aws:ec2instancesourcevpc",
     "aws:epochtime",
     "aws:federatedprovider",
+    "aws:ismcpserviceaction",
     "aws:multifactorauthage",
     "aws:multifactorauthpresent",
     "aws:principalaccount",
@@ -29,12 +34,14 @@ const KNOWN: &[&str] = &[
     "aws:resourceorgid",
     "aws:resourceorgpaths",
     "aws:securetransport",
+    "aws:signinsessionarn",
     "aws:sourceaccount",
     "aws:sourcearn",
     "aws:sourceidentity",
     "aws:sourceip",
     "aws:sourceorgid",
     "aws:sourceorgpaths",
+    "aws:sourceowner",
     "aws:sourcevpc",
     "aws:sourcevpcarn",
     "aws:sourcevpce",
@@ -43,17 +50,30 @@ const KNOWN: &[&str] = &[
     "aws:useragent",
     "aws:userid",
     "aws:username",
+    "aws:viaawsmcpservice",
     "aws:viaawsservice",
+    "aws:vpceaccount",
+    "aws:vpceorgid",
+    "aws:vpceorgpaths",
     "aws:vpcsourceip",
+    "codebuild:buildarn",
+    "codebuild:projectarn",
+    "ec2:roledelivery",
+    "ec2:sourceinstancearn",
+    "glue:credentialissuingservice",
+    "glue:roleassumedby",
     "iam:awsservicename",
     "iam:passedtoservice",
     "iam:permissionsboundary",
     "iam:policyarn",
+    "iam:roletemplatearn",
+    "identitystore:userid",
     "kms:bypasspolicylockoutsafetycheck",
     "kms:calleraccount",
     "kms:customermasterkeyspec",
     "kms:customermasterkeyusage",
     "kms:datakeypairspec",
+    "kms:encapsulationalgorithm",
     "kms:encryptionalgorithm",
     "kms:encryptioncontextkeys",
     "kms:expirationmodel",
@@ -87,7 +107,14 @@ const KNOWN: &[&str] = &[
     "kms:viaservice",
     "kms:wrappingalgorithm",
     "kms:wrappingkeyspec",
+    "lambda:sourcefunctionarn",
+    "saml:aud",
+    "saml:namequalifier",
+    "saml:sub",
+    "saml:sub_type",
+    "ssm:sourceinstancearn",
     "sts:externalid",
+    "sts:roleauthorizedbyidp",
     "sts:rolesessionname",
     "sts:sourceidentity",
     "sts:transitivetagkeys",
@@ -112,6 +139,7 @@ const MULTIVALUED: &[&str] = &[
     "aws:resourceorgpaths",
     "aws:sourceorgpaths",
     "aws:tagkeys",
+    "aws:vpceorgpaths",
     "kms:encryptioncontextkeys",
     "kms:grantoperations",
     "kms:resourcealiases",
@@ -123,13 +151,12 @@ pub(crate) fn is_known(key: &str) -> bool {
     KNOWN.binary_search(&key).is_ok() || FAMILIES.iter().any(|family| key.starts_with(family))
 }
 
-/// What a token of an identity provider says, under the provider's name: `id.example:sub`. Only
-/// trust policies ask for it, and the name is whatever URL the provider has.
+/// Returns whether the key is a claim of an identity provider's token, such as `id.example:sub`.
+/// The prefix is whatever URL the provider has.
 pub(crate) fn is_of_web_identity(key: &str) -> bool {
-    key.rsplit_once(':').is_some_and(|(provider, claim)| {
-        // None of the other keys has a host name before its colon.
-        provider.contains('.') && ["aud", "sub"].contains(&claim)
-    })
+    // None of the other keys has a host name before its first colon.
+    key.split_once(':')
+        .is_some_and(|(provider, _)| provider.contains('.'))
 }
 
 pub(crate) fn is_multivalued(key: &str) -> bool {
@@ -157,7 +184,8 @@ mod tests {
             "token.actions.githubusercontent.com:sub"
         ));
         assert!(is_of_web_identity("id.example:8443/realms/ci:aud"));
-        assert!(!is_of_web_identity("id.example:email"));
+        assert!(is_of_web_identity("id.example:email"));
+        assert!(!is_of_web_identity("kms:encryptioncontext:id.example:sub"));
         assert!(!is_of_web_identity("aws:sub"));
     }
 

@@ -189,7 +189,7 @@ impl Grammar {
         }
         // Settled once, so that no decision has to look a key up.
         let sight = match self.kind {
-            PolicyKind::Trust if keys::is_of_web_identity(&key) => Sight::Request,
+            _ if keys::is_of_web_identity(&key) => Sight::Request,
             _ if !keys::is_known(&key) => Sight::Unknown,
             PolicyKind::Key if keys::is_absent_in_key_policies(&key) => Sight::Absent,
             _ => Sight::Request,

@@ -138,8 +138,14 @@ impl Statement {
 
     pub(crate) fn covers_resource(&self, subject: &Subject<'_>) -> bool {
         let covers = |clause: &Clause<ArnPattern>| {
-            clause
-                .covers(|pattern| pattern.matches(subject.resource, subject.context, subject.steps))
+            // A pattern with an unevaluated variable counts against the caller (B3).
+            let in_doubt = matches!(clause, Clause::In(_)) == (self.effect == Effect::Deny);
+            clause.covers(
+                |pattern| match pattern.uses_unevaluated_key(subject.context) {
+                    true => in_doubt,
+                    false => pattern.matches(subject.resource, subject.context, subject.steps),
+                },
+            )
         };
         self.resources.as_ref().is_some_and(covers)
     }

@@ -150,6 +150,14 @@ impl Template {
         self.0.iter().map(expand).collect()
     }
 
+    /// Returns whether one of the variables names a key that is unevaluated in this request.
+    pub(crate) fn uses_unevaluated_key(&self, context: &dyn ContextSource) -> bool {
+        self.0.iter().any(|part| match part {
+            Part::Variable { key: Some(key), .. } => context.context().is_unevaluated(key),
+            Part::Variable { key: None, .. } | Part::Literal(_) | Part::One | Part::Many => false,
+        })
+    }
+
     pub(crate) fn has_variables(&self) -> bool {
         self.0
             .iter()

@@ -95,7 +95,7 @@ pub(crate) fn authorize_alias<P: Permission>(
     alias: &AliasArn,
 ) -> Result<(), Error> {
     let mut conditions = conditions::of_caller(context);
-    conditions.add("aws:ResourceAccount", alias.account.to_string());
+    conditions::set_resource_account(&mut conditions, alias.account);
     authorize_plain(context, P::NAME, &alias.to_string(), &conditions)
 }
 

@@ -64,6 +64,8 @@ impl<'a> Setting<'a> {
         let mut conditions = Context::default();
         self.identity.describe(&mut conditions);
         conditions.add("aws:RequestedRegion", self.region.as_str());
+        // An action without a resource works in the caller's account; a resource replaces this.
+        set_resource_account(&mut conditions, self.identity.principal.account());
         conditions.add("aws:CurrentTime", self.now);
         conditions.add("aws:EpochTime", self.now);
         let Circumstances {
@@ -108,6 +110,10 @@ fn describe_via(service: &ServicePrincipal, conditions: &mut Context) {
     if let Some(host) = says.and_then(|says| says.via_service.as_deref()) {
         conditions.add("kms:ViaService", host);
     }
+}
+
+pub(crate) fn set_resource_account(conditions: &mut Context, account: AccountId) {
+    conditions.set("aws:ResourceAccount", [account.to_string().into()]);
 }
 
 /// The condition keys of the caller, of the call and of this Region.
@@ -155,7 +161,7 @@ impl KeyFacts {
         if let Some(part) = self.multi_region {
             conditions.add("kms:MultiRegionKeyType", part.as_str());
         }
-        conditions.add("aws:ResourceAccount", self.account.to_string());
+        set_resource_account(conditions, self.account);
     }
 }
 

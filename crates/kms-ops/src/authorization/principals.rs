@@ -60,8 +60,8 @@ pub(crate) fn attached(principal: &Principal, credential: &CredentialRef, view: 
         session: session.map(|session| SessionFacts {
             issued_at: session.issued_at,
             source_identity: session.source_identity.clone(),
-            federated_provider: match &session.issuer {
-                Principal::WebIdentity(identity) => Some(identity.provider_arn()),
+            web_identity: match &session.issuer {
+                Principal::WebIdentity(identity) => Some(identity.clone()),
                 _ => None,
             },
         }),
@@ -133,10 +133,10 @@ impl Held {
         }
     }
 
-    /// A federated user may do what its session policies and the user or root behind it both may;
-    /// tags are its own.
+    /// A federated user may do what its session policies and the user or root behind it both may.
+    /// It has that user's tags, unless session tags replace them [STS:API].
     fn of_issuer(issuer: &Principal, view: &State) -> Self {
-        let held = match issuer {
+        match issuer {
             Principal::Root { .. } => Self {
                 permissions: Permissions::Root,
                 ..Self::default()
@@ -151,10 +151,6 @@ impl Held {
             | Principal::FederatedUser { .. }
             | Principal::Service(_)
             | Principal::WebIdentity(_) => Self::default(),
-        };
-        Self {
-            tags: BTreeMap::new(),
-            ..held
         }
     }
 }

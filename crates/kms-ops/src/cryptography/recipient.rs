@@ -69,6 +69,8 @@ pub(crate) fn add_conditions(conditions: &mut Context, attested: Option<&Atteste
     let Some(Attested { document, .. }) = attested else {
         return;
     };
+    // AWS lists this key without saying how its value is derived.
+    conditions.mark_unevaluated("kms:RecipientAttestation:PCR8:ServiceName");
     if let Some(image) = document.pcrs.get(&IMAGE) {
         conditions.add("kms:RecipientAttestation:ImageSha384", hex::encode(image));
     }

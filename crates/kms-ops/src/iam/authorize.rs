@@ -1,8 +1,9 @@
 //! Who may call IAM and STS: the root of an account always, others by their identity policies.
 
 use kms_policy::{Context, Target, evaluate};
+use std::collections::BTreeMap;
 
-use super::{IamError, call::IamContext};
+use super::{IamError, boundaries, call::IamContext, resource};
 use crate::{Denial, authorization::conditions::Setting};
 
 impl IamContext<'_> {
@@ -14,9 +15,36 @@ impl IamContext<'_> {
         resource: &str,
         extra: impl FnOnce(&mut Context),
     ) -> Result<(), IamError> {
-        let mut conditions = self.conditions();
+        let mut conditions = self.conditions_on(action, resource);
         extra(&mut conditions);
         self.decide(action, resource, Target::Plain { resource }, &conditions)
+    }
+
+    /// Authorizes `iam:Create<kind>`. Conditions see the resource as it will be created.
+    pub(super) fn authorize_creation(
+        &self,
+        kind: &str,
+        resource: &str,
+        tags: &BTreeMap<String, String>,
+        boundary: Option<&str>,
+    ) -> Result<(), IamError> {
+        let mut conditions = self.conditions();
+        add_tags(&mut conditions, tags);
+        resource::add_resource_tags(&mut conditions, resource, tags);
+        boundaries::describe(&mut conditions, boundary);
+        let target = Target::Plain { resource };
+        self.decide(&format!("iam:Create{kind}"), resource, target, &conditions)?;
+        if tags.is_empty() {
+            return Ok(());
+        }
+        // A Deny on tagging also covers the tags that a resource is created with.
+        match self.decide(&format!("iam:Tag{kind}"), resource, target, &conditions) {
+            Err(IamError::AccessDenied {
+                reason: Denial::Implicit(_),
+                ..
+            }) => Ok(()),
+            decided => decided,
+        }
     }
 
     pub(super) fn decide(
@@ -44,8 +72,15 @@ impl IamContext<'_> {
         })
     }
 
+    /// The condition keys of the caller, the moment and the resource with this ARN.
+    pub(super) fn conditions_on(&self, action: &str, arn: &str) -> Context {
+        let mut conditions = self.conditions();
+        resource::describe(&mut conditions, self.view, action, arn);
+        conditions
+    }
+
     /// The condition keys of the caller and the moment.
-    pub(super) fn conditions(&self) -> Context {
+    fn conditions(&self) -> Context {
         let circumstances = &self.call.circumstances;
         Setting {
             identity: self.identity,

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use super::{
     IamError, Tree,
     attachments::uses_of_aws,
-    authorize::add_tags,
     call::{Decided, IamContext},
     ids::{self, Kind},
     inline_policies::{check, size},
@@ -52,9 +51,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         .unwrap_or_default();
     let tags = params.tags("Tags")?;
     let arn = format!("arn:aws:iam::{account}:policy{path}{name}");
-    context.authorize("iam:CreatePolicy", &arn, |conditions| {
-        add_tags(conditions, &tags)
-    })?;
+    context.authorize_creation("Policy", &arn, &tags, None)?;
     let document = document(context)?;
     let key = IdentityKey::policy(account, name);
     if context.view.identity().stored(&key).is_some() {

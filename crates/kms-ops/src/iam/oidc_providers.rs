@@ -3,8 +3,9 @@
 //! Deliberately absent: the keys of a provider. They are in the configuration of the nodes, so that
 //! nobody who may call IAM makes a node fetch anything.
 
+use kms_policy::Context;
 use kms_state::{IdentityKey, IdentityRecord, iam::OidcProvider};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{
     IamError, Tree,
@@ -52,9 +53,7 @@ pub(super) fn create(context: &IamContext<'_>) -> Result<Decided, IamError> {
     let thumbprints = thumbprints(context)?;
     let tags = params.tags("Tags")?;
     let arn = arn_of(context, url);
-    context.authorize("iam:CreateOpenIDConnectProvider", &arn, |conditions| {
-        add_tags(conditions, &tags);
-    })?;
+    context.authorize_creation("OpenIDConnectProvider", &arn, &tags, None)?;
     let account = context.account();
     let identity = context.view.identity();
     if identity.oidc_provider(account, url).is_some() {
@@ -125,16 +124,16 @@ fn put(context: &IamContext<'_>, provider: OidcProvider, answer: Option<Tree>) -
 
 /// The provider that the call names, for a caller who may do `action` with it.
 fn authorized<'a>(context: &IamContext<'a>, action: &str) -> Result<&'a OidcProvider, IamError> {
-    authorized_with(context, action, &BTreeMap::new())
+    authorized_with(context, action, |_| {})
 }
 
 fn authorized_with<'a>(
     context: &IamContext<'a>,
     action: &str,
-    tags: &BTreeMap<String, String>,
+    extra: impl FnOnce(&mut Context),
 ) -> Result<&'a OidcProvider, IamError> {
     let arn = context.params().required(ARN_PARAMETER, &ARN)?;
-    context.authorize(action, arn, |conditions| add_tags(conditions, tags))?;
+    context.authorize(action, arn, extra)?;
     let own = arn_of(context, "");
     let url = arn.strip_prefix(&own);
     let found = url.and_then(|url| {
@@ -220,7 +219,9 @@ pub(super) fn update_thumbprint(context: &IamContext<'_>) -> Result<Decided, Iam
 
 pub(super) fn tag(context: &IamContext<'_>) -> Result<Decided, IamError> {
     let new = context.params().tags("Tags")?;
-    let provider = authorized_with(context, "iam:TagOpenIDConnectProvider", &new)?;
+    let provider = authorized_with(context, "iam:TagOpenIDConnectProvider", |conditions| {
+        add_tags(conditions, &new)
+    })?;
     let mut provider = provider.clone();
     replace_tags(&mut provider.tags, new);
     match provider.tags.len() > MOST_TAGS {
@@ -230,8 +231,11 @@ pub(super) fn tag(context: &IamContext<'_>) -> Result<Decided, IamError> {
 }
 
 pub(super) fn untag(context: &IamContext<'_>) -> Result<Decided, IamError> {
-    let provider = authorized(context, "iam:UntagOpenIDConnectProvider")?;
     let keys = context.params().list("TagKeys", "");
+    let provider = authorized_with(context, "iam:UntagOpenIDConnectProvider", |conditions| {
+        keys.iter()
+            .for_each(|key| conditions.add("aws:TagKeys", *key));
+    })?;
     let mut provider = provider.clone();
     provider
         .tags

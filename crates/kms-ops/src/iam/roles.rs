@@ -4,9 +4,7 @@ use kms_state::{IdentityKey, IdentityRecord, TrustPolicy, iam::Role};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    IamError, Tree,
-    authorize::add_tags,
-    boundaries,
+    IamError, Tree, boundaries,
     call::{Decided, IamContext},
     ids::{self, Kind},
     inline_policies::{encoded, size},
@@ -55,10 +53,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         .number("MaxSessionDuration", SESSION_S.0, SESSION_S.1)?
         .unwrap_or(SESSION_S.2);
     let arn = format!("arn:aws:iam::{account}:role{path}{name}");
-    context.authorize("iam:CreateRole", &arn, |conditions| {
-        add_tags(conditions, &tags);
-        boundaries::describe(conditions, boundary);
-    })?;
+    context.authorize_creation("Role", &arn, &tags, boundary)?;
     let trust_policy = trust_document(context, "AssumeRolePolicyDocument")?;
     if context.view.identity().role(account, name).is_some() {
         return Err(IamError::exists("Role", name));

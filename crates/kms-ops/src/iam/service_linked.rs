@@ -185,9 +185,15 @@ fn uuid(env: &mut Env<'_>) -> kms_types::RequestId {
 }
 
 pub(super) fn deletion_status(context: &IamContext<'_>) -> Result<Decided, IamError> {
-    context.authorize("iam:GetServiceLinkedRoleDeletionStatus", "*", |_| {})?;
     let task = context.params().get("DeletionTaskId").unwrap_or_default();
     // task/aws-service-role/<service>/<role>/<uuid>
+    let path_and_name = task
+        .strip_prefix("task/")
+        .and_then(|rest| rest.rsplit_once('/'));
+    let arn =
+        path_and_name.map(|(role, _)| format!("arn:aws:iam::{}:role/{role}", context.account()));
+    let resource = arn.as_deref().unwrap_or("*");
+    context.authorize("iam:GetServiceLinkedRoleDeletionStatus", resource, |_| {})?;
     let role = task
         .strip_prefix("task/aws-service-role/")
         .and_then(|rest| rest.split('/').nth(1));

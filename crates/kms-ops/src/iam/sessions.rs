@@ -2,7 +2,7 @@
 //! a token that this Region signs and every data Region opens; nothing is written, so these work in
 //! every Region, also without the identity home.
 
-use kms_policy::PolicyKind;
+use kms_policy::{Context, PolicyKind};
 use kms_state::{
     CredentialRef, Session,
     iam::{PolicyDocument, Role},
@@ -14,7 +14,7 @@ use std::{
 };
 
 use super::{
-    IamError, Tree,
+    IamError, Params, Tree,
     authorize::add_tags,
     call::{Decided, IamContext},
     credentials::{own_voucher, seal_session_token},
@@ -70,7 +70,7 @@ pub(super) fn assume_role(
         .params()
         .required("RoleSessionName", &SESSION_NAME)?;
     // What the calling session hands on is part of the request: trust policies judge it too.
-    let chain = Chain::of(context)?;
+    let chain = Chain::of(context, context.params())?;
     let external_id = context.params().optional("ExternalId", &EXTERNAL_ID)?;
     without_second_factor(context)?;
     let role = authorized_role(context, arn, name, external_id, &chain)?;
@@ -132,46 +132,59 @@ fn authorized_role<'a>(
     // By the whole ARN: a role of this name under another path is not the one that is meant.
     let id = context.view.unique_id_of(arn);
     let role = id.and_then(|id| context.view.identity().role_by_id(&id));
-    let mut conditions = context.conditions();
+    let mut conditions = context.conditions_on("sts:AssumeRole", arn);
     conditions.add("sts:RoleSessionName", session_name);
     if let Some(id) = external_id {
         conditions.add("sts:ExternalId", id);
     }
-    if let Some(identity) = &chain.source_identity {
-        conditions.add("sts:SourceIdentity", identity.as_str());
-    }
-    add_tags(&mut conditions, &chain.tags);
-    for key in &chain.transitive_tags {
-        conditions.add("sts:TransitiveTagKeys", key.as_str());
-    }
-    for (key, value) in role.iter().flat_map(|role| &role.tags) {
-        conditions.add(&format!("aws:ResourceTag/{key}"), value.as_str());
-    }
+    chain.describe(&mut conditions);
     let role = trust::authorize_assuming(context, ("sts:AssumeRole", arn), role, &conditions)?;
-    // Tags and a source identity need permissions of their own [STS:API]. Who gets here may assume
-    // the role, and so may know which of them is missing.
-    if !chain.tags.is_empty() {
-        trust::authorize(context, role, "sts:TagSession", &conditions)?;
-    }
-    if chain.source_identity.is_some() {
-        trust::authorize(context, role, "sts:SetSourceIdentity", &conditions)?;
-    }
+    chain.authorize(context, role, &conditions)?;
     Ok(role)
 }
 
 /// What a session hands on to the next: transitive tags and the source identity, which cannot be
 /// replaced.
-struct Chain {
-    tags: BTreeMap<String, String>,
-    transitive_tags: Vec<String>,
-    source_identity: Option<String>,
+pub(super) struct Chain {
+    pub(super) tags: BTreeMap<String, String>,
+    pub(super) transitive_tags: Vec<String>,
+    pub(super) source_identity: Option<String>,
 }
 
 impl Chain {
-    fn of(context: &IamContext<'_>) -> Result<Self, IamError> {
-        let mut tags = context.params().tags("Tags")?;
-        let mut transitive_tags = transitive_keys(context, &tags)?;
-        let requested = context.params().optional("SourceIdentity", &SESSION_NAME)?;
+    /// Adds the condition keys of the tags and the source identity.
+    pub(super) fn describe(&self, conditions: &mut Context) {
+        if let Some(identity) = &self.source_identity {
+            conditions.add("sts:SourceIdentity", identity.as_str());
+        }
+        add_tags(conditions, &self.tags);
+        for key in &self.transitive_tags {
+            conditions.add("sts:TransitiveTagKeys", key.as_str());
+        }
+    }
+
+    /// Tags and a source identity need permissions of their own [STS:API]. Call this only for a
+    /// caller who may assume the role, and so may know which of them is missing.
+    pub(super) fn authorize(
+        &self,
+        context: &IamContext<'_>,
+        role: &Role,
+        conditions: &Context,
+    ) -> Result<(), IamError> {
+        if !self.tags.is_empty() {
+            trust::authorize(context, role, "sts:TagSession", conditions)?;
+        }
+        if self.source_identity.is_some() {
+            trust::authorize(context, role, "sts:SetSourceIdentity", conditions)?;
+        }
+        Ok(())
+    }
+
+    /// Combines what `params` request with what the calling session hands on.
+    pub(super) fn of(context: &IamContext<'_>, params: &Params) -> Result<Self, IamError> {
+        let mut tags = params.tags("Tags")?;
+        let mut transitive_tags = transitive_keys(params, &tags)?;
+        let requested = params.optional("SourceIdentity", &SESSION_NAME)?;
         let mut source_identity = requested.map(str::to_owned);
         // Called with a session: its transitive tags and its source identity go on to the next one
         // [STS:API].
@@ -215,10 +228,10 @@ impl Chain {
 
 /// The keys of the tags that later sessions of the chain get as well, spelled as the tags are.
 fn transitive_keys(
-    context: &IamContext<'_>,
+    params: &Params,
     tags: &BTreeMap<String, String>,
 ) -> Result<Vec<String>, IamError> {
-    let asked = context.params().list("TransitiveTagKeys", "");
+    let asked = params.list("TransitiveTagKeys", "");
     let find = |key: &str| tags.keys().find(|own| is_same_key(own, key)).cloned();
     let found: Option<BTreeSet<String>> = asked.into_iter().map(find).collect();
     found.map(|keys| keys.into_iter().collect()).ok_or_else(|| {

@@ -1,5 +1,6 @@
 //! CreateUser, GetUser, ListUsers, UpdateUser, DeleteUser [IAM:API].
 
+use kms_policy::Target;
 use kms_state::{
     IdentityKey, IdentityRecord,
     iam::{AccessKeyOwner, Group, User},
@@ -8,9 +9,7 @@ use kms_types::Principal;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    IamError, Tree,
-    authorize::add_tags,
-    boundaries,
+    IamError, Tree, boundaries,
     call::{Decided, IamContext},
     ids::{self, Kind},
     owner::OwnerKind,
@@ -33,10 +32,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
     let boundary = boundaries::requested(context)?;
     let arn = format!("arn:aws:iam::{account}:user{path}{name}");
     // With what the user begins with: a policy may demand tags or a boundary.
-    context.authorize("iam:CreateUser", &arn, |conditions| {
-        add_tags(conditions, &tags);
-        boundaries::describe(conditions, boundary);
-    })?;
+    context.authorize_creation("User", &arn, &tags, boundary)?;
     if context.view.identity().user(account, name).is_some() {
         return Err(IamError::exists("User", name));
     }
@@ -171,7 +167,15 @@ pub(super) fn update(context: &IamContext<'_>) -> Result<Decided, IamError> {
     user.path = new_path.map_or(user.path, str::to_owned);
     user.name = new_name.map_or(user.name, str::to_owned);
     // On the new name too: else a rename could lead out of what the caller is allowed to change.
-    context.authorize("iam:UpdateUser", &user.arn(), |_| {})?;
+    // The user keeps its tags, so conditions see the same under both names.
+    let conditions = context.conditions_on("iam:UpdateUser", &old.arn());
+    let resource = &user.arn();
+    context.decide(
+        "iam:UpdateUser",
+        resource,
+        Target::Plain { resource },
+        &conditions,
+    )?;
     let from = IdentityKey::user(account, &old.name);
     let to = IdentityKey::user(account, &user.name);
     let mut change = Change::new();

@@ -11,8 +11,8 @@ use super::{
     IamError, Params, Tree,
     call::{Decided, IamContext},
     params::{ARN, SESSION_NAME},
-    sessions::{credentials, plain, policy_arns, role_duration, session_policy},
-    trust,
+    sessions::{Chain, credentials, plain, policy_arns, role_duration, session_policy},
+    token_claims, trust,
 };
 use crate::Env;
 
@@ -80,14 +80,19 @@ pub(super) fn assume_role(
     let name = context
         .params()
         .required("RoleSessionName", &SESSION_NAME)?;
-    let mut conditions = context.conditions();
+    let action = "sts:AssumeRoleWithWebIdentity";
+    let token = context.params().get("WebIdentityToken").unwrap_or_default();
+    let chain = Chain::of(context, &token_claims::session_params(token)?)?;
+    let mut conditions = context.conditions_on(action, arn);
     conditions.add("sts:RoleSessionName", name);
+    conditions.mark_unevaluated("sts:RoleAuthorizedByIdp");
+    chain.describe(&mut conditions);
     let id = context.view.unique_id_of(arn);
     let role = id.and_then(|id| context.view.identity().role_by_id(&id));
-    let action = "sts:AssumeRoleWithWebIdentity";
     // One answer, whether the role is not there or does not trust the token.
     let role = trust::authorize_assuming(context, (action, arn), role, &conditions)
         .map_err(|_| IamError::Forbidden(format!("Not authorized to perform {action}")))?;
+    chain.authorize(context, role, &conditions)?;
     let seconds = role_duration(context, role)?;
     let principal = Principal::AssumedRole(RoleSession {
         account: role.account,
@@ -99,13 +104,16 @@ pub(super) fn assume_role(
     let session = Session {
         policy: session_policy(context)?,
         policy_arns: policy_arns(context, role.account)?,
+        tags: chain.tags,
+        transitive_tags: chain.transitive_tags,
+        source_identity: chain.source_identity,
         ..plain(context, env, principal, seconds)?
     };
     let assumed = vec![
         ("AssumedRoleId", session.principal.user_id().into()),
         ("Arn", session.principal.arn().into()),
     ];
-    Ok(Decided::Answer(Some(Tree::Struct(vec![
+    let mut members = vec![
         ("Credentials", credentials(context, env, &session)?),
         (
             "SubjectFromWebIdentityToken",
@@ -114,5 +122,11 @@ pub(super) fn assume_role(
         ("AssumedRoleUser", Tree::Struct(assumed)),
         ("Provider", identity.provider_arn().into()),
         ("Audience", identity.audience.as_str().into()),
-    ]))))
+    ];
+    members.extend(
+        session
+            .source_identity
+            .map(|identity| ("SourceIdentity", identity.into())),
+    );
+    Ok(Decided::Answer(Some(Tree::Struct(members))))
 }

@@ -46,7 +46,10 @@ pub(crate) fn decide(
     facts: &mut AuditFacts,
 ) -> Result<Decision, Error> {
     let key = resolve(context, &request.key_id, Forms::KeyOrAlias, facts)?;
-    let key = authorize::<permission::Encapsulate>(context, key, |_| {})?;
+    let key = authorize::<permission::Encapsulate>(context, key, |conditions| {
+        let algorithm = request.encapsulation_algorithm;
+        conditions.add("kms:EncapsulationAlgorithm", algorithm.as_str());
+    })?;
     let key = usable_with(key, request.encapsulation_algorithm)?;
     let response = run(key, request, env)?;
     end_dry_run(request.dry_run)?;

@@ -67,6 +67,9 @@ fn refuse_denied_on_replica(
     let mut conditions = conditions::of_key(context, &facts);
     conditions.add("kms:PrimaryRegion", successor.as_str());
     conditions.set("aws:RequestedRegion", [successor.as_str().into()]);
+    // The replica has tags and aliases of its own, which this Region cannot see.
+    conditions.mark_unevaluated("aws:ResourceTag/");
+    conditions.mark_unevaluated("kms:ResourceAliases");
     let arn = KeyArn {
         region: successor.clone(),
         ..key.arn().clone()

@@ -77,7 +77,7 @@ impl Fixture {
         CredentialRef::AccessKey(text(&made, &["AccessKey", "AccessKeyId"]))
     }
 
-    fn session(&mut self, answer: &iam::Answer) -> CredentialRef {
+    pub(super) fn session(&mut self, answer: &iam::Answer) -> CredentialRef {
         let token = text(answer, &["Credentials", "SessionToken"]);
         let (env, state) = self.env();
         let opened = iam::open_session_token(state, &env, &token).unwrap();

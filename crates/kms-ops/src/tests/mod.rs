@@ -5,6 +5,7 @@ mod aliases;
 mod asymmetric;
 mod authorization;
 mod aws_answers;
+mod condition_keys;
 mod cryptography;
 mod custom_key_stores;
 mod domain_keys;

@@ -19,14 +19,14 @@ use crate::{
 
 /// Keys of one kind, the operations that are asked of them, and what those need: a blob, a
 /// signature, a tag.
-struct Group {
+pub(super) struct Group {
     spec: KeySpec,
     usage: KeyUsage,
-    requests: fn(&KeyId, &[u8]) -> Vec<Request>,
+    pub(super) requests: fn(&KeyId, &[u8]) -> Vec<Request>,
     made: fn(&mut Fixture, &KeyId) -> Vec<u8>,
 }
 
-const GROUPS: [Group; 5] = [
+pub(super) const GROUPS: [Group; 5] = [
     Group {
         spec: KeySpec::SymmetricDefault,
         usage: KeyUsage::EncryptDecrypt,
@@ -90,7 +90,7 @@ const RAW: MessageType = MessageType::Raw;
 const HMAC: MacAlgorithm = MacAlgorithm::HmacSha256;
 
 /// A key of the group in this state, in a Region of its own, with what it made before.
-fn key_in(group: &Group, state: KeyState) -> (Fixture, KeyId, Vec<u8>) {
+pub(super) fn key_in(group: &Group, state: KeyState) -> (Fixture, KeyId, Vec<u8>) {
     let request = crate::create_key::Request {
         multi_region: true,
         ..create_key_of(group.spec, group.usage)

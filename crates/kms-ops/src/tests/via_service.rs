@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{Error, Response};
 
-fn through(service: &str) -> Option<Arc<ServicePrincipal>> {
+pub(super) fn through(service: &str) -> Option<Arc<ServicePrincipal>> {
     Some(Arc::new(ServicePrincipal {
         name: format!("{service}.amazonaws.com"),
         account: account_id(OWN),

@@ -1,6 +1,8 @@
 //! Tokens of identity providers: which roles they open, here and in another Region.
 
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use kms_policy::PolicyKind;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::iam::{Params, TokenClaims, web_identity};
@@ -35,7 +37,25 @@ fn provided(f: &mut Fixture) -> (String, String) {
 }
 
 fn assume(f: &mut Fixture, role: &str, claims: TokenClaims) -> Result<iam::Answer, IamError> {
-    let params = [("RoleArn", role), ("RoleSessionName", "job-7")];
+    assume_with(f, role, claims, &json!({}))
+}
+
+/// `payload` has the claims that the node's verification does not hand over.
+fn assume_with(
+    f: &mut Fixture,
+    role: &str,
+    claims: TokenClaims,
+    payload: &Value,
+) -> Result<iam::Answer, IamError> {
+    let token = format!(
+        "header.{}.signature",
+        URL_SAFE_NO_PAD.encode(payload.to_string())
+    );
+    let params = [
+        ("RoleArn", role),
+        ("RoleSessionName", "job-7"),
+        ("WebIdentityToken", &token),
+    ];
     let pairs = params.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let caller = web_identity(&f.state, &Params::new(pairs.into()), claims)?;
     let credential = CredentialRef::Configured(caller);
@@ -155,4 +175,95 @@ fn a_trust_policy_names_a_provider_that_exists() {
     let params = [("RoleName", "ci"), ("AssumeRolePolicyDocument", &*document)];
     let refused = f.iam(&root(), Action::CreateRole, &params);
     assert!(matches!(refused, Err(IamError::MalformedPolicyDocument(_))));
+}
+
+fn put_trust(f: &mut Fixture, statements: Value) {
+    let policy = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
+    let params = [("RoleName", "ci"), ("PolicyDocument", &policy)];
+    f.iam(&root(), Action::UpdateAssumeRolePolicy, &params)
+        .unwrap();
+}
+
+#[test]
+fn every_condition_key_of_a_token_is_evaluated_or_fails_closed() {
+    let mut f = Fixture::new();
+    let (provider, role) = provided(&mut f);
+    let tag = [
+        ("RoleName", "ci"),
+        ("Tags.member.1.Key", "k"),
+        ("Tags.member.1.Value", "v"),
+    ];
+    f.iam(&root(), Action::TagRole, &tag).unwrap();
+    let payload = json!({
+        "https://aws.amazon.com/tags": {"principal_tags": {"k": ["v"]}, "transitive_tag_keys": ["k"]},
+        "https://aws.amazon.com/source_identity": "source",
+    });
+    let allow = json!({"Effect": "Allow", "Principal": {"Federated": provider}, "Action": "sts:*"});
+    let mut is_allowed = |statements| {
+        put_trust(&mut f, statements);
+        assume_with(&mut f, &role, claims("main", AUDIENCE), &payload).is_ok()
+    };
+    let claim = format!("{PROVIDER}:repository");
+    for &key in &crate::tests::condition_keys::documented()["sts:AssumeRoleWithWebIdentity"] {
+        let key = if key == "<provider>:<claim>" {
+            &claim
+        } else {
+            key
+        };
+        let is_evaluated = key != claim && key != "sts:RoleAuthorizedByIdp";
+        for is_null in [false, true] {
+            let mut conditional = allow.clone();
+            conditional["Condition"] = json!({"Null": {key: is_null.to_string()}});
+            assert_eq!(
+                is_allowed(json!([conditional])),
+                is_evaluated && !is_null,
+                "{key}"
+            );
+            conditional["Effect"] = "Deny".into();
+            assert_eq!(
+                is_allowed(json!([allow, conditional])),
+                is_evaluated && is_null,
+                "{key}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_session_has_the_tags_and_the_subject_of_its_token() {
+    let mut f = Fixture::new();
+    let (provider, role) = provided(&mut f);
+    let subject = || claims("repo:octo/app:main", AUDIENCE);
+    let payload = json!({"https://aws.amazon.com/tags/principal_tags/team": "guests"});
+    let untrusted = assume_with(&mut f, &role, subject(), &payload).unwrap_err();
+    assert!(
+        untrusted.to_string().contains("sts:TagSession"),
+        "{untrusted}"
+    );
+    put_trust(
+        &mut f,
+        json!([{"Effect": "Allow", "Principal": {"Federated": provider}, "Action": "sts:*"}]),
+    );
+    let malformed = json!({"https://aws.amazon.com/tags": {"principal_tags": {"k": ["a", "b"]}}});
+    let refused = assume_with(&mut f, &role, subject(), &malformed);
+    assert!(matches!(refused, Err(IamError::InvalidIdentityToken(_))));
+    let made = assume_with(&mut f, &role, subject(), &payload).unwrap();
+    let session = f.session(&made);
+    let key = f.single().key_id.to_string();
+    let sub = format!("{PROVIDER}:sub");
+    for (name, value, allowed) in [
+        ("aws:PrincipalTag/team", "guests", false),
+        ("aws:PrincipalTag/team", "staff", true),
+        (&sub, "repo:octo/app:main", false),
+        (&sub, "repo:octo/app:test", true),
+    ] {
+        let policy = json!({"Version": "2012-10-17", "Statement": [
+            {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"},
+            {"Effect": "Deny", "Principal": "*", "Action": "kms:*", "Resource": "*",
+             "Condition": {"StringEquals": {name: value}}},
+        ]});
+        f.call(requests::put_policy(&key, &policy.to_string()))
+            .unwrap();
+        assert_eq!(f.may_encrypt(&session, &key), allowed, "{name} = {value}");
+    }
 }
