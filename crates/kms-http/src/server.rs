@@ -32,11 +32,11 @@ use self::{
     budget::Budget,
     handler::{Calls, Client, Context},
     idle_io::IdleIo,
-    slots::{Slot, Slots},
 };
 pub use self::{
     protocol::{Answered, Protocol, Received},
     proxies::TrustedProxies,
+    slots::{Slot, Slots},
 };
 use crate::{
     Authenticator,

@@ -22,7 +22,7 @@ use tokio::{
 use super::budget::OWN_BYTES;
 
 /// As many connections as there may be.
-pub(super) struct Slots {
+pub struct Slots {
     free: Arc<Semaphore>,
     unverified: Arc<Unverified>,
     numbers: AtomicU64,
@@ -30,7 +30,8 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub(super) fn new(most: usize) -> Self {
+    /// Allows at most `most` connections at a time.
+    pub fn new(most: usize) -> Self {
         Self {
             free: Arc::new(Semaphore::new(most)),
             unverified: Arc::default(),
@@ -41,7 +42,7 @@ impl Slots {
 
     /// A slot for a connection from `address`: a free one, or that of another which is closed for
     /// it. While every connection has carried a verified request, the new one waits.
-    pub(super) async fn take(&self, address: IpAddr) -> Slot {
+    pub async fn take(&self, address: IpAddr) -> Slot {
         let permit = match self.free.clone().try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
@@ -72,7 +73,7 @@ impl Slots {
     }
 
     /// Closes the connection that can best be spared, if any can.
-    pub(super) fn close_one(&self) {
+    pub fn close_one(&self) {
         let Some(network) = self.unverified.close_one() else {
             return;
         };
@@ -141,7 +142,7 @@ fn network(address: IpAddr) -> IpAddr {
 }
 
 /// The right to be connected, and what is known of the connection. Given back when dropped.
-pub(super) struct Slot {
+pub struct Slot {
     number: u64,
     network: IpAddr,
     verified: AtomicBool,
@@ -162,7 +163,7 @@ struct Usage {
 
 impl Slot {
     /// Somebody vouched for a request on this connection: it is not closed for others any more.
-    pub(super) fn verified(&self) {
+    pub fn verified(&self) {
         if !self.verified.swap(true, Relaxed) {
             self.unverified.remove(self.network, self.number);
         }
@@ -173,7 +174,7 @@ impl Slot {
     }
 
     /// Completes when another connection needs the slot.
-    pub(super) async fn closed(&self) {
+    pub async fn closed(&self) {
         self.closed.notified().await;
     }
 
