@@ -8,16 +8,27 @@ use http::{Method, Request, header};
 use http_body_util::Full;
 use kms_types::Timestamp;
 use serde::Deserialize;
-use std::{fs, io, path::PathBuf};
+use std::io;
 use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
-use crate::{AwsEnvironment, ClientError, Endpoint, read_text};
+use crate::{
+    AwsEnvironment, ClientError, Endpoint,
+    profiles::{Profiles, Settings},
+    read_text, read_text_file,
+};
 
 /// New ones are fetched so long before the old ones end.
 const RENEWED_BEFORE_MS: u64 = 300_000;
 /// A file may be written anew while a program runs: it is read again after a minute.
 const OF_FILE_MS: u64 = RENEWED_BEFORE_MS + 60_000;
+/// The settings by which a profile gets its credentials from elsewhere.
+const UNSUPPORTED_SOURCES: [&str; 4] = [
+    "role_arn",
+    "credential_process",
+    "sso_session",
+    "sso_start_url",
+];
 const CONTAINER: &str = "http://169.254.170.2";
 const MACHINE: &str = "http://169.254.169.254";
 const MACHINE_TOKEN: &str = "x-aws-ec2-metadata-token";
@@ -93,11 +104,10 @@ impl Credentials {
         if let Some(keys) = self.before.lock().await.clone().filter(is_it) {
             return Some(keys);
         }
-        let text = self.profiles().ok().flatten()?;
-        let names = text
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix('[')?.strip_suffix(']'));
-        names.filter_map(|name| profile_of(&text, name)).find(is_it)
+        let profiles = Profiles::read(&self.environment)
+            .inspect_err(|error| tracing::warn!(?error, "cannot read the AWS profiles"))
+            .ok()?;
+        profiles.all().filter_map(keys_of).find(is_it)
     }
 
     async fn find(&self, now: Timestamp) -> Result<AccessKeys, ClientError> {
@@ -134,22 +144,27 @@ impl Credentials {
     }
 
     fn in_profile(&self) -> Result<Option<AccessKeys>, ClientError> {
-        let profile = self.environment.get("AWS_PROFILE").unwrap_or("default");
-        Ok(self.profiles()?.and_then(|text| profile_of(&text, profile)))
-    }
-
-    /// The file of profiles.
-    fn profiles(&self) -> Result<Option<Zeroizing<String>>, ClientError> {
-        let named = self.environment.get("AWS_SHARED_CREDENTIALS_FILE");
-        let home = self.environment.get("HOME");
-        let at_home = home.map(|home| PathBuf::from(home).join(".aws/credentials"));
-        let Some(path) = named.map(PathBuf::from).or(at_home) else {
-            return Ok(None);
+        let profiles = Profiles::read(&self.environment)?;
+        let profile = profiles.selected();
+        let keys = profile.and_then(keys_of);
+        let (None, Some(name)) = (&keys, &profiles.named) else {
+            return Ok(keys);
         };
-        match fs::read_to_string(&path) {
-            Ok(text) => Ok(Some(Zeroizing::new(text))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(ClientError::file(path)(error)),
+        // Falling back to the machine's role would sign as another identity than was asked for.
+        let Some(profile) = profile else {
+            return Err(ClientError::Credentials(format!(
+                "the profile `{name}` is in neither ~/.aws/config nor ~/.aws/credentials"
+            )));
+        };
+        match UNSUPPORTED_SOURCES
+            .iter()
+            .find(|source| profile.contains_key(**source))
+        {
+            None => Ok(None),
+            Some(source) => Err(ClientError::Credentials(format!(
+                "the profile `{name}` uses `{source}`, which is not supported; run `eval \"$(aws \
+                 configure export-credentials --format env)\"` first"
+            ))),
         }
     }
 
@@ -169,7 +184,7 @@ impl Credentials {
             .get("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
         // Read each time: it is renewed.
         let token = match file {
-            Some(path) => Some(fs::read_to_string(path)?),
+            Some(path) => Some(read_text_file(path)?.to_string()),
             None => {
                 let token = self.environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN");
                 token.map(str::to_owned)
@@ -240,22 +255,9 @@ fn keys(json: &str) -> io::Result<AccessKeys> {
     })
 }
 
-/// The access key of a profile, in the form of `~/.aws/credentials`.
-fn profile_of(text: &str, profile: &str) -> Option<AccessKeys> {
-    let header = format!("[{profile}]");
-    let lines = text.lines().map(str::trim);
-    let own = lines
-        .skip_while(|line| *line != header)
-        .skip(1)
-        .take_while(|line| !line.starts_with('['));
-    let pairs: Vec<(&str, &str)> = own
-        .filter_map(|line| line.split_once('='))
-        .map(|(name, value)| (name.trim(), value.trim()))
-        .collect();
-    let get = |name| {
-        let found = pairs.iter().find(|(found, _)| *found == name);
-        found.map(|(_, value)| (*value).to_owned())
-    };
+/// The access key that is written in a profile.
+fn keys_of(profile: &Settings) -> Option<AccessKeys> {
+    let get = |name: &str| profile.get(name).map(|value| value.to_string());
     Some(AccessKeys {
         access_key_id: get("aws_access_key_id")?,
         secret: get("aws_secret_access_key")?.into(),
@@ -267,6 +269,7 @@ fn profile_of(text: &str, profile: &str) -> Option<AccessKeys> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     const FILE: &str = "[default]
 aws_access_key_id = AKIA1
@@ -277,6 +280,11 @@ region = eu-west-1
 aws_access_key_id = AKIA2
 aws_secret_access_key = two
 aws_session_token = token
+
+[role]
+role_arn = arn:aws:iam::111122223333:role/r
+
+[empty]
 ";
 
     #[tokio::test]
@@ -304,11 +312,14 @@ aws_session_token = token
             found(None, Some("own")).await.unwrap(),
             ("own".into(), None)
         );
-        let none = found(Some("other"), None).await.unwrap_err();
-        assert!(
-            none.to_string().starts_with("no credentials: none in"),
-            "{none}"
-        );
+        for (profile, reason) in [
+            ("empty", "no credentials: none in"),
+            ("other", "`other` is in neither"),
+            ("role", "uses `role_arn`"),
+        ] {
+            let none = found(Some(profile), None).await.unwrap_err();
+            assert!(none.to_string().contains(reason), "{none}");
+        }
     }
 
     #[tokio::test]
@@ -318,6 +329,7 @@ aws_session_token = token
         fs::write(&path, FILE).unwrap();
         let environment = AwsEnvironment::read(|name| match name {
             "AWS_SHARED_CREDENTIALS_FILE" => path.to_str().map(str::to_owned),
+            "AWS_EC2_METADATA_DISABLED" => Some("true".into()),
             _ => None,
         });
         let credentials = Credentials::new(environment);

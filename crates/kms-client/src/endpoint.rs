@@ -9,7 +9,7 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use kms_http::tls::client_config;
-use std::{fmt, fs, io, sync::Arc, time::Duration};
+use std::{fmt, io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -20,7 +20,7 @@ use tokio_rustls::{
     rustls::{ClientConfig, pki_types::ServerName},
 };
 
-use crate::{AwsEnvironment, ClientError};
+use crate::{AwsEnvironment, ClientError, read_text_file};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a request of 8 MiB over a slow line, to the head of its answer.
@@ -36,6 +36,7 @@ const AUTHORITIES: [&str; 4] = [
 ];
 
 /// Where requests go to.
+#[derive(Clone)]
 pub struct Endpoint {
     uri: Uri,
     /// Host and port that are connected to.
@@ -147,7 +148,7 @@ pub fn aws_domain(region: &str) -> &'static str {
 fn tls(environment: &AwsEnvironment) -> Result<Arc<ClientConfig>, ClientError> {
     let named = environment.get("AWS_CA_BUNDLE");
     let paths = named.into_iter().chain(AUTHORITIES);
-    let found = paths.map(|path| (path, fs::read(path)));
+    let found = paths.map(|path| (path, read_text_file(path)));
     // Whoever names a file means that one and no other.
     let mut readable = found.filter(|(path, text)| Some(*path) == named || text.is_ok());
     let none = || {
@@ -156,7 +157,7 @@ fn tls(environment: &AwsEnvironment) -> Result<Arc<ClientConfig>, ClientError> {
         ClientError::Settings(none.to_owned())
     };
     let (path, text) = readable.next().ok_or_else(none)?;
-    let config = client_config(&text.map_err(ClientError::file(path))?);
+    let config = client_config(text.map_err(ClientError::file(path))?.as_bytes());
     config.map_err(|error| ClientError::Settings(format!("`{path}`: {error}")))
 }
 
@@ -169,9 +170,13 @@ impl fmt::Display for Endpoint {
 
 /// A whole answer that is a short text.
 pub async fn read_text(answer: Response<Incoming>) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&read_body(answer).await?).into_owned())
+}
+
+pub(crate) async fn read_body(answer: Response<Incoming>) -> io::Result<Bytes> {
     let body = Limited::new(answer.into_body(), MOST_TEXT_BYTES).collect();
     let body = timeout(ANSWER_TIMEOUT, body)
         .await?
         .map_err(io::Error::other)?;
-    Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
+    Ok(body.to_bytes())
 }

@@ -1,6 +1,8 @@
 use std::{collections::BTreeMap, fmt};
 use zeroize::Zeroizing;
 
+use crate::{ClientError, profiles::Profiles};
+
 /// What AWS's own programs read from the environment [AWS:environment]. Whoever starts this one
 /// reads it, once.
 #[derive(Clone, Default)]
@@ -8,13 +10,15 @@ pub struct AwsEnvironment(BTreeMap<&'static str, Zeroizing<String>>);
 
 impl AwsEnvironment {
     /// The variables that mean something here.
-    pub const NAMES: [&'static str; 25] = [
+    pub const NAMES: [&'static str; 27] = [
         "AWS_ACCESS_KEY_ID",
         "AWS_CA_BUNDLE",
+        "AWS_CONFIG_FILE",
         "AWS_CONTAINER_AUTHORIZATION_TOKEN",
         "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
         "AWS_CONTAINER_CREDENTIALS_FULL_URI",
         "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+        "AWS_DEFAULT_PROFILE",
         "AWS_DEFAULT_REGION",
         "AWS_EC2_METADATA_DISABLED",
         "AWS_EC2_METADATA_SERVICE_ENDPOINT",
@@ -51,6 +55,14 @@ impl AwsEnvironment {
     /// The value of the first of these that is set.
     pub fn first(&self, names: &[&str]) -> Option<&str> {
         names.iter().find_map(|name| self.get(name))
+    }
+
+    /// The default Region: from the environment, or else from the selected profile.
+    pub fn region(&self) -> Result<Option<String>, ClientError> {
+        match self.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]) {
+            Some(region) => Ok(Some(region.to_owned())),
+            None => Ok(Profiles::read(self)?.setting("region").map(str::to_owned)),
+        }
     }
 }
 

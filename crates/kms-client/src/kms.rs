@@ -1,19 +1,19 @@
 use bytes::Bytes;
-use http::{HeaderValue, Request, StatusCode, header};
+use http::{HeaderValue, Request, header};
 use http_body_util::Full;
 use kms_http::{
     client::Clock,
     sigv4::{PathForm, SERVICE, SigningContext, sign_request},
 };
 use kms_types::Timestamp;
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{io, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
-use zeroize::Zeroizing;
 
 use crate::{
-    AccessKeys, AwsEnvironment, ClientError, Credentials, Endpoint, aws_domain, read_text,
+    AccessKeys, AwsEnvironment, ClientError, Credentials, Endpoint, Response, aws_domain,
+    endpoint::read_body, profiles::Profiles,
 };
 
 /// Before each attempt.
@@ -22,12 +22,6 @@ const PAUSES: [Duration; 4] = [
     Duration::from_millis(200),
     Duration::from_millis(800),
     Duration::from_secs(2),
-];
-/// Codes of refusals that pass [KMS:API]. Whatever is a 5xx does, too.
-const PASSING: [&str; 3] = [
-    "ThrottlingException",
-    "LimitExceededException",
-    "RequestLimitExceeded",
 ];
 
 /// KMS in one Region.
@@ -96,21 +90,13 @@ fn after_colon(message: &str) -> String {
     }
 }
 
-#[derive(Deserialize)]
-struct Refusal {
-    #[serde(rename = "__type", default)]
-    code: String,
-    #[serde(alias = "Message", default)]
-    message: String,
-}
-
 impl Kms {
     /// The address of AWS's own KMS.
     pub fn at_aws(region: &str) -> String {
         format!("https://kms.{region}.{}", aws_domain(region))
     }
 
-    /// At `endpoint`, or where the environment says, or at AWS.
+    /// At `endpoint`, or where the environment or the profile says, or at AWS.
     pub fn open(
         region: &str,
         endpoint: Option<&str>,
@@ -118,6 +104,15 @@ impl Kms {
         credentials: Arc<Credentials>,
         clock: Clock,
     ) -> Result<Self, ClientError> {
+        // The Region becomes part of a host name, and may come from a file's header.
+        if region.is_empty()
+            || !region
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || c == '-')
+        {
+            let message = format!("{region:?} is not the name of a Region");
+            return Err(ClientError::Settings(message));
+        }
         let named = [
             "AWS_ENDPOINT_URL_KMS",
             "AWS_KMS_ENDPOINT",
@@ -125,7 +120,9 @@ impl Kms {
         ];
         let endpoint = match endpoint.or_else(|| environment.first(&named)) {
             Some(endpoint) => endpoint.to_owned(),
-            None => Self::at_aws(region),
+            None => Profiles::read(environment)?
+                .kms_endpoint()
+                .map_or_else(|| Self::at_aws(region), str::to_owned),
         };
         Ok(Self {
             region: region.to_owned(),
@@ -171,28 +168,52 @@ impl Kms {
         operation: &'static str,
         body: &Value,
     ) -> Result<T, CallError> {
+        let exchange = self.prepare(operation, body).await?;
+        let response = exchange.await.map_err(|error| self.unreachable(error))?;
+        self.decode(operation, &response)
+    }
+
+    /// The Region that this client calls.
+    pub fn region(&self) -> &str {
+        &self.region
+    }
+
+    /// Signs a request. It is sent, once, when the returned future is polled.
+    pub async fn prepare(
+        &self,
+        operation: &str,
+        body: &Value,
+    ) -> Result<impl Future<Output = io::Result<Response>> + Send + use<>, ClientError> {
         let request = self.request(operation, body).await?;
-        let exchange = async {
-            let answer = self.endpoint.exchange(request).await?;
-            let status = answer.status();
-            Ok((status, Zeroizing::new(read_text(answer).await?)))
-        };
-        let (status, text) = exchange.await.map_err(|error| self.unreachable(error))?;
-        if status == StatusCode::OK {
-            return serde_json::from_str(&text)
+        let region = self.region.clone();
+        let endpoint = self.endpoint.clone();
+        Ok(async move {
+            let response = endpoint.exchange(request).await?;
+            Ok(Response {
+                region,
+                status: response.status(),
+                headers: response.headers().clone(),
+                body: read_body(response).await?,
+            })
+        })
+    }
+
+    /// Converts a response of this Region into the operation's result or error.
+    pub fn decode<T: DeserializeOwned>(
+        &self,
+        operation: &'static str,
+        response: &Response,
+    ) -> Result<T, CallError> {
+        let Some(error) = response.error() else {
+            return serde_json::from_slice(&response.body)
                 .map_err(|error| self.unreachable(io::Error::other(error)));
-        }
-        let refusal = serde_json::from_str(&text).unwrap_or_else(|_| Refusal {
-            code: status.to_string(),
-            message: String::new(),
-        });
-        let code = refusal.code.rsplit('#').next().unwrap_or_default();
+        };
         Err(CallError::Refused {
             region: self.region.clone(),
             operation,
-            code: code.to_owned(),
-            message: refusal.message,
-            passes: status.is_server_error() || PASSING.contains(&code),
+            code: error.code,
+            message: error.message,
+            passes: response.is_retryable(),
         })
     }
 
