@@ -35,6 +35,13 @@ impl Aliases {
         known.insert(alias, arn.to_owned());
     }
 
+    /// Forgets an alias for every caller, both by its name and by its ARN.
+    pub(crate) fn forget(&self, region: &Region, name: &str) {
+        let name = name.rsplit(':').next();
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.retain(|alias, _| alias.region != *region || alias.name.rsplit(':').next() != name);
+    }
+
     pub(crate) fn key(&self, alias: &Alias) -> Option<String> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(alias).cloned()

@@ -2,6 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use kms_client::{Response, Scope};
 use kms_crypto::ciphertext::Header;
 use kms_types::{Operation, Region, UsageOperation};
 use serde_json::{Map, Value};
@@ -21,49 +22,70 @@ pub(crate) struct Call {
     pub(crate) body: Bytes,
 }
 
-/// Who may answer a call.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
-    /// The Region that was meant, alone.
-    Own,
-    /// Every Region of the key.
-    Anywhere,
-    /// Nobody here can read which key it is about. Another Region may be asked, and only its
-    /// success counts.
-    Perhaps,
+/// A call that uses keys and changes nothing.
+pub(crate) struct KeyUsage {
+    operation: Operation,
+    /// The request, as it was sent.
+    request: Value,
+    /// Each key of the request with the member that names it, if one does. `None` is an alias that
+    /// has not been resolved, or a ciphertext of AWS, which does not show its key.
+    keys: Vec<(Option<&'static str>, Option<String>)>,
+    pub(crate) may_fail_over: bool,
+}
+
+impl KeyUsage {
+    pub(crate) fn scope(&self, call: &Call) -> Scope {
+        let keys: Vec<_> = self.keys.iter().map(|(_, key)| key.clone()).collect();
+        Scope::new(&call.caller, self.operation.name(), &self.request, &keys)
+    }
+
+    /// The same call for another Region, with the keys by the names that they have there.
+    pub(crate) fn body_for(&self, region: &Region) -> Bytes {
+        let mut request = self.request.clone();
+        for (member, key) in &self.keys {
+            if let (Some(name), Some(key)) = (member.and_then(|name| request.get_mut(name)), key) {
+                *name = in_region(key, region).into();
+            }
+        }
+        Bytes::from(request.to_string())
+    }
 }
 
 impl Call {
-    fn members(&self) -> Option<Map<String, Value>> {
-        serde_json::from_slice(&self.body).ok()
-    }
-
-    /// Only multi-Region keys are the same elsewhere, and a change must not be sent twice.
-    pub(crate) fn reach(&self, aliases: &Aliases) -> Reach {
+    /// Returns `None` for a call that uses no key or changes something, which is never sent twice.
+    pub(crate) fn key_usage(&self, aliases: &Aliases) -> Option<KeyUsage> {
         // Signers and vaults ask both of these before they use a key.
-        let uses = self.operation.is_some_and(|operation| {
+        let operation = self.operation.filter(|operation| {
             matches!(operation, Operation::DescribeKey | Operation::GetPublicKey)
-                || UsageOperation::of(operation).is_some()
-        });
-        let Some(members) = self.members().filter(|_| uses) else {
-            return Reach::Own;
+                || UsageOperation::of(*operation).is_some()
+        })?;
+        let request: Value = serde_json::from_slice(&self.body).ok()?;
+        let text = |member: &str| request.get(member).and_then(Value::as_str);
+        let members: &[&'static str] = match operation {
+            Operation::ReEncrypt => &["SourceKeyId", "DestinationKeyId"],
+            _ => &["KeyId"],
         };
-        let named = KEYS.iter().filter_map(|name| members.get(*name)?.as_str());
-        let mut keys = named.map(|name| self.resolve(name, aliases)).peekable();
-        if keys.peek().is_some() {
-            return match keys.all(|key| key.is_some_and(|key| is_multi_region(&key))) {
-                true => Reach::Anywhere,
-                false => Reach::Own,
-            };
+        let mut keys = Vec::new();
+        for &member in members {
+            keys.push(match text(member) {
+                Some(name) => (Some(member), self.resolve(name, aliases)),
+                None => {
+                    let blob = STANDARD.decode(text("CiphertextBlob")?).ok()?;
+                    let header = Header::parse(&blob).ok();
+                    (None, header.map(|header| header.key_id.to_string()))
+                }
+            });
         }
-        let blob = members.get("CiphertextBlob").and_then(Value::as_str);
-        let blob = blob.and_then(|text| STANDARD.decode(text).ok());
-        match blob.map(|blob| Header::parse(&blob)) {
-            Some(Ok(header)) if header.key_id.is_multi_region() => Reach::Anywhere,
-            Some(Ok(_)) | None => Reach::Own,
-            // One of AWS itself, which says nothing to others.
-            Some(Err(_)) => Reach::Perhaps,
-        }
+        // Only multi-Region keys are the same elsewhere. A ciphertext of AWS may be under one.
+        let may_fail_over = keys
+            .iter()
+            .all(|(member, key)| key.as_deref().map_or(member.is_none(), is_multi_region));
+        Some(KeyUsage {
+            operation,
+            request,
+            keys,
+            may_fail_over,
+        })
     }
 
     /// The key behind a name, as far as it is known without asking.
@@ -82,25 +104,9 @@ impl Call {
         }
     }
 
-    /// The same call for another Region, with the keys by the names that they have there.
-    pub(crate) fn body_for(&self, region: &Region, aliases: &Aliases) -> Bytes {
-        let Some(mut members) = self.members().filter(|_| *region != self.region) else {
-            return self.body.clone();
-        };
-        for name in KEYS {
-            if let Some(Value::String(key)) = members.get_mut(name)
-                && let Some(resolved) = self.resolve(key, aliases)
-            {
-                *key = in_region(&resolved, region);
-            }
-        }
-        Bytes::from(Value::Object(members).to_string())
-    }
-
     /// The answer of another Region with the ARNs that this call asked for: programs compare them.
-    pub(crate) fn answer_from(&self, region: &Region, answer: Bytes) -> Bytes {
-        let members = serde_json::from_slice::<Map<String, Value>>(&answer).ok();
-        let Some(mut members) = members.filter(|_| *region != self.region) else {
+    pub(crate) fn with_own_arns(&self, answer: Bytes) -> Bytes {
+        let Ok(mut members) = serde_json::from_slice::<Map<String, Value>>(&answer) else {
             return answer;
         };
         for name in KEYS {
@@ -115,29 +121,41 @@ impl Call {
         Bytes::from(Value::Object(members).to_string())
     }
 
-    /// Notes what an answer of the Region that was meant shows of an alias.
-    pub(crate) fn learn(&self, answer: &[u8], aliases: &Aliases) {
+    /// Notes what a response of the intended Region shows of an alias.
+    pub(crate) fn learn(&self, response: &Response, aliases: &Aliases) {
         // Looked for in the text first: most calls name keys by their ids.
-        if !self.body.windows(6).any(|part| part == b"alias/") {
+        if !self.body.windows(5).any(|part| part == b"alias") {
             return;
         }
-        let answer = serde_json::from_slice::<Map<String, Value>>(answer).ok();
-        let (Some(asked), Some(answer)) = (self.members(), answer) else {
+        let parse = serde_json::from_slice::<Value>;
+        let (Ok(request), Some(operation)) = (parse(&self.body), self.operation) else {
+            return;
+        };
+        let named = |member: &str| request.get(member)?.as_str().filter(|name| is_alias(name));
+        let error = response.error_code();
+        let outdated: &[&str] = match (operation, error.as_deref()) {
+            (Operation::UpdateAlias | Operation::DeleteAlias, None) => &["AliasName"],
+            // The alias may have been deleted, or moved to a key that is refused.
+            (_, Some("NotFoundException" | "DisabledException" | "KMSInvalidStateException")) => {
+                &KEYS
+            }
+            _ => &[],
+        };
+        for name in outdated.iter().filter_map(|member| named(member)) {
+            aliases.forget(&self.region, name);
+        }
+        let (None, Ok(body)) = (error, parse(&response.body)) else {
             return;
         };
         // ReEncrypt answers under which key the new ciphertext is as `KeyId`.
-        for (asked_as, answered_as) in [
-            ("KeyId", "KeyId"),
-            ("SourceKeyId", "SourceKeyId"),
-            ("DestinationKeyId", "KeyId"),
+        for (member, pointer) in [
+            ("KeyId", "/KeyId"),
+            ("KeyId", "/KeyMetadata/Arn"),
+            ("SourceKeyId", "/SourceKeyId"),
+            ("DestinationKeyId", "/KeyId"),
         ] {
-            let text = |members: &Map<String, Value>, name: &str| {
-                members.get(name).and_then(Value::as_str).map(str::to_owned)
-            };
-            if let (Some(name), Some(arn)) = (text(&asked, asked_as), text(&answer, answered_as))
-                && is_alias(&name)
-            {
-                aliases.learn(self.alias(&name), &arn);
+            if let (Some(name), Some(Value::String(arn))) = (named(member), body.pointer(pointer)) {
+                aliases.learn(self.alias(name), arn);
             }
         }
     }
@@ -183,42 +201,58 @@ mod tests {
         format!("arn:aws:kms:{region}:111122223333:key/{MRK}")
     }
 
+    fn response(status: u16, body: Value) -> Response {
+        Response {
+            region: "us-east-1".into(),
+            status: status.try_into().unwrap(),
+            headers: Default::default(),
+            body: body.to_string().into(),
+        }
+    }
+
+    fn moves(call: &Call, aliases: &Aliases) -> bool {
+        call.key_usage(aliases)
+            .is_some_and(|usage| usage.may_fail_over)
+    }
+
     #[test]
     fn only_the_use_of_a_multi_region_key_may_move() {
-        let aliases = Aliases::default();
-        let reach = |operation, body| call(operation, body).reach(&aliases);
-        assert_eq!(
-            reach(Operation::Encrypt, json!({"KeyId": MRK})),
-            Reach::Anywhere
-        );
-        assert_eq!(
-            reach(Operation::Sign, json!({"KeyId": arn("us-east-1")})),
-            Reach::Anywhere
-        );
-        assert_eq!(
-            reach(Operation::DisableKey, json!({"KeyId": MRK})),
-            Reach::Own
-        );
-        assert_eq!(
-            reach(Operation::DescribeKey, json!({"KeyId": MRK})),
-            Reach::Anywhere
-        );
+        use Operation::*;
         let single = "1234abcd-12ab-34cd-56ef-1234567890ab";
-        assert_eq!(
-            reach(Operation::Encrypt, json!({"KeyId": single})),
-            Reach::Own
-        );
-        assert_eq!(
-            reach(Operation::Encrypt, json!({"KeyId": "alias/app"})),
-            Reach::Own
-        );
-        assert_eq!(reach(Operation::GenerateRandom, json!({})), Reach::Own);
-        let both = json!({"SourceKeyId": MRK, "DestinationKeyId": single, "CiphertextBlob": ""});
-        assert_eq!(reach(Operation::ReEncrypt, both), Reach::Own);
-        assert_eq!(
-            reach(Operation::Decrypt, json!({"CiphertextBlob": "AQID"})),
-            Reach::Perhaps
-        );
+        // Version, suite and a single-Region key id, then zeros.
+        let mut blob = vec![0; 200];
+        blob[..3].copy_from_slice(&[1, 1, 1]);
+        assert!(!Header::parse(&blob).unwrap().key_id.is_multi_region());
+        let blob = STANDARD.encode(blob);
+        for (operation, body, expected) in [
+            (Encrypt, json!({"KeyId": MRK}), true),
+            (Sign, json!({"KeyId": arn("us-east-1")}), true),
+            (DescribeKey, json!({"KeyId": MRK}), true),
+            (DisableKey, json!({"KeyId": MRK}), false),
+            (Encrypt, json!({"KeyId": single}), false),
+            (Encrypt, json!({"KeyId": "alias/app"}), false),
+            (GenerateRandom, json!({}), false),
+            (
+                ReEncrypt,
+                json!({"SourceKeyId": MRK, "DestinationKeyId": MRK}),
+                true,
+            ),
+            (
+                ReEncrypt,
+                json!({"SourceKeyId": MRK, "DestinationKeyId": single}),
+                false,
+            ),
+            (
+                ReEncrypt,
+                json!({"CiphertextBlob": blob, "DestinationKeyId": MRK}),
+                false,
+            ),
+            (Decrypt, json!({"CiphertextBlob": blob}), false),
+            (Decrypt, json!({"CiphertextBlob": "AQID"}), true),
+        ] {
+            let found = moves(&call(operation, body.clone()), &Aliases::default());
+            assert_eq!(found, expected, "{operation} {body}");
+        }
     }
 
     #[test]
@@ -228,27 +262,52 @@ mod tests {
             Operation::Encrypt,
             json!({"KeyId": "alias/app", "Plaintext": "YQ=="}),
         );
-        let answer = json!({"KeyId": arn("us-east-1"), "CiphertextBlob": "AQID"}).to_string();
-        asked.learn(answer.as_bytes(), &aliases);
-        assert_eq!(asked.reach(&aliases), Reach::Anywhere);
-        let elsewhere = "eu-west-1".parse().unwrap();
-        let body: Value = serde_json::from_slice(&asked.body_for(&elsewhere, &aliases)).unwrap();
-        assert_eq!(body["KeyId"], arn("eu-west-1"));
-        assert_eq!(asked.body_for(&asked.region, &aliases), asked.body);
+        asked.learn(&response(200, json!({"KeyId": arn("us-east-1")})), &aliases);
+        assert!(moves(&asked, &aliases));
+        let body = asked
+            .key_usage(&aliases)
+            .unwrap()
+            .body_for(&"eu-west-1".parse().unwrap());
+        let body: Value = serde_json::from_slice(&body).unwrap();
+        assert_eq!(
+            body,
+            json!({"KeyId": arn("eu-west-1"), "Plaintext": "YQ=="})
+        );
         let answer = json!({"KeyId": arn("eu-west-1")}).to_string();
-        let answer = asked.answer_from(&elsewhere, answer.into());
+        let answer = asked.with_own_arns(answer.into());
         assert_eq!(answer, json!({"KeyId": arn("us-east-1")}).to_string());
         let answer = json!({"KeyMetadata": {"Arn": arn("eu-west-1")}}).to_string();
-        let answer = asked.answer_from(&elsewhere, answer.into());
+        let answer = asked.with_own_arns(answer.into());
         assert!(str::from_utf8(&answer).unwrap().contains(&arn("us-east-1")));
         let other = Call {
             caller: "AKIA2".into(),
             ..call(Operation::Encrypt, json!({"KeyId": "alias/app"}))
         };
-        assert_eq!(
-            other.reach(&aliases),
-            Reach::Own,
-            "perhaps of another account"
-        );
+        assert!(!moves(&other, &aliases), "perhaps of another account");
+    }
+
+    #[test]
+    fn an_alias_is_learned_from_describe_key_and_forgotten_when_it_may_have_changed() {
+        let aliases = Aliases::default();
+        let describe = call(Operation::DescribeKey, json!({"KeyId": "alias/app"}));
+        let encrypt = call(Operation::Encrypt, json!({"KeyId": "alias/app"}));
+        let update = call(Operation::UpdateAlias, json!({"AliasName": "alias/app"}));
+        for (call, outcome) in [
+            (&update, response(200, json!({}))),
+            (
+                &encrypt,
+                response(400, json!({"__type": "NotFoundException"})),
+            ),
+            (
+                &encrypt,
+                response(400, json!({"__type": "DisabledException"})),
+            ),
+        ] {
+            let described = json!({"KeyMetadata": {"Arn": arn("us-east-1")}});
+            describe.learn(&response(200, described), &aliases);
+            assert!(moves(&encrypt, &aliases));
+            call.learn(&outcome, &aliases);
+            assert!(!moves(&encrypt, &aliases));
+        }
     }
 }

@@ -9,9 +9,13 @@ use hyper_util::{
     server::conn::auto,
 };
 use kms_client::Credentials;
-use kms_http::ApiError;
+use kms_http::{
+    ApiError,
+    server::{Slot, Slots},
+};
 use kms_types::{Operation, limits::MAX_REQUEST_BYTES};
 use meridian_local::system::now;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::json;
 use std::{convert::Infallible, rc::Rc, time::Duration};
 use tokio::{
@@ -23,10 +27,11 @@ use tokio::{
 use crate::{
     call::Call,
     callers::{self, Unknown},
-    place::{Answer, Outgoing},
+    place::Outgoing,
     regions::{NoAnswer, Regions},
 };
 
+const MAX_CONNECTIONS: u64 = 16_384;
 /// How long a request may take to arrive.
 const ARRIVAL: Duration = Duration::from_secs(20);
 /// How long a connection may rest between two requests.
@@ -40,19 +45,34 @@ pub(crate) struct Agent {
     pub(crate) credentials: Credentials,
 }
 
+/// Raises the limit of open files and returns how many connections fit into it. Each may need two
+/// more descriptors, for the intended Region and a fallback.
+fn max_connections() -> usize {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
+    let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    (descriptors / 3).clamp(1, MAX_CONNECTIONS) as usize
+}
+
 /// Serves until `stopped` ends.
 pub(crate) async fn serve(agent: Agent, listener: TcpListener, stopped: impl Future<Output = ()>) {
     let agent = Rc::new(agent);
     let connections = LocalSet::new();
+    let slots = Slots::new(max_connections());
     let accepting = async {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => {
+                Ok((stream, peer)) => {
+                    let slot = Rc::new(slots.take(peer.ip()).await);
                     let _ = stream.set_nodelay(true);
-                    spawn_local(converse(agent.clone(), stream));
+                    spawn_local(converse(agent.clone(), stream, slot));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "accept failed");
+                    slots.close_one();
                     tokio::time::sleep(PAUSE).await;
                 }
             }
@@ -68,10 +88,12 @@ pub(crate) async fn serve(agent: Agent, listener: TcpListener, stopped: impl Fut
         .await;
 }
 
-async fn converse(agent: Rc<Agent>, stream: tokio::net::TcpStream) {
+async fn converse(agent: Rc<Agent>, stream: tokio::net::TcpStream, slot: Rc<Slot>) {
+    let own_slot = slot.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         let agent = agent.clone();
-        async move { Ok::<_, Infallible>(agent.handle(request).await) }
+        let slot = own_slot.clone();
+        async move { Ok::<_, Infallible>(agent.handle(request, &slot).await) }
     });
     let mut server = auto::Builder::new(LocalExecutor);
     server
@@ -80,7 +102,10 @@ async fn converse(agent: Rc<Agent>, stream: tokio::net::TcpStream) {
         .header_read_timeout(REST)
         .title_case_headers(true);
     // A client that goes away is its own business.
-    let _ = server.serve_connection(TokioIo::new(stream), service).await;
+    tokio::select! {
+        _ = server.serve_connection(TokioIo::new(stream), service) => {}
+        () = slot.closed() => {}
+    }
 }
 
 /// Runs the tasks of HTTP/2 on the thread that has everything else.
@@ -94,7 +119,7 @@ impl<F: Future<Output: 'static> + 'static> hyper::rt::Executor<F> for LocalExecu
 }
 
 impl Agent {
-    async fn handle(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn handle(&self, request: Request<Incoming>, slot: &Slot) -> Response<Full<Bytes>> {
         if request.method() == Method::GET && request.uri().path() == "/health" {
             return response(StatusCode::OK, json!({ "status": "ok" }).to_string().into());
         }
@@ -105,10 +130,10 @@ impl Agent {
             let text = "the request is too long, or did not arrive";
             return refusal(status, "RequestEntityTooLargeException", text);
         };
-        self.pass_on(&head, body.to_bytes()).await
+        self.pass_on(&head, body.to_bytes(), slot).await
     }
 
-    async fn pass_on(&self, head: &Parts, body: Bytes) -> Response<Full<Bytes>> {
+    async fn pass_on(&self, head: &Parts, body: Bytes, slot: &Slot) -> Response<Full<Bytes>> {
         let time = now();
         let (keys, region) = match callers::verify(&self.credentials, head, &body, time).await {
             Ok(verified) => verified,
@@ -125,6 +150,7 @@ impl Agent {
                 return refusal(status, "InvalidSignatureException", &error.to_string());
             }
         };
+        slot.verified();
         let Some(target) = head.headers.get("x-amz-target") else {
             return refusal(StatusCode::BAD_REQUEST, "UnknownOperationException", "");
         };
@@ -136,19 +162,19 @@ impl Agent {
             body,
         };
         let outgoing = Outgoing {
-            keys: &keys,
-            target,
-            user_agent: head.headers.get(header::USER_AGENT),
+            keys,
+            target: target.clone(),
+            user_agent: head.headers.get(header::USER_AGENT).cloned(),
             now: time,
         };
-        match self.regions.answer(&call, &outgoing).await {
+        match self.regions.answer(call, outgoing).await {
             Ok(answer) => passed_on(answer),
             Err(error @ NoAnswer::NotKnown(..)) => {
                 let status = StatusCode::BAD_REQUEST;
                 refusal(status, "InvalidSignatureException", &error.to_string())
             }
             // SDKs ask again.
-            Err(error @ NoAnswer::Nobody { .. }) => {
+            Err(error @ (NoAnswer::Unreachable(..) | NoAnswer::Unavailable(_))) => {
                 let status = StatusCode::SERVICE_UNAVAILABLE;
                 refusal(status, "ServiceUnavailableException", &error.to_string())
             }
@@ -162,7 +188,7 @@ fn operation(target: &HeaderValue) -> Option<Operation> {
 }
 
 /// The answer as the Region gave it, without what was about the connection to it.
-fn passed_on(answer: Answer) -> Response<Full<Bytes>> {
+fn passed_on(answer: kms_client::Response) -> Response<Full<Bytes>> {
     let mut passed = response(answer.status, answer.body);
     for name in ["x-amzn-requestid", "content-type"] {
         if let Some(value) = answer.headers.get(name) {

@@ -1,24 +1,23 @@
-//! Which Region answers a call: the one that was meant, or, for what may move, the next that does.
+//! Sends a call to the Region that it is signed for, and to the others if it may fail over.
 
-use futures::{FutureExt, StreamExt, future::LocalBoxFuture, stream::FuturesUnordered};
-use std::{io, time::Duration};
-use tokio::time::{sleep, timeout};
+use kms_client::{Failover, Response, Unavailable};
+use kms_types::Region;
+use std::{io, sync::Arc, time::Duration};
+use tokio::time::timeout;
 
 use crate::{
     aliases::Aliases,
-    call::{Call, Reach},
-    place::{Answer, Outgoing, Place},
+    call::Call,
+    place::{Outgoing, Place},
 };
 
-/// After this time without an answer the next Region is asked as well.
-const PATIENCE: Duration = Duration::from_millis(300);
-/// Longest wait for a call that only one Region may answer; SDKs wait for a minute.
+/// Longest wait for a response; SDKs wait for a minute.
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// The Regions in the order in which they stand in for each other.
 pub(crate) struct Regions {
-    places: Vec<Place>,
-    aliases: Aliases,
+    places: Vec<(Arc<Place>, Arc<Failover>)>,
+    aliases: Arc<Aliases>,
 }
 
 /// A call that nobody has answered.
@@ -26,154 +25,83 @@ pub(crate) struct Regions {
 pub(crate) enum NoAnswer {
     /// The Region of its signature is none of the agent's.
     #[error("the request is signed for `{0}`, and the agent knows {1}")]
-    NotKnown(kms_types::Region, String),
-    /// The Region that was meant does not answer, and no other can.
-    #[error("Region {region} does not answer ({error}), and {why}")]
-    Nobody {
-        region: kms_types::Region,
-        error: io::Error,
-        why: &'static str,
-    },
+    NotKnown(Region, String),
+    /// The intended Region does not respond to an operation that never fails over.
+    #[error("Region {0} does not answer ({1}), and this call is for that Region alone")]
+    Unreachable(Region, io::Error),
+    /// Neither the intended Region nor a fallback can serve the call.
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
 }
-
-type Asked<'a> = LocalBoxFuture<'a, (&'a Place, io::Result<Answer>)>;
 
 impl Regions {
     pub(crate) fn new(places: Vec<Place>) -> Self {
+        let with_failover = |place: Place| {
+            let failover = Failover::new(place.region.as_str());
+            (Arc::new(place), failover)
+        };
         Self {
-            places,
-            aliases: Aliases::default(),
+            places: places.into_iter().map(with_failover).collect(),
+            aliases: Arc::default(),
         }
     }
 
-    fn own(&self, call: &Call) -> Result<&Place, NoAnswer> {
-        let found = self.places.iter().find(|place| place.region == call.region);
-        found.ok_or_else(|| {
-            let known = self.places.iter().map(|place| place.region.as_str());
-            NoAnswer::NotKnown(call.region.clone(), known.collect::<Vec<_>>().join(", "))
-        })
-    }
-
-    /// The answer, with the names that the call has used.
+    /// The response, with the names that the call has used.
     pub(crate) async fn answer(
         &self,
-        call: &Call,
-        outgoing: &Outgoing<'_>,
-    ) -> Result<Answer, NoAnswer> {
-        let own = self.own(call)?;
-        let reach = call.reach(&self.aliases);
-        if reach == Reach::Own {
-            return self.ask_own(own, call, outgoing).await;
-        }
-        let others = self
+        call: Call,
+        outgoing: Outgoing,
+    ) -> Result<Response, NoAnswer> {
+        let call = Arc::new(call);
+        let outgoing = Arc::new(outgoing);
+        let places = || self.places.iter().map(|(place, _)| place);
+        let own = self
             .places
             .iter()
-            .filter(|place| place.region != own.region);
-        let mut order: Vec<&Place> = std::iter::once(own).chain(others).collect();
-        // Stable, so that among those that answer the one that was meant is first.
-        order.sort_by_cached_key(|place| !place.is_asked_first());
-        let (place, answer) = first_success(call, outgoing, &self.aliases, &order, &reach).await?;
-        if place.region == own.region {
-            call.learn(&answer.body, &self.aliases);
-        }
-        Ok(Answer {
-            body: call.answer_from(&place.region, answer.body),
-            ..answer
-        })
-    }
-
-    async fn ask_own(
-        &self,
-        own: &Place,
-        call: &Call,
-        outgoing: &Outgoing<'_>,
-    ) -> Result<Answer, NoAnswer> {
-        let asked = timeout(LIMIT, own.ask(outgoing, call.body.clone())).await;
-        let answer = asked.unwrap_or_else(|late| Err(late.into()));
-        match answer {
-            Ok(answer) => {
-                call.learn(&answer.body, &self.aliases);
-                Ok(answer)
-            }
-            Err(error) => Err(NoAnswer::Nobody {
-                region: own.region.clone(),
-                error,
-                why: "this call is for that Region alone",
-            }),
-        }
-    }
-}
-
-/// Asks one Region after the other, each when the one before fails or is slow. What is asked twice
-/// only computes.
-async fn first_success<'a>(
-    call: &'a Call,
-    outgoing: &'a Outgoing<'_>,
-    aliases: &'a Aliases,
-    order: &[&'a Place],
-    reach: &Reach,
-) -> Result<(&'a Place, Answer), NoAnswer> {
-    let ask = |place: &'a Place| -> Asked<'a> {
-        let body = call.body_for(&place.region, aliases);
-        async move { (place, place.ask(outgoing, body).await) }.boxed_local()
-    };
-    let mut waiting = order.iter().copied();
-    let mut asked: FuturesUnordered<Asked<'a>> = waiting.next().map(ask).into_iter().collect();
-    let mut slow: Vec<&Place> = order.first().copied().into_iter().collect();
-    let mut failed: Option<Answer> = None;
-    let mut error = io::Error::from(io::ErrorKind::TimedOut);
-    let late = sleep(LIMIT);
-    tokio::pin!(late);
-    loop {
-        let next = tokio::select! {
-            biased;
-            Some((place, answer)) = asked.next() => {
-                slow.retain(|other| other.region != place.region);
-                match answer {
-                    Ok(answer) if answer.is_failure() => {
-                        place.fails();
-                        failed = failed.or(Some(answer));
-                    }
-                    // It may be of a key that only the Region that was meant has.
-                    Ok(answer) if *reach == Reach::Perhaps
-                        && place.region != call.region
-                        && !answer.status.is_success() => {}
-                    Ok(answer) => {
-                        place.answers();
-                        // Who was asked before and has said nothing until now is avoided.
-                        slow.iter().for_each(|place| place.fails());
-                        return Ok((place, answer));
-                    }
-                    Err(reason) => {
-                        place.fails();
-                        error = reason;
-                    }
-                }
-                waiting.next()
-            }
-            () = sleep(PATIENCE), if waiting.len() > 0 => waiting.next(),
-            () = &mut late => None,
+            .find(|(place, _)| place.region == call.region);
+        let Some((own, failover)) = own else {
+            let known: Vec<&str> = places().map(|place| place.region.as_str()).collect();
+            return Err(NoAnswer::NotKnown(call.region.clone(), known.join(", ")));
         };
-        if let Some(place) = next {
-            slow.push(place);
-            asked.push(ask(place));
-        } else if asked.is_empty() || late.is_elapsed() {
-            // What the Region itself says of its failure is more than that it failed.
-            return match failed {
-                Some(answer) => order
-                    .first()
-                    .map(|place| (*place, answer))
-                    .ok_or_else(|| nobody(call, error)),
-                None => Err(nobody(call, error)),
-            };
+        let intended = ask_intended(
+            own.clone(),
+            call.clone(),
+            outgoing.clone(),
+            self.aliases.clone(),
+        );
+        let Some(usage) = call.key_usage(&self.aliases) else {
+            let response = timeout(LIMIT, intended).await;
+            let response = response.unwrap_or_else(|late| Err(late.into()));
+            return response.map_err(|error| NoAnswer::Unreachable(call.region.clone(), error));
+        };
+        let call = &*call;
+        let outgoing = &*outgoing;
+        let usage = &usage;
+        let fallbacks = places()
+            .filter(|place| usage.may_fail_over && place.region != call.region)
+            .map(|place| {
+                let request =
+                    async move { place.ask(outgoing, usage.body_for(&place.region)).await };
+                (place.region.as_str(), request)
+            });
+        let mut response = failover
+            .call(usage.scope(call), LIMIT, intended, fallbacks.collect())
+            .await?;
+        if response.region != call.region.as_str() {
+            response.body = call.with_own_arns(response.body);
         }
+        Ok(response)
     }
 }
 
-fn nobody(call: &Call, error: io::Error) -> NoAnswer {
-    NoAnswer::Nobody {
-        region: call.region.clone(),
-        error,
-        why: "no other Region does",
-    }
+/// Owns its arguments, because the request may outlive the call that a fallback has served.
+async fn ask_intended(
+    place: Arc<Place>,
+    call: Arc<Call>,
+    outgoing: Arc<Outgoing>,
+    aliases: Arc<Aliases>,
+) -> io::Result<Response> {
+    let response = place.ask(&outgoing, call.body.clone()).await?;
+    call.learn(&response, &aliases);
+    Ok(response)
 }

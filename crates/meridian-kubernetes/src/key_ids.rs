@@ -2,9 +2,10 @@
 //! `mrk-…/…`. Another name makes it encrypt anew, so that each change has to be a rotation, and no
 //! name ever comes back.
 
+use kms_client::read_text_file;
 use meridian_local::files::replace_private;
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
@@ -19,8 +20,8 @@ pub(crate) struct KeyIds {
 
 impl KeyIds {
     pub(crate) fn load(path: &Path) -> Result<Self, Error> {
-        let issued = match fs::read(path) {
-            Ok(text) => serde_json::from_slice(&text).map_err(|_| Error::NotOurs(path.into()))?,
+        let issued = match read_text_file(path) {
+            Ok(text) => serde_json::from_str(&text).map_err(|_| Error::NotOurs(path.into()))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(Error::file(path)(error)),
         };
@@ -98,7 +99,7 @@ mod tests {
         again.see("mrk-1", "a").unwrap();
         assert_eq!(again.current(), Some("mrk-1/b/2"), "after a restart");
         assert_eq!(key_of("mrk-1/b/2"), Some("mrk-1"));
-        fs::write(&path, "x").unwrap();
+        std::fs::write(&path, "x").unwrap();
         assert!(matches!(KeyIds::load(&path), Err(Error::NotOurs(_))));
     }
 }

@@ -6,6 +6,7 @@ use kms_client::AwsEnvironment;
 use meridian_local::{say, stop::stop_requested};
 use std::{
     fs, io,
+    os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
 };
 use tokio::net::{UnixListener, UnixStream};
@@ -96,8 +97,14 @@ async fn bind(path: &Path) -> Result<UnixListener, Error> {
     if UnixStream::connect(path).await.is_ok() {
         return Err(Error::InUse(path.to_owned()));
     }
-    match fs::remove_file(path) {
-        Ok(()) => {}
+    match fs::symlink_metadata(path) {
+        Ok(found) if found.file_type().is_socket() => {
+            fs::remove_file(path).map_err(Error::file(path))?;
+        }
+        Ok(_) => {
+            let reason = "it exists and is not a socket; check --socket";
+            return Err(Error::file(path)(io::Error::other(reason)));
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(Error::file(path)(error)),
     }

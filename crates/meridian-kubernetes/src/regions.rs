@@ -1,28 +1,23 @@
-//! One key, in every Region that has it. The first Region that answers is asked, and the others
-//! only when it does not.
+//! One key, in every Region that has it. The first Region is the intended one, and the others are
+//! its fallbacks under the rules of [`Failover`].
 
-use kms_client::{AwsEnvironment, CallError, Credentials, Kms};
+use kms_client::{
+    AwsEnvironment, CallError, ClientError, Credentials, Failover, Kms, Scope, Unavailable,
+};
 use meridian_local::system::now;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use crate::Error;
 
-/// An API server waits three seconds, unless told otherwise: time for a second Region.
-const LIMIT: Duration = Duration::from_millis(1_200);
+/// An API server waits three seconds, unless told otherwise.
+const LIMIT: Duration = Duration::from_millis(2_500);
 
 pub(crate) struct Regions {
     /// In the order in which they were named.
     places: Vec<Place>,
-    /// The one that answered last.
-    last: AtomicUsize,
+    failover: Arc<Failover>,
     key: String,
 }
 
@@ -70,10 +65,12 @@ impl Regions {
                 kms,
             });
         }
-        let (_, key) = shared.ok_or_else(|| Error::Key(String::new()))?;
+        let (Some((_, key)), Some(intended)) = (shared, places.first()) else {
+            return Err(Error::Key(String::new()));
+        };
         Ok(Self {
+            failover: Failover::new(intended.kms.region()),
             places,
-            last: AtomicUsize::new(0),
             key,
         })
     }
@@ -83,48 +80,59 @@ impl Regions {
         &self.key
     }
 
-    /// Begins with the Region that answered last.
+    /// Calls an operation on the key with the id `key`. `request` builds the body from its ARN.
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         operation: &'static str,
-        question: impl Fn(&str) -> Value,
-    ) -> Result<T, CallError> {
-        let first = self.last.load(Ordering::Relaxed);
-        self.call_from(first, operation, question).await
-    }
-
-    /// Begins with the Region that was named first, which may be back.
-    pub(crate) async fn call_from_the_first<T: DeserializeOwned>(
-        &self,
-        operation: &'static str,
-        question: impl Fn(&str) -> Value,
-    ) -> Result<T, CallError> {
-        self.call_from(0, operation, question).await
-    }
-
-    async fn call_from<T: DeserializeOwned>(
-        &self,
-        first: usize,
-        operation: &'static str,
-        question: impl Fn(&str) -> Value,
-    ) -> Result<T, CallError> {
-        let mut refusal = None;
-        let places = self.places.iter().enumerate().cycle().skip(first);
-        for (number, place) in places.take(self.places.len()) {
-            let question = question(&place.arn);
-            match place.kms.call_once(operation, &question, LIMIT).await {
-                Ok(answer) => {
-                    if self.last.swap(number, Ordering::Relaxed) != number {
-                        tracing::warn!(key = place.arn, "this Region answers from now on");
-                    }
-                    return Ok(answer);
-                }
-                Err(error) if error.passes() => refusal = Some(error),
-                Err(error) => return Err(error),
-            }
+        key: &str,
+        request: impl Fn(&str) -> Value,
+    ) -> Result<T, RequestError> {
+        let body = |place: &Place| request(&with_key(&place.arn, key));
+        let [intended, others @ ..] = self.places.as_slice() else {
+            return Err(CallError::nobody(operation).into());
+        };
+        // The plugin is one caller, however often its credentials are renewed.
+        let scope = Scope::new("", operation, &body(intended), &[Some(key.to_owned())]);
+        let exchange = intended.kms.prepare(operation, &body(intended)).await?;
+        let mut fallbacks = Vec::new();
+        for place in others {
+            let exchange = place.kms.prepare(operation, &body(place)).await?;
+            fallbacks.push((place.kms.region(), exchange));
         }
-        // There is at least one Region, and none has answered.
-        Err(refusal.unwrap_or_else(|| CallError::nobody(operation)))
+        let response = self
+            .failover
+            .call(scope, LIMIT, exchange, fallbacks)
+            .await?;
+        let served = others
+            .iter()
+            .find(|place| place.kms.region() == response.region);
+        Ok(served
+            .unwrap_or(intended)
+            .kms
+            .decode(operation, &response)?)
+    }
+}
+
+/// Why a request to KMS has no result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    #[error("KMS returned a {0} that is not base64")]
+    Malformed(&'static str),
+}
+
+impl RequestError {
+    pub(crate) fn is_retryable(&self) -> bool {
+        match self {
+            Self::Call(error) => error.passes(),
+            Self::Unavailable(_) => true,
+            Self::Client(_) | Self::Malformed(_) => false,
+        }
     }
 }
 
@@ -151,7 +159,7 @@ fn parse(arn: &str) -> Option<Arn<'_>> {
 }
 
 /// The same key's ARN with another id, for data that an earlier key has encrypted.
-pub(crate) fn with_key(arn: &str, key: &str) -> String {
+fn with_key(arn: &str, key: &str) -> String {
     let start = arn.rsplit_once('/').map_or(arn, |(start, _)| start);
     format!("{start}/{key}")
 }

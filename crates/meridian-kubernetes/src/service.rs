@@ -1,7 +1,6 @@
 //! Answers for the API server. When it asks how the plugin is, the plugin tries.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use kms_client::CallError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{
@@ -15,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     key_ids::{KeyIds, key_of},
-    regions::{Regions, with_key},
+    regions::{Regions, RequestError},
     v2::{
         DecryptRequest, DecryptResponse, EncryptRequest, EncryptResponse, StatusRequest,
         StatusResponse, key_management_service_server::KeyManagementService,
@@ -23,6 +22,8 @@ use crate::{
 };
 
 const VERSION: &str = "v2";
+/// The plaintext that the health check encrypts and decrypts.
+const PROBE: &[u8] = b"is it well?";
 /// Under which name the encryption context stays beside the data: a cluster may be renamed.
 const CLUSTER: &str = "cluster.meridian.internal";
 /// So long a look at KMS counts. Health probes ask more often than the API server itself, which
@@ -112,7 +113,7 @@ impl Plugin {
     async fn look(&self) -> Result<(), String> {
         let regions = &self.0.regions;
         let question = |arn: &str| json!({ "KeyId": arn });
-        let found = regions.call_from_the_first("DescribeKey", question);
+        let found = regions.call("DescribeKey", regions.key(), question);
         let Described { key_metadata: key } = found.await.map_err(|error| said(&error))?;
         if key.key_state != "Enabled" {
             return Err(format!("the key is {}", key.key_state));
@@ -122,15 +123,15 @@ impl Plugin {
         lock(&self.0.key_ids)
             .see(regions.key(), &material)
             .map_err(|error| error.to_string())?;
-        let probe = self
-            .seal(b"is it well?")
-            .await
-            .map_err(|error| said(&error))?;
+        let probe = self.seal(PROBE).await.map_err(|error| said(&error))?;
         let opened = self.open(regions.key(), &probe, &self.0.cluster).await;
-        opened.map(|_| ()).map_err(|error| said(&error))
+        match opened.map_err(|error| said(&error))? == PROBE {
+            true => Ok(()),
+            false => Err("KMS decrypts to something else than it encrypted".to_owned()),
+        }
     }
 
-    async fn seal(&self, plaintext: &[u8]) -> Result<Vec<u8>, CallError> {
+    async fn seal(&self, plaintext: &[u8]) -> Result<Vec<u8>, RequestError> {
         let text = Zeroizing::new(STANDARD.encode(plaintext));
         let question = |arn: &str| {
             json!({
@@ -139,22 +140,23 @@ impl Plugin {
                 "EncryptionContext": context(&self.0.cluster),
             })
         };
-        let sealed: Encrypted = self.0.regions.call("Encrypt", question).await?;
-        Ok(STANDARD.decode(sealed.ciphertext_blob).unwrap_or_default())
+        let regions = &self.0.regions;
+        let sealed: Encrypted = regions.call("Encrypt", regions.key(), question).await?;
+        let ciphertext = STANDARD.decode(sealed.ciphertext_blob);
+        ciphertext.map_err(|_| RequestError::Malformed("ciphertext"))
     }
 
-    async fn open(&self, key: &str, sealed: &[u8], cluster: &str) -> Result<Vec<u8>, CallError> {
+    async fn open(&self, key: &str, sealed: &[u8], cluster: &str) -> Result<Vec<u8>, RequestError> {
         let blob = STANDARD.encode(sealed);
         let question = |arn: &str| {
             json!({
-                "KeyId": with_key(arn, key), "CiphertextBlob": blob,
+                "KeyId": arn, "CiphertextBlob": blob,
                 "EncryptionContext": context(cluster),
             })
         };
-        let opened: Decrypted = self.0.regions.call("Decrypt", question).await?;
-        Ok(STANDARD
-            .decode(opened.plaintext.as_bytes())
-            .unwrap_or_default())
+        let opened: Decrypted = self.0.regions.call("Decrypt", key, question).await?;
+        let plaintext = STANDARD.decode(opened.plaintext.as_bytes());
+        plaintext.map_err(|_| RequestError::Malformed("plaintext"))
     }
 
     fn key_id(&self) -> String {
@@ -169,12 +171,12 @@ fn context(cluster: &str) -> Value {
     json!({ "kubernetes-cluster": cluster })
 }
 
-fn said(error: &CallError) -> String {
+fn said(error: &RequestError) -> String {
     error.to_string()
 }
 
-fn status(error: &CallError) -> Status {
-    match error.passes() {
+fn status(error: &RequestError) -> Status {
+    match error.is_retryable() {
         true => Status::unavailable(said(error)),
         false => Status::failed_precondition(said(error)),
     }
