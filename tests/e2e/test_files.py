@@ -1,13 +1,17 @@
 """`meridian encrypt` and `decrypt`, and the AWS Encryption SDK on the other side."""
 
 import os
+import signal
+import socket
+import stat
+import subprocess
 
 import aws_encryption_sdk
 import pytest
 from aws_encryption_sdk.key_providers import kms as providers
 from harness import settings
 from harness.clients import gateway, multi_region_key
-from harness.cluster import meridian
+from harness.cluster import meridian, wait_until
 
 HOME, SECOND, _ = settings.REGIONS
 # One frame, another one, and a rest.
@@ -24,17 +28,22 @@ def key(cluster):
 
 
 @pytest.fixture
-def run(cluster, tmp_path):
-    """Runs a command beside a file `text`, as its user's shell would."""
-    (tmp_path / "text").write_bytes(TEXT)
-    variables = {
+def variables(cluster, tmp_path):
+    return {
         "PATH": os.environ["PATH"],
         "HOME": str(tmp_path),
         "AWS_ENDPOINT_URL": cluster.gateway(),
         "AWS_REGION": HOME,
         "AWS_ACCESS_KEY_ID": "test",
         "AWS_SECRET_ACCESS_KEY": "test",
+        "AWS_EC2_METADATA_DISABLED": "true",
     }
+
+
+@pytest.fixture
+def run(variables, tmp_path):
+    """Runs a command beside a file `text`, as its user's shell would."""
+    (tmp_path / "text").write_bytes(TEXT)
     return lambda *words, **options: meridian(*words, env=variables, **options)
 
 
@@ -98,3 +107,86 @@ def test_what_is_refused_leaves_nothing(cluster, key, run, tmp_path):
     (tmp_path / "changed").write_bytes(changed)
     refused("it was changed", "decrypt", tmp_path / "changed", "--any-key", "--output", tmp_path / "x")
     assert {path.name for path in tmp_path.iterdir()} == {"text", "text.encrypted", "changed"}
+
+
+def test_a_file_or_link_named_like_a_partial_output_is_left_alone(key, run, tmp_path):
+    source, victim = tmp_path / "ledger.partial", tmp_path / "victim"
+    source.write_bytes(TEXT)
+    run("encrypt", source, "--key", key, "--output", tmp_path / "ledger")
+    assert source.read_bytes() == TEXT
+    victim.write_text("unrelated")
+    (tmp_path / "linked.partial").symlink_to(victim)
+    (tmp_path / "stale.partial").touch()
+    (tmp_path / "stale.partial").chmod(0o666)
+    (tmp_path / "link").symlink_to(victim)
+    for name in ("linked", "stale", "link", "n" * 255):
+        run("decrypt", tmp_path / "ledger", "--key", key, "--force", "--output", tmp_path / name)
+        assert (tmp_path / name).read_bytes() == TEXT
+        assert (tmp_path / name).lstat().st_mode == stat.S_IFREG | 0o600
+    assert victim.read_text() == "unrelated"
+
+
+def test_a_pipe_is_written_into_and_a_directory_is_refused(key, run, tmp_path):
+    (tmp_path / "short").write_text("fits into a pipe")
+    run("encrypt", tmp_path / "short", "--key", key)
+    decrypt = ["decrypt", tmp_path / "short.encrypted", "--key", key, "--force", "--output"]
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
+        run(*decrypt, pipe)
+        assert pipe.is_fifo()
+        assert reader.read() == b"fits into a pipe"
+    assert run(*decrypt, "/proc/self/fd/1").stdout == "fits into a pipe"
+    assert "Is a directory" in run(*decrypt, tmp_path, check=False).stderr
+
+
+def test_standard_output_must_not_be_the_input(key, variables, tmp_path):
+    path = tmp_path / "short"
+    path.write_text("short")
+    with path.open("ab") as appended:
+        command = [settings.BINARY, "encrypt", path, "--key", key, "--output", "-"]
+        result = subprocess.run(command, stdout=appended, stderr=subprocess.PIPE, env=variables, check=False)
+    assert result.returncode == 1 and b"the input file itself" in result.stderr
+    assert path.read_text() == "short"
+
+
+def test_an_interrupted_pipeline_leaves_no_file(key, variables, tmp_path):
+    command = [settings.BINARY, "encrypt", "--key", key, "--output", tmp_path / "out"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, env=variables) as process:
+        process.stdin.write(bytes(4 << 20))
+        process.stdin.flush()
+        wait_until(lambda: any(path.stat().st_size for path in tmp_path.iterdir()), "the first frames")
+        process.send_signal(signal.SIGINT)
+        with pytest.raises(subprocess.TimeoutExpired):
+            process.wait(1)  # It waits for its input, whose writer ends next.
+    assert process.returncode != 0
+    assert not list(tmp_path.iterdir())
+
+
+def test_aliases_in_several_regions_decrypt_while_one_region_is_down(cluster, key, run, tmp_path):
+    alias = f"alias/files-{key}"
+    aliases = [f"arn:aws:kms:{region}:{settings.ACCOUNT}:{alias}" for region in (HOME, SECOND)]
+    for region in (HOME, SECOND):
+        gateway(cluster, region).create_alias(AliasName=alias, TargetKeyId=key)
+    run("encrypt", tmp_path / "text", "--key", aliases[0])
+    with socket.create_server(("127.0.0.1", 0)) as silent, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        for down, (first, second) in ((closed, aliases), (silent, aliases), (closed, aliases[::-1])):
+            endpoint = f"{HOME}=http://127.0.0.1:{down.getsockname()[1]}"
+            words = ["--key", first, "--key", second, "--endpoint", endpoint, "--force", "--output", tmp_path / "back"]
+            run("decrypt", tmp_path / "text.encrypted", *words, timeout_s=30)
+            assert (tmp_path / "back").read_bytes() == TEXT
+
+
+def test_a_profile_of_the_config_file_is_used(key, run, variables, tmp_path):
+    settings_of_profile = {
+        "region": variables.pop("AWS_REGION"),
+        "aws_access_key_id": variables.pop("AWS_ACCESS_KEY_ID"),
+        "aws_secret_access_key": variables.pop("AWS_SECRET_ACCESS_KEY"),
+    }
+    lines = ["[profile office]", *(f"{name} = {value}" for name, value in settings_of_profile.items())]
+    (tmp_path / "config").write_text("\r\n".join(lines), encoding="utf-8-sig")
+    variables |= {"AWS_CONFIG_FILE": str(tmp_path / "config"), "AWS_PROFILE": "office"}
+    run("encrypt", tmp_path / "text", "--key", key)
+    variables["AWS_PROFILE"] = "ofice"
+    assert "`ofice`" in run("encrypt", tmp_path / "text", "--key", arn(key), "--force", check=False).stderr

@@ -5,8 +5,10 @@ use clap::Args;
 use kms_client::{AwsEnvironment, read_endpoint};
 use std::{
     collections::BTreeMap,
-    fs::File,
+    ffi::OsStr,
+    fs::{File, Metadata},
     io::{self, BufReader, Read},
+    os::{fd::AsFd, unix::ffi::OsStrExt},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -78,7 +80,7 @@ struct CommonArgs {
     /// Where the result goes, `-` for standard output [default: beside the file].
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Write over what is there.
+    /// Replace the output if it exists; write into it if it is a pipe or a device.
     #[arg(long, short)]
     force: bool,
     /// A pair of the encryption context, which is readable in the file: given to the key's policy
@@ -109,7 +111,7 @@ pub async fn encrypt(args: EncryptArgs, environment: AwsEnvironment) -> Result<(
     beside.push(SUFFIX);
     let input = Input::open(&common.input)?;
     // Before KMS is asked: the easiest to mend comes first.
-    let output = common.open_output(Some(beside.into()))?;
+    let output = common.open_output(Some(beside.into()), &input)?;
     let signer = match args.no_signature {
         true => None,
         false => Some(Signer::generate().ok_or(Error::Process("no key pair can be made"))?),
@@ -168,20 +170,26 @@ pub async fn decrypt(args: DecryptArgs, environment: AwsEnvironment) -> Result<(
         return Err(Error::NoKey);
     }
     let name = common.input.display().to_string();
-    let beside = name.strip_suffix(SUFFIX).map(PathBuf::from);
+    let stem = common
+        .input
+        .as_os_str()
+        .as_bytes()
+        .strip_suffix(SUFFIX.as_bytes());
+    // `-.encrypted` is decrypted into the file `-`, not to standard output.
+    let beside = stem.map(|stem| match stem {
+        b"-" => PathBuf::from("./-"),
+        stem => OsStr::from_bytes(stem).into(),
+    });
     let mut input = Input::open(&common.input)?;
-    let output = common.open_output(beside)?;
+    let output = common.open_output(beside, &input)?;
     let refused = move |source| Error::Message { name, source };
     let (header, covered, tag) = match Header::read(&mut input) {
         Ok(read) => read,
         Err(error) => return Err(refused(error)),
     };
     let keys = common.keys(environment);
-    let allowed = match args.any_key {
-        true => None,
-        false => Some(keys.arns(&args.key).await?),
-    };
-    let data_key = keys.open(&header, allowed.as_deref()).await?;
+    let allowed = (!args.any_key).then_some(args.key.as_slice());
+    let data_key = keys.open(&header, allowed).await?;
     let opened = match Opened::new(&header, &covered, &tag, &data_key) {
         Ok(opened) => opened,
         Err(error) => return Err(refused(error)),
@@ -227,53 +235,51 @@ impl CommonArgs {
         Keys::new(environment, self.endpoint.iter().cloned().collect())
     }
 
-    fn open_output(&self, beside: Option<PathBuf>) -> Result<Output, Error> {
+    fn open_output(&self, beside: Option<PathBuf>, input: &Input) -> Result<Output, Error> {
         let is_piped = self.input == Path::new("-");
         let beside = beside.filter(|_| !is_piped);
         let path = self.output.clone().or(beside).ok_or(Error::NoOutput)?;
-        Output::open(&path, self.force)
+        Output::open(&path, self.force, &input.metadata)
     }
 }
 
 /// What is read, until somebody stops it.
 struct Input {
-    source: Box<dyn Read + Send>,
+    source: BufReader<File>,
+    metadata: Metadata,
     whole_bytes: Option<u64>,
     is_stopped: Arc<AtomicBool>,
 }
 
 impl Input {
     fn open(path: &Path) -> Result<Self, Error> {
-        let is_stopped = Arc::default();
-        if path == Path::new("-") {
-            return Ok(Self {
-                source: Box::new(BufReader::with_capacity(BUFFER_BYTES, io::stdin())),
-                whole_bytes: None,
-                is_stopped,
-            });
-        }
-        let failed = |source| Error::File {
-            path: path.to_owned(),
-            source,
+        let failed = Error::file(path);
+        let file = match path == Path::new("-") {
+            true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            false => File::open(path),
         };
-        let file = File::open(path).map_err(failed)?;
-        let about = file.metadata().map_err(failed)?;
-        if about.is_dir() {
+        let file = file.map_err(&failed)?;
+        let metadata = file.metadata().map_err(&failed)?;
+        if metadata.is_dir() {
             return Err(failed(io::ErrorKind::IsADirectory.into()));
         }
         Ok(Self {
-            source: Box::new(BufReader::with_capacity(BUFFER_BYTES, file)),
-            whole_bytes: about.is_file().then_some(about.len()),
-            is_stopped,
+            source: BufReader::with_capacity(BUFFER_BYTES, file),
+            whole_bytes: metadata.is_file().then_some(metadata.len()),
+            metadata,
+            is_stopped: Arc::default(),
         })
     }
 }
 
 impl Read for Input {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(buffer)?;
+        // Checked after reading: Ctrl-C also ends the writer of a pipe, which looks like the end
+        // of a complete input.
         match self.is_stopped.load(Ordering::Relaxed) {
             true => Err(io::Error::other("stopped by Ctrl-C")),
-            false => self.source.read(buffer),
+            false => Ok(count),
         }
     }
 }

@@ -1,5 +1,8 @@
 use kms_client::{CallError, ClientError};
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 /// Why a file was not encrypted or decrypted.
 #[derive(Debug, thiserror::Error)]
@@ -16,11 +19,14 @@ pub enum Error {
     /// The output is there, and nobody said that it may go.
     #[error("`{}` exists: --force writes over it", .0.display())]
     Exists(PathBuf),
+    /// The output would be written into the file that is being read.
+    #[error("the output is the input file itself: write to another file with --output")]
+    OutputIsInput,
     /// Without a name for the output.
     #[error("name the output: --output FILE, or `-` for standard output")]
     NoOutput,
     /// The key's name does not say in which Region it is.
-    #[error("in which Region is `{0}`? Name its ARN, or set AWS_REGION")]
+    #[error("in which Region is `{0}`? Name its ARN, or set AWS_REGION or `region` in the profile")]
     NoRegion(String),
     /// No KMS can be asked.
     #[error(transparent)]
@@ -54,6 +60,16 @@ pub enum Error {
     /// The random generator, or a task of this process.
     #[error("{0}")]
     Process(&'static str),
+}
+
+impl Error {
+    pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> Self + use<> {
+        let path = path.to_owned();
+        move |source| Self::File {
+            path: path.clone(),
+            source,
+        }
+    }
 }
 
 fn tried(errors: &[CallError]) -> String {

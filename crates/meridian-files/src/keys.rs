@@ -1,11 +1,17 @@
 //! Data keys, and the KMS keys that wrap them, each in its own Region.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use futures::{StreamExt, stream::FuturesUnordered};
 use kms_client::{AwsEnvironment, CallError, Credentials, Kms};
 use meridian_local::system::now;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::{error::Elapsed, timeout};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -13,6 +19,9 @@ use crate::{
     header::{Header, KMS, WrappedKey},
     suite::KEY_BYTES,
 };
+
+/// How long one key's Region may take before the next key is tried as well.
+const NEXT_KEY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) type DataKey = Zeroizing<[u8; KEY_BYTES]>;
 type Context = BTreeMap<String, String>;
@@ -84,51 +93,63 @@ impl Keys {
     }
 
     /// The data key of a message, opened by one of `allowed`, or by whichever the message names.
+    ///
+    /// Keys are tried in order. The next one starts when one fails or takes too long.
     pub(crate) async fn open(
         &self,
         header: &Header,
         allowed: Option<&[String]>,
     ) -> Result<DataKey, Error> {
-        let mut refusals = Vec::new();
-        for wrapped in header.keys.iter().filter(|key| key.provider == KMS) {
-            for key in candidates(&wrapped.info, allowed) {
-                let question = json!({
-                    "KeyId": key,
-                    "CiphertextBlob": STANDARD.encode(&wrapped.wrapped),
-                    "EncryptionContext": header.context,
-                });
-                match self.ask::<Answer>(key, "Decrypt", &question).await {
-                    Ok(answer) if answer.key_id != key => {
-                        return Err(Error::Answer("another key than was asked for"));
-                    }
-                    Ok(answer) => return data_key(&answer),
-                    // Another Region may still have it.
-                    Err(Error::Call(
-                        error @ (CallError::Refused { .. } | CallError::Unreachable { .. }),
-                    )) => {
-                        refusals.push(error);
-                    }
-                    Err(error) => return Err(error),
-                }
+        let mut untried: VecDeque<&String> = match allowed {
+            Some(keys) => keys.iter().collect(),
+            None => of_kms(header).map(|wrapped| &wrapped.info).collect(),
+        };
+        let mut attempts = FuturesUnordered::new();
+        let mut failures = Vec::new();
+        loop {
+            attempts.extend(untried.pop_front().map(|key| self.open_with(header, key)));
+            match timeout(NEXT_KEY_DELAY, attempts.next()).await {
+                Ok(Some(Ok(Some(data_key)))) => return Ok(data_key),
+                Ok(Some(Err(Error::Call(
+                    error @ (CallError::Refused { .. } | CallError::Unreachable { .. }),
+                )))) => failures.push(error),
+                Ok(Some(Err(error))) => return Err(error),
+                Ok(Some(Ok(None))) | Err(Elapsed { .. }) => {}
+                Ok(None) => return Err(Error::NotOpened(failures)),
             }
         }
-        Err(Error::NotOpened(refusals))
     }
 
-    /// The ARNs of keys that are named in any way. Wrapped keys name theirs so.
-    pub(crate) async fn arns(&self, keys: &[String]) -> Result<Vec<String>, Error> {
-        let mut arns = Vec::with_capacity(keys.len());
-        for key in keys {
-            arns.push(match key.starts_with("arn:") && key.contains(":key/") {
-                true => key.clone(),
-                false => {
-                    let question = json!({ "KeyId": key });
-                    let found: Described = self.ask(key, "DescribeKey", &question).await?;
-                    found.key_metadata.arn
-                }
+    /// Returns `None` if the message has no data key under `key`.
+    async fn open_with(&self, header: &Header, key: &str) -> Result<Option<DataKey>, Error> {
+        let arn = self.arn(key).await?;
+        let mut result = Ok(None);
+        for wrapped in of_kms(header).filter(|wrapped| is_same_key(&arn, &wrapped.info)) {
+            let question = json!({
+                "KeyId": arn,
+                "CiphertextBlob": STANDARD.encode(&wrapped.wrapped),
+                "EncryptionContext": header.context,
             });
+            match self.ask::<Answer>(&arn, "Decrypt", &question).await {
+                Ok(answer) if answer.key_id != arn => {
+                    return Err(Error::Answer("another key than was asked for"));
+                }
+                Ok(answer) => return data_key(&answer).map(Some),
+                Err(error) => result = Err(error),
+            }
         }
-        Ok(arns)
+        result
+    }
+
+    /// The ARN of a key that is named in any way. Wrapped keys name theirs so.
+    async fn arn(&self, key: &str) -> Result<String, Error> {
+        if key.starts_with("arn:") && key.contains(":key/") {
+            return Ok(key.to_owned());
+        }
+        let found: Described = self
+            .ask(key, "DescribeKey", &json!({ "KeyId": key }))
+            .await?;
+        Ok(found.key_metadata.arn)
     }
 
     async fn ask<T: DeserializeOwned>(
@@ -138,14 +159,10 @@ impl Keys {
         question: &Value,
     ) -> Result<T, Error> {
         let region = match region_of(key) {
-            Some(region) => region,
-            None => {
-                let region = self
-                    .environment
-                    .first(&["AWS_REGION", "AWS_DEFAULT_REGION"]);
-                region.ok_or_else(|| Error::NoRegion(key.to_owned()))?
-            }
+            Some(region) => Some(region.to_owned()),
+            None => self.environment.region()?,
         };
+        let region = &region.ok_or_else(|| Error::NoRegion(key.to_owned()))?;
         let own = self.endpoints.get(&Some(region.to_owned()));
         let endpoint = own.or_else(|| self.endpoints.get(&None));
         let kms = Kms::open(
@@ -167,23 +184,18 @@ fn region_of(key: &str) -> Option<&str> {
         .filter(|region| !region.is_empty())
 }
 
-/// By which keys a data key may be opened that `named` has wrapped: itself, and multi-Region keys
-/// that share its id and material.
-fn candidates<'a>(named: &'a str, allowed: Option<&'a [String]>) -> Vec<&'a str> {
-    let Some(allowed) = allowed else {
-        return vec![named];
-    };
-    let fits = |key: &&str| *key == named || are_related(key, named);
-    allowed.iter().map(String::as_str).filter(fits).collect()
+fn of_kms(header: &Header) -> impl Iterator<Item = &WrappedKey> {
+    header.keys.iter().filter(|key| key.provider == KMS)
 }
 
-fn are_related(one: &str, other: &str) -> bool {
+/// Returns whether two ARNs name one key, or multi-Region keys that share id and material.
+fn is_same_key(one: &str, other: &str) -> bool {
     let without_region = |arn: &str| -> Vec<String> {
         let fields = arn.split(':').enumerate();
         let kept = fields.filter(|(place, _)| *place != 3);
         kept.map(|(_, field)| field.to_owned()).collect()
     };
-    one.contains(":key/mrk-") && without_region(one) == without_region(other)
+    one == other || one.contains(":key/mrk-") && without_region(one) == without_region(other)
 }
 
 fn data_key(answer: &Answer) -> Result<DataKey, Error> {
@@ -213,11 +225,8 @@ mod tests {
         let us = arn("us-east-1", "mrk-1");
         let eu = arn("eu-west-1", "mrk-1");
         let other = arn("eu-west-1", "mrk-2");
-        let allowed = [eu.clone(), other, us.clone()];
-        assert_eq!(candidates(&us, Some(&allowed)), [eu.as_str(), us.as_str()]);
-        assert_eq!(candidates(&us, None), [us.as_str()]);
-        let single = [arn("eu-west-1", "1")];
-        assert!(candidates(&arn("us-east-1", "1"), Some(&single)).is_empty());
+        assert!(is_same_key(&us, &us) && is_same_key(&eu, &us) && !is_same_key(&other, &us));
+        assert!(!is_same_key(&arn("us-east-1", "1"), &arn("eu-west-1", "1")));
         assert_eq!(region_of(&us), Some("us-east-1"));
         assert_eq!(region_of("alias/a"), None);
     }

@@ -1,116 +1,142 @@
-//! Where a result goes. A file gets its name once it is whole and on the disk.
+//! Where a result goes. A file gets its name once it is complete and on the disk; a pipe or a
+//! device is written to directly.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, Metadata, OpenOptions},
     io::{self, BufWriter, Write},
-    os::unix::fs::OpenOptionsExt,
+    os::{
+        fd::AsFd,
+        unix::fs::{FileTypeExt, MetadataExt},
+    },
     path::{Path, PathBuf},
 };
+use tempfile::TempPath;
 
 use crate::Error;
 
 const BUFFER_BYTES: usize = 1 << 20;
 
-pub(crate) enum Output {
-    Standard(io::Stdout),
-    File(Unfinished),
-}
-
-/// A file under another name, removed unless it is finished.
-pub(crate) struct Unfinished {
-    file: BufWriter<File>,
-    partial: PathBuf,
+pub(crate) struct Output {
+    writer: BufWriter<File>,
     path: PathBuf,
-    is_finished: bool,
+    /// The name under which a regular file is written. It is removed on drop.
+    temporary: Option<TempPath>,
+    force: bool,
 }
 
 impl Output {
-    pub(crate) fn open(path: &Path, force: bool) -> Result<Self, Error> {
-        if path == Path::new("-") {
-            return Ok(Self::Standard(io::stdout()));
-        }
-        if !force && fs::symlink_metadata(path).is_ok() {
+    /// Opens `path`, or standard output for `-`. `input` describes what is being read.
+    pub(crate) fn open(path: &Path, force: bool, input: &Metadata) -> Result<Self, Error> {
+        let failed = Error::file(path);
+        let (file, temporary) = if path == Path::new("-") {
+            let stdout = io::stdout().as_fd().try_clone_to_owned();
+            (File::from(stdout.map_err(&failed)?), None)
+        } else if !force && exists(path).map_err(&failed)? {
             return Err(Error::Exists(path.to_owned()));
-        }
-        let mut partial = path.as_os_str().to_owned();
-        partial.push(".partial");
-        let partial = PathBuf::from(partial);
-        let failed = |source| Error::File {
-            path: partial.clone(),
-            source,
+        } else if is_written_in_place(path) {
+            // Fails for a directory. Appending leaves a redirected file as the shell opened it.
+            let is_file = path.is_file();
+            let file = OpenOptions::new().write(true).append(is_file).open(path);
+            (file.map_err(&failed)?, None)
+        } else {
+            // Created exclusively, with mode 0600: no file or link that exists is ever used.
+            let mut builder = tempfile::Builder::new();
+            let temporary = builder.prefix("meridian-").suffix(".partial");
+            let temporary = temporary.tempfile_in(directory_of(path));
+            let (file, temporary) = temporary.map_err(&failed)?.into_parts();
+            (file, Some(temporary))
         };
-        let mut options = OpenOptions::new();
-        let file = options
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(&partial);
-        let file = file.map_err(failed)?;
-        // What another run has left is written over, and what it is writing now is not.
-        file.try_lock()
-            .map_err(|error| failed(io::Error::from(error)))?;
-        file.set_len(0).map_err(failed)?;
-        Ok(Self::File(Unfinished {
-            file: BufWriter::with_capacity(BUFFER_BYTES, file),
-            partial,
+        let output = file.metadata().map_err(&failed)?;
+        if is_storage(&output) && (output.dev(), output.ino()) == (input.dev(), input.ino()) {
+            return Err(Error::OutputIsInput);
+        }
+        Ok(Self {
+            writer: BufWriter::with_capacity(BUFFER_BYTES, file),
             path: path.to_owned(),
-            is_finished: false,
-        }))
-    }
-
-    pub(crate) fn finish(self) -> Result<(), Error> {
-        match self {
-            Self::Standard(mut out) => out.flush().map_err(|source| Error::File {
-                path: "-".into(),
-                source,
-            }),
-            Self::File(file) => file.finish(),
-        }
-    }
-}
-
-impl Unfinished {
-    fn finish(mut self) -> Result<(), Error> {
-        let renamed = self
-            .file
-            .flush()
-            .and_then(|()| self.file.get_ref().sync_all())
-            .and_then(|()| fs::rename(&self.partial, &self.path));
-        self.is_finished = renamed.is_ok();
-        let folder = match self.path.parent() {
-            Some(folder) if folder != Path::new("") => folder,
-            _ => Path::new("."),
-        };
-        let durable = renamed.and_then(|()| File::open(folder)?.sync_all());
-        durable.map_err(|source| Error::File {
-            path: self.path.clone(),
-            source,
+            temporary,
+            force,
         })
     }
-}
 
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        if !self.is_finished {
-            // Nobody takes it for the result under this name.
-            let _ = fs::remove_file(&self.partial);
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
+        let failed = Error::file(&self.path);
+        self.writer.flush().map_err(&failed)?;
+        let file = self.writer.get_ref();
+        if is_storage(&file.metadata().map_err(&failed)?) {
+            file.sync_all().map_err(&failed)?;
         }
+        let Some(temporary) = self.temporary else {
+            return Ok(());
+        };
+        // Without --force, a file that has appeared meanwhile is kept too.
+        let renamed = match self.force {
+            true => temporary.persist(&self.path),
+            false => temporary.persist_noclobber(&self.path),
+        };
+        renamed.map_err(|failure| match failure.error.kind() {
+            io::ErrorKind::AlreadyExists => Error::Exists(self.path.clone()),
+            _ => failed(failure.error),
+        })?;
+        let directory = File::open(directory_of(&self.path));
+        directory
+            .and_then(|directory| directory.sync_all())
+            .map_err(&failed)
     }
 }
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Standard(out) => out.write(bytes),
-            Self::File(file) => file.file.write(bytes),
-        }
+        self.writer.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::Standard(out) => out.flush(),
-            Self::File(file) => file.file.flush(),
-        }
+        self.writer.flush()
+    }
+}
+
+/// Unlike [`Path::exists`], counts a dangling link and reports errors.
+fn exists(path: &Path) -> io::Result<bool> {
+    match fs::symlink_metadata(path) {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns whether a rename must not replace `path`: it is not a regular file, or it stands for a
+/// file descriptor, like `/dev/stdout`. Any other link to a regular file is replaced, not followed.
+fn is_written_in_place(path: &Path) -> bool {
+    let is_descriptor = ["/dev", "/dev/fd", "/proc/self/fd"]
+        .map(Path::new)
+        .contains(&directory_of(path));
+    fs::metadata(path).is_ok_and(|target| !target.is_file() || is_descriptor && path.is_symlink())
+}
+
+fn is_storage(metadata: &Metadata) -> bool {
+    metadata.is_file() || metadata.file_type().is_block_device()
+}
+
+fn directory_of(path: &Path) -> &Path {
+    match path.parent() {
+        Some(directory) if directory != Path::new("") => directory,
+        _ => Path::new("."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_appears_meanwhile_is_kept_without_force() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("out");
+        let input = directory.path().metadata().unwrap();
+        let mut output = Output::open(&path, false, &input).unwrap();
+        output.write_all(b"ours").unwrap();
+        fs::write(&path, "theirs").unwrap();
+        assert!(matches!(output.finish(), Err(Error::Exists(_))));
+        assert_eq!(fs::read(&path).unwrap(), b"theirs");
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
     }
 }
