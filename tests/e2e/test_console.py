@@ -1,9 +1,11 @@
 """The console in Chromium: a Region that is killed by a click, a key, a denied call and its statement, a drill. The
 pictures are kept in target/test-logs/pictures."""
 
+import contextlib
 import http.client
 import json
 import os
+import socket
 import subprocess
 import urllib.parse
 
@@ -60,6 +62,17 @@ def cookie(console: str) -> str:
     assert status == 200
     assert "HttpOnly" in headers["set-cookie"] and "SameSite=Strict" in headers["set-cookie"]
     return headers["set-cookie"].split(";")[0]
+
+
+@pytest.mark.parametrize("sent", ["", "GET / HT", "GET / HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n\r\n"])
+def test_idle_connections_do_not_block_the_console(own, sent):
+    console = own.status()["console"]
+    address, known = urllib.parse.urlsplit(console), cookie(console)
+    with contextlib.ExitStack() as idle:
+        for _ in range(260):
+            connection = idle.enter_context(socket.create_connection((address.hostname, address.port), timeout=20))
+            connection.sendall(sent.format(host=address.netloc, cookie=known).encode())
+        assert ask(console, "/", Cookie=known)[0] == 200
 
 
 def test_only_who_has_the_address_gets_in(own):

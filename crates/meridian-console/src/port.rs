@@ -11,10 +11,10 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kms_http::server::{Slot, Slots};
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -35,7 +35,6 @@ const MOST_CONNECTIONS: usize = 256;
 /// A policy has at most 32 KiB.
 const MOST_FORM_BYTES: usize = 256 << 10;
 const ARRIVAL: Duration = Duration::from_secs(20);
-const REST: Duration = Duration::from_secs(120);
 /// After a failed accept, mostly for want of file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 /// What happens together is shown together.
@@ -85,23 +84,18 @@ pub async fn serve(console: Console, listener: TcpListener) -> io::Result<()> {
 }
 
 async fn accept(port: &Arc<Port>, listener: &TcpListener) {
-    let room = Arc::new(Semaphore::new(MOST_CONNECTIONS));
+    let slots = Slots::new(MOST_CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
-        // The semaphore is never closed.
-        let Ok(place) = room.clone().acquire_owned().await else {
-            return;
-        };
         match listener.accept().await {
-            Ok((stream, _)) => {
-                let conversation = port.clone().converse(stream);
-                connections.spawn(async move {
-                    conversation.await;
-                    drop(place);
-                });
+            Ok((stream, peer)) => {
+                // At the limit this closes the oldest connection that has not shown the token.
+                let slot = Arc::new(slots.take(peer.ip()).await);
+                connections.spawn(port.clone().converse(stream, slot));
             }
             Err(error) => {
                 tracing::warn!(%error, "console");
+                slots.close_one();
                 sleep(PAUSE).await;
             }
         }
@@ -110,19 +104,26 @@ async fn accept(port: &Arc<Port>, listener: &TcpListener) {
 }
 
 impl Port {
-    async fn converse(self: Arc<Self>, stream: TcpStream) {
+    async fn converse(self: Arc<Self>, stream: TcpStream, slot: Arc<Slot>) {
+        let own_slot = slot.clone();
         let _ = stream.set_nodelay(true);
         let service = service_fn(move |request| {
             let port = self.clone();
-            async move { Ok::<_, Infallible>(port.handle(request).await) }
+            let slot = own_slot.clone();
+            async move { Ok::<_, Infallible>(port.handle(request, &slot).await) }
         });
         let mut server = http1::Builder::new();
-        server.timer(TokioTimer::new()).header_read_timeout(REST);
+        server.timer(TokioTimer::new()).header_read_timeout(ARRIVAL);
+        // A connection that has shown the token keeps its slot, so it must not stay open idle.
+        server.keep_alive(false);
         // A browser that goes away is its own business.
-        let _ = server.serve_connection(TokioIo::new(stream), service).await;
+        tokio::select! {
+            _ = server.serve_connection(TokioIo::new(stream), service) => {}
+            () = slot.closed() => {}
+        }
     }
 
-    async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn handle(&self, request: Request<Incoming>, slot: &Slot) -> Response<Body> {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
         let query = Form::parse(head.uri.query().unwrap_or_default().as_bytes());
@@ -138,6 +139,7 @@ impl Port {
         if let Err(stranger) = self.guard.knows(&head.headers) {
             return refuse(stranger);
         }
+        slot.verified();
         match (&head.method, path) {
             (&Method::GET, "/live") => self.live(query.get("of").unwrap_or("/")),
             (&Method::GET, _) => {
