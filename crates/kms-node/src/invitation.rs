@@ -7,7 +7,7 @@ use kms_types::{DeploymentId, Region};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
@@ -63,7 +63,7 @@ impl Invitation {
             path: path.to_owned(),
             source,
         };
-        serde_json::from_slice(&fs::read(path).map_err(io)?).map_err(damaged)
+        serde_json::from_str(&kms_client::read_text_file(path).map_err(io)?).map_err(damaged)
     }
 
     /// Refuses an invitation of another Region, incarnation or key before anything is written.

@@ -20,7 +20,7 @@ use kms_types::{Timestamp, limits::SIGNATURE_WINDOW_MS};
 use serde::Deserialize;
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     path::PathBuf,
     sync::{Arc, PoisonError, RwLock},
     time::Duration,
@@ -241,9 +241,10 @@ impl Issuer {
         let text = match &self.source {
             KeySource::File(path) => {
                 let path = path.clone();
-                blocking(move || fs::read_to_string(path))
+                blocking(move || kms_client::read_text_file(path))
                     .await
                     .map_err(io::Error::other)??
+                    .to_string()
             }
             KeySource::Host { url, ca } => fetch(url, ca.as_ref()).await?,
         };

@@ -17,7 +17,6 @@ use meridian_local::{
 use serde::Deserialize;
 use std::{
     collections::BTreeMap,
-    fs,
     net::IpAddr,
     path::{Path, PathBuf},
     process::Stdio,
@@ -139,7 +138,7 @@ impl Site {
             path: path.to_owned(),
             why,
         };
-        let text = fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
+        let text = kms_client::read_text_file(path).map_err(|error| fail(error.to_string()))?;
         let File {
             name,
             operator,

@@ -56,3 +56,4 @@ pub mod stop;
 pub mod supervisor;
 pub mod system;
 pub mod target;
+pub use kms_client::read_text_file;

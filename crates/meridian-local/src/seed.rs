@@ -1,11 +1,12 @@
 //! Keys that a cluster is to begin with, from a file: with the ids, aliases and materials that
 //! recorded fixtures name.
 
+use kms_client::read_text_file;
 use kms_http::client::KmsClient;
 use kms_types::Region;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use crate::{
     client::client,
@@ -59,7 +60,7 @@ pub struct SeedKey {
 impl Seed {
     /// Reads the file.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let text = fs::read_to_string(path).map_err(io_error("read", path))?;
+        let text = read_text_file(path).map_err(io_error("read", path))?;
         toml::from_str(&text).map_err(|error| {
             let path = path.to_owned();
             let text = error.to_string().trim_end().to_owned();

@@ -1,14 +1,12 @@
 //! Files of configuration, and the paths in them.
 
+use meridian_local::read_text_file;
 use serde::de::DeserializeOwned;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
     let text =
-        fs::read_to_string(path).map_err(|e| format!("cannot read `{}`: {e}", path.display()))?;
+        read_text_file(path).map_err(|e| format!("cannot read `{}`: {e}", path.display()))?;
     // `message` does not quote the line, which may hold the secret of a credential (F1).
     toml::from_str(&text).map_err(|e| format!("`{}`: {}", path.display(), e.message()))
 }

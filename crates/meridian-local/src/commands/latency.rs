@@ -4,10 +4,7 @@
 use clap::Args;
 use kms_types::Region;
 use serde_json::json;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use crate::{
     commands::flags::OutputArgs,
@@ -104,7 +101,7 @@ impl LatencyArgs {
 }
 
 fn of_file(path: &Path) -> Result<Matrix, Error> {
-    let text = fs::read_to_string(path).map_err(io_error("read", path))?;
+    let text = kms_client::read_text_file(path).map_err(io_error("read", path))?;
     let read = Matrix::parse(&text).map_err(|error| RequestError::RoundTripsFile {
         path: path.to_owned(),
         error,

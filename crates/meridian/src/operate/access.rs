@@ -14,7 +14,6 @@ use meridian_local::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -177,7 +176,7 @@ impl AccessArgs {
 fn deployment(folder: &Path) -> Result<Access, Failure> {
     let file = |name: &str| folder.join(name);
     let path = file(Contact::FILE);
-    let text = fs::read(&path).map_err(io_error("read", &path))?;
+    let text = meridian_local::read_text_file(&path).map_err(io_error("read", &path))?;
     let operator = Operator::load(
         &file("ca.pem"),
         &file("operator.pem"),
@@ -185,7 +184,7 @@ fn deployment(folder: &Path) -> Result<Access, Failure> {
     )?;
     Ok(Access {
         operator,
-        way: Way::Regions(serde_json::from_slice(&text).map_err(damaged(&path))?),
+        way: Way::Regions(serde_json::from_str(&text).map_err(damaged(&path))?),
         folder: Some(folder.to_owned()),
         local: None,
     })

@@ -6,7 +6,7 @@ use kms_transport::admin_messages as messages;
 use kms_types::Region;
 use meridian_local::{error::io_error, say};
 use serde_json::{Value, json};
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
 use crate::{failure::Failure, operate::access::AccessArgs};
 
@@ -109,10 +109,10 @@ impl SimulateArgs {
         let boundary = self.boundary.iter().map(|path| ("boundary", path));
         let session = self.session_policy.iter().map(|path| ("session", path));
         let read = |(kind, path): (&str, &PathBuf)| {
-            let document = fs::read_to_string(path).map_err(io_error("read", path))?;
+            let document = meridian_local::read_text_file(path).map_err(io_error("read", path))?;
             Ok(messages::SupposedPolicy {
                 kind: kind.into(),
-                document,
+                document: document.to_string(),
             })
         };
         key.chain(identity)

@@ -73,8 +73,8 @@ impl PreparedRegion {
         } else {
             path.to_owned()
         };
-        let text = kms_keyfile::read(&path).map_err(io_error("read", &path))?;
-        Ok(serde_json::from_slice(&text).map_err(damaged(&path))?)
+        let text = meridian_local::read_text_file(&path).map_err(io_error("read", &path))?;
+        Ok(serde_json::from_str(&text).map_err(damaged(&path))?)
     }
 }
 
