@@ -75,6 +75,23 @@ def test_idle_connections_do_not_block_the_console(own, sent):
         assert ask(console, "/", Cookie=known)[0] == 200
 
 
+def test_what_the_console_may_not_read_is_not_shown_as_absent(own):
+    console = own.status()["console"]
+    allowed = {"Effect": "Allow", "Principal": {"AWS": settings.ACCOUNT}, "Action": "kms:*", "Resource": "*"}
+    hidden = ["kms:ListResourceTags", "kms:GetKeyLastUsage", "kms:GetKeyPolicy", "kms:ListKeyRotations"]
+    statements = [allowed, {**allowed, "Effect": "Deny", "Action": hidden}]
+    key = kms(own).create_key(Policy=json.dumps({"Statement": statements}))["KeyMetadata"]["KeyId"]
+
+    def page(path: str) -> str:
+        status, _, body = ask(console, path, Cookie=cookie(console))
+        return body.decode() if status == 200 else ""
+
+    shown = wait_until(lambda: page(f"/keys/{key}"), "the console lists the key")
+    for part in ("Tags", "Key materials", "Its last use is unknown"):
+        assert f"{part}: AccessDeniedException" in shown
+    assert "The policy in force could not be read: AccessDeniedException" in page(f"/policy?key={key}")
+
+
 def test_only_who_has_the_address_gets_in(own):
     console = own.status()["console"]
     known = cookie(console)

@@ -208,9 +208,20 @@ impl Answers {
         let key = now.keys.all.get(id)?;
         let (region, place) = place(key, now, query.get("in"))?;
         let caller = &self.watch.caller;
-        let in_force = details::policy(caller, region, &place.arn)
-            .await
-            .unwrap_or_default();
+        let in_force = match details::policy(caller, region, &place.arn).await {
+            Ok(text) => text,
+            // A policy that was typed can still be tried.
+            Err(_) if form.get("Policy").is_some() => String::new(),
+            Err(refusal) => {
+                let why = format!("The policy in force could not be read: {refusal}");
+                return Some(policy::page(&policy::Shown {
+                    key,
+                    region,
+                    text: "",
+                    effects: Err(Refused(why)),
+                }));
+            }
+        };
         let wanted = query.get("who").zip(query.get("what"));
         let text = match (form.get("Policy"), wanted) {
             (Some(typed), _) => typed.to_owned(),
@@ -281,7 +292,10 @@ impl Answers {
         };
         let denied = match &region {
             Some(region) => events::denied(&self.watch.caller, region).await,
-            None => Ok(Vec::new()),
+            None => Err(crate::caller::Refusal {
+                code: "Unavailable".into(),
+                message: "no Region responds".into(),
+            }),
         };
         access::page(&access::Shown {
             said,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     caller::{Caller, Refusal},
-    events::{self, Event},
+    events::{self, Search},
     keys::pages_with,
     policy_text::indented,
 };
@@ -19,9 +19,9 @@ pub(crate) struct Details {
     pub(crate) materials: Result<Vec<Material>, Refusal>,
     /// Automatic rotation; for kinds of keys that have none, the refusal.
     pub(crate) rotation: Result<Rotation, Refusal>,
-    pub(crate) tags: Vec<Tag>,
-    pub(crate) last_usage: Option<Usage>,
-    pub(crate) calls: Result<Vec<Event>, Refusal>,
+    pub(crate) tags: Result<Vec<Tag>, Refusal>,
+    pub(crate) last_usage: Result<Option<Usage>, Refusal>,
+    pub(crate) calls: Result<Search, Refusal>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -82,22 +82,24 @@ impl Details {
             caller.kms(region, "GetKeyLastUsage", key),
             events::of_key(caller, region, arn),
         );
-        let member = |answer: Result<Value, Refusal>, name: &str| {
-            answer.ok().and_then(|answer| answer.get(name).cloned())
-        };
-        let usage =
-            member(usage, "KeyLastUsage").and_then(|usage| serde_json::from_value(usage).ok());
+        let tags = tags.map(|answer| match answer.get("Tags") {
+            Some(Value::Array(tags)) => entries(tags.clone()),
+            _ => Vec::new(),
+        });
+        let last_usage = usage.map(|answer| {
+            let usage = answer
+                .get("KeyLastUsage")
+                .and_then(|it| Usage::deserialize(it).ok());
+            usage.filter(|usage| !usage.operation.is_empty())
+        });
         Self {
             region: region.clone(),
             policy,
             grants: grants.map(entries),
             materials: materials.map(entries),
             rotation: rotation.map(|answer| serde_json::from_value(answer).unwrap_or_default()),
-            tags: match member(tags, "Tags") {
-                Some(Value::Array(tags)) => entries(tags),
-                _ => Vec::new(),
-            },
-            last_usage: usage.filter(|usage: &Usage| !usage.operation.is_empty()),
+            tags,
+            last_usage,
             calls,
         }
     }

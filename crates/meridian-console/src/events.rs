@@ -43,31 +43,43 @@ impl Event {
     }
 }
 
+/// The result of a search for calls.
+#[derive(Debug, Default)]
+pub(crate) struct Search {
+    pub(crate) events: Vec<Event>,
+    /// Some records were not searched, so finding nothing does not mean that nothing happened.
+    pub(crate) is_cut_off: bool,
+}
+
 /// The last calls with this key, but for those by which this page looks at it.
-pub(crate) async fn of_key(
-    caller: &Caller,
-    region: &Region,
-    arn: &str,
-) -> Result<Vec<Event>, Refusal> {
+pub(crate) async fn of_key(caller: &Caller, region: &Region, arn: &str) -> Result<Search, Refusal> {
     let attribute = json!([{ "AttributeKey": "ResourceName", "AttributeValue": arn }]);
     find(caller, region, &attribute, |event| !event.is_look).await
 }
 
 /// The last calls that were denied. Each user is asked about as well: beside a busy application,
 /// and beside the heartbeat of this page, the last few hundred calls are a matter of seconds.
-pub(crate) async fn denied(caller: &Caller, region: &Region) -> Result<Vec<Event>, Refusal> {
+pub(crate) async fn denied(caller: &Caller, region: &Region) -> Result<Search, Refusal> {
     let mut found = find(caller, region, &Value::Null, Event::is_denied).await?;
     let users = caller.identities(region, "ListUsers").await;
+    // These further searches matter only if the first was cut off, which its result says.
     let users = users.unwrap_or_default();
     let names = users.iter().filter_map(|arn| arn.rsplit('/').next());
     let asked = names.take(MOST_USERS).map(async |name| {
         let attribute = json!([{ "AttributeKey": "Username", "AttributeValue": name }]);
         find(caller, region, &attribute, Event::is_denied).await
     });
-    found.extend(join_all(asked).await.into_iter().flatten().flatten());
-    found.sort_by(|a, b| b.at_ms.cmp(&a.at_ms).then_with(|| a.who.cmp(&b.who)));
-    found.dedup();
-    found.truncate(ENOUGH);
+    let events = &mut found.events;
+    events.extend(
+        join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .flat_map(|search| search.events),
+    );
+    events.sort_by(|a, b| b.at_ms.cmp(&a.at_ms).then_with(|| a.who.cmp(&b.who)));
+    events.dedup();
+    events.truncate(ENOUGH);
     Ok(found)
 }
 
@@ -76,8 +88,10 @@ async fn find(
     region: &Region,
     attributes: &Value,
     is_wanted: impl Fn(&Event) -> bool,
-) -> Result<Vec<Event>, Refusal> {
+) -> Result<Search, Refusal> {
     let mut found = Vec::new();
+    let mut has_more = false;
+    let mut has_gaps = false;
     let mut body = json!({ "MaxResults": PAGE });
     if let (false, Some(body)) = (attributes.is_null(), body.as_object_mut()) {
         body.insert("LookupAttributes".into(), attributes.clone());
@@ -88,6 +102,8 @@ async fn find(
         let events = events.into_iter().flatten().filter_map(read);
         found.extend(events.filter(|event| is_wanted(event)));
         let next = answer.get("NextToken").filter(|token| token.is_string());
+        has_more = next.is_some();
+        has_gaps |= answer.get("MeridianWarnings").is_some();
         match (next, body.as_object_mut()) {
             (Some(next), Some(body)) if found.len() < ENOUGH => {
                 body.insert("NextToken".into(), next.clone());
@@ -96,7 +112,10 @@ async fn find(
         }
     }
     found.truncate(ENOUGH);
-    Ok(found)
+    Ok(Search {
+        events: found,
+        is_cut_off: has_more || has_gaps,
+    })
 }
 
 /// The record itself is text in the entry.

@@ -51,6 +51,8 @@ pub(crate) fn region_of(arn: &str) -> Option<Region> {
 pub(crate) struct Effects {
     pub(crate) actions: Vec<&'static str>,
     pub(crate) rows: Vec<(String, Vec<Effect>)>,
+    /// Why some of the account's users and roles have no row.
+    pub(crate) omitted: Option<String>,
 }
 
 /// One caller and one action.
@@ -99,24 +101,27 @@ fn actions(usage: &str) -> Vec<&'static str> {
     use_it.iter().copied().chain(manage).collect()
 }
 
-/// The account's root, users and roles, and whoever is asked about.
+/// The account's root, users and roles, and whoever is asked about; and why some are missing.
 async fn callers(
     caller: &Caller,
     region: &Region,
     account: &str,
     also: Option<&str>,
-) -> Vec<String> {
+) -> (Vec<String>, Option<String>) {
     let (users, roles) = futures::join!(
         caller.identities(region, "ListUsers"),
         caller.identities(region, "ListRoles"),
     );
     let mut all: Vec<String> = also.into_iter().map(str::to_owned).collect();
     all.push(format!("arn:aws:iam::{account}:root"));
+    let failure = users.as_ref().err().or(roles.as_ref().err());
+    let failure = failure.map(|refusal| format!("they could not be listed ({refusal})"));
     all.extend([users, roles].into_iter().flatten().flatten());
     let mut seen = std::collections::BTreeSet::new();
     all.retain(|who| seen.insert(who.clone()));
+    let excess = (all.len() > MOST_CALLERS).then(|| format!("only {MOST_CALLERS} are tried"));
     all.truncate(MOST_CALLERS);
-    all
+    (all, failure.or(excess))
 }
 
 /// A key whose policy is looked at.
@@ -137,7 +142,7 @@ pub(crate) async fn effects(
     also: Option<&str>,
 ) -> Result<Effects, Refused> {
     let actions = actions(subject.usage);
-    let callers = callers(caller, subject.region, subject.account, also).await;
+    let (callers, omitted) = callers(caller, subject.region, subject.account, also).await;
     let policies = [None, Some(proposed.to_owned())];
     let mut questions = Vec::new();
     for who in &callers {
@@ -169,6 +174,7 @@ pub(crate) async fn effects(
     Ok(Effects {
         rows: callers.into_iter().zip(rows).collect(),
         actions,
+        omitted,
     })
 }
 
@@ -219,6 +225,7 @@ mod tests {
     fn changes_are_told_by_caller() {
         let effect = |before, after| Effect { before, after };
         let effects = Effects {
+            omitted: None,
             actions: vec!["Encrypt", "Decrypt"],
             rows: vec![
                 (

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use crate::{
     caller::Refusal,
     deployment::{Explanation, PolicyTrace, Question, Refused, StatementTrace},
-    events::Event,
+    events::Search,
     form::address,
     pages::{
         key::calls,
@@ -34,7 +34,7 @@ pub(crate) struct Shown<'a> {
     pub(crate) regions: Vec<Region>,
     pub(crate) region: Option<Region>,
     pub(crate) answer: Option<&'a Answer>,
-    pub(crate) denied: Result<Vec<Event>, Refusal>,
+    pub(crate) denied: Result<Search, Refusal>,
     pub(crate) time: Timestamp,
 }
 
@@ -92,11 +92,12 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
             h2 { "Denied lately" }
             div.card {
                 @match &shown.denied {
-                    Ok(events) if events.is_empty() => p.hint {
-                        "No call, as far as records go back."
+                    Ok(found) if !found.events.is_empty() => (calls(&found.events, shown.time, true)),
+                    Ok(found) if found.is_cut_off => p.hint {
+                        "No call was found, but not all records were searched."
                     },
-                    Ok(events) => (calls(events, shown.time, true)),
-                    Err(refusal) => p.hint { "There are no records to show: " (refusal.to_string()) },
+                    Ok(_) => p.hint { "No call, as far as records go back." },
+                    Err(refusal) => p.hint { "The records could not be searched: " (refusal.to_string()) },
                 }
             }
         }

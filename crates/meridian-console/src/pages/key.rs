@@ -50,7 +50,10 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
                         " Regions"
                     }
                     "."
-                    @if let Some(usage) = &details.last_usage {
+                    @if let Err(refusal) = &details.last_usage {
+                        " Its last use is unknown: " (refusal.to_string())
+                    }
+                    @if let Ok(Some(usage)) = &details.last_usage {
                         " Last used "
                         (ago(*time, (usage.timestamp * 1_000.0) as u64))
                         " in "
@@ -293,11 +296,13 @@ fn used(details: &Details, time: Timestamp) -> Markup {
             }
             div.card {
                 @match &details.calls {
-                    Ok(events) if events.is_empty() => p.hint {
-                        "Nobody, as far as records go back."
+                    Ok(found) if !found.events.is_empty() => (calls(&found.events, time, false)),
+                    Ok(found) if found.is_cut_off => p.hint {
+                        "Nobody was found, but not all records were searched: "
+                        code { "meridian audit who" } " says more."
                     },
-                    Ok(events) => (calls(events, time, false)),
-                    Err(refusal) => p.hint { "There are no records to show: " (refusal.to_string()) },
+                    Ok(_) => p.hint { "Nobody, as far as records go back." },
+                    Err(refusal) => p.hint { "The records could not be searched: " (refusal.to_string()) },
                 }
             }
         }
@@ -315,6 +320,9 @@ fn materials(key: &Key, details: &Details) -> Markup {
                     small { "what was encrypted under an earlier one still opens" }
                 }
                 div.card {
+                    @if let Err(refusal) = &details.materials {
+                        p.hint { "Key materials: " (refusal.to_string()) }
+                    }
                     @if let Ok(materials) = &details.materials {
                         ol.materials {
                             @for material in materials { (one_material(material)) }
@@ -493,7 +501,10 @@ fn names(key: &Key, place: &Place, details: &Details) -> Markup {
                             }
                         }
                     }
-                    @for tag in &details.tags {
+                    @if let Err(refusal) = &details.tags {
+                        p.hint { "Tags: " (refusal.to_string()) }
+                    }
+                    @for tag in details.tags.iter().flatten() {
                         div.fault {
                             code { (tag.tag_key) "=" (tag.tag_value) }
                             form method="post" {

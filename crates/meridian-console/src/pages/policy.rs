@@ -80,8 +80,11 @@ fn beside(effects: &Result<Effects, Refused>) -> Markup {
     let changes = effects.changes();
     html! {
         div.card {
+            @if let Some(why) = &effects.omitted {
+                p.trouble { "Other users and roles were not checked: " (why) "." }
+            }
             @if changes.is_empty() {
-                p.hint { "Nobody gains or loses anything." }
+                p.hint { "Nobody in this table gains or loses anything." }
             } @else {
                 ul.changes {
                     @for change in &changes {
