@@ -77,7 +77,7 @@ impl Past {
 }
 
 /// The runs below `folder`, the oldest first. Runs of a series have folders of their own in that of
-/// the series. What is no report, or one of an earlier version, is left out.
+/// the series. A report that cannot be read is left out with a warning.
 pub fn runs(folder: &Path) -> Result<Vec<Past>, Error> {
     let mut all = Vec::new();
     collect(folder, 2, &mut all)?;
@@ -92,10 +92,16 @@ fn collect(folder: &Path, depth: usize, all: &mut Vec<Past>) -> Result<(), Error
         if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             continue;
         }
-        let text = fs::read_to_string(entry.path().join("report.json"));
-        match text.map(|text| serde_json::from_str(&text)) {
-            Ok(Ok(run)) => all.push(run),
-            Ok(Err(_)) => {}
+        let path = entry.path().join("report.json");
+        let run = fs::read_to_string(&path).and_then(|text| Ok(serde_json::from_str(&text)?));
+        match run {
+            Ok(run) => all.push(run),
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                eprintln!(
+                    "warning: the run in `{}` is left out: {error}",
+                    path.display()
+                );
+            }
             Err(_) if depth > 1 => collect(&entry.path(), depth - 1, all)?,
             Err(_) => {}
         }

@@ -16,6 +16,14 @@ impl Context<'_> {
     /// change.
     pub(super) async fn check(&mut self, name: &str) -> Result<(), Error> {
         let live = self.live();
+        if live.is_empty() {
+            // Otherwise the checks below would hold without having looked at anything.
+            let promise = format!("a Region is live to be checked {name}");
+            self.findings
+                .checks
+                .add(promise, false, "every Region is down");
+            return Ok(());
+        }
         let sealed = self.observer.every_sealed();
         let text = format!(
             "{name}: opening {} ciphertexts in {} Regions",
