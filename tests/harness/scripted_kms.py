@@ -1,6 +1,5 @@
 """A stand-in for one Region of KMS whose responses a test chooses."""
 
-import base64
 import http.server
 import json
 import threading
@@ -50,7 +49,13 @@ class ScriptedKms:
         if error:
             status = 500 if error == "KMSInternalException" else 400
             return status, json.dumps({"__type": error, "message": f"{self.arn} is refused"}).encode()
-        blob = request.get("Plaintext") or request.get("CiphertextBlob") or base64.b64encode(b"none").decode()
-        metadata = {"KeyId": KEY_ID, "Arn": self.arn, "KeyState": "Enabled"}
-        members = {"KeyId": self.arn, "CiphertextBlob": blob, "Plaintext": blob}
-        return 200, json.dumps({"KeyMetadata": metadata} if list(request) == ["KeyId"] else members).encode()
+        members: dict[str, object]
+        if "Plaintext" in request:
+            members = {"KeyId": self.arn, "CiphertextBlob": request["Plaintext"]}
+        elif "DestinationKeyId" in request:
+            members = {"KeyId": self.arn, "CiphertextBlob": request["CiphertextBlob"]}
+        elif "CiphertextBlob" in request:
+            members = {"KeyId": self.arn, "Plaintext": request["CiphertextBlob"]}
+        else:
+            members = {"KeyMetadata": {"KeyId": KEY_ID, "Arn": self.arn, "KeyState": "Enabled"}}
+        return 200, json.dumps(members).encode()

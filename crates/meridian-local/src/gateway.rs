@@ -22,7 +22,9 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     server::conn::auto,
 };
+use kms_http::server::{Slot, Slots};
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
+use rustix::process::{Resource, getrlimit};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -133,17 +135,29 @@ impl Gateway {
 
     /// Serves `door` until the task is dropped.
     pub async fn serve(self: Arc<Self>, door: Door) {
+        // Each connection in use needs a second file descriptor, for its node.
+        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let slots = Slots::new((descriptors / 2).min(1 << 20) as usize);
         let mut connections = JoinSet::new();
         loop {
             match door.listener.accept().await {
                 Ok((stream, peer)) => {
-                    let conversation = self.clone().converse(stream, peer, door.region.clone());
-                    drop(connections.spawn(conversation));
+                    // At the limit this closes the oldest connection that has sent no request.
+                    let slot = Arc::new(slots.take(peer.ip()).await);
+                    let region = door.region.clone();
+                    let conversation = self.clone().converse(stream, peer, region, slot.clone());
+                    drop(connections.spawn(async move {
+                        tokio::select! {
+                            () = conversation => {}
+                            () = slot.closed() => {}
+                        }
+                    }));
                 }
                 Err(error) => {
                     // Mostly for want of file descriptors: without a pause the next attempt would
                     // fail at once.
                     tracing::warn!(%error, "gateway");
+                    slots.close_one();
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }
@@ -157,6 +171,7 @@ impl Gateway {
         stream: TcpStream,
         peer: SocketAddr,
         region: Option<Region>,
+        slot: Arc<Slot>,
     ) {
         let client = Client::of(&stream, peer);
         let _ = stream.set_nodelay(true);
@@ -165,6 +180,7 @@ impl Gateway {
             return;
         };
         let service = service_fn(move |mut request: Request<Incoming>| {
+            slot.verified();
             let gateway = self.clone();
             let region = region.clone();
             request.extensions_mut().insert(way.clone());

@@ -1,11 +1,18 @@
-//! Printing to standard output that ends the program quietly when nobody reads any more, as
-//! `meridian ... | head` does.
+//! Printing to standard output. A reader that goes away, as in `meridian ... | head`, neither stops
+//! a command halfway nor changes its exit code; any other write error makes it fail.
 
 use serde::Serialize;
 use std::{
     fmt,
     io::{self, ErrorKind, Write},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
+
+static EXITS_WHEN_UNREAD: AtomicBool = AtomicBool::new(false);
+static WRITE_ERROR: OnceLock<io::Error> = OnceLock::new();
 
 /// `println!` for a program at the start of a pipe.
 #[macro_export]
@@ -25,12 +32,26 @@ pub fn answer(as_json: bool, value: &impl Serialize, in_words: impl FnOnce()) {
     }
 }
 
-/// Writes one line; what cannot be written to a file or terminal is nobody's to repair here.
+/// Writes one line. A failure is reported by [`write_error`].
 pub fn line(text: fmt::Arguments<'_>) {
     let mut out = io::stdout().lock();
-    if let Err(error) = writeln!(out, "{text}").and_then(|()| out.flush())
-        && error.kind() == ErrorKind::BrokenPipe
-    {
-        std::process::exit(0);
+    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+        Ok(()) => {}
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            WRITE_ERROR.get_or_init(|| error);
+        }
+        Err(_) if EXITS_WHEN_UNREAD.load(Relaxed) => std::process::exit(0),
+        Err(_) => {}
     }
+}
+
+/// Ends the program successfully once its reader is gone. For commands that print without end and
+/// give no verdict.
+pub fn exit_when_unread() {
+    EXITS_WHEN_UNREAD.store(true, Relaxed);
+}
+
+/// Returns the first error by which output was lost, such as a full disk.
+pub fn write_error() -> Option<&'static io::Error> {
+    WRITE_ERROR.get()
 }

@@ -296,17 +296,24 @@ struct View {
     owner: Option<String>,
     ends: String,
     days_left: u64,
+    expired: bool,
 }
 
 impl View {
     /// None for a file that holds no certificate, as keys do.
     fn read(path: &Path) -> Result<Option<Self>, Failure> {
         let text = kms_keyfile::read(path).map_err(io_error("read", path))?;
-        Ok(end_of_certificate(&text).map(|end| Self {
+        let end = end_of_certificate(&text);
+        if end.is_none() && !String::from_utf8_lossy(&text).contains(" KEY-----") {
+            let reason = std::io::Error::other("it is damaged, or is not a certificate in PEM");
+            return Err(io_error("read", path)(reason).into());
+        }
+        Ok(end.map(|end| Self {
             file: path.to_owned(),
             owner: certificate_owner(&text).map(|owner| owner.to_string()),
             ends: end.to_rfc3339(),
             days_left: end.millis_since(now()) / DAY_MS,
+            expired: end <= now(),
         }))
     }
 
@@ -322,11 +329,14 @@ impl View {
 
     fn line(&self) -> String {
         let owner = self.owner.as_deref().unwrap_or("no node or operator");
+        let file = self.file.display();
+        if self.expired {
+            return format!("{file}  {owner}  EXPIRED on {}", self.ends);
+        }
         let left = match self.days_left {
             0 => "less than a day".to_owned(),
             days => format!("{days} days"),
         };
-        let file = self.file.display();
         format!("{file}  {owner}  ends {}, {left} left", self.ends)
     }
 }
@@ -348,10 +358,10 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             continue;
         }
         let entries = fs::read_dir(path).map_err(io_error("read", path))?;
-        let files = entries.flatten().map(|entry| entry.path());
-        let mut files: Vec<PathBuf> = files
-            .filter(|file| file.extension().is_some_and(|ending| ending == "pem"))
-            .collect();
+        let files = entries.map(|entry| entry.map(|entry| entry.path()));
+        let files: Result<Vec<PathBuf>, _> = files.collect();
+        let mut files = files.map_err(io_error("read", path))?;
+        files.retain(|file| file.extension().is_some_and(|ending| ending == "pem"));
         files.sort();
         paths.extend(files);
     }

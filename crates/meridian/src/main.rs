@@ -8,5 +8,13 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    meridian::cli::main()
+    let code = meridian::cli::main();
+    let Some(error) = meridian_local::say::write_error() else {
+        return code;
+    };
+    eprintln!("meridian: cannot write to standard output, so the output is incomplete: {error}");
+    match code == ExitCode::SUCCESS {
+        true => ExitCode::FAILURE,
+        false => code,
+    }
 }

@@ -36,6 +36,7 @@ impl Changes {
 
 /// Shows the cluster until the future is dropped.
 pub(super) async fn show(running: &Running, mut changes: Changes) {
+    crate::say::exit_when_unread();
     let terminal = std::io::stdout().is_terminal();
     let mut ticks = tokio::time::interval(REFRESH);
     loop {

@@ -234,6 +234,9 @@ fn names_a_key(text: &str) -> bool {
 }
 
 async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result<(), Failure> {
+    if follow {
+        meridian_local::say::exit_when_unread();
+    }
     let mut asked = Asked::of(&args.place).await?;
     if let Some(key) = &args.key {
         asked.about(key).await?;

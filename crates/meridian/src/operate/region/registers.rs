@@ -38,13 +38,8 @@ pub struct RegistersArgs {
 /// Runs the command.
 pub(super) async fn run(args: &RegistersArgs) -> Result<(), Failure> {
     let mut leader = args.access.open()?.leader(args.region.as_ref()).await?;
-    let mut file = match &args.output {
-        Some(path) => Some((
-            path,
-            fs::File::create(path).map_err(io_error("create", path))?,
-        )),
-        None => None,
-    };
+    // Written only when every page has arrived: part of an export would look like all of it.
+    let mut export = String::new();
     let key = args.key.map(|key| key.to_string()).unwrap_or_default();
     let mut after = String::new();
     let mut count = 0_usize;
@@ -58,11 +53,8 @@ pub(super) async fn run(args: &RegistersArgs) -> Result<(), Failure> {
         };
         let page = leader.region_registers(request).await?;
         for register in &page.registers {
-            match &mut file {
-                Some((path, file)) => {
-                    writeln!(file, "{}", as_json(register, page.index))
-                        .map_err(io_error("write", path))?;
-                }
+            match &args.output {
+                Some(_) => export.push_str(&format!("{}\n", as_json(register, page.index))),
                 None if args.json => say!("{}", as_json(register, page.index)),
                 None => print(register),
             }
@@ -73,7 +65,10 @@ pub(super) async fn run(args: &RegistersArgs) -> Result<(), Failure> {
             None => break,
         }
     }
-    if let Some((path, file)) = file {
+    if let Some(path) = &args.output {
+        let mut file = fs::File::create(path).map_err(io_error("create", path))?;
+        file.write_all(export.as_bytes())
+            .map_err(io_error("write", path))?;
         file.sync_all().map_err(io_error("sync", path))?;
         let answer = json!({ "file": path, "registers": count });
         say::answer(args.json, &answer, || {
