@@ -106,7 +106,9 @@ fn with_statements(f: &Fixture, statements: Value) -> Fixture {
 fn denying(f: &Fixture, action: &str, condition: Value) -> Fixture {
     let statements = json!([
         {"Effect": "Allow", "Action": "*", "Resource": "*"},
-        {"Effect": "Deny", "Action": action, "Resource": "*", "Condition": condition},
+        // The permission on an alias itself has none of the condition keys of a KMS key.
+        {"Effect": "Deny", "Action": action, "NotResource": "arn:aws:kms:*:*:alias/*",
+         "Condition": condition},
     ]);
     with_statements(f, statements)
 }
@@ -247,13 +249,13 @@ fn with_every_member(mut request: Request) -> Request {
 
 /// Requests for grants and for a new key, which `states.rs` has only in their simplest form.
 fn further_requests(f: &mut Fixture, key: &KeyId) -> Vec<Request> {
-    let mut to_user = create_grant(key, &root_arn(OWN), &[GrantOperation::Decrypt]);
+    let mut to_user = create_grant(key, OWN, &[GrantOperation::Decrypt]);
     to_user.retiring_principal = Some(root_arn(OWN));
     to_user.constraints = Some(GrantConstraintMembers {
         encryption_context_subset: Some(context(&[("k", "v")])),
         ..Default::default()
     });
-    let mut to_service = create_grant(key, "", &[GrantOperation::Decrypt]);
+    let mut to_service = create_grant(key, OWN, &[GrantOperation::Decrypt]);
     to_service.grantee_principal = None;
     to_service.grantee_service_principal = Some("s3.amazonaws.com".into());
     to_service.retiring_service_principal = Some("s3.amazonaws.com".into());
@@ -305,6 +307,10 @@ fn every_action_of_kms_has_its_condition_keys() {
         }
         // An attestation needs a signed document: `tests/e2e/test_recipient.py` has one.
         keys.retain(|key| !matches!(*key, "<key>" | "kms:RecipientAttestation:<name>"));
+        if action == "kms:UpdatePrimaryRegion" {
+            // These fail closed for the replica, which a test of its own shows.
+            keys.retain(|key| !matches!(*key, "aws:ResourceTag/k" | "kms:ResourceAliases"));
+        }
         if !keys.is_empty() {
             keys.extend(["kms:CallerAccount", "kms:ViaService", "aws:ResourceAccount"]);
         }
