@@ -126,7 +126,8 @@ mod tests {
     #[test]
     fn update_writes_through_a_link() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, link) = (dir.path().join("key"), dir.path().join("link"));
+        let path = dir.path().join("key");
+        let link = dir.path().join("link");
         create(&path, b"first").unwrap();
         symlink(&path, &link).unwrap();
         update(&link, b"second").unwrap();

@@ -1,5 +1,5 @@
-//! Rule 9: keys that no ordinary promotion can save, because the primary was lost and its only other
-//! holder cannot follow it. An operator's unsafe promotion of that holder resolves them.
+//! Rule 9: keys that no ordinary promotion can save, because the primary was lost and its only
+//! other holder cannot follow it. An operator's unsafe promotion of that holder resolves them.
 //!
 //! * The primary had begun to remove the holder, by an eviction or at the end of the holder's
 //!   deletion window. That removal may have been acknowledged, so rule 7 carries it on. The unsafe

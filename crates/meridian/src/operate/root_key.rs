@@ -400,7 +400,8 @@ pub(super) fn check_related(
     if names.any(|name| status.root_keys.contains(&name)) {
         return Ok(());
     }
-    let (path, region) = (file.path().to_owned(), status.region.clone());
+    let path = file.path().to_owned();
+    let region = status.region.clone();
     Err(KeyError::UnrelatedFile { path, region }.into())
 }
 

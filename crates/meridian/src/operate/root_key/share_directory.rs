@@ -43,7 +43,8 @@ impl ShareDirectory {
                 if is_interrupted {
                     marker.clear()?;
                 }
-                let (file, output) = (file.path().to_owned(), path.to_owned());
+                let file = file.path().to_owned();
+                let output = path.to_owned();
                 return Err(KeyError::AlreadySealed { file, output }.into());
             }
         }

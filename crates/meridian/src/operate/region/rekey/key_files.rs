@@ -93,7 +93,8 @@ impl KeyFiles {
         let names: Vec<String> = seeds.iter().map(name).collect();
         let is_on_node = !names.is_empty() && names.first() == status.signing_keys.first();
         if !names.contains(&status.known_signing_key) && !is_on_node {
-            let (path, region) = (self.signing_key.clone(), status.region.clone());
+            let path = self.signing_key.clone();
+            let region = status.region.clone();
             return Err(KeyError::UnrelatedFile { path, region }.into());
         }
         let mut root_key = self.root_key.iter();
