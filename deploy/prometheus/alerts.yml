@@ -123,6 +123,20 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: Nodes of one Region have different states. Keep their data directories.}
+      - alert: MeridianBackupForeignFiles
+        expr: |
+          meridian_backup_foreign_files > 0
+            or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianBackupForeignFiles"}) and on (job, instance) up == 0)
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: The backup location has files of another history under this Region's name.}
+      - alert: MeridianBackupUnreadableFiles
+        expr: |
+          meridian_backup_unreadable_files > 0
+            or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianBackupUnreadableFiles"}) and on (job, instance) up == 0)
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: The backup location has files whose header cannot be read.}
       - alert: MeridianBackupOverdue
         expr: |
           meridian_backup_overdue == 1

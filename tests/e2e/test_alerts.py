@@ -41,6 +41,8 @@ WELL = {
     "meridian_audit_files_damaged": "0+0",
     "meridian_node_foreign_nodes": "0+0",
     "meridian_node_differing_members": "0+0",
+    "meridian_backup_foreign_files": "0+0",
+    "meridian_backup_unreadable_files": "0+0",
     "meridian_root_keys": "1+0",
     "meridian_root_key_tokens_failing": "0+0",
 }
@@ -66,6 +68,8 @@ ILL = {
     "MeridianTokenFails": {"meridian_root_key_tokens_failing": "1+0"},
     "MeridianSecondHistory": {"meridian_node_foreign_nodes": "1+0"},
     "MeridianStatesDiffer": {"meridian_node_differing_members": "1+0"},
+    "MeridianBackupForeignFiles": {"meridian_backup_foreign_files": "1+0"},
+    "MeridianBackupUnreadableFiles": {"meridian_backup_unreadable_files": "1+0"},
     "MeridianRootKeysOpen": {"meridian_root_keys": "2+0"},
 }
 
