@@ -4,7 +4,7 @@
 use clap::Args;
 use kms_audit::find_record;
 use kms_tlog::Proof;
-use meridian_local::say;
+use meridian_local::{read_text_file, say};
 use serde_json::json;
 use std::{fs, path::PathBuf};
 
@@ -92,9 +92,10 @@ fn find_in(
 pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     let keys = Keys::read(&args.keys)?;
     let unsigned = |error: kms_tlog::NoteError| Failure::Unsigned(error.to_string());
-    let proof: Proof = fs::read_to_string(&args.proof)?.parse().map_err(unsigned)?;
+    let proof: Proof = read_text_file(&args.proof)?.parse().map_err(unsigned)?;
     let signers = keys.signers(&proof.checkpoint)?;
-    let log = proof.of(&fs::read(&args.record)?).map_err(unsigned)?;
+    let record = read_text_file(&args.record)?;
+    let log = proof.of(record.as_bytes()).map_err(unsigned)?;
     let log = log.ok_or(Failure::NotGenuine)?;
     let answer = json!({
         "log": log.origin,

@@ -3,7 +3,8 @@
 use kms_crypto::VerifyingKey;
 use kms_tlog::{Checkpoint, Note, Role};
 use kms_types::Region;
-use std::{collections::BTreeMap, fmt, fs, path::Path};
+use meridian_local::read_text_file;
+use std::{collections::BTreeMap, fmt, path::Path};
 
 use crate::failure::Failure;
 
@@ -19,7 +20,7 @@ pub(super) struct Signers {
 impl Keys {
     /// One line for each Region: its name and 64 hex digits.
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
-        let text = fs::read_to_string(path)?;
+        let text = read_text_file(path)?;
         let keys = text.lines().map(|line| {
             let (region, key) = line.split_once(' ')?;
             let mut bytes = [0; 32];
