@@ -61,8 +61,8 @@ def scheduled_chain(folder) -> str:
 
 
 def assert_server_refuses(site, context=""):
-    command = [settings.BINARY, "server", "--config", site.configuration(1), "--stop-on-stdin-eof"]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False)
+    command = [settings.BINARY, "server", "--config", site.configuration(1)]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode == 1 and "has not finished" in done.stderr, f"{context}: {done.stderr}"
 
 
