@@ -17,7 +17,7 @@ use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, KeyId, Region, Ti
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{self, Write},
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -494,8 +494,8 @@ fn root_keys(
     target: &mut UnfinishedRestore,
 ) -> Result<RootKeys, RestoreError> {
     let file = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
-    target.create_key_if_missing(&file.file, |aside| {
-        FileProvider::create(aside, entropy)?;
+    target.create_key_if_missing(&file.file, || {
+        FileProvider::create(&file.file, entropy)?;
         Ok(())
     })?;
     let opened = root_keys::open_file(config)?.ok_or(RestoreError::Witness)?;
@@ -516,14 +516,10 @@ fn signing_key(
 ) -> Result<Arc<SigningKey>, RestoreError> {
     let path = &config.signing_key;
     if config.invitation.is_none() {
-        target.create_key_if_missing(path, |aside| {
+        target.create_key_if_missing(path, || {
             let seed = Zeroizing::new(entropy.array::<32>());
             let text = Zeroizing::new(hex::encode(seed.as_slice()));
-            let written = data_dir::private_file(aside).and_then(|mut file| {
-                file.write_all(text.as_bytes())
-                    .and_then(|()| file.sync_all())
-            });
-            written.map_err(io_error(aside))
+            kms_keyfile::create(path, text.as_bytes()).map_err(io_error(path))
         })?;
     }
     let keys = read_signing_keys(path).map_err(|error| RestoreError::SigningKey {

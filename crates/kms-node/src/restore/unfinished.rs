@@ -60,11 +60,11 @@ impl UnfinishedRestore {
         })
     }
 
-    /// Creates a key file with `write` unless it exists. The file appears complete or not at all.
+    /// Creates a key file with `write` unless it exists. `write` must create it atomically.
     pub(super) fn create_key_if_missing(
         &mut self,
         path: &Path,
-        write: impl FnOnce(&Path) -> Result<(), RestoreError>,
+        write: impl FnOnce() -> Result<(), RestoreError>,
     ) -> Result<(), RestoreError> {
         match fs::symlink_metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -75,11 +75,7 @@ impl UnfinishedRestore {
         let noted = self.marker.write_all(&line);
         let noted = noted.and_then(|()| self.marker.sync_all());
         noted.map_err(io_error(&self.dir))?;
-        let aside = path.with_added_extension("restoring");
-        remove(&aside)?;
-        write(&aside)?;
-        fs::rename(&aside, path).map_err(io_error(path))?;
-        sync_parent(path)
+        write()
     }
 
     /// Removes what an interrupted restore has written.
@@ -142,10 +138,7 @@ fn remove(path: &Path) -> Result<(), RestoreError> {
 }
 
 fn sync_parent(path: &Path) -> Result<(), RestoreError> {
-    let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let parent = parent.unwrap_or(Path::new("."));
-    let synced = File::open(parent).and_then(|dir| dir.sync_all());
-    synced.map_err(io_error(parent))
+    kms_keyfile::sync_parent(path).map_err(io_error(path))
 }
 
 #[cfg(test)]

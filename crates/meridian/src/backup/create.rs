@@ -200,11 +200,7 @@ fn preserve(path: &Path) -> Result<(), Failure> {
 
 fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     fs::rename(from, to).map_err(io_error("write", to))?;
-    let dir = to.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let dir = dir.unwrap_or(Path::new("."));
-    // The name is durable only after its directory is.
-    let synced = File::open(dir).and_then(|dir| dir.sync_all());
-    Ok(synced.map_err(io_error("write", dir))?)
+    Ok(kms_keyfile::sync_parent(to).map_err(io_error("write", to))?)
 }
 
 /// Says how far it is to who waits for long.

@@ -4,7 +4,7 @@ use kms_node::{NodeConfig, restore::RestoreError};
 use kms_types::{DeploymentId, Incarnation, Region};
 use serde::Deserialize;
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, OpenOptions},
     io::{self, Write},
     os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
     path::{Path, PathBuf},
@@ -105,8 +105,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
         .and_then(|()| file.sync_all())
         .and_then(|()| fs::rename(&aside, &path));
     replaced.inspect_err(|_| drop(fs::remove_file(&aside)))?;
-    path.parent()
-        .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+    kms_keyfile::sync_parent(&path)
 }
 
 #[cfg(test)]
