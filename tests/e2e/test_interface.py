@@ -2,8 +2,9 @@
 
 import pytest
 
-from compat.interface import snapshot
+from compat.interface import command_line, snapshot
 from compat.interface.observers import OBSERVERS, observe
+from compat.interface.program import Program
 
 SECTIONS = [section for observer in OBSERVERS.values() for section in observer.sections]
 ADVICE = (
@@ -41,3 +42,13 @@ def test_removals_and_new_requirements_are_breaks_and_other_additions_are_not():
     assert snapshot.breaks("commands", recorded | {requirement}) == [f"new requirement: {requirement}"]
     additions = {"meridian local down --new takes a value", "meridian new", "meridian new requires --file"}
     assert snapshot.breaks("commands", (recorded | additions) - {"meridian server requires --config"}) == []
+
+
+def test_a_name_that_has_become_a_hidden_alias_is_still_found(binary, tmp_path):
+    """Three visible aliases stand in for hidden ones: they are left out of the observation."""
+    aliases = ("meridian region add", "meridian restore --disabled ", "meridian local logs -n ")
+    gone = "meridian local logs --no-such-flag takes no value"
+    commands = {fact for fact in snapshot.read("commands") if not fact.startswith(aliases)}
+    assert len(snapshot.breaks("commands", commands)) > len(aliases)
+    command_line.add_hidden_aliases(Program(tmp_path), {"commands": commands}, snapshot.promised("commands") | {gone})
+    assert snapshot.breaks("commands", commands) == [] and gone not in commands

@@ -42,7 +42,7 @@ def observe(program: Program) -> snapshot.Surface:
     binary = settings.BINARY.read_bytes()
     environment |= {f"{name} is read" for name in UNLISTED_VARIABLES if name.encode() in binary}
     surface = {"commands": commands, "environment": environment}
-    add_hidden_aliases(program, surface)
+    add_hidden_aliases(program, surface, snapshot.promised("commands"))
     return surface
 
 
@@ -109,10 +109,10 @@ def options(text: str) -> dict[str, str]:
     return {flag: " ".join(description.split()) for flag, description in zip(parts[::2], parts[1::2], strict=True)}
 
 
-def add_hidden_aliases(program: Program, surface: snapshot.Surface) -> None:
+def add_hidden_aliases(program: Program, surface: snapshot.Surface, promised: set[str]) -> None:
     """Gives a name of the snapshot that has become a hidden alias the facts of its new name."""
     by_command = collections.defaultdict(set)
-    for fact in snapshot.promised("commands"):
+    for fact in promised:
         command, flag = re.findall(r"^(.*?)(?: (-\S+) .*| <\d+> .*)?$", fact)[0]
         by_command[command].add(flag)
 
