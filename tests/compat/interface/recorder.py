@@ -17,6 +17,8 @@ ENUMERATIONS = ("state", "role", "verdict", "action")
 DATA_KEY = re.compile(r"[a-z]{2}-[a-z]+-\d.*|\d+|.*[:/ ].*|(mrk-)?[0-9a-f-]{32,}")
 # Objects all of whose keys are data: counts by operation, error code or reason.
 DATA_OBJECTS = (".done", ".refused", ".errors")
+# Errors of commands that met an election, which a busy machine can cause at any time.
+TRANSIENT = re.compile("it may still happen|has no leader that answers|not revoked everywhere")
 QUERY_TIMEOUT_S = 30
 USAGE_ERROR = 2
 
@@ -34,8 +36,7 @@ class Recorder:
         """Runs `meridian COMMAND WORDS --json`, and returns its JSON output, if any."""
         deadline = time.monotonic() + QUERY_TIMEOUT_S
         facts, output, error = self._sample(command, words, case, as_json)
-        # A node waits two seconds for a transfer of leadership, which a busy machine can exceed.
-        while "it may still happen" in error and time.monotonic() < deadline:
+        while not fails and TRANSIENT.search(error) and time.monotonic() < deadline:
             facts, output, error = self._sample(command, words, case, as_json)
         self._keep(facts, error, fails)
         return output
