@@ -20,6 +20,7 @@ use kms_state::{
     RegionClock, RegionRole, Voter,
 };
 use kms_types::{DeploymentId, Incarnation, KeyId, KeyIdKind, MaterialId, ProposalId, Timestamp};
+use std::fs;
 use tempfile::TempDir;
 use zeroize::Zeroizing;
 
