@@ -132,7 +132,8 @@ impl FoundingGate for Founding {
         let unrequested = || {
             format!(
                 "the data directories of all nodes are empty. If the Region is new, run `meridian \
-                 region found --in {}`. Otherwise mount its data volumes, or run `meridian restore`",
+                 region found --in {}`. Otherwise mount its data volumes, or run `meridian \
+                 restore`",
                 self.config.region
             )
         };

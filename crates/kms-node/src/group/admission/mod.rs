@@ -203,8 +203,8 @@ struct Admission {
 }
 
 impl Admission {
-    /// Returns once this node is admitted; false when it cannot be before a restart. Who was refused stays
-    /// so until somebody says otherwise: silence is no answer.
+    /// Returns once this node is admitted; false when only a restart can change that. Who was
+    /// refused stays so until somebody says otherwise: silence is no answer.
     async fn ask(&self) -> bool {
         let mut pause = FIRST_PAUSE;
         let mut refused = None;
