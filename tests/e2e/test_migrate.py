@@ -88,8 +88,8 @@ def remove(directory, *patterns):
 
 
 def cut_log(data_dir):
-    """Leaves the node with the first half of its log, and nothing applied."""
-    remove(data_dir, "state", "snapshots")
+    """Leaves the node with the first half of its log, and no snapshot."""
+    remove(data_dir, "snapshots")
     (segment,) = data_dir.glob("log/*.seg")
     os.truncate(segment, segment.stat().st_size // SECTOR_BYTES // 2 * SECTOR_BYTES)
 
