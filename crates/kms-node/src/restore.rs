@@ -17,7 +17,8 @@ use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, KeyId, Region, Ti
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
+    fs::{self, File},
+    io::{self, BufReader},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -436,7 +437,7 @@ impl Recovered {
         })
     }
 
-    /// Opens the data directory as a node does, and compares it with what was written.
+    /// Reads the snapshot from which the node will start, and compares it with what was written.
     fn read_back(
         &self,
         config: &NodeConfig,
@@ -444,14 +445,20 @@ impl Recovered {
         roots: &RootKeys,
     ) -> Result<(), RestoreError> {
         let root_key = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
-        let found = kms_raft::read_stopped(&config.data_dir, config.node)?;
+        let differs = || RestoreError::ReadBackDiffers(config.data_dir.clone());
+        let snapshots = config.data_dir.join("snapshots");
+        let mut entries = fs::read_dir(&snapshots).map_err(io_error(&snapshots))?;
+        let entry = entries.next().ok_or_else(differs)?;
+        let path = entry.map_err(io_error(&snapshots))?.path();
+        let file = File::open(&path).map_err(io_error(&path))?;
+        let found = Applied::read_from(BufReader::new(file)).map_err(|_| differs())?;
         let domain_keys = open_domain_keys(&found.state, roots, &root_key.file)?;
         let is_same = found.index == written.index
             && found.state.hash() == written.state.hash()
             && domain_keys.keys().eq(self.domain_keys.keys());
         match is_same {
             true => Ok(()),
-            false => Err(RestoreError::ReadBackDiffers(config.data_dir.clone())),
+            false => Err(differs()),
         }
     }
 }

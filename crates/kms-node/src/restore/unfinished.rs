@@ -16,17 +16,13 @@ use crate::data_dir::{self, RESTORE_MARKER};
 
 /// What a restore writes. Any other entry, such as the audit log of a node that has run, is data
 /// that may still be needed.
-const WRITTEN_BY_RESTORE: [&str; 10] = [
-    "history",
-    "history.part",
+const WRITTEN_BY_RESTORE: [&str; 6] = [
     "level",
     "level.part",
     "lock",
-    "log",
     "node.json",
     "node.tmp",
     "snapshots",
-    "state",
 ];
 
 /// The exclusive right to restore into a data directory. Dropping it leaves the marker in place.
