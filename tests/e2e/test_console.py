@@ -64,7 +64,7 @@ def cookie(console: str) -> str:
     return headers["set-cookie"].split(";")[0]
 
 
-@pytest.mark.parametrize("sent", ["", "GET / HT", "GET / HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n\r\n"])
+@pytest.mark.parametrize("sent", ["", "GET / HT", "GET /none HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n\r\n"])
 def test_idle_connections_do_not_block_the_console(own, sent):
     console = own.status()["console"]
     address, known = urllib.parse.urlsplit(console), cookie(console)
@@ -72,6 +72,9 @@ def test_idle_connections_do_not_block_the_console(own, sent):
         for _ in range(260):
             connection = idle.enter_context(socket.create_connection((address.hostname, address.port), timeout=20))
             connection.sendall(sent.format(host=address.netloc, cookie=known).encode())
+            if sent.endswith("\r\n\r\n"):
+                # The connection is idle only once its request has been served.
+                assert connection.recv(4096).startswith(b"HTTP/1.1 404")
         assert ask(console, "/", Cookie=known)[0] == 200
 
 
