@@ -115,10 +115,14 @@ def test_a_cluster_opens_whole_before_and_after_its_feature_level_is_raised(loca
 
 
 def test_a_cluster_is_rebuilt_whole_from_its_logs(local, release):
-    remove(local, "*/node-*/data/state", "*/node-*/data/snapshots")
+    # Node 1 of each Region replays its whole log. The others start from their snapshots, and must agree with it.
+    remove(local, "*/node-*/data/state", "*/node-1/data/snapshots")
     with local.deployment(local.clock()) as cluster:
         local.compare(cluster, without=CORRECTED_IN_REPLAY.get(release, ()))
-        assert cluster.operator("node", "compare", "--in", HOME)["same"]
+        # The nodes store the uses of this comparison within a second, which replace the earlier ones.
+        command = ["node", "compare", "--in", HOME, *cluster.operator_flags()]
+        wait_until(lambda: cluster.run(*command, check=False).returncode == 0, "all nodes have the same state")
+        assert all(node["ready"] for node in cluster.operator("local", "status")["regions"][0]["nodes"])
     assert_nothing_was_set_aside(local)
 
 
