@@ -1,5 +1,5 @@
 //! Rebuilding a Region that is lost for ever, was set back, or is replaced by plan:
-//! docs/operate/regions.md, "A Region lost everything". Its keys get another primary, it is
+//! docs/operate/regions.md, "Rebuild a Region". Its keys get another primary, it is
 //! removed, and its name comes back with a new incarnation on empty disks (rules 12 and 13, failure
 //! cases 17, 18 and 24).
 //!

@@ -165,9 +165,10 @@ impl Starting<'_> {
             return self.count(opinions, own.incarnation, &self.voters);
         }
         let Some(newest) = newest else {
-            // Its log does not name it, so only nodes with a log can say whether it is a member.
+            // Its log does not name it, and empty nodes cannot say whether it is a member.
             if self.position.last.is_some() {
-                return Verdict::Waits(Wait::Invitation);
+                let need = self.voters.len() / 2 + 1;
+                return Verdict::Waits(Wait::Answers { have: 1, need });
             }
             return self.judge_founding(opinions);
         };
