@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 import pytest
+
 from harness import kill_points, settings
 from harness.clients import gateway
 from harness.cluster import Cluster, meridian

@@ -4,6 +4,7 @@ import json
 import shutil
 
 import pytest
+
 from harness.cluster import Cluster, meridian, wait_until
 from harness.machines import Machines
 

@@ -4,6 +4,7 @@ import json
 import pathlib
 
 import pytest
+
 from harness.cluster import meridian
 from harness.key_stores import write_secret
 from harness.machines import Machines
