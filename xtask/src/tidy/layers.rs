@@ -214,11 +214,18 @@ const LAYERS: &[Layer] = &[
 
 /// Libraries with a few homes only.
 const HOMES: &[(&str, &[&str])] = &[
-    ("sled", &["kms-raft"]),
+    // The migration reads what an earlier release stored with sled and openraft.
+    ("sled", &["kms-raft", "meridian-migrate"]),
     ("cryptoki", &["kms-pkcs11"]),
     (
         "openraft",
-        &["kms-raft", "kms-transport", "kms-node", "kms-sim"],
+        &[
+            "kms-raft",
+            "kms-transport",
+            "kms-node",
+            "kms-sim",
+            "meridian-migrate",
+        ],
     ),
     // A protocol of Kubernetes, which has nothing to do with ours.
     ("tonic", &["kms-transport", "meridian-kubernetes"]),
@@ -352,7 +359,7 @@ mod tests {
     fn a_storage_engine_outside_its_home_is_refused() {
         assert_eq!(
             found(&[("kms-node", &["sled"])]),
-            ["kms-node: `sled` belongs to kms-raft"]
+            ["kms-node: `sled` belongs to kms-raft, meridian-migrate"]
         );
         assert_eq!(found(&[("kms-raft", &["sled"])]), [""; 0]);
     }
