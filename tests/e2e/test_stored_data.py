@@ -4,6 +4,7 @@ The fixtures in tests/compat/data were written by the releases' own binaries. If
 has changed: fix the code, not the fixture. Data of 843016f needs a migration, and is opened by the tests of that.
 """
 
+import json
 import shutil
 
 import pytest
@@ -19,6 +20,11 @@ from harness.cluster import wait_until
 RELEASES = [release for release in releases.COMMITS if release != "843016f"]
 # Of two uses of a key within one second, bde43bdd kept the first by mistake. Replaying its log gives the second.
 CORRECTED_IN_REPLAY = {"bde43bdd": {fixture.USAGE}}
+# What each release's own `backup verify` read from the header of its newest backup.
+BACKUP_HEADERS = {
+    "bde43bdd": {"log_index": 104, "identity_records": 13},
+    "35d5bb8f": {"log_index": 94, "identity_records": 15},
+}
 
 
 @pytest.fixture(params=RELEASES)
@@ -203,11 +209,13 @@ def test_custom_key_stores_and_a_root_key_in_tokens_open(binary, release, source
         assert_nothing_was_set_aside(stored)
 
 
-def test_a_backup_restores_whole(production):
+def test_a_backup_restores_whole(production, release):
     region = production.deployment(production.clock())
     backups, key = production.directory / "backups", production.directory / "authority" / "backup.key"
     assert list(backups.glob("*.backup")) and list(backups.glob("*.changes"))
-    region.run("backup", "verify", backups, "--key", key)
+    about = json.loads(region.run("backup", "verify", backups, "--key", key, "--json").stdout)["about"]
+    counts = {"generation": 1, "keys": 12, "multi_region_keys": 1, **BACKUP_HEADERS[release]}
+    assert {name: about[name] for name in counts} == counts
     remove(production, f"{NODE}/data")
     for name in ("root.key", "signing.key"):
         (production.directory / NODE / name).unlink()
