@@ -10,20 +10,21 @@ use kms_crypto::{
     Commitment, Envelope, RecipientId, VerifyingKey, WrappedDomainKey, WrappedMaterial,
 };
 use kms_state::{
-    AccessKeyUsage, Backend, BackingKey, Command, ControlRecord, CreateGrant, CreateKey, Directory,
-    GrantConstraints, GrantTerms, IdentityChange, IdentityCopy, IdentityRecord, KeyStore,
-    KeyStoreChange, LastUsage, LeadershipId, NewMaterial, Origin, Outcome, PeerPosition, Position,
-    Proposal, Refusal, RegionPosition, RegionRole, ReplicaSeed, Requested, State, UsedAccessKey,
-    UsedKey, UsedService, Voter, VpcService, XksProxy, decode, encode,
+    AccessKeyUsage, AuditDraft, AuditEventId, Backend, BackingKey, Command, ControlRecord,
+    CreateGrant, CreateKey, Directory, GrantConstraints, GrantTerms, History, HistoryOrigin,
+    IdentityChange, IdentityCopy, IdentityRecord, KeyStore, KeyStoreChange, LastUsage,
+    LeadershipId, Level, NewMaterial, Origin, Outcome, PeerPosition, Position, Proposal, Refusal,
+    RegionPosition, RegionRole, ReplicaSeed, Requested, State, UsedAccessKey, UsedKey, UsedService,
+    Voter, VpcService, XksProxy, decode, encode,
     iam::{
         AccessKey, AccessKeyOwner, AccessKeySecret, AccessKeyStatus, RecoverableSecret, RegionKeys,
         Stored, User, identity_key_id,
     },
 };
 use kms_types::{
-    AccountId, ConnectionState, DeploymentId, Epoch, GrantId, GrantOperation, IdentityArn,
-    Incarnation, KeyId, KeyIdKind, KeyOrigin, MaterialId, Principal, ProposalId, Region, RequestId,
-    RotationType, Timestamp, UsageOperation,
+    AccountId, ConnectionState, DeploymentId, Epoch, GrantId, GrantOperation, HistoryId,
+    IdentityArn, Incarnation, KeyId, KeyIdKind, KeyOrigin, MaterialId, Principal, ProposalId,
+    Region, RequestId, RotationType, Timestamp, UsageOperation,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -472,4 +473,55 @@ fn every_table_has_a_record_and_comes_back() {
     assert_eq!(parts, BTreeSet::from(*b"iprt"));
     let restored = State::restore(state.records()).unwrap();
     assert!(restored.records().eq(state.records()));
+}
+
+#[test]
+fn the_commands_and_tables_of_level_5_are_golden() {
+    let mut state = every_table();
+    let history = History {
+        id: HistoryId::from_random([1; 16]),
+        origin: HistoryOrigin::Upgrade,
+    };
+    let event = AuditEventId([2; 16]);
+    let draft = AuditDraft {
+        event,
+        node: 3,
+        log: "log".into(),
+        json: "{}".into(),
+    };
+    let commands = [
+        Command::RaiseLevel {
+            to: Level::HISTORY_ID,
+        },
+        Command::RecordHistory {
+            region: state.region().unwrap().clone(),
+            incarnation: state.incarnation().unwrap(),
+            history,
+        },
+        Command::AcknowledgeAuditRecords {
+            events: vec![event],
+        },
+        Command::Audited {
+            draft: Box::new(draft),
+            command: Box::new(Command::ForgetServiceEvents { events: Vec::new() }),
+        },
+    ];
+    let mut text = String::new();
+    for (index, command) in (200..).zip(commands) {
+        writeln!(text, "{}", hex::encode(encode(&command))).unwrap();
+        let proposal = Proposal {
+            id: ProposalId::from_random([index; 16]),
+            origin: Origin::Service { node: 1 },
+            expect: None,
+            command,
+        };
+        assert_eq!(state.apply(index.into(), &proposal), Outcome::Applied);
+    }
+    for (key, value) in state.records().filter(|(key, _)| b"XZ".contains(&key[0])) {
+        writeln!(text, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
+    }
+    insta::assert_snapshot!(text);
+    let restored = State::restore(state.records()).unwrap();
+    assert_eq!(restored.own_history(), Some(history));
+    assert!(restored.is_in_audit_outbox(&event));
 }
