@@ -64,12 +64,20 @@ def test_rate(costs, kms_chaos):
     costs(60, lambda: [kms_chaos.rate(US, other, 200_000) for other in (EU, AP)], *both("rate 200kbit"))
 
 
-def test_loss(agreement, kms_chaos):
+def test_loss(agreement, kms_client, kms_chaos):
     wait_until(lambda: agreement() < 200, "an agreement takes less than a retransmission time-out")
     for other in (EU, AP):
         kms_chaos.loss(US, other, 40.5)
     assert sorted(kms_chaos.faults()) == sorted(both("loss 40.5%"))
-    wait_until(lambda: agreement() >= 200, "an agreement meets a retransmission time-out")
+
+    def is_delayed():
+        try:
+            return agreement() >= 200
+        except kms_client(US).exceptions.DependencyTimeoutException:
+            # Each further loss of a segment doubles its time-out, so some agreements miss their deadline.
+            return True
+
+    wait_until(is_delayed, "an agreement meets a retransmission time-out")
 
 
 def unheard_ms(cluster, region, peer):
