@@ -2,6 +2,9 @@
 
 The test runs for an hour; MERIDIAN_SOAK_SECONDS sets another duration. Node 1 is the one that is measured. It is
 paused and cut off, but never killed, since a restart would hide a leak.
+
+A node keeps the newest entries of its log in memory until a snapshot replaces them, which happens every 4,096 entries.
+So memory rises and falls with that period, and each quarter of the run must contain more than one period.
 """
 
 import os
@@ -21,6 +24,7 @@ from harness.load import Load
 REGION = settings.REGIONS[0]
 DURATION_S = float(os.environ.get("MERIDIAN_SOAK_SECONDS", 3600))
 KEYS = 20
+WRITES_PER_ROUND = 8
 FAULT_EVERY_S = 30
 FAULT_S = 4
 # The last quarter of the run may be this much above the quarter before it.
@@ -53,7 +57,8 @@ def workload(region, keys):
         context = {"request": str(number)}
         sealed = kms.encrypt(KeyId=key, Plaintext=b"soak", EncryptionContext=context)["CiphertextBlob"]
         kms.decrypt(CiphertextBlob=sealed, EncryptionContext=context)
-        kms.tag_resource(KeyId=key, Tags=[{"TagKey": "round", "TagValue": str(number)}])
+        for write in range(WRITES_PER_ROUND):
+            kms.tag_resource(KeyId=key, Tags=[{"TagKey": "round", "TagValue": f"{number}.{write}"}])
         if number % 100 == 0:
             trail.lookup_events(MaxResults=5)
         if number % 10 == 1:
@@ -82,7 +87,7 @@ def test_memory_levels_off_under_faults_with_a_constant_number_of_keys(region, d
     pid = region.nodes(REGION)[0]["pid"]
     quarters = [[], [], [], []]
     began = time.monotonic()
-    with Load(workload(region, keys), workers=1, tolerate=True, pause_s=0.35) as load:
+    with Load(workload(region, keys), workers=1, tolerate=True, pause_s=0.3) as load:
         while (elapsed_s := time.monotonic() - began) < DURATION_S:
             mib = heap_mib(pid)
             quarters[int(4 * elapsed_s / DURATION_S)].append(mib)
@@ -92,6 +97,6 @@ def test_memory_levels_off_under_faults_with_a_constant_number_of_keys(region, d
     medians = [statistics.median(samples) for samples in quarters]
     print("median of each quarter, in MiB:", ", ".join(f"{median:.1f}" for median in medians))
     assert region.nodes(REGION)[0]["pid"] == pid, "the measured node was restarted"
-    assert load.calls > DURATION_S / 4, "too few requests succeeded for the result to mean anything"
+    assert load.calls > DURATION_S, "too few writes succeeded to tell a leak from a log that has not been purged yet"
     assert len(kms.list_keys()["Keys"]) == KEYS
     assert medians[3] <= medians[2] * (1 + MAX_GROWTH), f"memory still grows: {medians}"
