@@ -2,11 +2,7 @@
 
 use std::{error::Error, path::Path};
 
-const PROTOS: [&str; 3] = [
-    "kms/raft/v1/raft.proto",
-    "kms/region/v1/region.proto",
-    "kms/admin/v1/admin.proto",
-];
+const PROTOS: [&str; 2] = ["kms/raft/v1/raft.proto", "kms/region/v1/region.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("../../proto");

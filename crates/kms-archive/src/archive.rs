@@ -1,6 +1,6 @@
 //! The two kinds of places behind one set of calls.
 
-use kms_http::client::Clock;
+use kms_os::system::Clock;
 use std::io::{self, Read, Write};
 use tokio::task::spawn_blocking;
 

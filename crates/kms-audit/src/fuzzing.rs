@@ -3,7 +3,11 @@
 
 use std::{fs::File, io::Read};
 
-use crate::{Record, active_file::scan::Scan, compressed, log::encode};
+use crate::{
+    Record,
+    log::{active_file::scan::Scan, encode},
+    store::compressed,
+};
 
 /// The line of a record.
 pub fn line(record: &Record<'_>) -> Option<Vec<u8>> {

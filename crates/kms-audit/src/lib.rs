@@ -2,47 +2,38 @@
 //! hold them, and the search in these files.
 //!
 //! Does not decide what is recorded and for whom: `kms-node` builds one record per call.
+//!
+//! Each module uses only those before it: `record`, `store`, `search`, `log`, `witness`.
 
-mod active_file;
-mod compressed;
-mod copies;
 mod error;
-mod event;
-mod full_file;
 #[doc(hidden)]
 pub mod fuzzing;
-mod listing;
 mod log;
-mod members;
-mod memory;
-mod queue;
-mod read_back;
 mod record;
-mod record_tree;
-mod scrub;
 mod search;
-mod shared_event;
-mod tree_file;
-mod user_identity;
-mod verify;
-mod writer;
+mod store;
+mod witness;
 
-pub use active_file::ActiveTail;
-pub use copies::{Copies, CopyError, Part};
 pub use error::AuditError;
-pub use event::{Event, ServiceEvent};
-pub use full_file::{FullFile, MOST_FILE_BYTES, Retention, has_same_bytes};
+pub use log::active_file::ActiveTail;
 pub use log::{AuditLog, AuditOptions, AuditStats};
-pub use members::human_date;
-pub use memory::{Memory, MemoryError};
-pub use read_back::{DELETED, LogText, RememberedLog, find_record, logs_in};
+pub use record::deletion::DELETED;
+pub use record::event::{Event, ServiceEvent};
+pub use record::members::human_date;
+pub use record::shared_event::as_delivered_to;
+pub use record::user_identity::{SessionIssuer, UserIdentity};
 pub use record::{Record, RecordBuilder, Source, TlsDetails};
-pub use record_tree::Growth;
-pub use scrub::Scrub;
 pub use search::{
-    Answer, CopiedLog, Coverage, Event as FoundEvent, Events, Filter, Gap, Holdings, Page,
-    Position, Question, Search, Term, TermKind, Use, Uses, unanswered_logs,
+    Answer, CopiedLog, Coverage, Event as FoundEvent, Events, Filter, Holdings, Page, Position,
+    Question, Search, Term, TermKind, Use, Uses, unanswered_logs,
 };
-pub use shared_event::as_delivered_to;
-pub use user_identity::{SessionIssuer, UserIdentity};
-pub use verify::{Problem, Verdict, verify};
+pub use store::full_file::{FullFile, MOST_FILE_BYTES, has_same_bytes};
+pub use store::gap::Gap;
+pub use store::record_tree::Growth;
+pub use store::scrub::Scrub;
+pub use store::verify::{Problem, Verdict, verify};
+pub use witness::copies::{Copies, CopyError, Part};
+pub use witness::memory::{Memory, MemoryError};
+pub use witness::read_back::{LogText, RememberedLog, find_record, logs_in};
+
+pub use log::retention::Retention;

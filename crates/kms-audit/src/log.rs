@@ -1,5 +1,9 @@
 //! The audit log of one node: append, and return when the record is durable (G1).
 
+pub(crate) mod active_file;
+pub(crate) mod queue;
+pub(crate) mod retention;
+pub(crate) mod writer;
 use kms_tlog::Frontier;
 use kms_types::{NodeId, Timestamp};
 use serde_json::Value;
@@ -16,12 +20,15 @@ use tokio::sync::SetOnce;
 
 use crate::{
     AuditError, FullFile, Growth, Record,
-    active_file::{ActiveFile, ActiveTail, SharedTail, SharedTree},
-    full_file::full_files,
-    queue::Queue,
-    record_tree::{RecordTree, growth_of_files},
-    search::Extent,
-    writer,
+    log::{
+        active_file::{ActiveFile, ActiveTail, SharedTail, SharedTree},
+        queue::Queue,
+    },
+    search::{Answer, Extent, Question, Search},
+    store::{
+        full_file::full_files,
+        record_tree::{RecordTree, growth_of_files},
+    },
 };
 
 /// How the log is written.
@@ -320,6 +327,15 @@ impl Drop for Handle {
         {
             tracing::error!("audit writer panicked");
         }
+    }
+}
+
+impl Search {
+    /// As [`Self::answer`], for the folder of the open `log`. Also reports the records of the log
+    /// whose files are missing.
+    pub fn answer_for_log(&self, question: &Question, log: &AuditLog) -> io::Result<Answer> {
+        // Taken before the files are listed, so that every record of the extent is in a file.
+        self.answer_within(question, &log.extent())
     }
 }
 

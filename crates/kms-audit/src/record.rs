@@ -3,8 +3,13 @@
 //! Borrows from its call what the call has, and is written before that ends.
 
 mod builder;
+pub(crate) mod deletion;
+pub(crate) mod event;
+pub(crate) mod members;
+pub(crate) mod shared_event;
 #[cfg(test)]
 mod tests;
+pub(crate) mod user_identity;
 
 use kms_types::{AccountId, AliasArn, KeyArn, MaterialId, Region, RequestId, Timestamp};
 use serde::{Serialize, Serializer};

@@ -16,8 +16,8 @@ mod index;
 mod query;
 mod uses;
 
+pub use coverage::Coverage;
 pub(crate) use coverage::Extent;
-pub use coverage::{Coverage, Gap};
 pub use holdings::{CopiedLog, Holdings, unanswered_logs};
 pub use query::{Answer, Event, Events, Filter, Page, Position, Question, Term, TermKind};
 pub use uses::{Use, Uses};
@@ -32,16 +32,13 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use crate::{
-    AuditLog,
-    active_file::has_room,
-    full_file::{self, Lines},
+use crate::store::{
+    disk::has_room,
+    full_file::{self, INDEX, Lines},
     listing::{Listed, if_there, snapshot},
 };
 use index::{Builder, Head, Index};
 
-/// What the name of an index ends with.
-pub(crate) const INDEX: &str = "index";
 /// How many files that have changed since they were indexed one query reads again, the newest
 /// first. After a data directory was copied that is all of them, and their indexes are still right.
 const MAX_RECHECKED_FILES: usize = 8;
@@ -146,15 +143,16 @@ impl Search {
         answer_from(&self.segments()?, question)
     }
 
-    /// As [`Self::answer`], for the folder of the open `log`. Also reports the records of the log
-    /// whose files are missing.
-    pub fn answer_for_log(&self, question: &Question, log: &AuditLog) -> io::Result<Answer> {
-        // Before the listing, so that every record of the extent is in a file by then.
-        let extent = log.extent();
+    /// As [`Self::answer`]. Also reports the records of `extent` whose files are missing.
+    pub(crate) fn answer_within(
+        &self,
+        question: &Question,
+        extent: &Extent<'_>,
+    ) -> io::Result<Answer> {
         let segments = self.segments()?;
         let mut answer = answer_from(&segments, question)?;
         let coverage = answer.coverage_mut();
-        coverage.add_missing_files(&self.directory, &segments, &extent)?;
+        coverage.add_missing_files(&self.directory, &segments, extent)?;
         Ok(answer)
     }
 

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use http::{Method, Request, header};
 use http_body_util::Full;
+use kms_os::file::read_text_file;
 use kms_types::Timestamp;
 use serde::Deserialize;
 use std::io;
@@ -15,7 +16,7 @@ use zeroize::Zeroizing;
 use crate::{
     AwsEnvironment, ClientError, Endpoint,
     profiles::{Profiles, Settings},
-    read_text, read_text_file,
+    read_text,
 };
 
 /// New ones are fetched so long before the old ones end.

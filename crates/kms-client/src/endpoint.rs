@@ -8,7 +8,8 @@ use hyper::{
     client::conn::http1::{SendRequest, handshake},
 };
 use hyper_util::rt::TokioIo;
-use kms_http::tls::client_config;
+use kms_os::file::read_text_file;
+use kms_pki::api_tls::client_config;
 use std::{fmt, io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -20,7 +21,7 @@ use tokio_rustls::{
     rustls::{ClientConfig, pki_types::ServerName},
 };
 
-use crate::{AwsEnvironment, ClientError, read_text_file};
+use crate::{AwsEnvironment, ClientError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a request of 8 MiB over a slow line, to the head of its answer.

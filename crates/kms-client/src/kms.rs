@@ -1,10 +1,8 @@
 use bytes::Bytes;
 use http::{HeaderValue, Request, header};
 use http_body_util::Full;
-use kms_http::{
-    client::Clock,
-    sigv4::{PathForm, SERVICE, SigningContext, sign_request},
-};
+use kms_os::system::Clock;
+use kms_sigv4::{PathForm, SERVICE, SigningContext, sign_request};
 use kms_types::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

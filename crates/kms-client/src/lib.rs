@@ -12,7 +12,6 @@ mod failover;
 mod kms;
 mod profiles;
 mod response;
-mod text_file;
 
 pub use credentials::{AccessKeys, Credentials};
 pub use endpoint::{Endpoint, aws_domain, read_endpoint, read_text};
@@ -21,4 +20,3 @@ pub use error::ClientError;
 pub use failover::{Failover, Scope, Unavailable};
 pub use kms::{CallError, Kms, signed_call};
 pub use response::Response;
-pub use text_file::{MAX_TEXT_FILE_BYTES, read_text_file};

@@ -1,9 +1,10 @@
 //! The profiles in `~/.aws/config` and `~/.aws/credentials`, read as the AWS CLI reads them.
 
+use kms_os::file::read_text_file;
 use std::{collections::BTreeMap, io, path::PathBuf};
 use zeroize::Zeroizing;
 
-use crate::{AwsEnvironment, ClientError, read_text_file};
+use crate::{AwsEnvironment, ClientError};
 
 /// Values by lower-case name. A value nested under `kms =` is named `kms.<name>`.
 pub(crate) type Settings = BTreeMap<String, Zeroizing<String>>;

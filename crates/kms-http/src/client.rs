@@ -10,19 +10,16 @@ use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::{TokioExecutor, TokioTimer},
 };
-use kms_types::{Region, Timestamp};
+use kms_os::system::Clock;
+use kms_sigv4::{PathForm, SERVICE, SigningContext, sign_request};
+use kms_types::Region;
 use serde_json::Value;
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, time::Duration};
 use zeroize::Zeroizing;
-
-use crate::sigv4::{PathForm, SERVICE, SigningContext, sign_request};
 
 /// Largest answer that is read; the API's largest lists stay far below.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Time for signatures; a client has no Region time of its own.
-pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// An access key as a client holds it.
 #[derive(Clone)]

@@ -15,7 +15,6 @@ pub mod service;
 pub mod shapes;
 pub mod sigv4;
 pub mod target;
-pub mod tls;
 mod trace_context;
 pub mod validate;
 

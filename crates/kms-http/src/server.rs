@@ -9,7 +9,6 @@ mod handler;
 mod idle_io;
 mod protocol;
 mod proxies;
-mod slots;
 
 #[cfg(test)]
 mod tests;
@@ -19,6 +18,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto::Builder,
 };
+use kms_pki::api_tls::{ApiTls, TlsSession, begins_with_handshake};
 use std::{future::Future, io, net::IpAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
@@ -33,16 +33,12 @@ use self::{
     handler::{Calls, Client, Context},
     idle_io::IdleIo,
 };
-pub use self::{
-    protocol::{Answered, Protocol, Received},
-    proxies::TrustedProxies,
-    slots::{Slot, Slots},
-};
-use crate::{
-    Authenticator,
-    service::KmsService,
-    tls::{ApiTls, TlsSession, begins_with_handshake},
-};
+use crate::{Authenticator, service::KmsService};
+use kms_os::slots::{Slot, Slots};
+pub use protocol::Answered;
+pub use protocol::Protocol;
+pub use protocol::Received;
+pub use proxies::TrustedProxies;
 
 /// Limits of the server; the default suits a node.
 #[derive(Debug, Clone, Copy)]

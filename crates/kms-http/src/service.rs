@@ -6,11 +6,12 @@ use kms_ops::{
     Request, Response,
     iam::{Action, IamError, Params},
 };
+use kms_pki::api_tls::TlsSession;
 use kms_types::{Operation, Principal, Region, RequestId, Timestamp};
 use serde_json::{Map, Value};
 use std::{future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
-use crate::{ApiError, Authenticated, Caller, Credentials, TraceContext, tls::TlsSession};
+use crate::{ApiError, Authenticated, Caller, Credentials, TraceContext};
 
 /// A future that the service answers with.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -7,38 +7,42 @@ mod clock;
 mod cost;
 mod domain_keys;
 mod explain;
+pub(crate) mod invitation;
+mod promotion;
 mod records;
 mod regions;
+mod status;
 mod upgrade;
 
+use kms_admin::{AdminError, AdminHandler, BackupParts, admin_messages as pb};
 use kms_audit::AuditLog;
-use kms_crypto::{RecipientId, RecoveryKey, RecoveryPublic};
-use kms_region::{KeyResult, OrderedAction};
-use kms_state::{Command, OperatorKey, Origin, Outcome, Proposal, State};
-use kms_transport::{
-    AdminError, AdminHandler, BackupParts, OrderedRequest, admin_messages as pb, async_trait,
+use kms_crypto::RecoveryPublic;
+use kms_engine::{
+    entropy::OsEntropy,
+    group::{ChangeError, Group},
+    region_driver::{DriverError, RegionHandle},
 };
-use kms_types::{Entropy, KeyId, KeyState, ProposalId, Region};
+use kms_state::{Command, OperatorKey, Origin, Outcome, Proposal, State};
+use kms_transport::async_trait;
+use kms_types::{Entropy, ProposalId, Region};
+use promotion::is_promoted;
+use promotion::moved_home;
+use promotion::recovery_key;
+use promotion::scope_name;
 use serde_json::json;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
-use zeroize::Zeroizing;
 
 use crate::{
-    access_keys::{self, AccessKeys},
-    audit_scrub::AuditScrub,
+    audit::scrub::AuditScrub,
     backup::BackupPlan,
-    certificates::Certificates,
-    config::{NodeConfig, Role},
-    entropy::OsEntropy,
-    founding::Founding,
-    group::{ChangeError, Group},
-    peer_histories::PeerHistories,
-    region_driver::{DriverError, RegionHandle},
-    root_keys::KeyFiles,
-    root_tokens::RootTokens,
-    signing_keys,
-    space::Space,
+    config::NodeConfig,
+    host::space::Space,
+    keys::{
+        access_keys::AccessKeys, certificates::Certificates, root_keys::KeyFiles,
+        root_tokens::RootTokens,
+    },
+    node::{founding::Founding, peer_histories::PeerHistories},
 };
 
 /// The administration of one node.
@@ -104,39 +108,6 @@ fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Reply<T> {
 }
 
 impl Admin {
-    async fn evict(&self, request: &pb::RegionEvictRequest) -> Reply<pb::ChangeReply> {
-        self.cost_of_eviction(request)?
-            .accept(&request.confirmation)?;
-        let OrderedAction::Evict { region, scope } = request.action()? else {
-            return Err(other_action());
-        };
-        let results = self
-            .region
-            .evict(region, scope, request.signed_order()?)
-            .await
-            .map_err(driver)?;
-        // One key that stays as it was makes the command a refusal.
-        let mut refused = results
-            .iter()
-            .filter(|(_, result)| !matches!(result, KeyResult::Removed { .. }));
-        match refused.next() {
-            Some((key, result)) if results.len() == 1 => {
-                Err(AdminError::Refused(format!("key `{key}`: {result}")))
-            }
-            Some((key, result)) => Err(AdminError::Refused(format!(
-                "`{}` is still a member of {} of {} keys; key `{key}`: {result}",
-                request.region,
-                refused.count() + 1,
-                results.len()
-            ))),
-            None => done(format!(
-                "`{}` is removed from {} keys",
-                request.region,
-                results.len()
-            )),
-        }
-    }
-
     /// Proposes a change of the Region's own state.
     async fn change(&self, command: Command) -> Reply<()> {
         let entropy: &mut dyn Entropy = &mut OsEntropy;
@@ -175,74 +146,6 @@ impl Admin {
             ..request
         })
     }
-
-    /// What is wrong with this node, and what its Region's leader noticed last.
-    fn alarms(&self) -> Vec<String> {
-        let of_region = self.region.link().map(|link| link.alarms);
-        let backups = self.backups.iter();
-        self.space
-            .alarm()
-            .into_iter()
-            .chain(self.audit_scrub.alarm())
-            .chain(self.certificates.alarms())
-            .chain(self.group.history_alarms())
-            .chain(self.group.state_alarms())
-            .chain(self.peer_histories.alarms())
-            .chain(self.key_files.unusable.alarm())
-            .chain(self.group.clock_error_ms().and_then(clock::own_alarm))
-            .chain(backups.flat_map(|plan| plan.watch.alarms(Instant::now())))
-            .chain(of_region.unwrap_or_default())
-            .collect()
-    }
-
-    /// Of those that the Region makes by itself.
-    fn last_backup(&self) -> Option<pb::BackupStatus> {
-        let watch = &self.backups.as_ref()?.watch;
-        let last = watch.last()?;
-        Some(pb::BackupStatus {
-            place: watch.place().to_owned(),
-            age_ms: millis(last.taken.elapsed()),
-            whole_age_ms: millis(last.whole_taken.elapsed()),
-            bytes: last.bytes,
-        })
-    }
-
-    async fn promote(&self, request: &pb::RegionPromoteRequest) -> Reply<pb::RegionPromoteReply> {
-        self.cost_of_promotion(request)
-            .accept(&request.confirmation)?;
-        let OrderedAction::Promote { scope, force } = request.action()? else {
-            return Err(other_action());
-        };
-        let recovery = recovery_key(request)?;
-        let order = request.signed_order()?;
-        let promoting = self.region.promote(scope, force, order);
-        let results = promoting.await.map_err(driver)?;
-        let state = self.group.applied().state.clone();
-        // A home that was promoted without the key is given it later.
-        let is_given = recovery.is_some() && access_keys::is_home(&state);
-        let access_keys = match is_given || moved_home(&results, &state) {
-            true => self.access_keys.after_promotion(recovery.as_ref()).await,
-            false => String::new(),
-        };
-        Ok(self.promoted(results, &state, access_keys))
-    }
-
-    fn promoted(
-        &self,
-        results: BTreeMap<KeyId, KeyResult>,
-        state: &State,
-        access_keys: String,
-    ) -> pb::RegionPromoteReply {
-        let one = |(key, result): (KeyId, KeyResult)| pb::PromotedKey {
-            key: key.to_string(),
-            promoted: is_promoted(&result),
-            detail: self.promotion_detail(&key, &result, state),
-        };
-        pb::RegionPromoteReply {
-            keys: results.into_iter().map(one).collect(),
-            access_keys,
-        }
-    }
 }
 
 /// For what looks at every key: seconds among a million, in which no heartbeat would be sent.
@@ -255,101 +158,10 @@ async fn hash(state: State) -> Reply<Vec<u8>> {
     aside(move || state.hash().to_vec()).await
 }
 
-/// True when the identity key was promoted, with which the home of access keys moves.
-fn moved_home(results: &BTreeMap<KeyId, KeyResult>, state: &State) -> bool {
-    let result = state.identity_key().and_then(|key| results.get(&key.id));
-    result.is_some_and(is_promoted)
-}
-
-fn is_promoted(result: &KeyResult) -> bool {
-    matches!(
-        result,
-        KeyResult::Promoted { .. } | KeyResult::PromotedUnsafely { .. } | KeyResult::AlreadyPrimary
-    )
-}
-
-/// Used once and kept nowhere.
-fn recovery_key(request: &pb::RegionPromoteRequest) -> Reply<Option<RecoveryKey>> {
-    if request.recovery_key.is_empty() {
-        return Ok(None);
-    }
-    let invalid = || AdminError::Invalid("the recovery key is not one of 32 bytes".into());
-    let seed = <[u8; 32]>::try_from(request.recovery_key.as_slice()).map_err(|_| invalid())?;
-    RecoveryKey::from_seed(&Zeroizing::new(seed))
-        .map(Some)
-        .map_err(|_| invalid())
-}
-
-fn scope_name(request: &pb::RegionPromoteRequest) -> String {
-    use pb::region_promote_request::What;
-    match &request.what {
-        Some(What::Key(key)) => format!("key {key}"),
-        Some(What::LostRegion(region)) => format!("keys whose primary is {region}"),
-        None => String::new(),
-    }
-}
-
 #[async_trait]
 impl AdminHandler for Admin {
     async fn status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus> {
-        let state = self.group.applied().state.clone();
-        let (key_count, multi_region_key_count) = state.key_counts();
-        let state_hash = match request.with_state_hash {
-            true => Some(hash(state.clone()).await?),
-            false => None,
-        };
-        Ok(pb::NodeStatus {
-            region: self.config.region.to_string(),
-            region_role: match self.config.role {
-                Role::Data => "data".into(),
-                Role::Witness => "witness".into(),
-            },
-            key_count,
-            multi_region_key_count,
-            state_hash,
-            peer_regions: regions::peers(&state, &self.region.peers()),
-            directory: regions::directory_status(&state),
-            unsettled_keys: self.region.link().map(|link| link.unsettled_keys),
-            alarms: self
-                .alarms()
-                .into_iter()
-                .chain(access_keys::alarm(&state))
-                .chain(self.root_tokens.alarms())
-                .chain(self.key_files.alarm(&state, &self.config))
-                .chain(signing_keys::alarm(
-                    &state,
-                    self.access_keys.keyring.signing(),
-                ))
-                .chain(clock::alarm(&state))
-                .collect(),
-            identity_home: state
-                .identity_home()
-                .map(|(home, _)| home.to_string())
-                .unwrap_or_default(),
-            identity_sequence: state.identity().position().sequence,
-            identity_lag: self.region.identity().map(|identity| identity.lag),
-            identity_ready: state
-                .identity_key()
-                .is_some_and(|key| key.state(&self.config.region) == KeyState::Enabled),
-            domain_keys: domain_keys::status(&state),
-            root_keys: state
-                .root_keys()
-                .iter()
-                .map(RecipientId::to_string)
-                .collect(),
-            backups_configured: Some(self.backups.is_some()),
-            root_key_tokens: self.root_tokens.holding(),
-            own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),
-            signing_keys: domain_keys::signing_keys(&self.access_keys.keyring),
-            known_signing_key: domain_keys::known_signing_key(&state),
-            backup: self.last_backup(),
-            deployment: self.config.deployment.to_string(),
-            version: env!("CARGO_PKG_VERSION").into(),
-            level: state.level().number(),
-            knows_level: self.config.release().knows.number(),
-            uptime_ms: millis(self.started.elapsed()),
-            ..self.group.status()
-        })
+        self.node_status(request).await
     }
 
     async fn search_audit(&self, request: pb::SearchAuditRequest) -> Reply<pb::SearchAuditReply> {

@@ -12,6 +12,7 @@ pub(crate) mod evidence;
 mod find;
 mod histories;
 pub mod manual;
+pub mod restore;
 mod retention;
 mod scheduled;
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod writer;
 
 use kms_backup::{BackupId, BackupWriter, Base, Header, Provenance, SealedKey};
 use kms_crypto::{DomainKey, RecoveryPublic, backup::BackupKey};
+use kms_engine::keyring::RegionKeyRing;
 use kms_ops::KeyRing;
 use kms_raft::Applied;
 use kms_state::State;
@@ -31,8 +33,6 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-
-use crate::keyring::RegionKeyRing;
 
 pub use catalog::{BackupFile, Catalog, FileError, FileHeader};
 pub use find::{BackupSource, Selection};
@@ -196,7 +196,7 @@ pub enum RecipientError {
 
 /// The public half of a key that `meridian backup key` has made.
 pub fn read_recipient(path: &Path) -> Result<RecoveryPublic, RecipientError> {
-    let text = kms_keyfile::read_to_string(path).map_err(|source| RecipientError::File {
+    let text = kms_os::file::read_to_string(path).map_err(|source| RecipientError::File {
         path: path.to_owned(),
         source,
     })?;

@@ -18,9 +18,10 @@ pub use key_stores::{
 pub use oidc::OidcIssuerEntry;
 pub use traces::TracesConfig;
 
-use kms_crypto::{RecipientId, VerifyingKey};
+use kms_crypto::{KeyPin, RecipientId, VerifyingKey};
+use kms_engine::EngineConfig;
 use kms_ops::Settings;
-use kms_raft::{KeyPin, Peer};
+use kms_raft::Peer;
 use kms_state::{Directory, Level, RegionClock, RegionRole, Voter};
 use kms_transport::{ReadIndexQuestion, Release};
 use kms_types::{AccountId, DeploymentId, Incarnation, Network, NodeId, Quotas, Region};
@@ -33,7 +34,7 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use crate::rates::RequestRates;
+use crate::api::rates::RequestRates;
 
 /// The configuration of one node.
 #[derive(Debug, Clone, Deserialize)]
@@ -62,7 +63,7 @@ pub struct NodeConfig {
     /// The certificate of this node and the authority that signs the deployment's certificates.
     pub tls: TlsFiles,
     /// What the API port speaks TLS with; plain HTTP without it.
-    pub api_tls: Option<kms_http::tls::TlsFiles>,
+    pub api_tls: Option<kms_pki::api_tls::TlsFiles>,
     /// The Region's root key; absent on a witness.
     pub root_key: Option<RootKeyConfig>,
     /// PEM file with the root certificate of attestation documents; without it a Recipient is
@@ -388,10 +389,21 @@ impl From<Role> for RegionRole {
 }
 
 impl NodeConfig {
-    /// Returns `true` for the node that founds the Region: one with `bootstrap`, or else the member
-    /// with the lowest number.
-    pub(crate) fn may_found(&self) -> bool {
-        self.bootstrap || self.members.iter().all(|member| member.id >= self.node)
+    /// Returns the settings that the engine uses.
+    pub(crate) fn engine(&self) -> Result<EngineConfig, ConfigError> {
+        Ok(EngineConfig {
+            deployment: self.deployment,
+            region: self.region.clone(),
+            node: self.node,
+            incarnation: self.incarnation,
+            bootstrap: self.bootstrap,
+            members: self.initial_members(),
+            directory: self.directory()?,
+            identity_home: self.identity_home().cloned(),
+            has_root_key: self.root_key.is_some(),
+            release: self.release(),
+            clock: self.clock(),
+        })
     }
 
     /// What decisions about calls depend on, but for the attestation root, which is a file.

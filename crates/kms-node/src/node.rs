@@ -2,52 +2,59 @@
 //!
 //! What is opened, and in which order, is in `node/open.rs`; which tasks run is in `node/tasks.rs`.
 
+pub(crate) mod founding;
 mod open;
+pub(crate) mod peer_histories;
+pub(crate) mod readiness;
+pub(crate) mod regions;
 mod tasks;
 
 pub(crate) use open::read_signing_keys;
 
 use futures::future::BoxFuture;
+use kms_admin::OperatorOrders;
 use kms_archive::Archive;
 use kms_audit::{AuditError, AuditLog, Copies, Search};
 use kms_crypto::{RecoveryKey, SelfTestError, self_test};
-use kms_http::{
-    ApiPort,
-    tls::{ApiTls, ApiTlsError},
+use kms_engine::{
+    bootstrap::{BootstrapError, bootstrap},
+    clock::Clock,
+    disturbance::{Disturbance, Disturbances},
+    group::{Group, RegionInput},
+    keyring::RegionKeyRing,
+    signing_keys::SigningKeys,
+    usage::{self, UsageLog},
 };
+use kms_http::ApiPort;
 use kms_ops::Settings;
+use kms_pki::{
+    TlsError,
+    api_tls::{ApiTls, ApiTlsError},
+};
 use kms_raft::{SnapshotInbox, StorageError};
 use kms_rootkey::RootKeyError;
 use kms_state::RegionClock;
-use kms_transport::{CurrentTls, OperatorOrders, ServeError, TlsError, TonicRegionLink};
+use kms_transport::{CurrentTls, ServeError, TonicRegionLink};
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    audit_scrub::AuditScrub,
+    admin::invitation::{Invitation, InvitationError},
+    api::xks_proxy::Tenant,
+    audit::{countersigned::Covered, scrub::AuditScrub},
     backup::{BackupPlan, BoxError},
-    bootstrap::{BootstrapError, bootstrap},
-    certificates::Certificates,
-    clock::Clock,
     config::{ConfigError, NodeConfig},
-    countersigned::Covered,
-    data_dir::{self, DataDirError},
-    disturbance::{Disturbance, Disturbances},
-    founding::Founding,
-    group::{Group, RegionInput},
-    invitation::{Invitation, InvitationError},
-    key_stores::CustomKeyStores,
-    keyring::RegionKeyRing,
-    peer_histories::PeerHistories,
-    readiness::Readiness,
-    root_keys::KeyFiles,
-    root_tokens::RootTokens,
-    signing_keys::SigningKeys,
-    space::{self, Space},
-    traces::{Exporter, Traces},
-    usage::{self, UsageLog},
-    xks_proxy::Tenant,
+    host::{
+        data_dir::{self, DataDirError},
+        space::{self, Space},
+    },
+    keys::{
+        certificates::Certificates, key_stores::CustomKeyStores, root_keys::KeyFiles,
+        root_tokens::RootTokens,
+    },
+    node::{founding::Founding, peer_histories::PeerHistories, readiness::Readiness},
+    telemetry::traces::{Exporter, Traces},
 };
 
 /// Longest wait for another node to take over the lead before this one stops.
@@ -301,7 +308,11 @@ impl Node {
     async fn create_region(&self) -> NodeError {
         let invitation = self.invitation.clone();
         let joining = invitation.map(|invitation| invitation.directory);
-        match bootstrap(&self.config, &self.group, &self.keyring, joining).await {
+        let config = match self.config.engine() {
+            Ok(config) => config,
+            Err(error) => return error.into(),
+        };
+        match bootstrap(&config, &self.group, &self.keyring, joining).await {
             Ok(()) => std::future::pending().await,
             Err(error) => error.into(),
         }

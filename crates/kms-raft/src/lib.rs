@@ -14,7 +14,6 @@ mod fatal;
 #[doc(hidden)]
 pub mod fuzzing;
 mod history_mark;
-mod key_pin;
 mod leases;
 mod level_mark;
 mod log_store;
@@ -50,7 +49,6 @@ pub use config::{Tuning, raft_config};
 pub use disk::{DirLock, Disk, DiskFile, DiskRead, is_full, lacks_room};
 pub use fatal::{FATAL_EXIT_CODE, FatalHook, exit_process};
 pub use history_mark::{HistoryMark, NodeHistory, ParseHistoryError};
-pub use key_pin::{KeyPin, NotAPin};
 pub use leases::{Grantor, LEASE, LeasedRead, Leases};
 pub use level_mark::TooOld;
 pub use log_store::LogStore;

@@ -9,7 +9,8 @@
 //! frame has one version for all. So the member says itself which form it has, by a first text that
 //! is no address: an address has a colon.
 
-use crate::{KeyPin, NodeIncarnation, Peer};
+use crate::{NodeIncarnation, Peer};
+use kms_crypto::KeyPin;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, SeqAccess, Visitor},

@@ -26,7 +26,7 @@ pub struct Peer {
     pub incarnation: crate::NodeIncarnation,
     /// The key of its certificate. None in lists that were written before keys were pinned, until
     /// the leader fills it in (docs/adr/0032-membership-is-access.md).
-    pub key: Option<crate::KeyPin>,
+    pub key: Option<kms_crypto::KeyPin>,
 }
 
 impl fmt::Display for Peer {

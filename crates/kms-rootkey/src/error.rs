@@ -1,6 +1,6 @@
 //! Why a root key is not available. Never holds a byte of it.
 
-use kms_keyfile::EncodingError;
+use kms_os::file::EncodingError;
 use std::{io, path::PathBuf};
 
 /// A root key that a provider cannot yield or store.

@@ -139,7 +139,7 @@ impl FileProvider {
         let path = path.into();
         let keys = RootKeys::one(RootKey::generate(entropy));
         let text = file_format::encode(&keys);
-        kms_keyfile::create(&path, &text).map_err(io_error("create", &path))?;
+        kms_os::file::create(&path, &text).map_err(io_error("create", &path))?;
         Ok(Self::new(path))
     }
 
@@ -199,7 +199,7 @@ impl FileProvider {
     /// Names the encoding if that may be why a passphrase did not open the file.
     fn refused(&self, opener: &Opener) -> RootKeyError {
         match opener {
-            Opener::Passphrase(given) => kms_keyfile::normalize_line(given)
+            Opener::Passphrase(given) => kms_os::file::normalize_line(given)
                 .map_or_else(RootKeyError::PassphraseEncoding, |_| self.not_opened()),
             Opener::Shares(_) | Opener::Token(_) => self.not_opened(),
         }
@@ -213,7 +213,7 @@ impl FileProvider {
 
     /// Replaces the file atomically, and reads it back.
     fn replace_text(&self, text: &[u8]) -> Result<(), RootKeyError> {
-        kms_keyfile::update(&self.path, text).map_err(io_error("replace", &self.path))?;
+        kms_os::file::update(&self.path, text).map_err(io_error("replace", &self.path))?;
         match self.read()?.as_slice() == text {
             true => Ok(()),
             false => Err(self.unverified()),
@@ -235,7 +235,7 @@ impl FileProvider {
     }
 
     fn content(&self) -> Result<Content, RootKeyError> {
-        let text = kms_keyfile::normalize(&self.read()?).map_err(|cause| {
+        let text = kms_os::file::normalize(&self.read()?).map_err(|cause| {
             let path = self.path.clone();
             RootKeyError::Encoding { path, cause }
         })?;

@@ -1,6 +1,6 @@
 //! Normalizes passphrases, so that a typed one and the same one in a file are equal.
 
-use kms_keyfile::normalize_line;
+use kms_os::file::normalize_line;
 use zeroize::Zeroizing;
 
 use crate::RootKeyError;

@@ -1,4 +1,4 @@
-use kms_raft::KeyPin;
+use kms_crypto::KeyPin;
 use kms_types::{Incarnation, NodeId};
 use std::fmt;
 

@@ -4,9 +4,10 @@
 use crate::address::{Address, REGIONS};
 use crate::message::{Reply, Request};
 use crate::net::Answer;
-use kms_node::simulation::SimulatedNode;
+use kms_engine::simulation::SimulatedNode;
+use kms_pki::TlsPeer;
 use kms_raft::Raft;
-use kms_transport::{CallError, NodeHandler, RegionHandler, TlsPeer};
+use kms_transport::{CallError, NodeHandler, RegionHandler};
 use openraft::Snapshot;
 use std::fmt::Display;
 use std::sync::Arc;

@@ -18,7 +18,7 @@ pub enum Bug {
     Storage(kms_raft::seeded::Bug),
     /// Of reads and proposals.
     #[cfg(feature = "seeded-bugs")]
-    Node(kms_node::seeded::Bug),
+    Node(kms_engine::seeded::Bug),
 }
 
 impl fmt::Debug for Bug {
@@ -42,7 +42,7 @@ impl Bug {
             .iter()
             .copied()
             .map(Self::Storage);
-        let node = kms_node::seeded::Bug::ALL.iter().copied().map(Self::Node);
+        let node = kms_engine::seeded::Bug::ALL.iter().copied().map(Self::Node);
         storage
             .chain(node)
             .chain(
@@ -59,7 +59,7 @@ impl Bug {
         match bug {
             Some(Self::Region(bug)) => kms_model::seeded::with(Some(bug), work),
             Some(Self::Storage(bug)) => kms_raft::seeded::with(Some(bug), work),
-            Some(Self::Node(bug)) => kms_node::seeded::with(Some(bug), work),
+            Some(Self::Node(bug)) => kms_engine::seeded::with(Some(bug), work),
             None => work(),
         }
     }

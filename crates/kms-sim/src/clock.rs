@@ -1,6 +1,6 @@
 //! The clocks of the nodes: simulated time, plus what is wrong with each.
 
-use kms_node::clock::Clock;
+use kms_engine::clock::Clock;
 use kms_types::{NodeId, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

@@ -8,10 +8,12 @@ use crate::host::{Host, Setup, StartError};
 use crate::net::{Body, Envelope, Net};
 use crate::region_condition::{Beginning, RegionConditions};
 use kms_crypto::{RootKey, SigningKey};
-use kms_node::config::NodeConfig;
-use kms_raft::Applied;
-use kms_state::{Directory, RegionRole, Restoration, RestoredKeys, RestoredPlace, Voter};
-use kms_transport::CallError;
+use kms_engine::EngineConfig;
+use kms_raft::{Applied, Peer};
+use kms_state::{
+    Directory, RegionClock, RegionRole, Restoration, RestoredKeys, RestoredPlace, Voter,
+};
+use kms_transport::{CallError, Release};
 use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -343,9 +345,7 @@ fn setup(
     let own = secrets
         .get(address.region)
         .ok_or("there is no such Region")?;
-    let text = config_text(deployment, address, nodes, secrets);
-    // Read as the file of a real node, so that what is not named here has the same default.
-    let config: NodeConfig = toml::from_str(&text).map_err(|error| error.to_string())?;
+    let config = config(deployment, address, nodes, secrets).ok_or("there is no such Region")?;
     let root = own.root.clone();
     let signing = own.signing.clone();
     Ok(Setup {
@@ -357,62 +357,51 @@ fn setup(
     })
 }
 
-fn config_text(
+fn config(
     deployment: DeploymentId,
     own: Address,
     nodes: &[u64],
     secrets: &[Secrets],
-) -> String {
-    let role = |secrets: &Secrets| {
-        if secrets.root.is_some() {
-            "data"
-        } else {
-            "witness"
+) -> Option<EngineConfig> {
+    let mut voters = BTreeMap::new();
+    let mut identity_home = None;
+    for (number, secrets) in secrets.iter().enumerate() {
+        let name: Region = region_name(number).parse().ok()?;
+        let role = match secrets.root {
+            Some(_) => RegionRole::Data,
+            None => RegionRole::Witness,
+        };
+        if role == RegionRole::Data {
+            identity_home.get_or_insert_with(|| name.clone());
         }
-    };
-    let Some(of) = secrets.get(own.region) else {
-        return String::new();
-    };
-    let mut text = format!(
-        r#"
-deployment = "{deployment}"
-region = "{region}"
-node = {node}
-role = "{role}"
-incarnation = "{incarnation}"
-data_dir = "/data"
-bootstrap = {bootstrap}
-signing_key = "/none"
-usage_interval_s = 20
-[listen]
-api = "127.0.0.1:1"
-cluster = "127.0.0.1:2"
-[tls]
-ca = "/none"
-cert = "/none"
-key = "/none"
-"#,
-        region = region_name(own.region),
-        node = own.node,
-        role = role(of),
-        incarnation = of.incarnation,
-        bootstrap = own.node == 1,
-    );
-    for node in 1..=nodes.get(own.region).copied().unwrap_or(0) {
-        text += &format!(
-            "[[member]]\nid = {node}\ncluster = \"{}-{node}\"\napi = \"-\"\n",
-            region_name(own.region)
-        );
+        let voter = Voter {
+            incarnation: secrets.incarnation,
+            verifying_key: secrets.signing.verifying(),
+            role,
+        };
+        voters.insert(name, voter);
     }
-    for (number, of) in secrets.iter().enumerate() {
-        let key = hex::encode(of.signing.verifying().0);
-        text += &format!(
-            "[[voter]]\nname = \"{}\"\nrole = \"{}\"\nincarnation = \"{}\"\nverifying_key = \
-             \"{key}\"\n",
-            region_name(number),
-            role(of),
-            of.incarnation
-        );
-    }
-    text
+    let region = region_name(own.region);
+    let member = |node| {
+        let peer = Peer {
+            cluster: format!("{region}-{node}"),
+            api: "-".to_owned(),
+            ..Peer::default()
+        };
+        (node, peer)
+    };
+    Some(EngineConfig {
+        deployment,
+        region: region.parse().ok()?,
+        node: own.node,
+        incarnation: secrets.get(own.region)?.incarnation,
+        bootstrap: own.node == 1,
+        members: (1..=*nodes.get(own.region)?).map(member).collect(),
+        directory: Directory::first(voters),
+        identity_home,
+        // A simulated node has its root key from the start, so it never waits for one.
+        has_root_key: false,
+        release: Release::present(),
+        clock: RegionClock::Real,
+    })
 }

@@ -9,13 +9,15 @@ use crate::disk::SimDisk;
 use crate::links::{Exit, MessageLink};
 use crate::message::Request;
 use crate::net::Net;
-use kms_crypto::{RootKey, SigningKey};
-use kms_node::config::NodeConfig;
-use kms_node::group::Group;
-use kms_node::simulation::{Parts, SimulatedNode};
+use kms_crypto::{KeyPin, RootKey, SigningKey};
+use kms_engine::{
+    EngineConfig,
+    group::Group,
+    simulation::{Parts, SimulatedNode},
+};
 use kms_raft::{
-    Applied, KeyPin, LogWriter, NodeHistory, Peer, Raft, Storage, StorageError, StorageOptions,
-    Tuning, raft_config,
+    Applied, LogWriter, NodeHistory, Peer, Raft, Storage, StorageError, StorageOptions, Tuning,
+    raft_config,
 };
 use kms_state::{Directory, State};
 use kms_transport::{CallError, NodeHandler};
@@ -63,7 +65,7 @@ fn paused_runtime() -> std::io::Result<Runtime> {
 
 /// What a node is configured with.
 pub(crate) struct Setup {
-    pub(crate) config: NodeConfig,
+    pub(crate) config: EngineConfig,
     pub(crate) root: Option<Arc<RootKey>>,
     pub(crate) signing: Arc<SigningKey>,
     /// How many nodes each Region has.
@@ -397,10 +399,7 @@ impl Host {
 
     /// How the other nodes of the Region reach it.
     pub(crate) fn peer(&self) -> Option<Peer> {
-        self.setup
-            .config
-            .initial_members()
-            .remove(&self.address.node)
+        self.setup.config.members.get(&self.address.node).cloned()
     }
 
     /// The process ends at once, whatever it was doing.

@@ -4,10 +4,11 @@ use crate::address::{Address, Endpoint, REGIONS};
 use crate::message::{Reply, Request};
 use crate::net::Net;
 use bytes::Bytes;
-use kms_node::region_driver::RegionLink;
+use kms_crypto::KeyPin;
+use kms_engine::region_driver::RegionLink;
 use kms_raft::{
-    AppendRequest, AppendResponse, Boot, KeyPin, Leases, NodeHistory, NodePosition, NodePositions,
-    Peer, PeerNodePosition, SnapshotFile, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, Boot, Leases, NodeHistory, NodePosition, NodePositions, Peer,
+    PeerNodePosition, SnapshotFile, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_state::Proposal;
 use kms_transport::{

@@ -1,9 +1,10 @@
 //! What travels between nodes: the calls that gRPC carries in a real deployment, as values.
 
 use bytes::Bytes;
+use kms_crypto::KeyPin;
 use kms_raft::{
-    AppendRequest, AppendResponse, Boot, KeyPin, LogId, NodeHistory, NodePosition,
-    PeerNodePosition, SnapshotMeta, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, Boot, LogId, NodeHistory, NodePosition, PeerNodePosition,
+    SnapshotMeta, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_state::Proposal;
 use kms_transport::{DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion};

@@ -2,7 +2,7 @@
 //! there after a later step.
 
 use crate::host::Host;
-use kms_node::simulation::SimulatedNode;
+use kms_engine::simulation::SimulatedNode;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 

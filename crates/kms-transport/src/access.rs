@@ -14,9 +14,11 @@ use crate::{
     caller_history::{self, Participation},
     caller_incarnation,
     node_service::NodeHandler,
-    tls_peer::{TlsPeer, operator_key},
 };
-use kms_raft::{KeyPin, NodeHistory};
+use kms_admin::operator_key;
+use kms_crypto::KeyPin;
+use kms_pki::TlsPeer;
+use kms_raft::NodeHistory;
 use kms_types::{Incarnation, NodeId, Region};
 use std::{
     collections::{BTreeMap, BTreeSet},

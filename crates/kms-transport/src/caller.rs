@@ -1,10 +1,8 @@
 //! Who calls: the name in the certificate that TLS has verified, and the pin of its key.
 
-use crate::{
-    connections::ConnectionState,
-    tls_peer::{TlsPeer, TlsPeerError, key_pin},
-};
-use kms_raft::KeyPin;
+use crate::connections::ConnectionState;
+use kms_crypto::KeyPin;
+use kms_pki::{TlsPeer, TlsPeerError, tls_peer::key_pin};
 use std::sync::Arc;
 use tonic::{Status, codegen::http, transport::server::TlsConnectInfo};
 

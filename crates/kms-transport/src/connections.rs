@@ -3,8 +3,9 @@
 //!
 //! Decides nothing about who may call.
 
-use crate::{caller::Caller, tls_peer::TlsPeerError};
+use crate::caller::Caller;
 use futures::task::AtomicWaker;
+use kms_pki::TlsPeerError;
 use std::{
     collections::BTreeMap,
     io,
@@ -169,8 +170,8 @@ impl AsyncWrite for Connection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls_peer::TlsPeer;
-    use kms_raft::KeyPin;
+    use kms_crypto::KeyPin;
+    use kms_pki::TlsPeer;
     use std::time::Duration;
     use tokio::{io::AsyncReadExt, net::TcpListener, time::timeout};
 

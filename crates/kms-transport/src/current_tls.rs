@@ -1,12 +1,11 @@
 //! The certificate that a node has now. Connections that begin have the newest one; those that are
 //! open keep theirs.
 
+use kms_pki::{TlsError, TlsIdentity};
 use std::{
     fmt,
     sync::{Arc, PoisonError, RwLock},
 };
-
-use crate::{TlsError, TlsIdentity};
 
 /// A certificate that can be renewed; clones share it.
 #[derive(Clone)]
@@ -58,7 +57,7 @@ impl CurrentTls {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pki::{Authority, Issued};
+    use kms_pki::authority::{Authority, Issued};
     use kms_types::Timestamp;
 
     const NOW: Timestamp = Timestamp::from_millis(1_770_000_000_000);
@@ -88,7 +87,7 @@ mod tests {
 
         let renewed = authority.renew(&issued, NOW.plus_days(700)).unwrap();
         assert_eq!(current.renew(identity(&renewed)).unwrap(), Renewed::Changed);
-        let end = |issued: &Issued| crate::end_of_certificate(issued.certificate_pem.as_bytes());
+        let end = |issued: &Issued| kms_pki::end_of_certificate(issued.certificate_pem.as_bytes());
         assert!(end(&renewed) > end(&issued));
     }
 }

@@ -4,10 +4,11 @@
 use crate::{
     current_tls::CurrentTls,
     limits::{CONNECT_TIMEOUT, FAR_CONNECT_TIMEOUT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT},
-    tls::TlsIdentity,
 };
 use http::Uri;
 use hyper_util::client::legacy::connect::{HttpConnector, proxy::Tunnel};
+use kms_admin::client_tls;
+use kms_pki::TlsIdentity;
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 use tonic::transport::{Channel, Endpoint, Error};
 
@@ -67,7 +68,7 @@ impl Dialer {
         name: &str,
     ) -> Result<Channel, Error> {
         let endpoint = Endpoint::from_shared(format!("https://{address}"))?
-            .tls_config(tls.client(name).timeout(self.connect_timeout))?
+            .tls_config(client_tls(tls, name).timeout(self.connect_timeout))?
             .connect_timeout(self.connect_timeout)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
@@ -98,10 +99,8 @@ fn tunnel(exit: SocketAddr) -> Tunnel<HttpConnector> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        caller_incarnation::CallerIncarnation, limits, peer_links::Link, pki::Authority,
-        proto::region,
-    };
+    use crate::{caller_incarnation::CallerIncarnation, limits, peer_links::Link, proto::region};
+    use kms_pki::authority::Authority;
     use kms_types::Timestamp;
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},

@@ -1,5 +1,5 @@
-//! Everything tonic: Raft RPC, node-to-node calls, the link between Regions, administration, mutual
-//! TLS.
+//! Everything tonic: Raft RPC, node-to-node calls, the link between Regions, and the port that
+//! also serves `kms-admin`.
 //!
 //! Decides nothing: consensus is openraft's, the Region protocol is `kms-region`'s, and handlers of
 //! kms-node answer. What it does decide is who may speak to which service (invariants F3 and K4),
@@ -7,7 +7,6 @@
 
 mod access;
 mod acknowledged;
-mod admin;
 mod append_stream;
 mod backoff_gate;
 mod call_error;
@@ -23,10 +22,7 @@ pub mod fuzzing;
 mod limits;
 mod node_client;
 mod node_service;
-mod order;
-mod order_action;
 mod peer_links;
-pub mod pki;
 mod proto;
 mod raft_codec;
 mod raft_network;
@@ -36,18 +32,13 @@ mod region_service;
 mod server;
 mod snapshot_assembly;
 mod snapshot_outbox;
-mod tls;
-mod tls_peer;
-mod validity;
 
 pub use access::{Access, KnownRegions};
 pub use acknowledged::{Acknowledged, Purpose, RolledBack};
-pub use admin::{AdminClient, AdminError, AdminHandler, BackupParts};
 pub use call_error::CallError;
 pub use caller_history::Participation;
 pub use current_tls::{CurrentTls, Renewed};
 pub use dialer::Dialer;
-pub use kms_keyfile::{PrivateFileError, check_secret, read_secret};
 pub use limits::{
     MAX_APPEND_BYTES, MAX_REGION_MESSAGE_BYTES, MAX_SNAPSHOT_BYTES, SNAPSHOT_CHUNK_BYTES,
 };
@@ -56,15 +47,10 @@ pub use node_service::{
     DeliverAnswer, ForwardAnswer, Found, MemberKeys, MembersOpinion, NodeHandler, Opinion,
     ReadIndexAnswer, ReadIndexQuestion, Release, StateHashes, TokenHandler,
 };
-pub use order::OperatorOrders;
-pub use order_action::OrderedRequest;
 pub use peer_links::PeerLinks;
-pub use proto::{admin as admin_messages, raft::KeepAuditRequest, region as region_messages};
+pub use proto::{raft::KeepAuditRequest, region as region_messages};
 pub use raft_network::{RaftConnection, RaftNetwork};
 pub use region_link::{LinkError, TonicRegionLink};
 pub use region_service::{RegionHandler, RegionRefusal};
 pub use server::{ClusterServer, ServeError, Services};
-pub use tls::{TlsError, TlsIdentity, certificate_from_pem};
-pub use tls_peer::{TlsPeer, TlsPeerError};
 pub use tonic::async_trait;
-pub use validity::{certificate_owner, end_of_certificate, operator_of};

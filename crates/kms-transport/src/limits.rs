@@ -13,10 +13,6 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 pub const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 /// Largest message between Regions.
 pub const MAX_REGION_MESSAGE_BYTES: usize = 4 << 20;
-/// Largest message of the administration service.
-pub(crate) const MAX_ADMIN_MESSAGE_BYTES: usize = 4 << 20;
-/// The answer to a promotion has a sentence for each key, of which there may be a million.
-pub(crate) const MAX_ORDER_REPLY_BYTES: usize = 1 << 30;
 /// Room for the frame around a payload of the largest size.
 pub(crate) const FRAME_BYTES: usize = 1024;
 
@@ -48,11 +44,6 @@ pub(crate) const DELIVER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const REMEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Deliveries in flight to one peer Region.
 pub(crate) const DELIVERIES_IN_FLIGHT: usize = 64;
-/// One administration call.
-pub(crate) const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// One that takes the longer the more keys there are: to add a node, and commands that operators
-/// sign. Longer than a node works on it.
-pub(crate) const LONG_ADMIN_TIMEOUT: Duration = Duration::from_secs(960);
 /// Calls in progress on one connection.
 pub(crate) const STREAMS_PER_CONNECTION: u32 = 4096;
 /// How long open calls may take to finish when the server stops.

@@ -13,7 +13,8 @@ use crate::{
     raft_codec::encode,
 };
 use bytes::Bytes;
-use kms_raft::{Boot, KeyPin, NodeHistory, NodePosition, Peer, PeerNodePosition};
+use kms_crypto::KeyPin;
+use kms_raft::{Boot, NodeHistory, NodePosition, Peer, PeerNodePosition};
 use kms_state::Proposal;
 use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, Timestamp};
 use std::{sync::Arc, time::Duration};

@@ -4,9 +4,10 @@
 use crate::caller_history::Participation;
 use crate::proto::raft::{self as pb, node_server::Node};
 use crate::raft_codec::{decode, encode};
-use crate::tls_peer::TlsPeer;
 use bytes::Bytes;
-use kms_raft::{Boot, KeyPin, LogId, NodeHistory, NodeIncarnation, NodePosition, PeerNodePosition};
+use kms_crypto::KeyPin;
+use kms_pki::TlsPeer;
+use kms_raft::{Boot, LogId, NodeHistory, NodeIncarnation, NodePosition, PeerNodePosition};
 use kms_state::{Level, OperatorKey, Outcome, Proposal};
 use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -8,9 +8,8 @@ use crate::{
     caller_history::CallerHistory,
     caller_incarnation::{CallerIncarnation, PeerChannel},
     dialer::Dialer,
-    tls::TlsIdentity,
-    tls_peer::node_name,
 };
+use kms_pki::{TlsIdentity, tls_peer::node_name};
 use kms_raft::NodeHistory;
 use kms_types::{Incarnation, NodeId, Region};
 use std::{

@@ -24,7 +24,3 @@ generated! {
     /// Between Regions.
     pub region, "kms.region.v1.rs"
 }
-generated! {
-    /// For operators.
-    pub admin, "kms.admin.v1.rs"
-}

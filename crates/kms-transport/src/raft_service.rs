@@ -8,9 +8,9 @@ use crate::{
     proto::raft::{self as pb, raft_server::Raft as RaftRpc, snapshot_part::Part},
     raft_codec::{decode, encode, unpack_append, unpack_transfer},
     snapshot_assembly::{SnapshotAssembly, SnapshotId},
-    tls_peer::TlsPeer,
 };
 use futures::{StreamExt, stream::BoxStream};
+use kms_pki::TlsPeer;
 use kms_raft::{
     AppendResponse, LogId, NodePositions, Raft, SnapshotInbox, SnapshotMeta, Vote, VoteRequest,
 };

@@ -10,10 +10,10 @@ use crate::{
     limits::{DELIVER_TIMEOUT, DELIVERIES_IN_FLIGHT, MAX_REGION_MESSAGE_BYTES, REMEMBER_TIMEOUT},
     peer_links::Link,
     proto::region::{self as pb, region_client::RegionClient},
-    tls_peer::region_name,
 };
 use bytes::Bytes;
 use futures::future::join_all;
+use kms_pki::tls_peer::region_name;
 use kms_types::{Incarnation, NodeId, Region};
 use std::{
     collections::BTreeMap,

@@ -3,11 +3,9 @@
 //! Checks nothing inside a message: the Region protocol verifies signature, sender, incarnation and
 //! position (rule 13). The certificate only keeps strangers from filling the queue.
 
-use crate::{
-    proto::region::{self as pb, region_server::Region as RegionRpc},
-    tls_peer::TlsPeer,
-};
+use crate::proto::region::{self as pb, region_server::Region as RegionRpc};
 use bytes::Bytes;
+use kms_pki::TlsPeer;
 use kms_types::{Incarnation, Region};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};

@@ -6,17 +6,15 @@
 
 use crate::{
     access::{Access, AccessCheck, KnownRegions, Target},
-    admin::{AdminHandler, AdminService},
     connections::{Connection, Connections},
     current_tls::CurrentTls,
     limits::{
         CALLED_KEEP_ALIVE_INTERVAL, DRAIN_TIMEOUT, FRAME_BYTES, HANDSHAKE_TIMEOUT,
-        KEEP_ALIVE_TIMEOUT, MAX_ADMIN_MESSAGE_BYTES, MAX_RAFT_MESSAGE_BYTES,
-        MAX_REGION_MESSAGE_BYTES, MOST_HANDSHAKES, STREAMS_PER_CONNECTION,
+        KEEP_ALIVE_TIMEOUT, MAX_RAFT_MESSAGE_BYTES, MAX_REGION_MESSAGE_BYTES, MOST_HANDSHAKES,
+        STREAMS_PER_CONNECTION,
     },
     node_service::{NodeHandler, NodeService, TokenHandler},
     proto::{
-        admin::admin_server::AdminServer,
         raft::{node_server::NodeServer, raft_server::RaftServer},
         region::region_server::RegionServer,
     },
@@ -24,7 +22,12 @@ use crate::{
     region_service::{RegionHandler, RegionService},
 };
 use futures::{Stream, StreamExt, TryStreamExt};
-use kms_raft::{KeyPin, NodePositions, Raft, SnapshotInbox};
+use kms_admin::{
+    AdminHandler, AdminService, admin_messages::admin_server::AdminServer,
+    limits::MAX_ADMIN_MESSAGE_BYTES,
+};
+use kms_crypto::KeyPin;
+use kms_raft::{NodePositions, Raft, SnapshotInbox};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::{
     convert::Infallible,

@@ -20,6 +20,7 @@ pub mod limits;
 mod material_id;
 mod network;
 mod operation;
+pub mod percent;
 mod principal;
 mod quotas;
 mod region;

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use http::{Request, header};
 use kms_client::Endpoint;
 use kms_crypto::xks::XksCiphertext;
-use kms_http::sigv4::{PathForm, SigningContext, sign_request};
 use kms_ops::{XksProxy, key_stores::StoreFault};
+use kms_sigv4::{PathForm, SigningContext, sign_request};
 use kms_types::{Region, Timestamp};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use kms_client::{AwsEnvironment, Credentials, Endpoint, Kms};
+use kms_os::{say, stop::stop_requested};
 use kms_types::Region;
-use meridian_local::{say, stop::stop_requested};
 use std::{collections::BTreeSet, net::SocketAddr};
 use tokio::net::TcpListener;
 

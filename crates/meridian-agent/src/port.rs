@@ -9,12 +9,12 @@ use hyper_util::{
     server::conn::auto,
 };
 use kms_client::Credentials;
-use kms_http::{
-    ApiError,
-    server::{Slot, Slots},
+use kms_http::ApiError;
+use kms_os::{
+    slots::{Slot, Slots},
+    system::now,
 };
 use kms_types::{Operation, limits::MAX_REQUEST_BYTES};
-use meridian_local::system::now;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::json;
 use std::{convert::Infallible, rc::Rc, time::Duration};

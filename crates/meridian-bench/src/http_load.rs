@@ -6,12 +6,10 @@ use http::{Request, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use kms_http::sigv4::{PathForm, SigningContext, sign_request};
+use kms_os::system;
+use kms_sigv4::{PathForm, SigningContext, sign_request};
 use kms_types::Region;
-use meridian_local::{
-    credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
-    system,
-};
+use meridian_local::credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY};
 use serde_json::Value;
 use std::{
     net::SocketAddr,
@@ -90,7 +88,7 @@ impl Case {
             .map_err(broken)?;
         let context = SigningContext {
             region: region.to_string(),
-            service: kms_http::sigv4::SERVICE.into(),
+            service: kms_sigv4::SERVICE.into(),
             time: system::now(),
             path_form: PathForm::Normalized,
         };

@@ -15,10 +15,12 @@ mod target;
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 use http::Uri;
+use kms_admin::operator::Operator;
+use kms_os::say;
 use kms_types::Region;
 use meridian_local::{
-    client::client, environment::Environment, layout::DataDir, links::Carriage, operator::Operator,
-    say, spec::ClusterSpec,
+    client::client, environment::Environment, layout::DataDir, links::Carriage,
+    operator::LocalOperator, spec::ClusterSpec,
 };
 use serde_json::Value;
 use std::{

@@ -13,9 +13,10 @@ mod plan;
 mod server;
 
 use clap::Args;
+use kms_os::say;
 use kms_types::Region;
 use meridian_local::{
-    environment::Environment, layout::DataDir, links::Carriage, say, spec::ClusterSpec,
+    environment::Environment, layout::DataDir, links::Carriage, spec::ClusterSpec,
 };
 use std::{io::IsTerminal, path::PathBuf, time::Duration};
 use tokio_util::sync::CancellationToken;

@@ -4,12 +4,12 @@
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use kms_http::KmsClient;
+use kms_os::say;
 use kms_types::Region;
 use meridian_local::{
     client::client,
     environment::Environment,
     regions::recovery::{Source, back_up, lose_disks, restore_first},
-    say,
 };
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -6,10 +6,8 @@ use futures::future::BoxFuture;
 use http::{Request, StatusCode, header};
 use http_body_util::Full;
 use kms_client::{AwsEnvironment, ClientError, Credentials, Endpoint, read_text};
-use kms_http::{
-    client::Clock,
-    sigv4::{PathForm, SigningContext, sign_request},
-};
+use kms_os::system::Clock;
+use kms_sigv4::{PathForm, SigningContext, sign_request};
 use kms_types::{Region, Timestamp};
 use serde_json::Value;
 use std::{collections::BTreeMap, io, time::Duration};

@@ -58,7 +58,7 @@ pub fn find(name: &str) -> Result<Definition, Error> {
             known: names.join(", "),
         });
     }
-    let text = kms_client::read_text_file(path).map_err(io_error("read", path))?;
+    let text = kms_os::file::read_text_file(path).map_err(io_error("read", path))?;
     Definition::parse(&text).map_err(not_a_drill)
 }
 

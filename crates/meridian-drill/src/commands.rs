@@ -5,8 +5,8 @@ mod run;
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 use kms_client::AwsEnvironment;
+use kms_os::{say, say::answer};
 use kms_types::Region;
-use meridian_local::{say, say::answer};
 use serde_json::json;
 use std::path::PathBuf;
 

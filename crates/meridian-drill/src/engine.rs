@@ -1,7 +1,7 @@
 //! Runs an experiment: the load first, then step after step while the stop conditions are watched,
 //! then the final checks.
 
-use meridian_local::layout::Role;
+use kms_admin::node_file::Role;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 

@@ -1,7 +1,7 @@
 //! What ends a drill, or keeps it from beginning. Values only: each message is written once, here.
 
+use kms_admin::AdminError;
 use kms_http::ClientError;
-use kms_transport::AdminError;
 use kms_types::Region;
 use meridian_local::node_key::NodeKey;
 use std::time::Duration;
@@ -425,6 +425,18 @@ impl Error {
 
     /// The message with every cause behind it.
     pub fn explain(&self) -> String {
-        meridian_local::error::explain(self)
+        kms_os::error::explain(self)
+    }
+}
+
+impl From<kms_admin::ConfirmError> for Error {
+    fn from(error: kms_admin::ConfirmError) -> Self {
+        meridian_local::error::Error::from(error).into()
+    }
+}
+
+impl From<kms_admin::OperatorError> for Error {
+    fn from(error: kms_admin::OperatorError) -> Self {
+        meridian_local::error::Error::from(error).into()
     }
 }

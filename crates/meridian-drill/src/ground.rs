@@ -1,13 +1,14 @@
 //! What a drill runs on: a local cluster, which it may do everything to, or a deployment, which its
 //! operator has described.
 
+use kms_admin::operator::Operator;
 use kms_types::Region;
 use meridian_local::{
     control,
     environment::Environment,
     layout::{Cluster, DataDir, RegionPlan},
     node_key::NodeKey,
-    operator::Operator,
+    operator::LocalOperator,
     protocol::{Action, Request},
 };
 use std::{net::SocketAddr, sync::Arc};

@@ -3,8 +3,8 @@
 //!
 //! Knows nothing of what should have happened; the checks judge what it saw.
 
+use kms_os::system;
 use kms_types::{Region, Timestamp};
-use meridian_local::system;
 use serde::Serialize;
 use serde_json::Value;
 use std::{

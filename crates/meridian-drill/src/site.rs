@@ -3,15 +3,15 @@
 //! Machines are stopped and started by the operator's own commands. What the drill does itself, it
 //! does as a client and as an operator of Meridian, and to keys of its own alone.
 
+use kms_admin::{node_file::Role, operator::Operator};
 use kms_client::{AwsEnvironment, ClientError, Credentials, Kms};
+use kms_os::system::now;
 use kms_types::{DeploymentId, Incarnation, NodeId, Region};
 use meridian_local::{
-    layout::{Came, Cluster, NodePlan, RegionPlan, Role, Serving, VERSION},
+    layout::{Came, Cluster, NodePlan, RegionPlan, Serving, VERSION},
     node_key::NodeKey,
-    operator::Operator,
     probe::Probe,
     protocol::Action,
-    system::now,
     target::Selector,
 };
 use serde::Deserialize;
@@ -138,7 +138,7 @@ impl Site {
             path: path.to_owned(),
             why,
         };
-        let text = kms_client::read_text_file(path).map_err(|error| fail(error.to_string()))?;
+        let text = kms_os::file::read_text_file(path).map_err(|error| fail(error.to_string()))?;
         let File {
             name,
             operator,

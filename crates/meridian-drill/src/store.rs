@@ -1,9 +1,7 @@
 //! Where reports go: `STORE/<drill>/<UTC time>/`, with `latest` beside it. Keeps every run.
 
-use meridian_local::{
-    error::{ClusterError, Error, io_error},
-    system,
-};
+use kms_os::system;
+use meridian_local::error::{ClusterError, Error, io_error};
 use std::{
     fs, io,
     os::unix::fs::symlink,

@@ -3,7 +3,7 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{StreamExt, stream::FuturesUnordered};
 use kms_client::{AwsEnvironment, CallError, Credentials, Kms};
-use meridian_local::system::now;
+use kms_os::system::now;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::{

@@ -2,8 +2,7 @@
 //! `mrk-…/…`. Another name makes it encrypt anew, so that each change has to be a rotation, and no
 //! name ever comes back.
 
-use kms_client::read_text_file;
-use meridian_local::files::replace_private;
+use kms_os::file::{read_text_file, replace_private};
 use std::{
     io,
     path::{Path, PathBuf},

@@ -3,7 +3,7 @@
 use clap::Args;
 use futures::stream::poll_fn;
 use kms_client::AwsEnvironment;
-use meridian_local::{say, stop::stop_requested};
+use kms_os::{say, stop::stop_requested};
 use std::{
     fs, io,
     os::unix::fs::FileTypeExt,

@@ -4,7 +4,7 @@
 use kms_client::{
     AwsEnvironment, CallError, ClientError, Credentials, Failover, Kms, Scope, Unavailable,
 };
-use meridian_local::system::now;
+use kms_os::system::now;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};

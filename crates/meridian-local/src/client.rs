@@ -2,13 +2,11 @@
 //! counts calls counts all.
 
 use kms_http::client::{ClientCredentials, ClientError, KmsClient};
+use kms_os::system;
 use kms_types::Region;
 use std::{sync::Arc, time::Duration};
 
-use crate::{
-    credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
-    system,
-};
+use crate::credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY};
 
 /// A caller of `region` at `endpoint` with the development credentials.
 pub fn client(endpoint: &str, region: &Region, timeout: Duration) -> KmsClient {

@@ -3,19 +3,20 @@
 //! ([ADR 0008](../../../docs/adr/0008-virtual-clock.md)).
 
 use futures::future::join_all;
-use kms_transport::{
-    AdminError,
+use kms_admin::{
+    AdminError, OperatorError,
     admin_messages::{self as messages, cost_request::Command},
+    operator::Operator,
 };
+use kms_os::{error::explain, span::Span};
 use kms_types::{Region, Timestamp};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
 use crate::{
-    error::{Error, OperatorError, explain},
+    error::Error,
     layout::{Cluster, DataDir, RegionPlan},
-    operator::Operator,
-    span::Span,
+    operator::LocalOperator,
 };
 
 /// How often Regions are asked while something is waited for.
@@ -217,7 +218,8 @@ impl Clocks {
         offset_ms: Option<u64>,
     ) -> Result<RegionTime, AdminError> {
         // `ask` goes on to the next node after this error, and only after this one.
-        let unreachable = |error: Error| AdminError::Unavailable(explain(&error));
+        let unreachable =
+            |error: kms_admin::OperatorError| AdminError::Unavailable(explain(&error));
         let mut client = self.operator.connect(address).await.map_err(unreachable)?;
         let reply = match offset_ms {
             Some(offset_ms) => {

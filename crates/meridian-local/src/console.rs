@@ -1,8 +1,14 @@
 //! The console of a local cluster: where it is, and what it shows and does there.
 
 use futures::{StreamExt, stream};
+use kms_admin::{
+    AdminClient, admin_messages as messages,
+    confirm::ASSUME_YES,
+    node_file::Role,
+    operator::{NodeView, Operator, PeerView},
+};
 use kms_client::AwsEnvironment;
-use kms_transport::{AdminClient, admin_messages as messages};
+use kms_os::system::{OsEntropy, now};
 use kms_types::{Entropy, Region};
 use meridian_console as shown;
 use meridian_console::{Caller, Console, Deployment, Heartbeat, Refused, Reply, Token};
@@ -11,19 +17,17 @@ use tokio::process::Command;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
-    confirm::ASSUME_YES,
     console_address::Address,
     control,
-    credentials::RootCredential,
+    credentials::root_credential,
     error::{Error, RequestError, SpecError, io_error},
-    layout::{Cluster, DataDir, Role, loopback},
+    layout::{Cluster, DataDir, loopback},
     links::{LinkFault, Way},
-    operator::{NodeView, Operator, PeerView},
+    operator::LocalOperator,
     ports,
     report::ProcessState,
     running::own_program,
     status::{self, ClusterStatus, NodeStatus, RegionStatus},
-    system::{OsEntropy, now},
 };
 
 /// Pages ask for many things at once.
@@ -118,7 +122,7 @@ fn bind(port: u16) -> io::Result<TcpListener> {
 
 /// The root of the first account, as `local env` has it.
 fn caller(dir: &DataDir, cluster: &Cluster) -> Result<Caller, Error> {
-    let root = RootCredential::of(dir, cluster)?;
+    let root = root_credential(dir, cluster)?;
     let environment = AwsEnvironment::read(|name| match name {
         "AWS_ACCESS_KEY_ID" => Some(root.access_key_id.clone()),
         "AWS_SECRET_ACCESS_KEY" => Some(root.secret_access_key.clone()),

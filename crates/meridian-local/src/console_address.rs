@@ -1,12 +1,12 @@
 //! Where a cluster's console is, and what opens it, as `console.json` remembers both: an address
 //! that somebody has kept goes on working.
 
+use kms_os::{error::damaged, file::replace_private};
 use serde::{Deserialize, Serialize};
 use std::{fs, io};
 
 use crate::{
-    error::{Error, damaged, io_error},
-    files::replace_private,
+    error::{Error, io_error},
     layout::{DataDir, loopback},
 };
 
@@ -21,9 +21,9 @@ impl Address {
     pub(crate) fn load(dir: &DataDir) -> Result<Option<Self>, Error> {
         let path = dir.console_file();
         match fs::read(&path) {
-            Ok(text) => serde_json::from_slice(&text)
+            Ok(text) => Ok(serde_json::from_slice(&text)
                 .map(Some)
-                .map_err(damaged(&path)),
+                .map_err(damaged(&path))?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(io_error("read", &path)(error)),
         }
@@ -32,7 +32,7 @@ impl Address {
     pub(crate) fn save(&self, dir: &DataDir) -> Result<(), Error> {
         let path = dir.console_file();
         let text = serde_json::to_vec(self).map_err(damaged(&path))?;
-        replace_private(&path, &text)
+        Ok(replace_private(&path, &text)?)
     }
 }
 

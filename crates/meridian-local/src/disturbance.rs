@@ -1,7 +1,7 @@
 //! What is wrong with a node on purpose, as its supervisor sends it: a line of JSON on its standard
 //! input for each change, and a flag at its start ([ADR 0016](../../../docs/adr/0016-faults.md)).
 //!
-//! The node reads it as `kms_node::disturbance::Disturbance`. The type is written down on both
+//! The node reads it as `kms_engine::disturbance::Disturbance`. The type is written down on both
 //! sides, so that this crate does not wait for the whole node to compile; a test of `meridian`
 //! holds the two together.
 

@@ -1,12 +1,13 @@
 //! AWS configuration with one profile per Region, written below the data directory. Never touches
 //! `~/.aws`.
 
+use kms_admin::first_keys::RootCredential;
+use kms_os::file::{private_dir, replace_private};
 use std::fmt::Write;
 
 use crate::{
-    credentials::RootCredential,
+    credentials::root_credential,
     error::Error,
-    files::{private_dir, replace_private},
     layout::{Cluster, DataDir},
 };
 
@@ -17,7 +18,7 @@ pub(super) fn write(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         ("config", config(cluster)),
         (
             "credentials",
-            credentials(cluster, &RootCredential::of(dir, cluster)?),
+            credentials(cluster, &root_credential(dir, cluster)?),
         ),
     ] {
         let path = dir.aws().join(name);

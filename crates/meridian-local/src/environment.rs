@@ -1,6 +1,7 @@
 //! The cluster that an experiment or a benchmark runs on: one of its own, which ends with it, or
 //! the one that runs anyway.
 
+use kms_os::system::OsEntropy;
 use kms_types::Region;
 use std::{
     net::SocketAddr,
@@ -18,7 +19,6 @@ use crate::{
     running::{self, Running},
     spec::ClusterSpec,
     supervisor::Restart,
-    system::OsEntropy,
 };
 
 /// Generous: nine nodes of a debug build share this machine's processors with everything else.

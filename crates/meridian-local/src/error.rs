@@ -1,7 +1,8 @@
 //! What can go wrong with a local cluster, one type per concern. Values only: each message is
 //! written once, here.
 
-use kms_transport::AdminError;
+use kms_admin::{ConfirmError, OperatorError};
+use kms_os::error::{FileError, explain};
 use kms_types::{NodeId, Region};
 use std::{
     io,
@@ -64,49 +65,6 @@ pub enum SeedError {
         name: String,
         /// What the service says.
         error: kms_http::ClientError,
-    },
-}
-
-/// A file that cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum FileError {
-    /// The system refuses.
-    #[error("cannot {action} `{}`", path.display())]
-    Io {
-        /// What was tried, as a verb.
-        action: &'static str,
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: io::Error,
-    },
-    /// It does not parse.
-    #[error("`{}` is damaged", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    /// It was written by another version of this program.
-    #[error("`{}` has version {found}, this program reads version {known}", path.display())]
-    UnknownVersion {
-        /// The file.
-        path: PathBuf,
-        /// What it says.
-        found: u32,
-        /// What this program writes.
-        known: u32,
-    },
-    /// A key, certificate or configuration cannot be made.
-    #[error("cannot create {what}: {why}")]
-    Create {
-        /// Which.
-        what: String,
-        /// Why.
-        why: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
@@ -391,9 +349,6 @@ pub enum RegionError {
     /// The others are there and do not answer.
     #[error("no other Region answers that could decide about `{0}`")]
     NobodyAnswers(Region),
-    /// The node stopped, or the connection ended.
-    #[error("the backup broke off")]
-    BackupBrokenOff,
     /// `meridian restore` ended with a failure.
     #[error("`{region}` is not restored: {why}")]
     NotRestored {
@@ -412,126 +367,6 @@ pub enum RegionError {
     },
 }
 
-/// A command that cannot be undone, and is not confirmed.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfirmError {
-    /// No name was typed, and nobody is there to type one.
-    #[error(
-        "{losses}.\nTo accept that, repeat the command with --confirm {name}{}",
-        alternative.as_ref().map(|advice| format!(" (or {advice})")).unwrap_or_default()
-    )]
-    Needed {
-        /// What would be lost.
-        losses: String,
-        /// The name.
-        name: String,
-        /// Another way to confirm, if the command has one.
-        alternative: Option<String>,
-    },
-    /// Another name was typed.
-    #[error("`{typed}` was typed, and what the command costs is accepted by `{name}`")]
-    Other {
-        /// What was typed.
-        typed: String,
-        /// The name.
-        name: String,
-    },
-}
-
-/// What nodes answer to an operator, or do not.
-#[derive(Debug, thiserror::Error)]
-pub enum OperatorError {
-    /// The operator's certificate or key cannot be used.
-    #[error("{0}")]
-    Identity(Box<dyn std::error::Error + Send + Sync>),
-    /// A node refused, or could not be reached.
-    #[error("node at {address}: {error}")]
-    Node {
-        /// Its cluster address.
-        address: String,
-        /// Why.
-        error: AdminError,
-    },
-    /// A node said nothing in time.
-    #[error("node at {address}: no answer within {after:?}")]
-    Silent {
-        /// Its cluster address.
-        address: String,
-        /// How long was waited.
-        after: Duration,
-    },
-    /// No node of the Region says that it leads.
-    #[error("`{0}` has no leader that answers")]
-    NoLeader(Region),
-    /// No node of the Region says anything.
-    #[error("`{0}` has no node that answers")]
-    NoNode(Region),
-    /// A Region refused.
-    #[error("`{region}`: {error}")]
-    Region {
-        /// The Region.
-        region: Region,
-        /// Why.
-        error: AdminError,
-    },
-    /// A command was refused.
-    #[error("{0}")]
-    Refused(AdminError),
-    /// Users cannot call every Region.
-    #[error("no identities after {seconds} s in {regions}")]
-    NoIdentities {
-        /// How long was waited.
-        seconds: u64,
-        /// The Regions without.
-        regions: String,
-    },
-    /// The time of the Regions was moved, and what fell due takes longer.
-    #[error(
-        "the clocks have moved, but not everything that fell due has happened within {seconds} s:\n\
-         {regions}"
-    )]
-    NotSettled {
-        /// How long was waited.
-        seconds: u64,
-        /// What is due, a line per Region.
-        regions: String,
-    },
-}
-
-/// For `map_err`: names the action and the file of an input or output error.
-pub fn io_error<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a {
-    move |source| {
-        Error::File(FileError::Io {
-            action,
-            path: path.to_owned(),
-            source,
-        })
-    }
-}
-
-/// For `map_err`: a file that does not parse, or a value that cannot be written as text.
-pub fn damaged(path: &Path) -> impl Fn(serde_json::Error) -> Error + '_ {
-    move |source| {
-        Error::File(FileError::Damaged {
-            path: path.to_owned(),
-            source: source.into(),
-        })
-    }
-}
-
-/// For `map_err`: names what cannot be made.
-pub fn cannot_create<E: Into<Box<dyn std::error::Error + Send + Sync>>>(
-    what: impl Into<String>,
-) -> impl FnOnce(E) -> Error {
-    let what = what.into();
-    move |why| {
-        Error::File(FileError::Create {
-            what,
-            why: why.into(),
-        })
-    }
-}
-
 impl Error {
     /// The message with every cause behind it, as [`explain`] has it.
     pub fn explain(&self) -> String {
@@ -539,14 +374,7 @@ impl Error {
     }
 }
 
-/// The message of an error with every cause behind it, on one line per cause.
-pub fn explain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
-        cause = error.source();
-    }
-    text
+/// [`kms_os::error::io_error`] as an error of this crate.
+pub fn io_error<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a {
+    move |source| kms_os::error::io_error(action, path)(source).into()
 }

@@ -1,6 +1,8 @@
 //! Puts faults in force in a running cluster, and ends them, by name: processes, links, disks and
 //! clocks. The commands and drills use the same functions.
 
+use kms_admin::operator::Operator;
+
 use crate::{
     control,
     error::{Error, RequestError},
@@ -8,7 +10,7 @@ use crate::{
     links::{LinkFault, Sides, Way},
     node_fault::NodeFault,
     node_key::NodeKey,
-    operator::Operator,
+    operator::LocalOperator,
     protocol::{Action, Request},
     target::{Selector, Side, Target},
 };

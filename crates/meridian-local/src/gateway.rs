@@ -22,7 +22,8 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     server::conn::auto,
 };
-use kms_http::server::{Slot, Slots};
+use kms_admin::node_file::Role;
+use kms_os::slots::{Slot, Slots};
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
 use rustix::process::{Resource, getrlimit};
 use std::{
@@ -40,7 +41,7 @@ use crate::{
     call_fault::CallFault,
     error::SpecError,
     health::HealthTable,
-    layout::{Cluster, RegionPlan, Role, Serving},
+    layout::{Cluster, RegionPlan, Serving},
     ports,
 };
 use call_faults::{CallFaults, Disconnected};

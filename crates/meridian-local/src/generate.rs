@@ -1,25 +1,23 @@
 //! Makes the files of a local cluster (identities, ports, certificates, root keys, signing keys)
 //! and removes them. Starts nothing.
 
-use kms_crypto::SigningKey;
-use kms_rootkey::FileProvider;
-use kms_transport::pki::{Authority, PkiError, loopback};
-use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, Region, Timestamp};
-use std::{
-    fs,
-    ops::Range,
-    path::{Path, PathBuf},
+use kms_admin::{first_keys::write_region_keys, node_file::Role};
+use kms_os::{
+    error::cannot_create,
+    file::{private_dir, write_private},
+    system::now,
 };
+use kms_pki::authority::{Authority, PkiError, loopback};
+use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, Region, Timestamp};
+use std::{fs, ops::Range, path::PathBuf};
 use zeroize::Zeroizing;
 
 use crate::{
-    error::{ClusterError, Error, SpecError, cannot_create, io_error},
-    files::{private_dir, write_private},
-    layout::{Came, Cluster, DataDir, NodePlan, RegionPlan, Role, Serving, VERSION, this_machine},
+    error::{ClusterError, Error, SpecError, io_error},
+    layout::{Came, Cluster, DataDir, NodePlan, RegionPlan, Serving, VERSION, this_machine},
     node_key::NodeKey,
     ports,
     spec::{ClusterSpec, MOST_NODES},
-    system::now,
 };
 
 /// Makes the cluster in `dir`, which must be empty or absent. `cluster.json` comes last: without it
@@ -193,13 +191,14 @@ pub fn certificate(dir: &DataDir, node: &NodeKey) -> Result<(), Error> {
     let issued = authority
         .issue_node(&node.region, node.id, now())
         .map_err(failed())?;
-    issued.write(&dir.node(node), "node").map_err(failed())
+    Ok(issued.write(&dir.node(node), "node").map_err(failed())?)
 }
 
 /// Makes what the API ports speak TLS with; anew at every start, so that it never ends while a
 /// cluster is kept.
 pub fn api_certificate(dir: &DataDir, names: &[String]) -> Result<(), Error> {
-    loopback::renew(&dir.pki(), names, now()).map_err(cannot_create("the certificate of the API"))
+    Ok(loopback::renew(&dir.pki(), names, now())
+        .map_err(cannot_create("the certificate of the API"))?)
 }
 
 fn region_keys(
@@ -211,24 +210,11 @@ fn region_keys(
     private_dir(&dir.region(region))?;
     let root_key = dir.root_key(region);
     let root_key = (role == Role::Data).then_some(root_key.as_path());
-    write_region_keys(&dir.signing_key(region), root_key, entropy)
-}
-
-/// Writes the signing key of a new Region, and the root key of one that holds key material; the
-/// answer is the public half of the former, in hex. Never over a key that is there.
-pub fn write_region_keys(
-    signing_key: &Path,
-    root_key: Option<&Path>,
-    entropy: &mut dyn Entropy,
-) -> Result<String, Error> {
-    let seed = Zeroizing::new(entropy.array::<32>());
-    let text = Zeroizing::new(hex::encode(seed.as_slice()));
-    write_private(signing_key, text.as_bytes())?;
-    if let Some(path) = root_key {
-        let what = format!("the root key `{}`", path.display());
-        FileProvider::create(path, entropy).map_err(cannot_create(what))?;
-    }
-    Ok(hex::encode(SigningKey::from_seed(seed).verifying().0))
+    Ok(write_region_keys(
+        &dir.signing_key(region),
+        root_key,
+        entropy,
+    )?)
 }
 
 /// One authority for the deployment, a certificate for every node and one for the operator. The
@@ -238,7 +224,7 @@ fn certificates(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
     cluster
         .nodes()
         .try_for_each(|(key, _)| private_dir(&dir.node(&key)))?;
-    issue(dir, cluster, now()).map_err(cannot_create("the cluster's certificates"))
+    Ok(issue(dir, cluster, now()).map_err(cannot_create("the cluster's certificates"))?)
 }
 
 fn issue(dir: &DataDir, cluster: &Cluster, now: Timestamp) -> Result<(), PkiError> {

@@ -3,12 +3,13 @@
 //! that is lost.
 
 use futures::future::join_all;
+use kms_admin::{OperatorError, operator::Operator};
 use std::time::{Duration, Instant};
 
 use crate::{
-    error::{Error, OperatorError},
+    error::Error,
     layout::{Cluster, DataDir, RegionPlan},
-    operator::Operator,
+    operator::LocalOperator,
 };
 
 const POLL: Duration = Duration::from_millis(50);

@@ -1,6 +1,8 @@
 //! The shape of a local cluster: what it consists of, and where its files are. Creates nothing; see
 //! `generate`.
 
+use kms_admin::node_file::{OidcIssuer, Role};
+use kms_os::error::{FileError, damaged};
 use kms_types::{DeploymentId, Incarnation, NodeId, Region};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -11,7 +13,7 @@ use std::{
 };
 
 use crate::{
-    error::{ClusterError, Error, FileError, damaged, io_error},
+    error::{ClusterError, Error, io_error},
     node_key::NodeKey,
 };
 
@@ -58,15 +60,6 @@ pub struct TwinOf {
     pub account: kms_types::AccountId,
     /// The condition keys that every call has there, such as `aws:PrincipalOrgID`.
     pub conditions: std::collections::BTreeMap<String, String>,
-}
-
-/// An identity provider, as nodes are configured with it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OidcIssuer {
-    /// `iss` of its tokens.
-    pub issuer: String,
-    /// File with its public keys.
-    pub keys: PathBuf,
 }
 
 impl Serving {
@@ -121,16 +114,6 @@ pub enum Came {
     Founding,
     /// The others let it in, and its nodes have an invitation.
     Invited,
-}
-
-/// Whether a Region holds material.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    /// Holds material and serves the API.
-    Data,
-    /// Only votes between Regions.
-    Witness,
 }
 
 /// One node of a local cluster.
@@ -260,9 +243,9 @@ impl Cluster {
             let known = VERSION;
             return Err(FileError::UnknownVersion { path, found, known }.into());
         }
-        serde_json::from_slice(&text)
+        Ok(serde_json::from_slice(&text)
             .map(Some)
-            .map_err(damaged(&path))
+            .map_err(damaged(&path))?)
     }
 
     /// Reads `cluster.json`, which must be there.

@@ -11,12 +11,10 @@
 //! ```
 
 pub mod attendants;
-pub mod backup;
 pub mod call_fault;
 pub mod client;
 pub mod clock;
 pub mod commands;
-pub mod confirm;
 pub mod console;
 pub mod console_address;
 pub mod control;
@@ -27,7 +25,6 @@ pub mod environment;
 pub mod error;
 pub mod events;
 pub mod faults;
-pub mod files;
 pub mod gateway;
 pub mod generate;
 pub mod health;
@@ -46,14 +43,8 @@ pub mod regions;
 pub mod report;
 pub mod round_trips;
 pub mod running;
-pub mod say;
 pub mod seed;
-pub mod span;
 pub mod spec;
 pub mod status;
-pub mod stdin;
-pub mod stop;
 pub mod supervisor;
-pub mod system;
 pub mod target;
-pub use kms_client::read_text_file;

@@ -1,154 +1,20 @@
 //! The configuration files of nodes. Those of a local cluster are written anew at every `up`, so
 //! that its plan is the truth.
 
-use kms_types::NodeId;
-use serde::Serialize;
-use std::{
-    collections::BTreeMap,
-    fmt,
-    net::SocketAddr,
-    path::{Path, PathBuf},
+use kms_admin::node_file::{
+    ApiTls, Credential, Listen, Local, Member, NodeFile, Role, RootKey, Tls, Voter,
 };
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use crate::{
     credentials::{
-        ACCESS_KEY_ID, ACCOUNT, RootCredential, SECOND_ACCESS_KEY, SECOND_ACCOUNT,
-        SECRET_ACCESS_KEY,
+        ACCESS_KEY_ID, ACCOUNT, SECOND_ACCESS_KEY, SECOND_ACCOUNT, SECRET_ACCESS_KEY,
+        root_credential,
     },
-    error::{Error, RequestError, cannot_create},
-    files::replace_private,
-    layout::{Came, Cluster, DataDir, NodePlan, OidcIssuer, RegionPlan, Role},
+    error::{Error, RequestError},
+    layout::{Came, Cluster, DataDir, NodePlan, RegionPlan},
     node_key::NodeKey,
 };
-
-/// The configuration file of a node.
-#[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct NodeFile {
-    pub deployment: String,
-    pub region: String,
-    pub node: NodeId,
-    pub role: Role,
-    pub incarnation: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub backup_recipients: Vec<String>,
-    pub data_dir: PathBuf,
-    pub bootstrap: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub usage_interval_s: Option<u64>,
-    pub signing_key: PathBuf,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub invitation: Option<PathBuf>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub trusted_proxies: Vec<String>,
-    pub listen: Listen,
-    pub tls: Tls,
-    pub api_tls: ApiTls,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub root_key: Option<RootKey>,
-    pub member: Vec<Member>,
-    pub voter: Vec<Voter>,
-    pub credential: Vec<Credential>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub oidc_issuer: Vec<OidcIssuer>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub local: Option<Local>,
-}
-
-/// What only a local cluster may do.
-#[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct Local {
-    pub virtual_clock: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub exit: Option<SocketAddr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub recovery_key: Option<PathBuf>,
-    pub well_known_secret: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub twin: Option<BTreeMap<String, String>>,
-}
-
-/// The ports.
-#[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct Listen {
-    pub api: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub health: Option<String>,
-    pub cluster: String,
-}
-
-/// The node's certificate.
-#[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct Tls {
-    pub ca: PathBuf,
-    pub cert: PathBuf,
-    pub key: PathBuf,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub issuer: Option<PathBuf>,
-}
-
-/// The certificate that clients see.
-#[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct ApiTls {
-    pub cert: PathBuf,
-    pub key: PathBuf,
-    pub plain_http: bool,
-}
-
-/// Where the root key is.
-#[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct RootKey {
-    pub file: PathBuf,
-}
-
-/// One node of the Region.
-#[derive(Debug, Clone, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct Member {
-    pub id: NodeId,
-    pub cluster: String,
-    pub api: String,
-}
-
-/// One voting Region.
-#[derive(Debug, Clone, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct Voter {
-    pub name: String,
-    pub role: Role,
-    pub incarnation: String,
-    pub verifying_key: String,
-    pub nodes: Vec<String>,
-}
-
-/// The root credential of an account.
-#[derive(Clone, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
-pub struct Credential {
-    pub access_key_id: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub secret_access_key: Option<String>,
-    pub account: String,
-}
-
-impl fmt::Debug for Credential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Credential({}, ..)", self.access_key_id)
-    }
-}
-
-impl NodeFile {
-    /// Writes the file, in the place of an earlier one. It may have the accounts' secrets.
-    pub fn write(&self, path: &Path) -> Result<(), Error> {
-        let text = toml::to_string(self).map_err(cannot_create(format!("`{}`", path.display())))?;
-        replace_private(path, text.as_bytes())
-    }
-}
 
 /// Each node's way out to others; without one it connects directly.
 pub type Exits = BTreeMap<NodeKey, SocketAddr>;
@@ -160,7 +26,7 @@ pub fn write_all(dir: &DataDir, cluster: &Cluster, exits: &Exits) -> Result<(), 
         region.nodes.iter().try_for_each(|node| {
             let exit = exits.get(&key(region, node)).copied();
             let path = dir.node_config(&key(region, node));
-            file(dir, cluster, &credentials, (region, node), exit).write(&path)
+            Ok(file(dir, cluster, &credentials, (region, node), exit).write(&path)?)
         })
     })
 }
@@ -182,7 +48,8 @@ pub fn write_some(
             .find(|node| node.id == wanted.id)
             .ok_or_else(unknown)?;
         let exit = exits.get(wanted).copied();
-        file(dir, cluster, &credentials, (region, node), exit).write(&dir.node_config(wanted))
+        let file = file(dir, cluster, &credentials, (region, node), exit);
+        Ok(file.write(&dir.node_config(wanted))?)
     })
 }
 
@@ -197,7 +64,7 @@ fn credentials(dir: &DataDir, cluster: &Cluster) -> Result<Vec<Credential>, Erro
         credential(SECOND_ACCESS_KEY, SECOND_ACCESS_KEY, SECOND_ACCOUNT),
     ];
     if cluster.serving.is_open() {
-        let root = RootCredential::of(dir, cluster)?;
+        let root = root_credential(dir, cluster)?;
         credentials.push(credential(
             &root.access_key_id,
             &root.secret_access_key,

@@ -1,9 +1,8 @@
 //! Faults of single nodes that go on running: full disks and wrong clocks.
 
+use kms_os::span::Span;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
-
-use crate::span::Span;
 
 /// What can be wrong with a node that runs, and the ends of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -153,7 +153,7 @@ pub fn is_free(port: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::system::OsEntropy;
+    use kms_os::system::OsEntropy;
 
     #[test]
     fn free_block_has_the_asked_length_and_can_be_bound() {

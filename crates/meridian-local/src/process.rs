@@ -1,5 +1,6 @@
 //! One node as a child process: started, signalled, waited for. Decides nothing about when.
 
+use kms_os::{file::private_dir, system::now};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     fs::{self, File, OpenOptions},
@@ -17,10 +18,8 @@ use crate::{
     disturbance::Disturbance,
     error::{Error, io_error},
     events::Event,
-    files::private_dir,
     layout::DataDir,
     node_key::NodeKey,
-    system::now,
 };
 
 /// A log larger than this is set aside when its node starts again.

@@ -4,10 +4,14 @@
 
 pub mod recovery;
 
-use kms_transport::{
-    AdminClient, AdminError,
+use kms_admin::{
+    AdminClient, AdminError, OperatorError,
     admin_messages::{self as messages, cost_request::Command},
+    confirm::ConfirmArgs,
+    node_file::Role,
+    operator::Operator,
 };
+use kms_os::{error::damaged, system::OsEntropy};
 use kms_types::Region;
 
 use std::{
@@ -16,17 +20,14 @@ use std::{
 };
 
 use crate::{
-    clock,
-    confirm::ConfirmArgs,
-    control,
-    error::{Error, OperatorError, RegionError, RequestError, damaged, io_error},
+    clock, control,
+    error::{Error, RegionError, RequestError, io_error},
     generate::{self, Places},
     identities,
-    layout::{Cluster, DataDir, RegionPlan, Role},
+    layout::{Cluster, DataDir, RegionPlan},
     node_key::NodeKey,
-    operator::Operator,
+    operator::LocalOperator,
     protocol::Request,
-    system::OsEntropy,
 };
 
 const POLL: Duration = Duration::from_millis(100);
@@ -94,9 +95,9 @@ fn prepared(dir: &DataDir, region: &Region) -> Result<Option<RegionPlan>, Error>
     let path = dir.prepared(region);
     if path.exists() {
         let text = fs::read(&path).map_err(io_error("read", &path))?;
-        return serde_json::from_slice(&text)
+        return Ok(serde_json::from_slice(&text)
             .map(Some)
-            .map_err(damaged(&path));
+            .map_err(damaged(&path))?);
     }
     // An earlier history under a new incarnation would be taken for a Region that went back.
     match dir.region(region) {

@@ -1,11 +1,12 @@
 //! What the supervisor knows: which processes run, and whether they serve. Not what a Region knows
 //! of itself.
 
+use kms_admin::node_file::Role;
 use kms_types::{DeploymentId, NodeId, Region};
 use serde::{Deserialize, Serialize};
 use std::{net::SocketAddr, path::PathBuf};
 
-use crate::{call_fault::CallFault, layout::Role, links::LinkReport, node_fault::Skew};
+use crate::{call_fault::CallFault, links::LinkReport, node_fault::Skew};
 
 /// Everything the supervisor knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

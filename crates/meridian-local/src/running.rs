@@ -2,6 +2,7 @@
 //! `local up`, drills and benchmarks; decides nothing about how long it runs.
 
 use futures::future::BoxFuture;
+use kms_os::system::OsEntropy;
 use std::{
     fs::{File, OpenOptions, TryLockError},
     path::PathBuf,
@@ -33,7 +34,6 @@ use crate::{
     report::{ProcessState, Report},
     spec::ClusterSpec,
     supervisor::{Parts, Restart, Supervisor},
-    system::OsEntropy,
 };
 
 const POLL: Duration = Duration::from_millis(100);

@@ -1,8 +1,8 @@
 //! Keys that a cluster is to begin with, from a file: with the ids, aliases and materials that
 //! recorded fixtures name.
 
-use kms_client::read_text_file;
 use kms_http::client::KmsClient;
+use kms_os::file::read_text_file;
 use kms_types::Region;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -2,14 +2,18 @@
 //! node says of its Region.
 
 use futures::future::join_all;
+use kms_admin::{
+    node_file::Role,
+    operator::{NodeView, Operator, PeerView},
+};
 use serde::Serialize;
 
 use crate::{
     console_address,
     error::Error,
-    layout::{DataDir, Role},
+    layout::DataDir,
     links::LinkReport,
-    operator::{NodeView, Operator, PeerView},
+    operator::LocalOperator,
     report::{NodeReport, ProcessState, RegionReport, Report},
 };
 

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use http_body_util::Full;
 use kms_client::{AccessKeys, AwsEnvironment, Credentials, Endpoint, read_text};
-use kms_http::sigv4::{PathForm, SigningContext, sign_request};
+use kms_os::system::now;
+use kms_sigv4::{PathForm, SigningContext, sign_request};
 use kms_types::Region;
-use meridian_local::system::now;
 use serde_json::Value;
 use std::{cell::RefCell, collections::BTreeMap, io, rc::Rc, time::Duration};
 

@@ -124,3 +124,9 @@ impl From<kms_types::ParseError> for Error {
         Self::Answer(error.to_string())
     }
 }
+
+impl From<kms_os::error::FileError> for Error {
+    fn from(error: kms_os::error::FileError) -> Self {
+        meridian_local::error::Error::from(error).into()
+    }
+}

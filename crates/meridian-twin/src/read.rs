@@ -7,8 +7,8 @@ mod organization;
 mod surroundings;
 
 use futures::future::try_join_all;
+use kms_os::system::now;
 use kms_types::{AccountId, Region};
-use meridian_local::system::now;
 use serde_json::Value;
 use std::{cell::RefCell, collections::BTreeSet};
 

@@ -1,6 +1,6 @@
 //! The one file of a twin: JSON, so that its owner can see what is in it before handing it on.
 
-use meridian_local::files::replace_private;
+use kms_os::file::replace_private;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     fs::File,

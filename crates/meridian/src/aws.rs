@@ -1,7 +1,7 @@
 //! What S3 needs to know from outside, where AWS's own programs look for it.
 
 use kms_node::backup::{Archive, ArchiveError, AwsEnvironment, BucketOptions, Location};
-use meridian_local::system::now;
+use kms_os::system::now;
 use std::sync::Arc;
 
 /// AWS's variables.

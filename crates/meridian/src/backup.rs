@@ -9,13 +9,12 @@ pub(crate) mod select;
 use clap::{Args, Subcommand};
 use kms_crypto::RecoveryKey;
 use kms_node::backup::{Archive, BackupName, BucketOptions, Catalog, Location, SealedBackup};
-use kms_transport::read_secret;
-use kms_types::{Entropy, Region};
-use meridian_local::{
-    files::{replace_private, write_private},
+use kms_os::{
+    file::{read_secret, replace_private, write_private},
     say,
     system::OsEntropy,
 };
+use kms_types::{Entropy, Region};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,

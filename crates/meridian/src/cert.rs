@@ -3,17 +3,18 @@
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use kms_transport::{
-    AdminClient, admin_messages as messages, certificate_owner, end_of_certificate, operator_of,
-    pki::{Authority, Issued, PkiError},
-};
-use kms_types::{NodeId, Region, Timestamp};
-use meridian_local::{
+use kms_admin::{AdminClient, admin_messages as messages, operator_of};
+use kms_os::{
     error::{cannot_create, io_error},
-    files::{private_dir, replace_private},
+    file::{private_dir, replace_private},
     say,
     system::now,
 };
+use kms_pki::{
+    authority::{Authority, Issued, PkiError},
+    certificate_owner, end_of_certificate,
+};
+use kms_types::{NodeId, Region, Timestamp};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::{
@@ -229,7 +230,7 @@ fn renew_all(args: &RenewArgs) -> Result<(), Failure> {
 
 fn renew(authority: &Authority, path: &Path) -> Result<(), Failure> {
     let key = path.with_extension("key");
-    let text = |path: &Path| kms_keyfile::read_to_string(path).map_err(io_error("read", path));
+    let text = |path: &Path| kms_os::file::read_to_string(path).map_err(io_error("read", path));
     let earlier = Issued {
         certificate_pem: text(path)?,
         key_pem: text(&key)?,
@@ -241,7 +242,7 @@ fn renew(authority: &Authority, path: &Path) -> Result<(), Failure> {
 
 async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     let path = &args.certificate;
-    let text = kms_keyfile::read(path).map_err(io_error("read", path))?;
+    let text = kms_os::file::read(path).map_err(io_error("read", path))?;
     let key = operator_of(&text).ok_or_else(|| Failure::NoOperator(path.clone()))?;
     let access = args.access.open()?;
     // Who revokes the own certificate could not repeat the command for a Region that was away.
@@ -302,7 +303,7 @@ struct View {
 impl View {
     /// None for a file that holds no certificate, as keys do.
     fn read(path: &Path) -> Result<Option<Self>, Failure> {
-        let text = kms_keyfile::read(path).map_err(io_error("read", path))?;
+        let text = kms_os::file::read(path).map_err(io_error("read", path))?;
         let end = end_of_certificate(&text);
         if end.is_none() && !String::from_utf8_lossy(&text).contains(" KEY-----") {
             let reason = std::io::Error::other("it is damaged, or is not a certificate in PEM");

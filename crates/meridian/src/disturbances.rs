@@ -1,7 +1,7 @@
 //! What the supervisor of a local cluster sends to one of its nodes: a line of JSON on standard
 //! input for each change. Nobody but the process that started the node can write there.
 
-use kms_node::disturbance::{Disturbance, Disturbances};
+use kms_engine::disturbance::{Disturbance, Disturbances};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::BufRead;
 use tokio::sync::{oneshot, watch};

@@ -1,16 +1,26 @@
 //! What a command can fail with: the errors of the crates that do the work, and the few of this
 //! one. Each says itself in words for the person who typed the command.
 
-use kms_transport::AdminError;
+use kms_admin::{AdminError, ConfirmError, OperatorError};
+use kms_os::error::{FileError, explain};
 use kms_types::Region;
-use meridian_local::error::{Error, OperatorError, explain};
+use meridian_local::error::Error as LocalError;
 
 /// Why a command ended without doing what was asked.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// A local cluster, or what nodes answer to operators.
+    /// A local cluster.
     #[error(transparent)]
-    Local(#[from] meridian_local::error::Error),
+    Local(LocalError),
+    /// A node refused an operator's command, or did not respond.
+    #[error(transparent)]
+    Operator(#[from] OperatorError),
+    /// A loss was not confirmed.
+    #[error(transparent)]
+    Confirm(#[from] ConfirmError),
+    /// A file cannot be read or written.
+    #[error(transparent)]
+    File(#[from] FileError),
     /// A drill.
     #[error(transparent)]
     Drill(#[from] meridian_drill::error::Error),
@@ -220,18 +230,18 @@ pub enum Failure {
     },
     /// A file with a secret that is not read.
     #[error(transparent)]
-    Secret(#[from] kms_transport::PrivateFileError),
+    Secret(#[from] kms_os::file::PrivateFileError),
     /// A backup that cannot be read.
     #[error(transparent)]
     Backup(#[from] kms_node::backup::BackupError),
     /// A Region that cannot begin anew.
     #[error(transparent)]
-    Restore(#[from] kms_node::restore::RestoreError),
+    Restore(#[from] kms_node::backup::restore::RestoreError),
     /// The same, where a command helps.
     #[error("{error}\nWhat to do: {command}")]
     RestoreAdvised {
         /// Why.
-        error: Box<kms_node::restore::RestoreError>,
+        error: Box<kms_node::backup::restore::RestoreError>,
         /// To be typed as it is.
         command: String,
     },
@@ -259,10 +269,7 @@ impl Failure {
 
     /// Where the command belongs, if it reached a node that does not lead.
     pub(crate) fn leader(&self) -> Option<&str> {
-        let Self::Local(Error::Operator(OperatorError::Refused(AdminError::NotLeader {
-            leader,
-            ..
-        }))) = self
+        let Self::Operator(OperatorError::Refused(AdminError::NotLeader { leader, .. })) = self
         else {
             return None;
         };
@@ -273,6 +280,16 @@ impl Failure {
 impl From<AdminError> for Failure {
     /// A node refused a command.
     fn from(error: AdminError) -> Self {
-        Self::Local(Error::Operator(OperatorError::Refused(error)))
+        Self::Operator(OperatorError::Refused(error))
+    }
+}
+
+impl From<LocalError> for Failure {
+    fn from(error: LocalError) -> Self {
+        match error {
+            // Callers match on a node's refusal, whichever way the command was sent.
+            LocalError::Operator(error) => Self::Operator(error),
+            error => Self::Local(error),
+        }
     }
 }

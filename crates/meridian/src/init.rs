@@ -8,19 +8,19 @@
 //! ```
 
 use clap::Args;
+use kms_admin::{
+    first_keys::{RootCredential, write_region_keys},
+    node_file::{ApiTls, Credential, Listen, Member, NodeFile, Role, RootKey, Tls, Voter},
+};
 use kms_crypto::RecoveryKey;
-use kms_transport::pki::{Authority, Issued, PkiError, hosts::HostAuthority};
-use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, Region, Timestamp};
-use meridian_local::{
-    credentials::RootCredential,
+use kms_os::{
     error::{cannot_create, io_error},
-    files::{private_dir, write_private},
-    generate::write_region_keys,
-    layout::Role,
-    node_config::{ApiTls, Credential, Listen, Member, NodeFile, RootKey, Tls, Voter},
+    file::{private_dir, write_private},
     say,
     system::{OsEntropy, now},
 };
+use kms_pki::authority::{Authority, Issued, PkiError, hosts::HostAuthority};
+use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, Region, Timestamp};
 use serde_json::json;
 use std::{
     collections::BTreeSet,

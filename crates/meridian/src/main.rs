@@ -9,7 +9,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let code = meridian::cli::main();
-    let Some(error) = meridian_local::say::write_error() else {
+    let Some(error) = kms_os::say::write_error() else {
         return code;
     };
     eprintln!("meridian: cannot write to standard output, so the output is incomplete: {error}");

@@ -4,7 +4,7 @@
 mod local;
 
 use clap::{ArgGroup, Args};
-use meridian_local::say;
+use kms_os::say;
 use meridian_migrate::{
     Error, MigratedRegion, RegionFiles, RegionReport, Staging, StoppedRegion, Summary, SummaryFile,
     find_regions, is_legacy_data_dir,

@@ -2,10 +2,12 @@
 //! PKCS#11 token.
 
 use clap::Args;
-use kms_keyfile::{read_secret, read_secret_verbatim};
-use kms_node::{config::RootTokenConfig, root_tokens};
+use kms_node::{config::RootTokenConfig, keys::root_tokens};
+use kms_os::{
+    error::cannot_create,
+    file::{read_secret, read_secret_verbatim},
+};
 use kms_rootkey::{FileProvider, Opener, RootKeyError, WrittenShare};
-use meridian_local::error::cannot_create;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde::Deserialize;
 use std::{

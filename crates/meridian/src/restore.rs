@@ -6,18 +6,20 @@ mod config_file;
 use clap::Args;
 use kms_node::{
     NodeConfig,
-    backup::Location,
+    backup::{
+        Location,
+        restore::{Recovered, RestoreError, Restored, RestoredKeys, UnfinishedRestore},
+    },
     config::{BackupConfig, Role},
-    restore::{Recovered, RestoreError, Restored, RestoredKeys, UnfinishedRestore},
 };
-use kms_rootkey::FileProvider;
-use kms_types::{Entropy, Incarnation, Region};
-use meridian_local::{
+use kms_os::{
     error::explain,
     say,
     span::Span,
     system::{OsEntropy, now},
 };
+use kms_rootkey::FileProvider;
+use kms_types::{Entropy, Incarnation, Region};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 

@@ -3,19 +3,19 @@
 
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
+use kms_engine::disturbance::{Disturbance, Disturbances};
 use kms_node::{
     NodeConfig,
+    api::rates::RateMode,
     backup::Location,
     config::{
         ArchiveConfig, BackupConfig, HsmClusterConfig, Passphrase, RootTokenConfig, TracesConfig,
         XksEndpointConfig,
     },
-    disturbance::{Disturbance, Disturbances},
-    rates::RateMode,
     run_node,
 };
+use kms_os::stdin::stdin_ended;
 use kms_rootkey::FileProvider;
-use meridian_local::stdin::stdin_ended;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use std::{
     error::Error,
@@ -391,7 +391,7 @@ pub(crate) fn read_config(path: &Path) -> Result<NodeConfig, Box<dyn Error + Sen
         || services.any(|service| service.secret_access_key.is_some());
     // A local cluster is for development and tests, and `check` has confined it to loopback.
     if holds_secret && config.local.is_none() {
-        kms_transport::check_secret(path)?;
+        kms_os::file::check_secret(path)?;
     }
     Ok(config)
 }

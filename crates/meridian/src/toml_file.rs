@@ -1,6 +1,6 @@
 //! Files of configuration, and the paths in them.
 
-use meridian_local::read_text_file;
+use kms_os::file::read_text_file;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 

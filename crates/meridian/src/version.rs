@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_crypto::modules::{ALGORITHMS, fips_module};
-use meridian_local::say;
+use kms_os::say;
 use serde_json::json;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

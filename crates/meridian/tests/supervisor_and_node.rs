@@ -1,9 +1,9 @@
 //! What the supervisor of a local cluster writes for its nodes, and what a node reads, are defined
 //! in two crates that do not know each other. Here they meet.
 
+use kms_os::system::OsEntropy;
 use meridian_local::{
     disturbance::Disturbance, generate, layout::DataDir, node_config, spec::ClusterSpec,
-    system::OsEntropy,
 };
 use std::fs;
 
@@ -41,9 +41,9 @@ fn node_reads_every_disturbance_as_the_supervisor_writes_it() {
         disk_full: true,
         slow_replication_ms: [("eu-west-1".parse().unwrap(), 20_000)].into(),
     };
-    let read: kms_node::disturbance::Disturbance = serde_json::from_str(&written.line()).unwrap();
+    let read: kms_engine::disturbance::Disturbance = serde_json::from_str(&written.line()).unwrap();
     assert_eq!(serde_json::to_string(&read).unwrap(), written.line());
-    let none: kms_node::disturbance::Disturbance =
+    let none: kms_engine::disturbance::Disturbance =
         serde_json::from_str(&Disturbance::default().line()).unwrap();
-    assert_eq!(none, kms_node::disturbance::Disturbance::default());
+    assert_eq!(none, kms_engine::disturbance::Disturbance::default());
 }

@@ -3,10 +3,8 @@
 
 use bytes::Bytes;
 use http::Request;
-use kms_http::{
-    Authenticator, Credential,
-    sigv4::{PathForm, SigningContext, presign_request, sign_request},
-};
+use kms_http::{Authenticator, Credential};
+use kms_sigv4::{PathForm, SigningContext, presign_request, sign_request};
 use kms_types::{Principal, Timestamp};
 use zeroize::Zeroizing;
 

@@ -6,7 +6,7 @@
 //! say.
 
 use kms_crypto::{Signature, SigningKey};
-use kms_node::region_driver::fuzzing::{read, write};
+use kms_engine::region_driver::fuzzing::{read, write};
 use kms_region::Message;
 use kms_state::{
     Command, Directory, LeadershipId, Origin, Proposal, RegionClock, RegionRole, State, Voter,

@@ -4,6 +4,8 @@
 //! replacing them remains a local decision. Dev-dependencies are free, except that the core's tests
 //! stay in the core.
 
+use std::collections::BTreeSet;
+
 use crate::{
     metadata::{CrateDependencies, Workspace},
     problem::Problem,
@@ -29,9 +31,7 @@ pub(crate) const CORE: [&str; 6] = [
     "kms-ops",
 ];
 
-/// Every crate of the workspace. `kms-transport` carries proposals, so it knows the state's types;
-/// `kms-node` is the service that takes kms-http's `Authenticated` and writes the audit record, so
-/// it knows both.
+/// Every crate of the workspace, with the crates that it may use directly.
 const LAYERS: &[Layer] = &[
     layer("kms-types", &[]),
     layer("kms-crypto", &["kms-types"]),
@@ -42,30 +42,56 @@ const LAYERS: &[Layer] = &[
         "kms-ops",
         &["kms-types", "kms-crypto", "kms-policy", "kms-state"],
     ),
-    layer("kms-keyfile", &[]),
-    layer("kms-raft", &["kms-types", "kms-state"]),
+    layer("kms-os", &["kms-types"]),
+    layer("kms-sigv4", &["kms-types", "kms-crypto"]),
+    layer("kms-pki", &["kms-types", "kms-crypto", "kms-os"]),
     layer(
-        "kms-transport",
+        "kms-client",
+        &["kms-types", "kms-os", "kms-sigv4", "kms-pki", "kms-http"],
+    ),
+    layer("kms-tlog", &["kms-crypto"]),
+    layer("kms-rootkey", &["kms-types", "kms-crypto", "kms-os"]),
+    layer(
+        "kms-admin",
         &[
-            "kms-keyfile",
             "kms-types",
             "kms-crypto",
             "kms-state",
             "kms-region",
+            "kms-os",
+            "kms-pki",
+            "kms-rootkey",
+        ],
+    ),
+    layer("kms-raft", &["kms-types", "kms-crypto", "kms-state"]),
+    layer(
+        "kms-transport",
+        &[
+            "kms-types",
+            "kms-crypto",
+            "kms-state",
+            "kms-pki",
+            "kms-admin",
             "kms-raft",
         ],
     ),
     layer(
         "kms-http",
-        &["kms-types", "kms-keyfile", "kms-crypto", "kms-ops"],
+        &[
+            "kms-types",
+            "kms-crypto",
+            "kms-ops",
+            "kms-os",
+            "kms-sigv4",
+            "kms-pki",
+        ],
     ),
-    layer("kms-tlog", &["kms-crypto"]),
     layer("kms-audit", &["kms-types", "kms-tlog"]),
-    layer("kms-rootkey", &["kms-types", "kms-keyfile", "kms-crypto"]),
     layer("kms-backup", &["kms-types", "kms-crypto", "kms-state"]),
-    // AWS takes the signatures that the API checks.
-    layer("kms-client", &["kms-types", "kms-http"]),
-    layer("kms-archive", &["kms-types", "kms-http", "kms-client"]),
+    layer(
+        "kms-archive",
+        &["kms-types", "kms-os", "kms-sigv4", "kms-client"],
+    ),
     layer("kms-pkcs11", &[]),
     layer(
         "kms-xks",
@@ -73,45 +99,66 @@ const LAYERS: &[Layer] = &[
             "kms-types",
             "kms-crypto",
             "kms-ops",
-            "kms-http",
+            "kms-sigv4",
             "kms-client",
+        ],
+    ),
+    layer(
+        "kms-engine",
+        &[
+            "kms-types",
+            "kms-crypto",
+            "kms-state",
+            "kms-region",
+            "kms-ops",
+            "kms-os",
+            "kms-pki",
+            "kms-rootkey",
+            "kms-admin",
+            "kms-raft",
+            "kms-transport",
         ],
     ),
     layer(
         "kms-node",
         &[
-            "kms-keyfile",
-            "kms-pkcs11",
-            "kms-xks",
             "kms-types",
             "kms-crypto",
-            "kms-policy",
             "kms-state",
             "kms-region",
             "kms-ops",
+            "kms-os",
+            "kms-pki",
+            "kms-client",
+            "kms-tlog",
+            "kms-rootkey",
+            "kms-admin",
             "kms-raft",
             "kms-transport",
             "kms-http",
-            "kms-tlog",
             "kms-audit",
-            "kms-rootkey",
             "kms-backup",
-            "kms-client",
             "kms-archive",
+            "kms-pkcs11",
+            "kms-xks",
+            "kms-engine",
         ],
     ),
-    // Without kms-node, so that they compile beside it.
-    layer("meridian-console", &["kms-types", "kms-http", "kms-client"]),
+    layer(
+        "meridian-console",
+        &["kms-types", "kms-os", "kms-sigv4", "kms-client"],
+    ),
     layer(
         "meridian-local",
         &[
-            "kms-keyfile",
             "kms-types",
             "kms-crypto",
-            "kms-transport",
-            "kms-http",
-            "kms-rootkey",
+            "kms-os",
+            "kms-pki",
             "kms-client",
+            "kms-rootkey",
+            "kms-admin",
+            "kms-http",
             "meridian-console",
         ],
     ),
@@ -119,9 +166,10 @@ const LAYERS: &[Layer] = &[
         "meridian-drill",
         &[
             "kms-types",
-            "kms-transport",
-            "kms-http",
+            "kms-os",
             "kms-client",
+            "kms-admin",
+            "kms-http",
             "meridian-local",
         ],
     ),
@@ -131,28 +179,34 @@ const LAYERS: &[Layer] = &[
             "kms-types",
             "kms-policy",
             "kms-state",
-            "kms-http",
+            "kms-os",
+            "kms-sigv4",
             "kms-client",
             "meridian-local",
         ],
     ),
     layer(
         "meridian-bench",
-        &["kms-types", "kms-crypto", "kms-http", "meridian-local"],
+        &[
+            "kms-types",
+            "kms-crypto",
+            "kms-os",
+            "kms-sigv4",
+            "kms-admin",
+            "kms-http",
+            "meridian-local",
+        ],
     ),
-    layer(
-        "meridian-files",
-        &["kms-types", "kms-client", "meridian-local"],
-    ),
-    layer("meridian-kubernetes", &["kms-client", "meridian-local"]),
+    layer("meridian-files", &["kms-os", "kms-client"]),
+    layer("meridian-kubernetes", &["kms-os", "kms-client"]),
     layer(
         "meridian-agent",
         &[
             "kms-types",
             "kms-crypto",
-            "kms-http",
+            "kms-os",
             "kms-client",
-            "meridian-local",
+            "kms-http",
         ],
     ),
     layer(
@@ -162,31 +216,33 @@ const LAYERS: &[Layer] = &[
             "kms-crypto",
             "kms-state",
             "kms-region",
-            "kms-raft",
             "kms-rootkey",
+            "kms-raft",
         ],
     ),
     layer(
         "meridian",
         &[
-            "kms-keyfile",
             "kms-types",
             "kms-crypto",
+            "kms-os",
+            "kms-pki",
             "kms-tlog",
-            "kms-audit",
-            "kms-transport",
-            "kms-pkcs11",
             "kms-rootkey",
+            "kms-admin",
+            "kms-audit",
+            "kms-pkcs11",
+            "kms-engine",
             "kms-node",
+            "meridian-console",
             "meridian-local",
             "meridian-drill",
             "meridian-twin",
             "meridian-bench",
             "meridian-files",
             "meridian-kubernetes",
-            "meridian-migrate",
             "meridian-agent",
-            "meridian-console",
+            "meridian-migrate",
         ],
     ),
     layer("meridian-testkit", &[]),
@@ -199,13 +255,13 @@ const LAYERS: &[Layer] = &[
         &[
             "kms-types",
             "kms-crypto",
-            "kms-policy",
             "kms-state",
             "kms-region",
             "kms-ops",
+            "kms-pki",
             "kms-raft",
             "kms-transport",
-            "kms-node",
+            "kms-engine",
             "kms-model",
         ],
     ),
@@ -222,21 +278,49 @@ const HOMES: &[(&str, &[&str])] = &[
         &[
             "kms-raft",
             "kms-transport",
-            "kms-node",
+            "kms-engine",
             "kms-sim",
             "meridian-migrate",
         ],
     ),
-    // A protocol of Kubernetes, which has nothing to do with ours.
-    ("tonic", &["kms-transport", "meridian-kubernetes"]),
+    (
+        "tonic",
+        &["kms-admin", "kms-transport", "meridian-kubernetes"],
+    ),
+    ("aws-config", &["kms-client"]),
 ];
+
+/// Crates that run on clients' and operators' machines.
+const CLIENTS: [&str; 7] = [
+    "kms-client",
+    "kms-admin",
+    "kms-archive",
+    "meridian-agent",
+    "meridian-console",
+    "meridian-files",
+    "meridian-kubernetes",
+];
+
+/// Raft, the server and the local cluster. No client depends on them, not even indirectly.
+const NOT_FOR_CLIENTS: [&str; 7] = [
+    "openraft",
+    "kms-raft",
+    "kms-transport",
+    "kms-engine",
+    "kms-node",
+    "kms-http",
+    "meridian-local",
+];
+
+/// The agent is a server too, and verifies signatures with the code of the API.
+const CLIENT_EXCEPTION: (&str, &str) = ("meridian-agent", "kms-http");
 
 /// Features for tests, which nothing that ships may ask for.
 const TEST_FEATURES: [&str; 4] = [
     "kms-raft/seeded-bugs",
     "kms-raft/simulation",
-    "kms-node/seeded-bugs",
-    "kms-node/simulation",
+    "kms-engine/seeded-bugs",
+    "kms-engine/simulation",
 ];
 
 /// Ships nothing, and simulates.
@@ -247,6 +331,32 @@ pub(crate) fn check(workspace: &Workspace) -> Vec<Problem> {
     workspace
         .iter()
         .flat_map(|(name, used)| of_crate(name, used, workspace))
+        .chain(CLIENTS.iter().flat_map(|name| of_client(name, workspace)))
+        .collect()
+}
+
+fn of_client(name: &str, workspace: &Workspace) -> Vec<Problem> {
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![name];
+    while let Some(next) = pending.pop() {
+        let used = workspace
+            .get(next)
+            .into_iter()
+            .flat_map(|used| &used.normal);
+        pending.extend(
+            used.map(String::as_str)
+                .filter(|other| reached.insert(*other)),
+        );
+    }
+    NOT_FOR_CLIENTS
+        .into_iter()
+        .filter(|other| reached.contains(other) && (name, *other) != CLIENT_EXCEPTION)
+        .map(|other| {
+            Problem::new(
+                name,
+                format!("is a client and must not depend on `{other}`"),
+            )
+        })
         .collect()
 }
 
@@ -301,7 +411,6 @@ fn homes(library: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
 
     fn workspace(crates: &[(&str, &[&str])]) -> Workspace {
         let normal = |names: &[&str]| {
@@ -347,6 +456,19 @@ mod tests {
     }
 
     #[test]
+    fn a_client_must_not_reach_raft_through_another_crate() {
+        let crates = workspace(&[
+            ("meridian-files", &["kms-client"]),
+            ("kms-client", &["kms-raft"]),
+        ]);
+        let problem = "is a client and must not depend on `kms-raft`";
+        assert_eq!(
+            of_client("meridian-files", &crates),
+            [Problem::new("meridian-files", problem)]
+        );
+    }
+
+    #[test]
     fn a_crate_outside_the_list_is_refused() {
         assert!(
             found(&[("kms-extra", &[])])
@@ -385,7 +507,7 @@ mod tests {
             .get_mut("meridian")
             .unwrap()
             .shipped_features
-            .insert("kms-node/seeded-bugs".to_owned());
+            .insert("kms-engine/seeded-bugs".to_owned());
         assert_eq!(check(&crates).len(), 1);
     }
 

@@ -17,10 +17,8 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use kms_client::{AwsEnvironment, Credentials, Endpoint, aws_domain, read_text};
-use kms_http::{
-    client::Clock,
-    sigv4::{PathForm, SigningContext, sign_request},
-};
+use kms_os::system::Clock;
+use kms_sigv4::{PathForm, SigningContext, sign_request};
 use sha2::{Digest, Sha256};
 use std::{fmt, io, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::sleep};

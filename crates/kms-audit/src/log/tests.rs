@@ -1,8 +1,10 @@
 use super::*;
 use crate::{
     Event, UserIdentity,
-    active_file::tests::{on_a_full_disk, rotated_at},
-    queue::{Outcome, Queued},
+    log::{
+        active_file::tests::{on_a_full_disk, rotated_at},
+        queue::{Outcome, Queued},
+    },
 };
 use kms_types::{Operation, Timestamp};
 use std::{

@@ -6,7 +6,8 @@ use smallvec::SmallVec;
 
 use super::{Additional, Arn, Record, Resource, Source, TlsDetails, bounded, clip};
 use crate::{
-    Event, UserIdentity, members::shown, shared_event::shared_event_id, user_identity::INTERNAL,
+    Event, UserIdentity,
+    record::{members::shown, shared_event::shared_event_id, user_identity::INTERNAL},
 };
 
 /// A record in the making.

@@ -4,7 +4,11 @@ use serde::{Deserialize, Serialize};
 use std::{io, ops::Range, path::Path};
 
 use super::{Holdings, Segment, TermKind, facts::Facts, query::read_line};
-use crate::{DELETED, active_file::watermark::losses, full_file::records_of, read_back::deletion};
+use crate::{
+    DELETED,
+    record::deletion::deletion,
+    store::{full_file::records_of, gap::Gap, watermark::losses},
+};
 
 /// Beyond this number, gaps are merged.
 const MAX_GAPS: usize = 64;
@@ -33,38 +37,12 @@ pub struct Coverage {
     pub holdings: Option<Holdings>,
 }
 
-/// A time span of which some records cannot be read. Both ends belong to it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Gap {
-    /// The first second since 1970; `None` if the gap has no known start.
-    pub from_s: Option<u32>,
-    /// The last second; `None` if the gap has no known end.
-    pub until_s: Option<u32>,
-}
-
 /// Which records a log has, as its writer knows it.
 pub(crate) struct Extent<'a> {
     /// The common start of the log's file names.
     pub(crate) stem: &'a str,
     /// The numbers of the records in the active file.
     pub(crate) active: Range<u64>,
-}
-
-impl Gap {
-    /// The gap between two times, which may be in either order.
-    pub(crate) fn between(from_s: Option<u32>, until_s: Option<u32>) -> Self {
-        let (from_s, until_s) = match from_s.zip(until_s) {
-            Some((one, other)) => (Some(one.min(other)), Some(one.max(other))),
-            None => (from_s, until_s),
-        };
-        Self { from_s, until_s }
-    }
-
-    /// Returns `true` if the gap has a second in common with this time span.
-    pub fn overlaps(&self, from_s: Option<u32>, until_s: Option<u32>) -> bool {
-        let is_before = |end: Option<u32>, start| end.zip(start).is_some_and(|(e, s)| e < s);
-        !is_before(self.until_s, from_s) && !is_before(until_s, self.from_s)
-    }
 }
 
 impl Coverage {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::borrow::Cow;
 
 use super::{TermKind, uses::Tally};
-use crate::shared_event::owner_event_id;
+use crate::record::shared_event::owner_event_id;
 
 /// The members of a record that are looked for.
 #[derive(Debug, Default, Deserialize)]

@@ -26,12 +26,12 @@ use std::{
 };
 
 use super::{
-    Gap, TermKind,
+    TermKind,
     facts::Facts,
     query::DISORDER_S,
     uses::{Tally, Use},
 };
-use crate::full_file::Lines;
+use crate::store::{full_file::Lines, gap::Gap};
 
 const MAGIC: [u8; 8] = *b"MKAIDX01";
 /// The magic for a file with damaged lines, or with records far out of order. Releases that do not

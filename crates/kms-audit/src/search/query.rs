@@ -9,7 +9,7 @@ use super::{
     index::{Head, Index, Place},
     uses::{Tally, Uses},
 };
-use crate::full_file::Lines;
+use crate::store::full_file::Lines;
 
 /// Records are written in about the order of their times: a later one may be older by so much.
 pub(super) const DISORDER_S: u32 = 60;

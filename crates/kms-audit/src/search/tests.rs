@@ -373,8 +373,8 @@ fn records_that_a_repair_has_not_brought_back_are_counted() {
     let calls = calls();
     let folder = folder(&calls);
     let path = folder.path().join("audit-1-a.jsonl");
-    let closed = crate::tree_file::TreePart {
-        leaves: crate::record_tree::leaves_of(&path).unwrap(),
+    let closed = crate::store::tree_file::TreePart {
+        leaves: crate::store::record_tree::leaves_of(&path).unwrap(),
         ..Default::default()
     };
     closed.write(&path.with_extension("tree")).unwrap();

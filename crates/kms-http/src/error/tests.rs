@@ -249,7 +249,7 @@ fn operation_errors() -> Vec<Error> {
 }
 
 fn signature_errors() -> Vec<SignatureError> {
-    let header_sha256 = crate::sigv4::sha256_hex(b"Bearer secret");
+    let header_sha256 = kms_sigv4::sha256_hex(b"Bearer secret");
     let request = Timestamp::from_millis(1_770_106_449_000);
     let now = Timestamp::from_millis(1_770_107_449_000);
     vec![

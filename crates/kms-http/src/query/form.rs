@@ -1,10 +1,9 @@
 //! `application/x-www-form-urlencoded`, strictly: UTF-8, every name once.
 
+use kms_types::percent::decode as percent_decode;
 use std::collections::BTreeMap;
 
 use kms_ops::iam::Params;
-
-use crate::sigv4::percent_decode;
 
 /// Most parameters of a call: 50 tags of two parameters each, and lists of ARNs, stay far below.
 const MOST_PARAMETERS: usize = 1000;

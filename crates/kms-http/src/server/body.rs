@@ -4,14 +4,12 @@ use bytes::Bytes;
 use http::request::Parts;
 use http_body_util::BodyExt;
 use hyper::body::Body;
+use kms_os::slots::{OWN_BYTES, Slot};
 use kms_types::{Operation, limits::MAX_REQUEST_BYTES};
 use memmap2::MmapMut;
 use std::{ops::Deref, time::Duration};
 
-use super::{
-    budget::{Budget, OWN_BYTES, Reserved},
-    slots::Slot,
-};
+use super::budget::{Budget, Reserved};
 use crate::{TransportError, sigv4::Api, target};
 
 /// Longest body of a request that holds neither a policy nor an attestation document.

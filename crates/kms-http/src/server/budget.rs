@@ -8,13 +8,9 @@
 //!                  have half of that, so that the other half is left for clients
 //! ```
 
+use kms_os::slots::Slot;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use super::slots::Slot;
-
-/// What a connection may hold without asking.
-pub(super) const OWN_BYTES: usize = 16 * 1024;
 
 /// The bytes that are left.
 pub(super) struct Budget {

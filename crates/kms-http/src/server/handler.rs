@@ -1,6 +1,9 @@
 //! One request from its head to its answer: body, view, signature, request rate, shapes, and then
 //! the service that decides it. The order is that of docs/spec/semantics.md, section 1.8.
 
+mod parse;
+mod responses;
+
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request::Parts};
 use http_body_util::Full;
@@ -9,22 +12,35 @@ use kms_ops::{
     Error,
     iam::{Action, IamError},
 };
+use kms_os::slots::Slot;
+use kms_pki::api_tls::TlsSession;
 use kms_types::RequestId;
+use parse::parse_action;
+use parse::parse_lookup;
+use parse::parse_operation;
+use responses::XML;
+use responses::failure;
+use responses::finish;
+use responses::metrics_page;
+use responses::query_failure;
+use responses::ready_page;
+use responses::response;
+use responses::status_page;
+use responses::success;
+use responses::told;
 use serde_json::Value;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use super::{Handled, body, budget::Budget, proxies::TrustedProxies, slots::Slot};
+use super::{Handled, body, budget::Budget, proxies::TrustedProxies};
 use crate::{
     ApiError, Authenticated, Authenticator, TraceContext, TransportError, lookup, query,
     service::{
         Admission, ApiCall, AuditFailure, IamAnswer, KmsService, Origin, QueryCall, Refused,
-        RefusedCall, Throttled,
+        RefusedCall,
     },
     shapes,
     sigv4::{self, Api},
-    target,
-    tls::TlsSession,
-    trace_context, validate,
+    target, trace_context,
 };
 
 /// What every request of a port is handled with.
@@ -247,101 +263,6 @@ fn unsigned_call(origin: &Origin, head: &Parts, body: &[u8]) -> Option<QueryCall
     })
 }
 
-fn parse_operation(
-    context: &Context,
-    origin: &Origin,
-    head: &Parts,
-    body: &[u8],
-    caller: Authenticated<()>,
-) -> Result<Authenticated<ApiCall>, Box<Refusal>> {
-    let operation = target::operation(&head.headers)
-        .map_err(|error| Refusal::of(&caller, RefusedCall::Unknown, &error))?;
-    let refused = |error: ApiError| Refusal::of(&caller, RefusedCall::Operation(operation), error);
-    let object = validate::parse_object(body)
-        .map_err(|error| refused(ApiError::from(&validate::InputError::from(error))))?;
-    // Before the constraints, so that malformed calls count as well (section 1.8). The class of a
-    // rate may depend on the key that the body names (section 8.5).
-    context
-        .service
-        .throttle(caller.principal(), operation, &object)
-        .map_err(|Throttled| refused(ApiError::from(&TransportError::Throttled)))?;
-    let parsed =
-        shapes::parse(operation, &object).map_err(|error| refused(ApiError::from(&error)))?;
-    match parsed.request {
-        Ok(request) => {
-            let origin = origin.clone();
-            let audit_parameters = parsed.audit_parameters;
-            Ok(caller.map(|()| ApiCall {
-                request,
-                origin,
-                audit_parameters,
-            }))
-        }
-        Err(error) => {
-            let refusal = refused(ApiError::from(&error));
-            // The record shows the members that were in order (G3).
-            Err(Box::new(Refusal {
-                audit_parameters: parsed.audit_parameters,
-                ..*refusal
-            }))
-        }
-    }
-}
-
-/// `Action` and `Version` name what is asked; a version that is not the API's is another API.
-fn parse_action(
-    context: &Context,
-    origin: &Origin,
-    body: &[u8],
-    caller: Authenticated<()>,
-) -> Result<Authenticated<QueryCall>, Box<Refusal>> {
-    let refused = |error: ApiError| Refusal::of(&caller, RefusedCall::Unknown, error);
-    let params = query::parse(body).map_err(|error| refused(ApiError::from(&error)))?;
-    let name = params.get("Action").unwrap_or_default();
-    let known = params.get("Version") == Some(query::version(caller.api()));
-    let action = Action::find(caller.api().name(), name).filter(|_| known);
-    let unknown = || IamError::InvalidAction(name.chars().take(128).collect());
-    let action = action.ok_or_else(|| refused(ApiError::from(&unknown())))?;
-    context
-        .service
-        .throttle_query(caller.principal(), action)
-        .map_err(|Throttled| {
-            let error = ApiError::from(&TransportError::Throttled);
-            Refusal::of(&caller, RefusedCall::Action(action), error)
-        })?;
-    let origin = origin.clone();
-    Ok(caller.map(|()| QueryCall {
-        action,
-        params,
-        origin,
-    }))
-}
-
-fn parse_lookup(
-    context: &Context,
-    origin: &Origin,
-    head: &Parts,
-    body: &[u8],
-    caller: Authenticated<()>,
-) -> Result<Authenticated<QueryCall>, Box<Refusal>> {
-    let action = lookup::action(&head.headers)
-        .map_err(|error| Refusal::of(&caller, RefusedCall::Unknown, error))?;
-    let refused = |error: ApiError| Refusal::of(&caller, RefusedCall::Action(action), error);
-    let object = validate::parse_object(body)
-        .map_err(|error| refused(ApiError::from(&validate::InputError::from(error))))?;
-    context
-        .service
-        .throttle_query(caller.principal(), action)
-        .map_err(|Throttled| refused(ApiError::from(&TransportError::Throttled)))?;
-    let params = lookup::params(object).map_err(refused)?;
-    let origin = origin.clone();
-    Ok(caller.map(|()| QueryCall {
-        action,
-        params,
-        origin,
-    }))
-}
-
 async fn answer(
     admission: Box<dyn Admission>,
     call: Box<Authenticated<ApiCall>>,
@@ -490,76 +411,6 @@ pub(super) fn origin<B>(
 }
 
 const TWIN_CONDITIONS: header::HeaderName = header::HeaderName::from_static("x-twin-conditions");
-const REQUEST_ID: header::HeaderName = header::HeaderName::from_static("x-amzn-requestid");
-const XML: HeaderValue = HeaderValue::from_static("text/xml");
-
-/// A refusal of a call of IAM, STS or CloudTrail.
-fn told(api: Api, error: &ApiError, id: RequestId) -> Response<Full<Bytes>> {
-    match api.speaks_json() {
-        true => failure(&lookup::renamed(error.clone())),
-        false => query_failure(api, error, id),
-    }
-}
-
-fn query_failure(api: Api, error: &ApiError, id: RequestId) -> Response<Full<Bytes>> {
-    let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    response(status, XML, query::failure(api, error, id).into())
-}
-
-const AWS_JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
-
-fn success(body: Vec<u8>) -> Response<Full<Bytes>> {
-    response(StatusCode::OK, AWS_JSON, body.into())
-}
-
-fn failure(error: &ApiError) -> Response<Full<Bytes>> {
-    let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    response(status, AWS_JSON, error.body().into())
-}
-
-const JSON: HeaderValue = HeaderValue::from_static("application/json");
-
-fn status_page(status: StatusCode, word: &str) -> Response<Full<Bytes>> {
-    let body = serde_json::json!({ "status": word }).to_string();
-    response(status, JSON, body.into())
-}
-
-fn ready_page(unconfirmed_jump_s: u64) -> Response<Full<Bytes>> {
-    if unconfirmed_jump_s == 0 {
-        return status_page(StatusCode::OK, "ready");
-    }
-    let body = serde_json::json!({
-        "status": "ready",
-        "clocksJumpedAheadBySeconds": unconfirmed_jump_s,
-    });
-    response(StatusCode::OK, JSON, body.to_string().into())
-}
-
-fn metrics_page(page: String) -> Response<Full<Bytes>> {
-    response(
-        StatusCode::OK,
-        HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8"),
-        page.into(),
-    )
-}
-
-fn response(status: StatusCode, content_type: HeaderValue, body: Bytes) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(body));
-    *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, content_type);
-    response
-}
-
-/// The request id on every answer.
-fn finish(mut response: Response<Full<Bytes>>, id: RequestId) -> Response<Full<Bytes>> {
-    if let Ok(id) = HeaderValue::try_from(id.to_string()) {
-        response.headers_mut().insert(REQUEST_ID, id);
-    }
-    response
-}
-
 /// An answer to a body that was not read ends an HTTP/1.1 connection; in HTTP/2 it ends only its
 /// stream.
 pub(super) fn closing(

@@ -1,6 +1,11 @@
+use kms_sigv4::{
+    ALGORITHM,
+    scope::{Scope, TERMINATOR},
+    sha256_hex,
+};
 use std::borrow::Cow;
 
-use super::{ALGORITHM, SignatureError, scope::Scope, scope::TERMINATOR, sha256_hex};
+use super::SignatureError;
 
 /// A parsed `Authorization: AWS4-HMAC-SHA256 Credential=…, SignedHeaders=…, Signature=…` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +38,7 @@ fn claimed(head: &http::request::Parts) -> Option<Cow<'_, str>> {
     let (_, value) = pairs
         .into_iter()
         .find(|(name, _)| *name == "X-Amz-Credential")?;
-    let decoded = super::percent_decode(value.as_bytes());
+    let decoded = kms_types::percent::decode(value.as_bytes());
     Some(
         String::from_utf8_lossy(&decoded)
             .chars()

@@ -2,14 +2,13 @@
 //! (presigned).
 
 use http::{header, request::Parts};
+use kms_sigv4::{ALGORITHM, scope::Scope, sha256_hex};
+use kms_types::percent::decode as percent_decode;
 use std::borrow::Cow;
 
 use super::{
-    ALGORITHM, SignatureError,
+    SignatureError,
     authorization::{Authorization, parse_credential, parse_hex, parse_names},
-    canonical::percent_decode,
-    scope::Scope,
-    sha256_hex,
 };
 
 /// A signature and what it claims; nothing of it is verified yet. Borrowed from a header, decoded

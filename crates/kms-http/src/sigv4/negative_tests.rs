@@ -2,14 +2,12 @@
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request};
+use kms_sigv4::{PathForm, SigningContext, presign_request, sha256_hex, sign_request};
 use kms_types::{Principal, Timestamp};
 use std::collections::BTreeSet;
 use zeroize::Zeroizing;
 
-use super::{
-    Authenticator, Credential, Credentials, PathForm, SigningContext, presign_request, sha256_hex,
-    sign_request,
-};
+use super::{Authenticator, Credential, Credentials};
 
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_770_106_449_000);
 pub(super) const BODY: &[u8] = br#"{"KeyId":"alias/ledger"}"#;

@@ -1,10 +1,9 @@
 //! Derived keys of the credentials that call, so that a call looks its key up.
 
 use kms_crypto::sigv4::{RequestKey, SigningSecret};
+use kms_sigv4::scope::Scope;
 use kms_types::Timestamp;
 use std::{borrow::Cow, collections::HashMap, sync::Mutex};
-
-use super::scope::Scope;
 
 /// Most derived keys kept; beyond it the cache starts afresh.
 const CAPACITY: usize = 1024;

@@ -5,18 +5,20 @@
 //! botocore's signer. AWS's published suite is not part of the repository. The build script looks
 //! for it, and its tests are reported as ignored when it is absent.
 
+use kms_sigv4::{
+    PathForm, SigningContext,
+    canonical::{Canonical, string_to_sign},
+    sha256_hex,
+    sign::{authorization, request_key},
+};
 use std::{collections::BTreeMap, fs, path::Path};
 
 use kms_types::Timestamp;
 use serde::Deserialize;
 
 use super::{
-    PathForm, SigningContext,
     authorization::Authorization,
-    canonical::{Canonical, string_to_sign},
     claim::{Claim, Form},
-    sha256_hex,
-    sign::{authorization, request_key},
 };
 
 /// The directory in which the build script looked for the published suite.

@@ -1,17 +1,21 @@
 use http::{HeaderMap, header, request::Parts};
 use kms_crypto::sigv4::SigningSecret;
+use kms_sigv4::{
+    PathForm,
+    canonical::{Canonical, Headers, string_to_sign, values},
+    scope::Scope,
+    sha256_hex,
+    sign::{header_list, request_key},
+};
 use kms_types::{Region, Timestamp, limits::SIGNATURE_WINDOW_MS};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::{
-    Api, Authenticated, Credential, Credentials, PathForm, SignatureError,
-    canonical::{Canonical, Headers, string_to_sign, values},
+    Api, Authenticated, Credential, Credentials, SignatureError,
     claim::{Claim, Form},
     credential::Validity,
-    scope::Scope,
-    service_caller, sha256_hex,
-    sign::{header_list, request_key},
+    service_caller,
     signing_key::SigningKeyCache,
 };
 

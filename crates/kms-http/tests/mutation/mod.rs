@@ -7,14 +7,12 @@
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, header};
+use kms_sigv4::{PathForm, SigningContext, presign_request, sign_request};
 use kms_types::{Entropy, Principal, Timestamp};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
-use kms_http::{
-    Authenticator, Credential, Credentials,
-    sigv4::{PathForm, SigningContext, presign_request, sign_request},
-};
+use kms_http::{Authenticator, Credential, Credentials};
 
 const NOW: Timestamp = Timestamp::from_millis(1_770_106_449_000);
 

@@ -1,12 +1,12 @@
 //! What operators do and what they were refused, in the audit log (invariant G3).
 
+use kms_admin::{AdminError, admin_messages as pb};
 use kms_audit::{Event, Record, UserIdentity};
-use kms_transport::{AdminError, admin_messages as pb};
+use kms_engine::entropy::OsEntropy;
 use kms_types::Entropy;
 use serde_json::Value;
 
 use super::{Admin, Reply};
-use crate::entropy::OsEntropy;
 
 /// What an answer to an operator says of itself.
 pub(super) trait Answer {

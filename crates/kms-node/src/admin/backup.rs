@@ -1,9 +1,10 @@
 //! A backup for an operator, in parts, while the Region serves.
 
 use futures::{StreamExt, stream};
+use kms_admin::{AdminError, BackupParts, admin_messages as pb};
 use kms_backup::BackupError;
 use kms_crypto::RecoveryPublic;
-use kms_transport::{AdminError, BackupParts, admin_messages as pb};
+use kms_engine::entropy::OsEntropy;
 use std::{
     collections::BTreeSet,
     io::{self, Write},
@@ -11,10 +12,7 @@ use std::{
 use tokio::sync::mpsc;
 
 use super::{Admin, Reply, audited::Answer};
-use crate::{
-    backup::{self, Source, Trigger, UnfitState, manual},
-    entropy::OsEntropy,
-};
+use crate::backup::{self, Source, Trigger, UnfitState, manual};
 
 /// Content of one part.
 const PART_BYTES: usize = 1 << 20;

@@ -1,11 +1,12 @@
 //! Region time for operators, and moving it where the configuration allows that.
 
+use kms_admin::{AdminError, admin_messages as pb};
+use kms_engine::{entropy::OsEntropy, group::Group};
 use kms_state::{Command, Key, Lifecycle, Origin, Outcome, Proposal, RegionClock, State};
-use kms_transport::{AdminError, admin_messages as pb};
 use kms_types::{Entropy, ProposalId, Region, Timestamp, limits};
 use std::time::Duration;
 
-use crate::{config::NodeConfig, entropy::OsEntropy, group::Group};
+use crate::config::NodeConfig;
 
 /// Keys that are named before an operator confirms a jump.
 const MOST_NAMED: usize = 20;

@@ -2,9 +2,9 @@
 //! give it, and accept it by typing a name. Every command that can cost something asks here, so
 //! that none is carried out without.
 
+use kms_admin::{AdminError, OrderedRequest, admin_messages as pb};
 use kms_region::{EvictScope, OrderedAction};
 use kms_state::{RegionRole, State};
-use kms_transport::{AdminError, OrderedRequest, admin_messages as pb};
 use kms_types::{AccountId, NodeId, Region};
 
 use super::{Admin, Reply, changed, driver, other_action, parse, regions::committed_of};

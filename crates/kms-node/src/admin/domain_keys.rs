@@ -1,15 +1,16 @@
 //! Operators' commands about the keys that everything in a Region lies under
 //! (docs/adr/0038-the-root-of-trust.md).
 
+use kms_admin::{AdminError, admin_messages as pb};
 use kms_crypto::{DomainKey, RecipientId};
+use kms_engine::{entropy::OsEntropy, keyring::RegionKeyRing};
 use kms_rootkey::{Opener, WrittenShare};
 use kms_state::{Command, Key, State};
-use kms_transport::{AdminError, admin_messages as pb};
 use kms_types::{AccountId, Entropy, KeyArn, KeyOrigin, KeySpec, Region, Timestamp};
 use zeroize::Zeroizing;
 
 use super::{Admin, Reply, done, parse};
-use crate::{domain_keys::earlier_materials, entropy::OsEntropy, keyring::RegionKeyRing};
+use crate::keys::domain_keys::earlier_materials;
 
 /// Keys in one answer.
 const MOST_EXPOSED: usize = 1_000;

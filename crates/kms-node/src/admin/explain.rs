@@ -1,6 +1,7 @@
 //! `meridian authz`: an operator's question in the terms of kms-ops, and the answer in those of the
 //! protocol.
 
+use kms_admin::{AdminError, admin_messages as pb};
 use kms_ops::{
     PolicySource,
     explain::{
@@ -8,7 +9,6 @@ use kms_ops::{
     },
 };
 use kms_state::State;
-use kms_transport::{AdminError, admin_messages as pb};
 
 /// Most documents of one question.
 const MAX_DOCUMENTS: usize = 32;

@@ -1,12 +1,13 @@
 //! `meridian audit`: what this node has recorded. Whoever asks adds up what all nodes say.
 
+use kms_admin::{AdminError, admin_messages as pb};
 use kms_audit::{Filter, Question, Term, TermKind};
+use kms_engine::group::Group;
 use kms_state::{Alias, State};
-use kms_transport::{AdminError, admin_messages as pb};
 use kms_types::{KeyId, KeyRef};
 use std::sync::Arc;
 
-use crate::group::Group;
+use crate::audit::search::{search_copies, search_own};
 
 pub(super) async fn search(
     group: &Group,
@@ -28,12 +29,13 @@ pub(super) async fn search(
             grants: u64::try_from(state.grant_count(&key)).unwrap_or(u64::MAX),
         };
     }
-    let refused = |error: std::io::Error| AdminError::Refused(error.to_string());
     let answer = match request.copies_of {
-        None => group.search_own_audit(question).await.map_err(refused)?,
+        None => search_own(group, &question)
+            .await
+            .map_err(AdminError::Refused)?,
         Some(node) => {
-            let copies = group.search_audit_copies(node, question).await;
-            copies.map_err(refused)?.ok_or_else(|| {
+            let copies = search_copies(group, node, &question).await;
+            copies.map_err(AdminError::Refused)?.ok_or_else(|| {
                 AdminError::Refused(format!("there is no copy of node {node}'s files here"))
             })?
         }

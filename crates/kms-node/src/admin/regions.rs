@@ -1,21 +1,18 @@
 //! Operators' commands about Regions: who votes, who is reached where, who is not spoken to, and
 //! what keys wait for.
 
+use kms_admin::{AdminError, OrderedRequest, admin_messages as pb};
+use kms_engine::region_driver::{LinkStatus, PeerStatus};
 use kms_region::{DirectoryResult, KeyResult, OrderedAction, is_last_holder_without_copy};
 use kms_state::{
     Command, ControlRecord, Directory, DirectoryChange, Level, Membership, Phase, RegionRole,
     Register, State, Voter,
 };
-use kms_transport::{AdminError, OrderedRequest, admin_messages as pb};
 use kms_types::{KeyId, Region};
 use std::collections::BTreeMap;
 
 use super::{Admin, Reply, done, driver, other_action, parse};
-use crate::{
-    invitation::Invitation,
-    region_driver::{LinkStatus, PeerStatus},
-    regions::addresses,
-};
+use crate::{admin::invitation::Invitation, node::regions::addresses};
 
 /// Registers in one answer.
 const MOST_REGISTERS: usize = 500;

@@ -1,11 +1,11 @@
 //! The feature level of the Region: what it could be raised to, and raising it
 //! (docs/adr/0040-upgrades.md).
 
+use kms_admin::{AdminError, admin_messages as pb};
+use kms_engine::group::Releases;
 use kms_state::Level;
-use kms_transport::{AdminError, admin_messages as pb};
 
 use super::{Admin, Reply, changed};
-use crate::group::Releases;
 
 impl Admin {
     /// Without the typed name it only looks.

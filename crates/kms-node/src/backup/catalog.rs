@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::causes;
-use crate::restore::RestoreError;
+use crate::backup::restore::RestoreError;
 
 /// Maximum number of headers that are read at the same time.
 const CONCURRENT_READS: usize = 16;

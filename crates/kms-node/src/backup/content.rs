@@ -2,11 +2,11 @@
 
 use kms_backup::{BackupId, SealedBackup};
 use kms_crypto::backup::BackupKey;
+use kms_engine::entropy::OsEntropy;
 use kms_raft::{Applied, AppliedChanges};
 use std::io::{Read, Write};
 
 use super::{BoxError, Content, Source};
-use crate::entropy::OsEntropy;
 
 pub(super) struct NewBackup {
     pub(super) source: Source,

@@ -1,14 +1,12 @@
 //! Evidence in the backup location that a Region has been founded before.
 
 use kms_archive::Archive;
+use kms_engine::clock::{Clock, SystemClock};
 use kms_types::{DeploymentId, Incarnation, Region};
 use std::sync::Arc;
 
 use super::{Catalog, FileError, causes};
-use crate::{
-    clock::{Clock, SystemClock},
-    config::{NodeConfig, Role},
-};
+use crate::config::{NodeConfig, Role};
 
 /// Looks for a backup of the configured deployment, Region and incarnation.
 ///

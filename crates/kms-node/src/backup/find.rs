@@ -9,7 +9,7 @@ use super::{
     BackupFile, Catalog, FileError,
     histories::{self, History},
 };
-use crate::restore::{Recovered, RestoreError};
+use crate::backup::restore::{Recovered, RestoreError};
 
 /// Maximum number of attempts while a running Region replaces the files that are being read.
 const MAX_ATTEMPTS: u32 = 5;

@@ -16,7 +16,7 @@ use std::{
 };
 
 use super::{BackupFile, FileError, FileHeader, causes};
-use crate::restore::{Recovered, RestoreError};
+use crate::backup::restore::{Recovered, RestoreError};
 
 /// An unusable file that may hold changes which the restored state lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]

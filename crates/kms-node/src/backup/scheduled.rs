@@ -7,6 +7,12 @@
 
 use kms_archive::{Archive, BoxError, Retention};
 use kms_crypto::RecoveryPublic;
+use kms_engine::{
+    clock::Clock,
+    group::{Group, ReadError},
+    keyring::RegionKeyRing,
+    rounds::next_round,
+};
 use kms_raft::Applied;
 use kms_types::Region;
 use std::{sync::Arc, time::Duration};
@@ -17,13 +23,7 @@ use super::{
     watch::LocationReport,
     writer::{ChainWriter, WriteError},
 };
-use crate::{
-    clock::Clock,
-    config::{NodeConfig, Role},
-    group::{Group, ReadError},
-    keyring::RegionKeyRing,
-    rounds::next_round,
-};
+use crate::config::{NodeConfig, Role};
 
 /// Between two looks at what has changed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

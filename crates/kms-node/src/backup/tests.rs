@@ -9,11 +9,9 @@ use super::{
     writer::{ChainWriter, WriteError},
     *,
 };
-use crate::{
-    entropy::OsEntropy,
-    restore::{Recovered, RestoreError},
-};
+use crate::backup::restore::{Recovered, RestoreError};
 use kms_crypto::{Commitment, RecoveryKey, VerifyingKey, WrappedMaterial};
+use kms_engine::entropy::OsEntropy;
 use kms_raft::Peer;
 use kms_state::{
     Command, CreateKey, Directory, LeadershipId, NewMaterial, Origin, Outcome, Proposal,

@@ -280,7 +280,7 @@ impl NodeConfig {
     }
 }
 
-fn check_clients(tls: &kms_http::tls::TlsFiles) -> Result<(), ConfigError> {
+fn check_clients(tls: &kms_pki::api_tls::TlsFiles) -> Result<(), ConfigError> {
     match &tls.client_ca {
         Some(_) if tls.plain_http => Err(ConfigError::PlainBesideCertificates),
         None if !tls.client_names.is_empty() => Err(ConfigError::NamesWithoutAuthority),

@@ -1,6 +1,6 @@
 //! Tokens and proxies. A node loads no library and calls no host that is not named here.
 
-use kms_keyfile::{normalize_line, read_secret_verbatim};
+use kms_os::file::{normalize_line, read_secret_verbatim};
 use kms_pkcs11::TokenAddress;
 use kms_types::{AccountId, ServiceName};
 use serde::Deserialize;
@@ -167,7 +167,7 @@ pub struct XksProxyConfig {
     /// Where to listen. AWS calls port 443.
     pub listen: SocketAddr,
     /// What it speaks TLS with.
-    pub tls: kms_http::tls::TlsFiles,
+    pub tls: kms_pki::api_tls::TlsFiles,
     /// Who may call.
     #[serde(rename = "tenant")]
     pub tenants: Vec<XksTenantConfig>,

@@ -1,17 +1,25 @@
 //! What a node opens, in this order: keys and certificates, ports, the audit log, storage,
 //! consensus. What is wrong with the first of them is said before anything is written.
 
+use kms_admin::OperatorOrders;
 use kms_archive::{Archive, ArchiveError};
 use kms_audit::{AuditLog, AuditOptions, Copies, Memory, Retention, Search};
-use kms_crypto::{CryptoError, RecoveryKey, SigningKey};
-use kms_http::{ApiPort, ServerOptions, TrustedProxies, tls::ApiTls};
-use kms_ops::Settings;
-use kms_raft::{KeyPin, LEASE, Storage, StorageOptions, Tuning, raft_config};
-use kms_state::{RegionClock, State};
-use kms_transport::{
-    CurrentTls, Dialer, NodeClient, OperatorOrders, PeerLinks, RaftNetwork, TlsError, TlsIdentity,
-    TonicRegionLink, read_secret,
+use kms_crypto::{CryptoError, KeyPin, RecoveryKey, SigningKey};
+use kms_engine::{
+    clock::{Clock, SkewedClock, SystemClock},
+    disturbance::Disturbances,
+    entropy::OsEntropy,
+    group::{Group, GroupParts, RegionInput, Rest},
+    keyring::RegionKeyRing,
+    signing_keys::SigningKeys,
 };
+use kms_http::{ApiPort, ServerOptions, TrustedProxies};
+use kms_ops::Settings;
+use kms_os::file::read_secret;
+use kms_pki::{TlsError, TlsIdentity, api_tls::ApiTls};
+use kms_raft::{LEASE, Storage, StorageOptions, Tuning, raft_config};
+use kms_state::{RegionClock, State};
+use kms_transport::{CurrentTls, Dialer, NodeClient, PeerLinks, RaftNetwork, TonicRegionLink};
 use kms_types::Entropy;
 use std::{
     net::SocketAddr,
@@ -23,31 +31,25 @@ use zeroize::Zeroizing;
 
 use super::{Inlets, Node, NodeError};
 use crate::{
-    audit_scrub::AuditScrub,
+    admin::invitation::Invitation,
+    api::xks_proxy::Tenant,
+    audit::{countersigned::RememberedLogs, forwarded::ForwardedChanges, scrub::AuditScrub},
     backup::BackupPlan,
-    certificates::{Certificates, renew_own},
-    clock::{Clock, SkewedClock, SystemClock},
     config::NodeConfig,
-    countersigned::RememberedLogs,
-    data_dir::{self, DataDirError},
-    disturbance::Disturbances,
-    entropy::OsEntropy,
-    file_changes::UnusableFiles,
-    forwarded::ForwardedChanges,
-    founding::Founding,
-    group::{Group, GroupParts, RegionInput, Rest},
-    invitation::Invitation,
-    key_stores::CustomKeyStores,
-    keyring::RegionKeyRing,
-    peer_histories::PeerHistories,
-    readiness::Readiness,
-    root_keys::{self, KeyFiles},
-    root_tokens::RootTokens,
-    signing_keys::SigningKeys,
-    space::Space,
-    tokens::Logins,
-    traces::{Exporter, Traces},
-    xks_proxy::Tenant,
+    host::{
+        data_dir::{self, DataDirError},
+        file_changes::UnusableFiles,
+        space::Space,
+    },
+    keys::{
+        certificates::{Certificates, renew_own},
+        key_stores::CustomKeyStores,
+        root_keys::{self, KeyFiles},
+        root_tokens::RootTokens,
+        tokens::Logins,
+    },
+    node::{founding::Founding, peer_histories::PeerHistories, readiness::Readiness},
+    telemetry::traces::{Exporter, Traces},
 };
 
 /// Messages of other Regions that may wait for the leader's machine; more are refused and resent by
@@ -277,7 +279,7 @@ async fn join_group(
 
 /// By whom operators' commands are certified.
 fn read_operators(authority: &Path) -> Result<OperatorOrders, NodeError> {
-    let text = kms_keyfile::read(authority).map_err(|source| TlsError::File {
+    let text = kms_os::file::read(authority).map_err(|source| TlsError::File {
         path: authority.to_owned(),
         source,
     })?;
@@ -354,8 +356,8 @@ fn read_attestation_root(path: &Path) -> Result<Vec<u8>, NodeError> {
         path: path.to_owned(),
         why,
     };
-    let text = kms_keyfile::read(path).map_err(|e| fail(e.to_string()))?;
-    kms_transport::certificate_from_pem(&text).ok_or_else(|| fail("no PEM certificate".into()))
+    let text = kms_os::file::read(path).map_err(|e| fail(e.to_string()))?;
+    kms_pki::certificate_from_pem(&text).ok_or_else(|| fail("no PEM certificate".into()))
 }
 
 fn audit_directory(config: &NodeConfig) -> PathBuf {

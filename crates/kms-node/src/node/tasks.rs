@@ -1,6 +1,16 @@
 //! The tasks of a running node. Each runs until the node ends; one that ends before ends the node.
 
 use futures::future::OptionFuture;
+use kms_engine::{
+    decide::Decider,
+    entropy::OsEntropy,
+    group::{
+        Group, run_admission, run_group_news, run_history_watch, run_majority_watch, run_pinning,
+        run_pulse, run_region_clock, run_state_check, until_time_begins,
+    },
+    region_driver::{self, RegionHandle},
+    timers, usage,
+};
 use kms_http::{
     ApiPort, Authenticator, IamScopes, ServerOptions, TrustedProxies, server::serve_protocol,
 };
@@ -16,33 +26,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Ending, Inlets, Node, NodeError, open::audit_retention};
 use crate::{
-    access_keys::AccessKeys,
     admin::Admin,
-    audit_files::AuditFiles,
-    audit_mirror::AuditMirror,
-    audit_outbox::AuditOutbox,
-    backup::ScheduledBackups,
-    calls::Calls,
-    countersigned::Countersigning,
-    credentials::ConfiguredCredentials,
-    decide::Decider,
-    domain_keys::Rewrapping,
-    entropy::OsEntropy,
-    group::{
-        Group, run_admission, run_group_news, run_history_watch, run_majority_watch, run_pinning,
-        run_pulse, run_region_clock, run_state_check, until_time_begins,
+    api::{
+        credentials::ConfiguredCredentials, rates::Rates, service::Service,
+        unidentified::UnidentifiedRefusals, web_identity::OidcIssuers, xks_proxy::XksProxy,
     },
-    metrics::Metrics,
-    rates::Rates,
-    region_driver::{self, RegionHandle},
-    regions::DirectoryWatch,
-    service::Service,
-    service_events::AuditWriter,
-    timers,
-    unidentified::UnidentifiedRefusals,
-    usage,
-    web_identity::OidcIssuers,
-    xks_proxy::XksProxy,
+    audit::{
+        countersigned::Countersigning, files::AuditFiles, mirror::AuditMirror, outbox::AuditOutbox,
+        service_events::AuditWriter,
+    },
+    backup::ScheduledBackups,
+    keys::{access_keys::AccessKeys, domain_keys::Rewrapping},
+    node::regions::DirectoryWatch,
+    telemetry::{calls::Calls, metrics::Metrics},
 };
 
 /// The tasks that run.

@@ -1,6 +1,7 @@
 //! Inline policies of users, groups and roles [IAM:API].
 
 use kms_policy::{Policy, PolicyKind};
+use kms_types::percent;
 
 use super::{
     IamError, Tree,
@@ -81,17 +82,7 @@ pub(super) fn get(context: &IamContext<'_>, kind: OwnerKind) -> Result<Decided, 
 
 /// Documents leave percent-encoded, as the model says [RFC3986].
 pub(super) fn encoded(document: &str) -> String {
-    use std::fmt::Write;
-    let mut out = String::with_capacity(document.len() * 2);
-    for byte in document.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
-    out
+    percent::encode(document)
 }
 
 pub(super) fn delete(context: &IamContext<'_>, kind: OwnerKind) -> Result<Decided, IamError> {

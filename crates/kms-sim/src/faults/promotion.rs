@@ -4,7 +4,7 @@
 use super::{Context, Kind, Needs, other_region};
 use crate::address::RegionNumber;
 use crate::deployment::region_name;
-use kms_node::simulation::SimulatedNode;
+use kms_engine::simulation::SimulatedNode;
 use kms_region::{EvictScope, Force, PromoteScope};
 use kms_types::Region;
 

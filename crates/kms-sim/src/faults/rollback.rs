@@ -13,7 +13,7 @@ use crate::host::Host;
 use crate::invariants::{Violation, broken};
 use crate::operators::Repair;
 use crate::region_condition::KnownIncarnations;
-use kms_node::group::AdmissionPhase;
+use kms_engine::group::AdmissionPhase;
 use kms_raft::{NodeIncarnation, PeerNodePosition};
 use std::collections::{BTreeMap, BTreeSet};
 

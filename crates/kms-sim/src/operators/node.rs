@@ -6,8 +6,7 @@ use crate::deployment::Deployment;
 use crate::faults::Log;
 use crate::host::Host;
 use crate::running::{Progress, Running};
-use kms_node::group::ChangeError;
-use kms_node::simulation::SimulatedNode;
+use kms_engine::{group::ChangeError, simulation::SimulatedNode};
 use std::future::Future;
 
 /// Between two attempts: about an election, after which there may be a leader to ask.

@@ -12,7 +12,7 @@ use crate::faults::Log;
 use crate::host::Host;
 use crate::region_condition::RegionCondition;
 use crate::running::{Progress, Running};
-use kms_node::simulation::SimulatedNode;
+use kms_engine::simulation::SimulatedNode;
 use kms_raft::Applied;
 use kms_region::{DirectoryResult, Force, KeyResult, Losses, PromoteScope};
 use kms_state::{DirectoryChange, DirectoryError};

@@ -12,7 +12,7 @@ use crate::opening::Opening;
 use crate::running::{Progress, Running};
 use crate::trace::Show;
 use crate::workload;
-use kms_node::simulation::SimulatedNode;
+use kms_engine::simulation::SimulatedNode;
 use kms_ops::Call;
 use kms_types::Timestamp;
 

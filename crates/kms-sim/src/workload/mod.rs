@@ -14,7 +14,7 @@ use crate::host::Host;
 use crate::region_condition::{KnownIncarnations, RegionCondition};
 use answers::{answered, describe, material_of};
 use choice::Choice;
-use kms_node::simulation::SimulatedNode;
+use kms_engine::simulation::SimulatedNode;
 use kms_ops::{Call, Error, Response};
 use kms_state::{State, invariants};
 use kms_types::{GrantId, KeyId, KeyState, MaterialId, Region, Timestamp};

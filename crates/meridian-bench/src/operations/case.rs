@@ -5,11 +5,11 @@ use kms_crypto::{
     DomainKey, SealRequest, agreement, ciphertext, kem, key_pair, mac, material_id, rsa_oaep,
     signature::{self, Message},
 };
+use kms_os::system::OsEntropy;
 use kms_types::{
     DataKeyPairSpec, EncapsulationAlgorithm, EncryptionAlgorithm, EncryptionContext, Entropy,
     KeyAgreementAlgorithm, KeyId, KeyIdKind, KeySpec, MacAlgorithm, MessageType, SigningAlgorithm,
 };
-use meridian_local::system::OsEntropy;
 use serde_json::{Value, json};
 use std::hint::black_box;
 

@@ -3,8 +3,8 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use kms_crypto::KeyMaterial;
 use kms_http::client::KmsClient;
+use kms_os::system::OsEntropy;
 use kms_types::{KeySpec, KeyUsage, Region};
-use meridian_local::system::OsEntropy;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 

@@ -1,17 +1,16 @@
 //! `meridian drill run` and its short forms: flags, the cluster, the files of a run.
 
 use clap::Args;
+use kms_admin::confirm::{ConfirmArgs, Cost};
 use kms_client::AwsEnvironment;
+use kms_os::{say, system::OsEntropy};
 use kms_types::{NodeId, Region};
 use meridian_local::{
-    confirm::{ConfirmArgs, Cost},
     control,
     environment::Environment,
     layout::DataDir,
     links::Carriage,
-    say,
     spec::{ClusterSpec, NODES},
-    system::OsEntropy,
 };
 use std::{
     io::{IsTerminal, stderr, stdout},

@@ -1,7 +1,8 @@
 //! The verbs of a drill. Each has typed arguments; what can be judged without a cluster is judged
 //! here.
 
-use meridian_local::{links::LinkFault, span::Span, target::Selector};
+use kms_os::span::Span;
+use meridian_local::{links::LinkFault, target::Selector};
 use serde::Deserialize;
 
 use super::fault::{

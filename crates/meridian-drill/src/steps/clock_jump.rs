@@ -3,10 +3,10 @@
 //! docs/adr/0037).
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use kms_admin::admin_messages::{ClockReply, ClockRequest};
 use kms_http::ClientError;
-use kms_transport::admin_messages::{ClockReply, ClockRequest};
 use kms_types::Region;
-use meridian_local::node_fault::NodeFault;
+use meridian_local::{node_fault::NodeFault, operator::LocalOperator};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! `snapshot`, `restore`, `evict`: all disks of a Region come back at an earlier state, and it is
 //! done without. A node's own disk is never restored, it is replaced.
 
-use kms_transport::admin_messages as messages;
+use kms_admin::admin_messages as messages;
 use kms_types::Region;
 use meridian_local::{error::io_error, node_key::NodeKey, protocol::Action, regions::ended};
 use std::{

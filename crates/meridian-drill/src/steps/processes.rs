@@ -1,12 +1,13 @@
 //! Steps on nodes: kill, stop, pause, resume, start, restart, transfer-leader; and the clock of the
 //! local cluster.
 
-use kms_transport::admin_messages as messages;
+use kms_admin::admin_messages as messages;
+use kms_os::span::Span;
 use meridian_local::{
     clock,
     node_key::NodeKey,
+    operator::LocalOperator,
     protocol::Action,
-    span::Span,
     target::{Selector, Target},
 };
 use std::time::{Duration, Instant};

@@ -1,9 +1,9 @@
 //! Steps that give keys another primary: by the operators' command after a loss, by
 //! UpdatePrimaryRegion when planned.
 
-use kms_transport::admin_messages as messages;
+use kms_admin::{admin_messages as messages, operator::PromotedKey};
 use kms_types::Region;
-use meridian_local::operator::PromotedKey;
+use meridian_local::operator::LocalOperator;
 use serde_json::json;
 use std::time::{Duration, Instant};
 

@@ -1,9 +1,9 @@
 //! `rebuild`, `replicate`: a Region that is done without comes back under its name with a new
 //! history, and gets its keys.
 
+use kms_admin::confirm::ConfirmArgs;
 use kms_types::Region;
 use meridian_local::{
-    confirm::ConfirmArgs,
     generate::Places,
     regions::{Newcomer, let_in, turn_out},
 };

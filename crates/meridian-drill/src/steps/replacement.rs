@@ -1,7 +1,8 @@
 //! `replace-node`: a node's disk is lost; a new node with a new number takes its place, by the
 //! operators' commands, while clients go on.
 
-use kms_transport::{AdminClient, AdminError, admin_messages as messages};
+use kms_admin::{AdminClient, AdminError, admin_messages as messages};
+use kms_os::system::OsEntropy;
 use kms_types::Region;
 use meridian_local::{
     control,
@@ -9,10 +10,10 @@ use meridian_local::{
     generate::{certificate, free_node},
     layout::{NodePlan, RegionPlan},
     node_key::NodeKey,
+    operator::LocalOperator,
     probe::Probe,
     protocol::{Action, Request},
     regions::ended,
-    system::OsEntropy,
 };
 use std::{
     path::Path,

@@ -1,11 +1,9 @@
 //! Who leads a Region after its leader was hurt. Watched from that moment on, so that the time
 //! until then does not depend on when a step asks.
 
+use kms_admin::operator::{NodeView, Operator};
 use kms_types::{NodeId, Region};
-use meridian_local::{
-    node_key::NodeKey,
-    operator::{NodeView, Operator},
-};
+use meridian_local::node_key::NodeKey;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 

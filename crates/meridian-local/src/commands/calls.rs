@@ -2,6 +2,7 @@
 //! fails it.
 
 use clap::{ArgGroup, Args};
+use kms_os::span::Span;
 use kms_types::Region;
 use serde_json::json;
 
@@ -12,7 +13,6 @@ use crate::{
     error::Error,
     links::{Latency, Share},
     protocol::Request,
-    span::Span,
 };
 
 /// Flags of `local fail-calls`.

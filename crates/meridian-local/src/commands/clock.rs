@@ -1,16 +1,15 @@
 //! `meridian local clock show|advance`.
 
 use clap::{Args, Subcommand};
+use kms_admin::confirm::{ConfirmArgs, Cost};
+use kms_os::{say, span::Span};
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     clock::{Clocks, RegionTime, furthest},
     commands::flags::DirArgs,
-    confirm::{ConfirmArgs, Cost},
     error::Error,
-    say,
-    span::Span,
 };
 
 /// Commands of `meridian local clock`.

@@ -1,16 +1,16 @@
 //! `meridian local env`: what to `eval` so that AWS tools talk to the local cluster.
 
 use clap::{Args, ValueEnum};
+use kms_os::say;
 
 use crate::{
     commands::flags::DirArgs,
     console_address,
-    credentials::RootCredential,
+    credentials::root_credential,
     env_files,
     error::{Error, RequestError},
     layout::{Cluster, DataDir},
     running::is_supervised,
-    say,
 };
 
 /// Flags of `local env`.
@@ -109,7 +109,7 @@ fn pairs(
     };
     let file = |name| dir.aws().join(name).display().to_string();
     let authority = dir.api_ca().display().to_string();
-    let root = RootCredential::of(dir, cluster)?;
+    let root = root_credential(dir, cluster)?;
     let [region_name, default_region_name] = REGION_NAMES;
     let console = console_address::address(dir).map(|address| ("MERIDIAN_CONSOLE", address));
     let pairs = vec![

@@ -1,9 +1,10 @@
 //! Flags that many commands have: which cluster is meant, and how to print.
 
 use clap::Args;
+use kms_os::say;
 use std::path::PathBuf;
 
-use crate::{error::Error, layout::DataDir, say};
+use crate::{error::Error, layout::DataDir};
 
 /// Which local cluster is meant.
 #[derive(Debug, Clone, Args)]

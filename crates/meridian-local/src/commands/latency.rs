@@ -101,7 +101,7 @@ impl LatencyArgs {
 }
 
 fn of_file(path: &Path) -> Result<Matrix, Error> {
-    let text = kms_client::read_text_file(path).map_err(io_error("read", path))?;
+    let text = kms_os::file::read_text_file(path).map_err(io_error("read", path))?;
     let read = Matrix::parse(&text).map_err(|error| RequestError::RoundTripsFile {
         path: path.to_owned(),
         error,

@@ -2,23 +2,26 @@
 
 use clap::Args;
 use futures::future::join_all;
+use kms_admin::{
+    confirm::{ConfirmArgs, Cost},
+    operator::Operator,
+};
+use kms_os::say;
 
 use serde_json::json;
 use std::time::{Duration, Instant};
 
 use crate::{
     commands::{flags::DirArgs, serving},
-    confirm::{ConfirmArgs, Cost},
     control,
     error::{ClusterError, Error},
     faults::apply,
     generate::wipe,
     layout::{Cluster, DataDir},
-    operator::Operator,
+    operator::LocalOperator,
     process::end_leftover,
     protocol::{Action, Request},
     running::is_supervised,
-    say,
     target::Target,
 };
 

@@ -1,18 +1,18 @@
 //! `meridian local add-region|remove-region`.
 
 use clap::Args;
+use kms_admin::{OperatorError, confirm::ConfirmArgs, node_file::Role};
+use kms_os::system::OsEntropy;
 use kms_types::{NodeId, Region};
 use serde_json::json;
 use std::time::Duration;
 
 use crate::{
     commands::flags::OutputArgs,
-    confirm::{ConfirmArgs, with_alternative},
     error::Error,
     generate::Places,
-    layout::{Cluster, Role, loopback},
+    layout::{Cluster, loopback},
     regions::{Newcomer, let_in, turn_out},
-    system::OsEntropy,
 };
 
 /// Flags of `local add-region`.
@@ -115,7 +115,12 @@ pub(super) async fn remove(args: &RemoveRegionArgs) -> Result<(), Error> {
     };
     turn_out(&dir, &args.region, &confirm)
         .await
-        .map_err(|error| with_alternative(error, "with --lose-keys".to_owned()))?;
+        .map_err(|error| match error {
+            Error::Operator(OperatorError::Confirm(error)) => {
+                error.with_alternative("with --lose-keys".to_owned()).into()
+            }
+            error => error,
+        })?;
     let text = format!(
         "{} is removed; its nodes have ended and its data is deleted",
         args.region

@@ -1,13 +1,14 @@
 //! Flags of `local up` about who reaches the cluster, and by which names; and `local hosts`.
 
 use clap::Args;
+use kms_admin::node_file::OidcIssuer;
 use serde_json::json;
 use std::{net::IpAddr, path::PathBuf};
 
 use crate::{
     commands::flags::OutputArgs,
     error::Error,
-    layout::{Cluster, OidcIssuer, Serving},
+    layout::{Cluster, Serving},
 };
 
 /// The port of https, which programs call that are given no other.

@@ -1,12 +1,12 @@
 //! `meridian local status`.
 
 use clap::Args;
+use kms_os::say;
 
 use crate::{
     commands::{flags::DirArgs, status_text},
     control,
     error::Error,
-    say,
     status::collect,
 };
 

@@ -1,11 +1,9 @@
 //! A cluster's status as text for a person. Computes nothing.
 
+use kms_admin::operator::{IdentityView, NodeView, PeerView};
 use std::fmt::Write;
 
-use crate::{
-    operator::{IdentityView, NodeView, PeerView},
-    status::{ClusterStatus, NodeStatus, RegionStatus},
-};
+use crate::status::{ClusterStatus, NodeStatus, RegionStatus};
 
 /// The whole status, some 80 columns wide.
 pub(super) fn render(status: &ClusterStatus) -> String {

@@ -2,6 +2,8 @@
 //! supervisor process.
 
 use clap::Args;
+use kms_admin::node_file::Role;
+use kms_os::{file::private_dir, say, stdin::stdin_ended};
 use kms_types::{NodeId, Region};
 use serde_json::json;
 use std::{
@@ -21,19 +23,16 @@ use crate::{
     },
     console, console_address, control,
     error::{ClusterError, Error, SpecError, io_error},
-    files::private_dir,
     generate::wipe,
     identities,
-    layout::{Cluster, DataDir, Role},
+    layout::{Cluster, DataDir},
     links::Carriage,
     ports,
     process::tail,
     protocol::Request,
     running::{self, Running, is_supervised, own_program, readiness},
-    say,
     seed::Seed,
     spec::ClusterSpec,
-    stdin::stdin_ended,
     supervisor::Restart,
 };
 

@@ -1,13 +1,14 @@
 //! What `local up` shows while it runs in the foreground: a table that refreshes on a terminal,
 //! plain lines elsewhere.
 
+use kms_os::say;
 use std::{
     collections::BTreeMap,
     io::{IsTerminal, Write},
     time::Duration,
 };
 
-use crate::{commands::status_text, report::Report, running::Running, say, status};
+use crate::{commands::status_text, report::Report, running::Running, status};
 
 const REFRESH: Duration = Duration::from_secs(1);
 
@@ -36,7 +37,7 @@ impl Changes {
 
 /// Shows the cluster until the future is dropped.
 pub(super) async fn show(running: &Running, mut changes: Changes) {
-    crate::say::exit_when_unread();
+    kms_os::say::exit_when_unread();
     let terminal = std::io::stdout().is_terminal();
     let mut ticks = tokio::time::interval(REFRESH);
     loop {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::{BodyExt, Either, Full, Limited};
 use hyper::{Request, Response, body::Incoming};
+use kms_os::system::OsEntropy;
 use kms_types::{Entropy, Region, limits::MAX_REQUEST_BYTES};
 use std::{
     future::Future,
@@ -22,7 +23,6 @@ use super::{
 use crate::{
     call_fault::{Asked, CallFault, Moment, Outcome},
     links::Share,
-    system::OsEntropy,
 };
 
 /// The faults in force.

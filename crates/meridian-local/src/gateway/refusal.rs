@@ -4,9 +4,10 @@
 use bytes::Bytes;
 use http_body_util::{Either, Full};
 use hyper::{Response, StatusCode, body::Incoming};
+use kms_os::system::OsEntropy;
 use kms_types::{Entropy, Region, RequestId};
 
-use crate::{gateway::route::Unroutable, system::OsEntropy};
+use crate::gateway::route::Unroutable;
 
 /// A node's answer as it comes, or one of the gateway's own.
 pub(super) type Body = Either<Incoming, Full<Bytes>>;

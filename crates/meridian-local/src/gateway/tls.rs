@@ -2,7 +2,8 @@
 //! sent it: `aws:SecureTransport` in policies, `tlsDetails` in the audit record.
 
 use http::Request;
-use kms_http::tls::{ApiTls, TlsFiles, begins_with_handshake, client_config};
+use kms_os::error::cannot_create;
+use kms_pki::api_tls::{ApiTls, TlsFiles, begins_with_handshake, client_config};
 use std::{fs, io, net::IpAddr};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -11,7 +12,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    error::{Error, cannot_create, io_error},
+    error::{Error, io_error},
     layout::DataDir,
 };
 

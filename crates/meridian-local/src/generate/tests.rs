@@ -1,7 +1,7 @@
+use kms_os::{error::FileError, system::OsEntropy};
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::{error::FileError, system::OsEntropy};
 
 fn spec() -> ClusterSpec {
     ClusterSpec {

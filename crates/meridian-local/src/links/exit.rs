@@ -1,6 +1,7 @@
 //! The way out of one node: an HTTP proxy for CONNECT [RFC9110 §9.3.6] on a port that only this
 //! node knows. By the port it is known who connects, by the request to whom.
 
+use kms_os::system::OsEntropy;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -9,7 +10,7 @@ use tokio::{
 };
 
 use super::{Links, pump::pump, view::View};
-use crate::{node_key::NodeKey, system::OsEntropy};
+use crate::node_key::NodeKey;
 
 const HEAD_BYTES: usize = 1024;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,6 +1,7 @@
 //! Moves the bytes of one direction of a connection as its [`Flow`] allows. Changes none of them.
 
 use bytes::{BufMut, BytesMut};
+use kms_os::system::OsEntropy;
 use std::{io, time::Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -8,7 +9,6 @@ use super::{
     flow::{Flow, Step},
     view::View,
 };
-use crate::system::OsEntropy;
 
 /// Read at once.
 const CHUNK_BYTES: usize = 64 << 10;

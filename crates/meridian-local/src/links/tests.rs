@@ -1,3 +1,4 @@
+use kms_os::system::OsEntropy;
 use kms_types::Entropy;
 use std::time::Duration;
 use tokio::{
@@ -7,7 +8,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::{generate, layout::DataDir, spec::ClusterSpec, system::OsEntropy};
+use crate::{generate, layout::DataDir, spec::ClusterSpec};
 
 /// Chance that repeats: splitmix64.
 #[derive(Debug, Default)]

@@ -1,8 +1,11 @@
 //! A Region loses its disks, and goes on in its old place from what is left
 //! (docs/adr/0035-backups.md): by the commands that an operator would type.
 
+use kms_admin::{
+    AdminClient, OperatorError, admin_messages as messages, backup, operator::Operator,
+};
 use kms_crypto::RecoveryKey;
-use kms_transport::{AdminClient, admin_messages as messages};
+use kms_os::{error::cannot_create, system::OsEntropy};
 use kms_types::{Entropy, Incarnation, Region};
 use std::{
     fs,
@@ -15,15 +18,14 @@ use zeroize::Zeroizing;
 
 use super::{Admission, ended, invite, takes_part};
 use crate::{
-    backup, control,
-    error::{Error, OperatorError, RegionError, RequestError, cannot_create, io_error},
+    control,
+    error::{Error, RegionError, RequestError, io_error},
     layout::{Came, Cluster, DataDir, RegionPlan},
     node_config::{self, Exits},
     node_key::NodeKey,
-    operator::Operator,
+    operator::LocalOperator,
     protocol::Request,
     running::own_program,
-    system::OsEntropy,
 };
 
 /// Takes a backup of a Region that runs; the cluster's recovery key opens it.
@@ -170,7 +172,7 @@ pub async fn restore_first(
 async fn add_node(
     leader: &mut AdminClient,
     node: &crate::layout::NodePlan,
-) -> Result<(), kms_transport::AdminError> {
+) -> Result<(), kms_admin::AdminError> {
     let add = messages::AddNodeRequest {
         node: node.id,
         cluster: node.cluster().to_string(),

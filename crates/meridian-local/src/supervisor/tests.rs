@@ -1,9 +1,9 @@
+use kms_os::system::OsEntropy;
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 use super::*;
 use crate::{
     control, generate, layout::DataDir, node_config, process::end_leftover, spec::ClusterSpec,
-    system::OsEntropy,
 };
 
 struct Rig {

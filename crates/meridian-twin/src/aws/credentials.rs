@@ -1,7 +1,7 @@
 //! Whose credentials read an account.
 
 use kms_client::{AwsEnvironment, Credentials};
-use meridian_local::system::now;
+use kms_os::system::now;
 use serde_json::Value;
 use std::process::Stdio;
 use tokio::process::Command;

@@ -1,8 +1,8 @@
 //! The answers of a reading so far, a line each, so that one which was interrupted asks only for
 //! the rest.
 
+use kms_os::system::now;
 use kms_types::{AccountId, Timestamp};
-use meridian_local::system::now;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{

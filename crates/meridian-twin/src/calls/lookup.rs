@@ -3,8 +3,8 @@
 //! A quarter of its quota is 25 records a second, fewer than a busy account makes. So the time is
 //! cut into slices, and each gets its share of the pages: a job that runs at night is seen as well.
 
+use kms_os::system::now;
 use kms_types::{Region, Timestamp};
-use meridian_local::system::now;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::{fs, path::Path};

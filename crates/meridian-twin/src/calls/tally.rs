@@ -1,7 +1,7 @@
 //! Counts records: each kind of call once with its number, and the requests of every second.
 
+use kms_os::system::OsEntropy;
 use kms_types::{Entropy, Region, Timestamp};
-use meridian_local::system::OsEntropy;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;

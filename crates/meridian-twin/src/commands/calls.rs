@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_client::AwsEnvironment;
-use meridian_local::{say, span::Span};
+use kms_os::{say, span::Span};
 use serde_json::json;
 use std::path::PathBuf;
 

@@ -1,11 +1,11 @@
 //! `meridian twin lose`.
 
 use clap::Args;
-use kms_types::{KeyId, Region};
-use meridian_local::{
-    files::{private_dir, replace_private},
+use kms_os::{
+    file::{private_dir, replace_private},
     say,
 };
+use kms_types::{KeyId, Region};
 use std::path::{Path, PathBuf};
 use wildmatch::WildMatch;
 

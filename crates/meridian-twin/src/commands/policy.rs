@@ -1,7 +1,7 @@
 //! `meridian twin policy`.
 
 use clap::Args;
-use meridian_local::say;
+use kms_os::say;
 
 use crate::{aws::action::reader_policy, calls::athena};
 

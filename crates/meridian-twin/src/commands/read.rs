@@ -2,8 +2,8 @@
 
 use clap::Args;
 use kms_client::AwsEnvironment;
+use kms_os::say;
 use kms_types::Region;
-use meridian_local::say;
 use serde_json::json;
 use std::{fs, path::PathBuf};
 

@@ -1,7 +1,8 @@
 //! `meridian twin up`.
 
 use clap::Args;
-use meridian_local::{commands::flags::DirArgs, say};
+use kms_os::say;
+use meridian_local::commands::flags::DirArgs;
 use std::path::PathBuf;
 
 use crate::{
@@ -40,7 +41,7 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
     let dir = args.dir.data_dir()?;
     let built = up::up(&account, &dir, &args.shape).await?;
     let summary = dir.aws().join("twin.json");
-    meridian_local::files::private_dir(&dir.aws())?;
+    kms_os::file::private_dir(&dir.aws())?;
     twin_file::save(&summary, &built)?;
     say::answer(args.json, &built, || {
         say!(

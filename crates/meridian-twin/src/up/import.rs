@@ -3,8 +3,8 @@
 
 use aws_lc_rs::rsa::{OAEP_SHA256_MGF1SHA256, OaepPublicEncryptingKey, PublicEncryptingKey};
 use base64::{Engine, engine::general_purpose::STANDARD};
+use kms_os::system::OsEntropy;
 use kms_types::{Entropy, KeyId, Region};
-use meridian_local::system::OsEntropy;
 use serde_json::json;
 
 use super::Builder;

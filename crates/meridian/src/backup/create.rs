@@ -2,14 +2,14 @@
 
 use clap::Args;
 use futures::{StreamExt, stream};
+use kms_admin::{BackupParts, admin_messages as messages, backup::receive};
 use kms_node::backup::{
     About, Archive, Location, SealedBackup,
     manual::{EarlierBackups, ManualBackup, Pruned, encoded_position},
     read_recipient,
 };
-use kms_transport::{BackupParts, admin_messages as messages};
+use kms_os::{error::io_error, say, system::now};
 use kms_types::Region;
-use meridian_local::{backup::receive, error::io_error, say, system::now};
 use serde_json::json;
 use std::{
     fs::{self, File},
@@ -200,7 +200,7 @@ fn preserve(path: &Path) -> Result<(), Failure> {
 
 fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     fs::rename(from, to).map_err(io_error("write", to))?;
-    Ok(kms_keyfile::sync_parent(to).map_err(io_error("write", to))?)
+    Ok(kms_os::file::sync_parent(to).map_err(io_error("write", to))?)
 }
 
 /// Says how far it is to who waits for long.

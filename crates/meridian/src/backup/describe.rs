@@ -1,9 +1,6 @@
 //! Describes backups as text and as JSON.
 
-use kms_node::{
-    backup::{About, Trigger},
-    restore::Recovered,
-};
+use kms_node::backup::{About, Trigger, restore::Recovered};
 use kms_types::Region;
 use serde_json::{Value, json};
 

@@ -2,9 +2,8 @@
 //! what was sent on.
 
 use futures::StreamExt;
+use kms_admin::{BackupParts, OperatorError};
 use kms_node::backup::{About, BackupError, BoxError, Content, SealedBackup};
-use kms_transport::BackupParts;
-use meridian_local::error::{Error, OperatorError, RegionError};
 use sha2::{Digest, Sha256};
 use std::io::{self, Read, Write};
 use tokio::runtime::Handle;
@@ -49,10 +48,10 @@ impl<P: FnMut(u64)> Received<P> {
 
 pub(super) async fn next(
     parts: &mut BackupParts,
-) -> Result<kms_transport::admin_messages::BackupPart, Error> {
+) -> Result<kms_admin::admin_messages::BackupPart, OperatorError> {
     match parts.next().await {
         Some(part) => Ok(part.map_err(OperatorError::Refused)?),
-        None => Err(RegionError::BackupBrokenOff.into()),
+        None => Err(OperatorError::BackupBrokenOff),
     }
 }
 

@@ -2,9 +2,8 @@
 //! share this, so that they choose alike.
 
 use kms_crypto::RecoveryKey;
-use kms_node::{
-    backup::{ArchiveError, BackupName, BackupSource, BucketOptions, Location, Selection},
-    restore::Recovered,
+use kms_node::backup::{
+    ArchiveError, BackupName, BackupSource, BucketOptions, Location, Selection, restore::Recovered,
 };
 use kms_types::Region;
 use std::{

@@ -1,13 +1,17 @@
 //! The files of a local cluster beside its nodes' data: plan, keys and certificates.
 
-use kms_transport::pki::{Authority, Issued};
+use kms_admin::node_file::Role;
+use kms_os::{
+    error::{cannot_create, io_error},
+    file::{replace_private, write_private},
+    system::{OsEntropy, now},
+};
+use kms_pki::authority::{Authority, Issued};
 use kms_types::Entropy;
 use meridian_local::{
-    error::{Error as LocalError, cannot_create, io_error},
-    files::{replace_private, write_private},
-    layout::{Cluster, DataDir, RegionPlan, Role},
+    error::Error as LocalError,
+    layout::{Cluster, DataDir, RegionPlan},
     node_key::NodeKey,
-    system::{OsEntropy, now},
 };
 use meridian_migrate::{
     Error, RegionFiles, copy_file, copy_tree, is_legacy_data_dir, lock_if_stopped,
@@ -117,5 +121,5 @@ fn renew(authority: &Authority, old: &Path, new: &Path) -> Result<(), LocalError
     };
     let failed = cannot_create(format!("a renewal of `{}`", old.display()));
     let renewed = authority.renew(&earlier, now()).map_err(failed)?;
-    replace_private(new, renewed.certificate_pem.as_bytes())
+    Ok(replace_private(new, renewed.certificate_pem.as_bytes())?)
 }

@@ -3,14 +3,20 @@
 
 use clap::{ArgMatches, Args, FromArgMatches, error::ErrorKind, parser::ValueSource};
 use futures::future::join_all;
-use kms_transport::AdminClient;
+use kms_admin::{
+    AdminClient, OperatorError,
+    node_file::Role,
+    operator::{NodeView, Operator},
+};
+use kms_os::{
+    error::{damaged, io_error},
+    file::replace_private,
+};
 use kms_types::Region;
 use meridian_local::{
     commands::flags::DirArgs,
-    error::{OperatorError, damaged, io_error},
-    files::replace_private,
-    layout::{Cluster, DataDir, RegionPlan, Role},
-    operator::{NodeView, Operator},
+    layout::{Cluster, DataDir, RegionPlan},
+    operator::LocalOperator,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -109,7 +115,7 @@ impl Contact {
     ) -> Result<(), meridian_local::error::Error> {
         let path = folder.join(Self::FILE);
         let text = serde_json::to_vec_pretty(contacts).map_err(damaged(&path))?;
-        replace_private(&path, &text)
+        Ok(replace_private(&path, &text)?)
     }
 }
 
@@ -176,7 +182,7 @@ impl AccessArgs {
 fn deployment(folder: &Path) -> Result<Access, Failure> {
     let file = |name: &str| folder.join(name);
     let path = file(Contact::FILE);
-    let text = meridian_local::read_text_file(&path).map_err(io_error("read", &path))?;
+    let text = kms_os::file::read_text_file(&path).map_err(io_error("read", &path))?;
     let operator = Operator::load(
         &file("ca.pem"),
         &file("operator.pem"),
@@ -431,8 +437,8 @@ async fn status_in(
 mod tests {
     use super::*;
     use clap::Parser;
-    use kms_transport::pki::Authority;
-    use meridian_local::system::now;
+    use kms_os::system::now;
+    use kms_pki::authority::Authority;
 
     #[derive(Parser)]
     struct Line {

@@ -15,13 +15,13 @@ pub(super) use table::{ago, describe_gap};
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
+use kms_admin::{admin_messages as messages, node_file::Role, operator::NodeView};
 use kms_audit::{
     Answer, Coverage, Events, Filter, FoundEvent, Page, Question, Term, TermKind, Uses,
     unanswered_logs,
 };
-use kms_transport::admin_messages as messages;
+use kms_os::{say, span::Span, system::now};
 use kms_types::{NodeId, Region};
-use meridian_local::{layout::Role, operator::NodeView, say, span::Span, system::now};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::{
@@ -235,7 +235,7 @@ fn names_a_key(text: &str) -> bool {
 
 async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result<(), Failure> {
     if follow {
-        meridian_local::say::exit_when_unread();
+        kms_os::say::exit_when_unread();
     }
     let mut asked = Asked::of(&args.place).await?;
     if let Some(key) = &args.key {

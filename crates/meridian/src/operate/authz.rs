@@ -2,9 +2,9 @@
 //! Asks; changes nothing.
 
 use clap::{Args, Subcommand};
-use kms_transport::admin_messages as messages;
+use kms_admin::admin_messages as messages;
+use kms_os::{error::io_error, say};
 use kms_types::Region;
-use meridian_local::{error::io_error, say};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -109,7 +109,7 @@ impl SimulateArgs {
         let boundary = self.boundary.iter().map(|path| ("boundary", path));
         let session = self.session_policy.iter().map(|path| ("session", path));
         let read = |(kind, path): (&str, &PathBuf)| {
-            let document = meridian_local::read_text_file(path).map_err(io_error("read", path))?;
+            let document = kms_os::file::read_text_file(path).map_err(io_error("read", path))?;
             Ok(messages::SupposedPolicy {
                 kind: kind.into(),
                 document: document.to_string(),

@@ -2,6 +2,13 @@
 //! drills, with the caller's own access key, and on this machine alone.
 
 use clap::Args;
+use kms_admin::{node_file::Role, operator::NodeView};
+use kms_os::{
+    error::{explain, io_error},
+    say,
+    stop::stop_requested,
+    system::{OsEntropy, now},
+};
 use kms_types::{Entropy, Region};
 use meridian_console::{
     Caller, Console, Deployment, Explanation, Heartbeat, Node, Process, Purpose, Question, Refused,
@@ -9,13 +16,8 @@ use meridian_console::{
 };
 use meridian_local::{
     console::{ask, peer},
-    error::{explain, io_error},
-    layout::{Role, loopback},
-    operator::NodeView,
+    layout::loopback,
     running::own_program,
-    say,
-    stop::stop_requested,
-    system::{OsEntropy, now},
 };
 use std::{collections::BTreeMap, path::Path, process::Stdio, sync::Arc};
 use tokio::{net::TcpListener, process::Command};
@@ -124,7 +126,7 @@ impl Deployment for Own {
         let place = self.0.folder().map(|folder| ("MERIDIAN_OPERATOR", folder));
         let local = self.0.local().map(|dir| ("MERIDIAN_DATA_DIR", dir.root()));
         program.env_remove("MERIDIAN_OPERATOR");
-        program.env_remove(meridian_local::confirm::ASSUME_YES);
+        program.env_remove(kms_admin::confirm::ASSUME_YES);
         program.envs(place.or(local));
         Ok(program)
     }

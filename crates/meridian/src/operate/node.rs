@@ -4,12 +4,12 @@
 mod compare;
 
 use clap::{Args, Subcommand};
-use kms_transport::{
+use kms_admin::{
     AdminClient, AdminError,
     admin_messages::{self as messages, cost_request::Command},
+    confirm::ConfirmArgs,
 };
 use kms_types::{NodeId, Region};
-use meridian_local::confirm::ConfirmArgs;
 
 use crate::{
     failure::Failure,

@@ -1,9 +1,9 @@
 //! A file that exists from before a command's first change until after its last, so that a repeated
 //! command can tell the files of an interrupted run from files that are in use.
 
-use meridian_local::{
-    error::{Error, io_error},
-    files::replace_private,
+use kms_os::{
+    error::{FileError, io_error},
+    file::replace_private,
 };
 use std::{io, path::PathBuf};
 
@@ -21,19 +21,19 @@ impl ProgressMarker {
     }
 
     /// Returns `true` if the same command was begun and has not finished.
-    pub(crate) fn is_set(&self) -> Result<bool, Error> {
-        match kms_keyfile::read(&self.path) {
+    pub(crate) fn is_set(&self) -> Result<bool, FileError> {
+        match kms_os::file::read(&self.path) {
             Ok(text) => Ok(*text == self.command.as_bytes()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(io_error("read", &self.path)(error)),
         }
     }
 
-    pub(crate) fn set(&self) -> Result<(), Error> {
+    pub(crate) fn set(&self) -> Result<(), FileError> {
         replace_private(&self.path, self.command.as_bytes())
     }
 
-    pub(crate) fn clear(&self) -> Result<(), Error> {
-        kms_keyfile::remove(&self.path).map_err(io_error("remove", &self.path))
+    pub(crate) fn clear(&self) -> Result<(), FileError> {
+        kms_os::file::remove(&self.path).map_err(io_error("remove", &self.path))
     }
 }

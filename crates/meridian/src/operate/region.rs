@@ -17,9 +17,12 @@ mod upgrade;
 pub use promote::{PromoteArgs, PromoteKeyArgs, promote_key};
 
 use clap::{Args, Subcommand};
-use kms_transport::admin_messages::{self as messages, cost_request::Command};
+use kms_admin::{
+    admin_messages::{self as messages, cost_request::Command},
+    confirm::ConfirmArgs,
+};
+use kms_os::say;
 use kms_types::{KeyId, Region};
-use meridian_local::{confirm::ConfirmArgs, say};
 use serde_json::json;
 
 use crate::{

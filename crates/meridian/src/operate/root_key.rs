@@ -4,17 +4,13 @@
 mod share_directory;
 
 use clap::{Args, Subcommand};
+use kms_admin::{AdminClient, AdminError, OperatorError, admin_messages as messages};
 use kms_crypto::{RecipientId, ShareCount};
-use kms_node::root_tokens;
+use kms_node::keys::root_tokens;
+use kms_os::{say, system::OsEntropy};
 use kms_rootkey::{FileProvider, Opener, Recipients, RootKeyProvider};
-use kms_transport::{AdminClient, AdminError, admin_messages as messages};
 use kms_types::Region;
-use meridian_local::{
-    error::{Error, OperatorError},
-    layout::Cluster,
-    say,
-    system::OsEntropy,
-};
+use meridian_local::{error::Error, layout::Cluster};
 use serde_json::json;
 use std::{
     path::{Path, PathBuf},
@@ -479,8 +475,6 @@ async fn retire_others(
 fn is_early(error: &Failure) -> bool {
     matches!(
         error,
-        Failure::Local(Error::Operator(OperatorError::Refused(
-            AdminError::Unavailable(_)
-        )))
+        Failure::Operator(OperatorError::Refused(AdminError::Unavailable(_)))
     )
 }

@@ -1,9 +1,9 @@
 //! `meridian rotation status`: what keys wait for, and who has not acknowledged.
 
 use clap::{Args, Subcommand};
-use kms_transport::admin_messages as messages;
+use kms_admin::admin_messages as messages;
+use kms_os::say;
 use kms_types::{KeyId, Region};
-use meridian_local::say;
 use serde_json::{Value, json};
 
 use crate::{

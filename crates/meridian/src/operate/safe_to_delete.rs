@@ -2,8 +2,8 @@
 
 use clap::Args;
 use kms_audit::{Filter, Question, Use};
+use kms_os::{say, span::Span};
 use kms_types::{Operation, UsageOperation};
-use meridian_local::{say, span::Span};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

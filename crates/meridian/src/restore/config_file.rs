@@ -1,6 +1,6 @@
 //! Edits the configurations of a Region's nodes in place, keeping their comments and layout.
 
-use kms_node::{NodeConfig, restore::RestoreError};
+use kms_node::{NodeConfig, backup::restore::RestoreError};
 use kms_types::{DeploymentId, Incarnation, Region};
 use serde::Deserialize;
 use std::{
@@ -105,7 +105,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
         .and_then(|()| file.sync_all())
         .and_then(|()| fs::rename(&aside, &path));
     replaced.inspect_err(|_| drop(fs::remove_file(&aside)))?;
-    kms_keyfile::sync_parent(&path)
+    kms_os::file::sync_parent(&path)
 }
 
 #[cfg(test)]

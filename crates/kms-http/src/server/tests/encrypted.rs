@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use kms_pki::api_tls::{ApiTls, ApiTlsError, Reloaded, TlsFiles, client_config};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::{
     ClientConfig, RootCertStore,
@@ -13,7 +14,6 @@ use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{fake::*, wire};
-use crate::tls::{ApiTls, ApiTlsError, Reloaded, TlsFiles, client_config};
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
 

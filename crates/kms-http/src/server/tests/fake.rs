@@ -5,6 +5,7 @@ use kms_ops::{
     iam::{Action, IamError, Tree},
     list_keys,
 };
+use kms_pki::api_tls::ApiTls;
 use kms_types::{Principal, Region, RequestId, Timestamp};
 use std::sync::{
     Arc, Mutex,
@@ -29,7 +30,6 @@ use crate::{
         handler::{Calls, Client, Context},
         slots::Slots,
     },
-    tls::ApiTls,
 };
 
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_770_106_449_000);

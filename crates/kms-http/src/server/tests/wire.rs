@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::Request;
+use kms_sigv4::{PathForm, SigningContext, sign_request};
 use std::{net::SocketAddr, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -10,7 +11,6 @@ use tokio::{
 };
 
 use super::fake::{NOW, REGION};
-use crate::sigv4::{PathForm, SigningContext, sign_request};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

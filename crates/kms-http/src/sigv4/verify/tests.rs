@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use http::{HeaderValue, Request};
+use kms_sigv4::{SigningContext, sign::authorization, sign_request};
 use kms_types::{OnBehalfOf, Principal, ServicePrincipal};
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::sigv4::{SigningContext, sign::authorization, sign_request};
 
 const NOW: Timestamp = Timestamp::from_millis(1_770_106_449_000);
 const BODY: &[u8] = br#"{"KeyId":"alias/ledger"}"#;

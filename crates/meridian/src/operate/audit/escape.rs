@@ -37,7 +37,7 @@ pub(in crate::operate) fn answer(as_json: bool, value: &impl Serialize, in_words
         true => {
             // Answers hold only texts, numbers, lists, and maps with text keys.
             let json = serde_json::to_string_pretty(value).unwrap_or_default();
-            meridian_local::say!("{}", escape_json(&json));
+            kms_os::say!("{}", escape_json(&json));
         }
         false => in_words(),
     }

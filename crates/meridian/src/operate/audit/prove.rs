@@ -3,8 +3,8 @@
 
 use clap::Args;
 use kms_audit::find_record;
+use kms_os::{file::read_text_file, say};
 use kms_tlog::Proof;
-use meridian_local::{read_text_file, say};
 use serde_json::json;
 use std::{fs, path::PathBuf};
 

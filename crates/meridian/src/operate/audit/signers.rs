@@ -1,9 +1,9 @@
 //! Who has signed how far a log had come, by the Regions' public keys.
 
 use kms_crypto::VerifyingKey;
+use kms_os::file::read_text_file;
 use kms_tlog::{Checkpoint, Note, Role};
 use kms_types::Region;
-use meridian_local::read_text_file;
 use std::{collections::BTreeMap, fmt, path::Path};
 
 use crate::failure::Failure;

@@ -9,7 +9,7 @@ use super::{Unseen, escape::escape_text};
 
 /// Prints one line. Any part of it may come from a record.
 macro_rules! say {
-    ($($text:tt)*) => { meridian_local::say!("{}", escape_text(&format!($($text)*))) };
+    ($($text:tt)*) => { kms_os::say!("{}", escape_text(&format!($($text)*))) };
 }
 
 /// What is shown of a long list, in characters.

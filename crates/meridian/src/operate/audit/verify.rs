@@ -3,7 +3,7 @@
 
 use clap::Args;
 use kms_audit::{LogText, Problem, RememberedLog, Verdict, verify};
-use meridian_local::say;
+use kms_os::say;
 use serde_json::{Value, json};
 use std::{path::PathBuf, thread, time::Duration};
 

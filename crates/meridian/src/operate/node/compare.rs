@@ -2,9 +2,9 @@
 //! after an upgrade. Reads the whole state of each.
 
 use futures::future::join_all;
-use kms_transport::{AdminClient, admin_messages as messages};
+use kms_admin::{AdminClient, admin_messages as messages};
+use kms_os::say;
 use kms_types::NodeId;
-use meridian_local::say;
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,7 +49,7 @@ pub(super) async fn run(args: &RegionArgs) -> Result<(), Failure> {
     }
 }
 
-fn refused(error: kms_transport::AdminError) -> Failure {
+fn refused(error: kms_admin::AdminError) -> Failure {
     error.into()
 }
 

@@ -2,14 +2,13 @@
 //! are, and who is not spoken to.
 
 use clap::Args;
-use kms_transport::admin_messages::{self as messages, cost_request::Command};
-use kms_types::Region;
-use meridian_local::{
+use kms_admin::{
+    admin_messages::{self as messages, cost_request::Command},
     confirm::{ConfirmArgs, Cost},
-    error::io_error,
-    layout::Role,
-    say,
+    node_file::Role,
 };
+use kms_os::{error::io_error, say};
+use kms_types::Region;
 use serde_json::{Value, json};
 use std::{
     fs::{self, File},
@@ -179,7 +178,7 @@ pub(super) fn write_invitation(path: &Path, invitation: &str) -> Result<(), Fail
     let written = fs::write(path, invitation).and_then(|()| match path.is_file() {
         true => File::open(path)?
             .sync_all()
-            .and_then(|()| kms_keyfile::sync_parent(&fs::canonicalize(path)?)),
+            .and_then(|()| kms_os::file::sync_parent(&fs::canonicalize(path)?)),
         // A pipe or a terminal.
         false => Ok(()),
     });

@@ -1,9 +1,9 @@
 //! `meridian region clock`: Region time, and a jump of the clocks that waits to be confirmed.
 
 use clap::Args;
-use kms_transport::admin_messages as messages;
+use kms_admin::admin_messages as messages;
+use kms_os::{say, span::Span};
 use kms_types::{Region, Timestamp};
-use meridian_local::{say, span::Span};
 use serde_json::json;
 
 use crate::{failure::Failure, operate::access::AccessArgs};

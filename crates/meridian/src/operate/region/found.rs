@@ -1,9 +1,9 @@
 //! `meridian region found`: the one-time step that creates a new Region on empty nodes.
 
 use clap::Args;
-use kms_transport::admin_messages as messages;
+use kms_admin::admin_messages as messages;
+use kms_os::say;
 use kms_types::Region;
-use meridian_local::say;
 use serde_json::json;
 
 use crate::{failure::Failure, operate::access::AccessArgs};

@@ -1,7 +1,7 @@
 //! Finds what is absent from the status of a Region: nodes that do not respond, a leader, backups.
 
+use kms_admin::operator::{MemberView, NodeView};
 use kms_types::NodeId;
-use meridian_local::operator::{MemberView, NodeView};
 use serde::Serialize;
 
 /// A leader hears a running node several times in this period, also in an idle Region.

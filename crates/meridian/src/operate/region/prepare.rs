@@ -2,16 +2,16 @@
 //! nobody.
 
 use clap::Args;
-use kms_rootkey::{FileProvider, RootKeyProvider};
-use kms_transport::pki::{Authority, PkiError};
-use kms_types::{Entropy, Incarnation, NodeId, Region};
-use meridian_local::{
+use kms_admin::first_keys::write_region_keys;
+use kms_os::{
     error::{cannot_create, damaged, io_error},
-    files::{private_dir, write_private},
-    generate::write_region_keys,
+    file::{private_dir, write_private},
     say,
     system::{OsEntropy, now},
 };
+use kms_pki::authority::{Authority, PkiError};
+use kms_rootkey::{FileProvider, RootKeyProvider};
+use kms_types::{Entropy, Incarnation, NodeId, Region};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -73,7 +73,7 @@ impl PreparedRegion {
         } else {
             path.to_owned()
         };
-        let text = meridian_local::read_text_file(&path).map_err(io_error("read", &path))?;
+        let text = kms_os::file::read_text_file(&path).map_err(io_error("read", &path))?;
         Ok(serde_json::from_str(&text).map_err(damaged(&path))?)
     }
 }

@@ -1,9 +1,13 @@
 //! `meridian region promote` and `meridian key promote`.
 
 use clap::Args;
-use kms_transport::admin_messages::{self as messages, cost_request::Command};
+use kms_admin::{
+    admin_messages::{self as messages, cost_request::Command},
+    confirm::ConfirmArgs,
+    operator::PromotedKey,
+};
+use kms_os::say;
 use kms_types::{KeyId, Region};
-use meridian_local::{confirm::ConfirmArgs, operator::PromotedKey, say};
 use serde_json::json;
 use std::{collections::BTreeMap, path::PathBuf};
 

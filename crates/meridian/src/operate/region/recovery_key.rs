@@ -2,15 +2,15 @@
 //! that keeps them is lost (docs/adr/0033).
 
 use clap::Args;
+use kms_admin::admin_messages as messages;
 use kms_crypto::RecoveryKey;
-use kms_transport::admin_messages as messages;
-use kms_types::Entropy;
-use meridian_local::{
+use kms_os::{
     error::{cannot_create, io_error},
-    files::write_private,
+    file::write_private,
     say,
     system::OsEntropy,
 };
+use kms_types::Entropy;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -76,7 +76,7 @@ pub(super) async fn run(args: &RecoveryKeyArgs) -> Result<(), Failure> {
 
 /// The seed in a file that [`run`] wrote.
 pub(super) fn read_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, Failure> {
-    let text = Zeroizing::new(kms_keyfile::read_to_string(path).map_err(io_error("read", path))?);
+    let text = Zeroizing::new(kms_os::file::read_to_string(path).map_err(io_error("read", path))?);
     let mut seed = Zeroizing::new([0; 32]);
     match hex::decode_to_slice(text.trim(), seed.as_mut_slice()) {
         Ok(()) => Ok(seed),

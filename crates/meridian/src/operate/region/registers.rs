@@ -1,9 +1,9 @@
 //! `meridian region registers`: a snapshot of what a Region has agreed on, without any material.
 
 use clap::Args;
-use kms_transport::admin_messages as messages;
+use kms_admin::admin_messages as messages;
+use kms_os::{error::io_error, say};
 use kms_types::{KeyId, Region};
-use meridian_local::{error::io_error, say};
 use serde_json::{Value, json};
 use std::{fs, io::Write, path::PathBuf};
 

@@ -6,13 +6,14 @@
 pub(super) mod key_files;
 
 use clap::Args;
-use kms_rootkey::FileProvider;
-use kms_transport::{
+use kms_admin::{
     AdminClient,
     admin_messages::{self as messages, cost_request::Command},
+    confirm::ConfirmArgs,
 };
+use kms_os::say;
+use kms_rootkey::FileProvider;
 use kms_types::Region;
-use meridian_local::{confirm::ConfirmArgs, say};
 use serde_json::json;
 use std::{
     path::{Path, PathBuf},

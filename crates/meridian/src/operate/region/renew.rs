@@ -2,9 +2,9 @@
 //! incarnation (docs/adr/0035-backups.md).
 
 use clap::Args;
-use kms_transport::admin_messages as messages;
+use kms_admin::admin_messages as messages;
+use kms_os::say;
 use kms_types::Region;
-use meridian_local::say;
 use serde_json::json;
 use std::path::PathBuf;
 

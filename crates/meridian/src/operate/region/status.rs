@@ -1,12 +1,9 @@
 //! `meridian region status`.
 
 use clap::Args;
+use kms_admin::operator::{BackupView, DirectoryView, NodeView, PeerView};
+use kms_os::{say, span::Span};
 use kms_types::Region;
-use meridian_local::{
-    operator::{BackupView, DirectoryView, NodeView, PeerView},
-    say,
-    span::Span,
-};
 
 use super::health::Report;
 use crate::{failure::Failure, operate::access::AccessArgs};

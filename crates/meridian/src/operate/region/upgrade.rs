@@ -2,9 +2,9 @@
 //! new (docs/adr/0040-upgrades.md).
 
 use clap::Args;
-use kms_transport::{AdminClient, admin_messages as messages};
+use kms_admin::{AdminClient, admin_messages as messages};
+use kms_os::say;
 use kms_types::Region;
-use meridian_local::say;
 use serde_json::{Value, json};
 
 use crate::{failure::Failure, operate::access::AccessArgs};

@@ -1,11 +1,10 @@
 //! The directory into which `root-key seal` writes one share for each person.
 
-use kms_keyfile::read_secret;
-use kms_rootkey::{FileProvider, WrittenShare};
-use meridian_local::{
+use kms_os::{
     error::io_error,
-    files::{private_dir, write_private},
+    file::{private_dir, read_secret, write_private},
 };
+use kms_rootkey::{FileProvider, WrittenShare};
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -63,7 +62,7 @@ impl ShareDirectory {
         private_dir(&self.path)?;
         self.marker.set()?;
         for path in &self.leftovers {
-            kms_keyfile::remove(path).map_err(io_error("remove", path))?;
+            kms_os::file::remove(path).map_err(io_error("remove", path))?;
         }
         let written = (1..).zip(shares).map(|(number, share)| {
             let path = self.path.join(format!("{number}.share"));

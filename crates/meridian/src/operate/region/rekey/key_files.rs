@@ -5,16 +5,15 @@
 //! records which keys are to be replaced, and each file gets a new key while its newest is one of
 //! those.
 
+use kms_admin::admin_messages::NodeStatus;
 use kms_crypto::{RecipientId, SigningKey};
-use kms_keyfile::read_secret;
-use kms_rootkey::{FileProvider, RootKeyProvider};
-use kms_transport::admin_messages::NodeStatus;
-use kms_types::Entropy;
-use meridian_local::{
+use kms_os::{
     error::{damaged, io_error},
-    files::replace_private,
+    file::{read_secret, replace_private},
     system::{OsEntropy, now},
 };
+use kms_rootkey::{FileProvider, RootKeyProvider};
+use kms_types::Entropy;
 use serde::{Deserialize, Serialize};
 use std::{
     io,
@@ -85,7 +84,7 @@ impl KeyFiles {
     /// Ends the rekey: the next one makes new keys again.
     pub(super) fn finish(&self) -> Result<(), Failure> {
         let path = self.journal_path();
-        Ok(kms_keyfile::remove(&path).map_err(io_error("remove", &path))?)
+        Ok(kms_os::file::remove(&path).map_err(io_error("remove", &path))?)
     }
 
     /// Otherwise the keys of an outdated copy would pass for new ones.
@@ -107,7 +106,7 @@ impl KeyFiles {
 
     fn read_journal(&self) -> Result<Option<Journal>, Failure> {
         let path = self.journal_path();
-        match kms_keyfile::read(&path) {
+        match kms_os::file::read(&path) {
             Ok(text) => Ok(Some(serde_json::from_slice(&text).map_err(damaged(&path))?)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(io_error("read", &path)(error).into()),
@@ -153,7 +152,7 @@ impl KeyFiles {
         let lines = lines.map(|seed| format!("{}\n", hex::encode(seed.as_slice())));
         let text = Zeroizing::new(lines.collect::<String>());
         let path = &self.signing_key;
-        kms_keyfile::update(path, text.as_bytes()).map_err(io_error("write", path))?;
+        kms_os::file::update(path, text.as_bytes()).map_err(io_error("write", path))?;
         match read_seeds(path)?.first() == Some(&fresh) {
             true => Ok(name(&fresh)),
             false => Err(KeyError::ReadBack(path.clone()).into()),

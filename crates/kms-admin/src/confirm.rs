@@ -1,0 +1,158 @@
+//! What cannot be undone asks first (invariant K5): it says what would be lost, and has a name
+//! typed to accept that. One place for every command that an operator gives.
+
+use clap::Args;
+use std::{
+    env,
+    io::{self, BufRead, IsTerminal, Write},
+};
+
+use crate::{
+    AdminClient,
+    admin_messages::{CostRequest, cost_request::Command},
+    error::{ConfirmError, OperatorError},
+};
+
+/// Set to `1`, this environment variable confirms `local clock advance` and `local down --wipe`.
+/// It confirms no other command, and a console removes it from the commands that it starts.
+pub const ASSUME_YES: &str = "MERIDIAN_LOCAL_ASSUME_YES";
+
+/// What a command takes away that does not come back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cost {
+    /// One sentence for each loss; none for a command that costs nothing.
+    pub losses: Vec<String>,
+    /// The name whose typing accepts them.
+    pub name: String,
+}
+
+/// The flag of every command that may cost something.
+#[derive(Debug, Clone, Default, Args)]
+pub struct ConfirmArgs {
+    /// Accept what the command costs. It says what that is, and which name to type, when it stops.
+    #[arg(long, value_name = "NAME")]
+    confirm: Option<String>,
+}
+
+impl ConfirmArgs {
+    /// For a program that does what somebody has written down, with the name in it.
+    pub fn typed(name: impl ToString) -> Self {
+        Self {
+            confirm: Some(name.to_string()),
+        }
+    }
+
+    /// Uses `name` as the confirmation unless `--confirm` was given.
+    #[must_use]
+    pub fn or_typed(&self, name: impl ToString) -> Self {
+        Self::typed(self.confirm.clone().unwrap_or_else(|| name.to_string()))
+    }
+
+    /// Like [`Self::of`], but [`ASSUME_YES`] can replace the question. A wrong `--confirm` is
+    /// refused even then.
+    pub fn of_or_assumed(&self, cost: &Cost) -> Result<(), ConfirmError> {
+        if self.confirm.is_none() && env::var_os(ASSUME_YES).is_some_and(|value| value == "1") {
+            for loss in &cost.losses {
+                eprintln!("meridian: {loss}; accepted because {ASSUME_YES}=1");
+            }
+            return Ok(());
+        }
+        match self.of(cost) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.with_alternative(format!("set {ASSUME_YES}=1"))),
+        }
+    }
+
+    /// The typed name for a command to a node. The node compares it once more: what it would cost
+    /// may have changed.
+    pub async fn of_command(
+        &self,
+        client: &mut AdminClient,
+        command: Command,
+    ) -> Result<String, OperatorError> {
+        if let Some(typed) = &self.confirm {
+            return Ok(typed.clone());
+        }
+        // Before the operator's signature is under anything.
+        let command = Some(command);
+        let answer = client.cost(CostRequest { command }).await;
+        let cost = answer.map_err(OperatorError::Refused)?;
+        Ok(self.of(&Cost {
+            losses: cost.losses,
+            name: cost.name,
+        })?)
+    }
+
+    /// The typed name: from the flag, or now at a terminal. Empty when nothing is lost.
+    pub fn of(&self, cost: &Cost) -> Result<String, ConfirmError> {
+        let Cost { losses, name } = cost;
+        if losses.is_empty() {
+            return Ok(String::new());
+        }
+        let typed = match &self.confirm {
+            Some(typed) => typed.clone(),
+            None if io::stdin().is_terminal() => ask(cost),
+            None => {
+                return Err(ConfirmError::Needed {
+                    losses: losses.join(".\n"),
+                    name: name.clone(),
+                    alternative: None,
+                });
+            }
+        };
+        match typed == *name {
+            true => Ok(typed),
+            false => Err(ConfirmError::Other {
+                typed,
+                name: name.clone(),
+            }),
+        }
+    }
+}
+
+impl ConfirmError {
+    /// Makes the error of a missing confirmation name another way to confirm.
+    #[must_use]
+    pub fn with_alternative(mut self, advice: String) -> Self {
+        if let Self::Needed { alternative, .. } = &mut self {
+            *alternative = Some(advice);
+        }
+        self
+    }
+}
+
+fn ask(cost: &Cost) -> String {
+    for loss in &cost.losses {
+        eprintln!("{loss}.");
+    }
+    eprint!("Type `{}` to accept that: ", cost.name);
+    let _ = io::stderr().flush();
+    let mut line = String::new();
+    // What cannot be read is no confirmation.
+    let _ = io::stdin().lock().read_line(&mut line);
+    line.trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_name_accepts_a_loss() {
+        let cost = Cost {
+            losses: vec!["2 keys are lost".to_owned()],
+            name: "eu-west-1".to_owned(),
+        };
+        assert_eq!(
+            ConfirmArgs::typed("eu-west-1").of(&cost).unwrap(),
+            "eu-west-1"
+        );
+        let refused = ConfirmArgs::typed("eu-west-2").of(&cost).unwrap_err();
+        assert!(refused.to_string().contains("`eu-west-2`"));
+        let free = Cost {
+            losses: Vec::new(),
+            ..cost
+        };
+        assert_eq!(ConfirmArgs::default().of(&free).unwrap(), "");
+    }
+}

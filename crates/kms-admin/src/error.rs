@@ -1,0 +1,102 @@
+//! Why an operator's command fails.
+
+use kms_os::error::FileError;
+use kms_types::Region;
+use std::time::Duration;
+
+use crate::AdminError;
+
+/// What nodes answer to an operator, or do not.
+#[derive(Debug, thiserror::Error)]
+pub enum OperatorError {
+    /// The operator's certificate or key cannot be used.
+    #[error("{0}")]
+    Identity(Box<dyn std::error::Error + Send + Sync>),
+    /// A node refused, or could not be reached.
+    #[error("node at {address}: {error}")]
+    Node {
+        /// Its cluster address.
+        address: String,
+        /// Why.
+        error: AdminError,
+    },
+    /// A node said nothing in time.
+    #[error("node at {address}: no answer within {after:?}")]
+    Silent {
+        /// Its cluster address.
+        address: String,
+        /// How long was waited.
+        after: Duration,
+    },
+    /// No node of the Region says that it leads.
+    #[error("`{0}` has no leader that answers")]
+    NoLeader(Region),
+    /// No node of the Region says anything.
+    #[error("`{0}` has no node that answers")]
+    NoNode(Region),
+    /// A Region refused.
+    #[error("`{region}`: {error}")]
+    Region {
+        /// The Region.
+        region: Region,
+        /// Why.
+        error: AdminError,
+    },
+    /// A command was refused.
+    #[error("{0}")]
+    Refused(AdminError),
+    /// Users cannot call every Region.
+    #[error("no identities after {seconds} s in {regions}")]
+    NoIdentities {
+        /// How long was waited.
+        seconds: u64,
+        /// The Regions without.
+        regions: String,
+    },
+    /// The time of the Regions was moved, and what fell due takes longer.
+    #[error(
+        "the clocks have moved, but not everything that fell due has happened within {seconds} s:\n\
+         {regions}"
+    )]
+    NotSettled {
+        /// How long was waited.
+        seconds: u64,
+        /// What is due, a line per Region.
+        regions: String,
+    },
+    /// The node stopped, or the connection ended, during a backup.
+    #[error("the backup broke off")]
+    BackupBrokenOff,
+    /// A loss was not confirmed.
+    #[error(transparent)]
+    Confirm(#[from] ConfirmError),
+    /// A file cannot be written.
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// A command that cannot be undone, and is not confirmed.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfirmError {
+    /// No name was typed, and nobody is there to type one.
+    #[error(
+        "{losses}.\nTo accept that, repeat the command with --confirm {name}{}",
+        alternative.as_ref().map(|advice| format!(" (or {advice})")).unwrap_or_default()
+    )]
+    Needed {
+        /// What would be lost.
+        losses: String,
+        /// The name.
+        name: String,
+        /// Another way to confirm, if the command has one.
+        alternative: Option<String>,
+    },
+    /// Another name was typed.
+    #[error("`{typed}` was typed, and what the command costs is accepted by `{name}`")]
+    Other {
+        /// What was typed.
+        typed: String,
+        /// The name.
+        name: String,
+    },
+}

@@ -1,0 +1,405 @@
+//! Talking to nodes as an operator, over gRPC with the operator's certificate. Shows what nodes say
+//! and passes commands on; decides nothing.
+
+use kms_pki::TlsIdentity;
+use kms_types::NodeId;
+use serde::Serialize;
+use std::{collections::BTreeMap, path::Path, time::Duration};
+
+use crate::{AdminClient, AdminError, OperatorError, admin_messages as messages};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An operator's identity.
+#[derive(Debug, Clone)]
+pub struct Operator(TlsIdentity);
+
+/// What one node says of itself and its Region.
+#[derive(Debug, Clone, Serialize)]
+pub struct NodeView {
+    /// Its Region.
+    pub region: String,
+    /// Its number.
+    pub node: NodeId,
+    /// `leader`, `follower`, `learner` or `stopped`.
+    pub role: &'static str,
+    /// Raft term.
+    pub term: u64,
+    /// The leader it knows.
+    pub leader: Option<NodeId>,
+    /// Last log index.
+    pub last_log: Option<u64>,
+    /// Last applied index.
+    pub applied: Option<u64>,
+    /// Last index of the newest snapshot.
+    pub snapshot: Option<u64>,
+    /// Members of the Raft group.
+    pub members: Vec<MemberView>,
+    /// Why the node takes no part in its Region, if it does not.
+    pub not_admitted: Option<String>,
+    /// The id of the history that the node belongs to; none below feature level 5.
+    pub history: Option<String>,
+    /// Region time, in milliseconds since the epoch.
+    pub region_time_ms: u64,
+    /// Keys in the Region.
+    pub keys: u64,
+    /// Multi-Region keys among them.
+    pub multi_region_keys: u64,
+    /// The other Regions; only a leader hears from them.
+    pub peers: Vec<PeerView>,
+    /// Which Regions vote, as this one knows it; none before it is bootstrapped.
+    pub directory: Option<DirectoryView>,
+    /// Keys about which the Regions have not finished agreeing; only a leader knows.
+    pub unsettled_keys: Option<u64>,
+    /// Alarms that are about no single peer.
+    pub alarms: Vec<String>,
+    /// The domain keys, from the oldest on.
+    pub domain_keys: Vec<DomainKeyView>,
+    /// The names of the root keys that open the Region.
+    pub root_keys: Vec<String>,
+    /// The newest root key in the node's file; empty on a witness.
+    pub own_root_key: String,
+    /// The labels of the PKCS#11 tokens that open that file.
+    pub root_key_tokens: Vec<String>,
+    /// True if it makes scheduled backups when it leads. Earlier releases do not report it.
+    pub backups_configured: Option<bool>,
+    /// The public halves of the keys in the node's signing key file.
+    pub signing_keys: Vec<String>,
+    /// The one by which the other Regions know this one.
+    pub signing_key: String,
+    /// The identity records.
+    pub identity: IdentityView,
+    /// The newest backup of those that the Region makes by itself; only the leader knows.
+    pub backup: Option<BackupView>,
+    /// Version of the program.
+    pub version: String,
+    /// The feature level that the Region goes by.
+    pub level: u32,
+    /// The newest that the node knows.
+    pub knows_level: u32,
+    /// Time since it started.
+    pub uptime_ms: u64,
+}
+
+/// One of the keys that a Region's key materials lie under.
+#[derive(Debug, Clone, Serialize)]
+pub struct DomainKeyView {
+    /// Its version; the highest is in use.
+    pub version: u32,
+    /// How many materials lie under it.
+    pub materials: u64,
+}
+
+/// The newest backup of those that a Region makes by itself.
+#[derive(Debug, Clone, Serialize)]
+pub struct BackupView {
+    /// Where it is kept.
+    pub place: String,
+    /// How long ago it had everything.
+    pub age_ms: u64,
+    /// How old the whole backup is that it begins with.
+    pub whole_age_ms: u64,
+    /// The size of all files that lead to that state.
+    pub bytes: u64,
+}
+
+/// Which Regions vote.
+#[derive(Debug, Clone, Serialize)]
+pub struct DirectoryView {
+    /// Grows by one with every change.
+    pub generation: u64,
+    /// The voting Regions.
+    pub voters: Vec<String>,
+    /// A generation that is proposed and not agreed on yet.
+    pub next_generation: Option<u64>,
+    /// The voters that it would have.
+    pub next_voters: Vec<String>,
+    /// What that changes.
+    pub pending: Option<PendingChange>,
+    /// What was agreed on before the last change is being read from the others.
+    pub reading: bool,
+    /// False for a Region that came in and has not read it yet.
+    pub votes: bool,
+    /// The Region was removed.
+    pub removed: bool,
+    /// The peer that found out that the Region went back to an earlier state.
+    pub rolled_back_by: Option<String>,
+    /// Regions with which no messages are exchanged; the Region itself stands for all.
+    pub isolated: Vec<String>,
+    /// Changes that were made without a majority.
+    pub forced: u32,
+}
+
+/// A change of the voting Regions that is not agreed on yet.
+#[derive(Debug, Clone, Serialize)]
+pub struct PendingChange {
+    /// In a few words.
+    pub change: String,
+    /// The Region that has proposed it.
+    pub proposer: String,
+}
+
+/// The identity records as a Region has them.
+#[derive(Debug, Clone, Serialize)]
+pub struct IdentityView {
+    /// The Region where they are changed.
+    pub home: Option<String>,
+    /// How many changes the Region has.
+    pub sequence: u64,
+    /// How many changes of the home are known to be missing; only a leader knows.
+    pub lag: Option<u64>,
+    /// True if the Region holds the identity key, so that users and sessions can call it.
+    pub ready: bool,
+}
+
+/// One member of a Raft group.
+#[derive(Debug, Clone, Serialize)]
+pub struct MemberView {
+    /// Its number.
+    pub node: NodeId,
+    /// Its cluster address.
+    pub cluster: String,
+    /// Voter or learner.
+    pub voter: bool,
+    /// Last index known to be replicated there.
+    pub matched: Option<u64>,
+    /// Time since its last answer.
+    pub last_heard_ms: Option<u64>,
+}
+
+/// Another Region, as seen from this one.
+#[derive(Debug, Clone, Serialize)]
+pub struct PeerView {
+    /// Its name.
+    pub region: String,
+    /// `data` or `witness`.
+    pub role: String,
+    /// Time since its last valid message.
+    pub last_heard_ms: Option<u64>,
+    /// Records that it has not acknowledged.
+    pub lag: Option<u64>,
+    /// What an operator should look at.
+    pub alarms: Vec<String>,
+    /// How many rotations wait for it.
+    pub rotations_waiting: u64,
+    /// Some of their keys.
+    pub rotations_held_up: Vec<String>,
+    /// Time since everything that it had committed was known.
+    pub canary_age_ms: Option<u64>,
+    /// Its incarnation.
+    pub incarnation: String,
+    /// Messages in its name that were refused, by reason.
+    pub refused: BTreeMap<String, u64>,
+    /// Why the last of them was.
+    pub last_refusal: Option<String>,
+    /// An operator has stopped the messages between the two.
+    pub isolated: bool,
+    /// The feature level that it goes by.
+    pub level: Option<u32>,
+}
+
+/// What became of one key in a promotion.
+#[derive(Debug, Clone, Serialize)]
+pub struct PromotedKey {
+    /// The key id.
+    pub key: String,
+    /// True if the asked Region is its primary now.
+    pub promoted: bool,
+    /// Why not, or what to know.
+    pub detail: String,
+}
+
+impl NodeView {
+    /// True if it leads.
+    pub fn is_leader(&self) -> bool {
+        self.role == "leader"
+    }
+
+    /// The cluster address of the leader that it knows, itself included.
+    pub fn leader_address(&self) -> Option<&str> {
+        let leader = self.leader?;
+        let mut members = self.members.iter();
+        let leader = members.find(|member| member.node == leader)?;
+        Some(&leader.cluster)
+    }
+
+    /// Its role as a word.
+    pub fn role_name(&self) -> &'static str {
+        self.role
+    }
+}
+
+impl Operator {
+    /// From PEM files.
+    pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Self, OperatorError> {
+        let identity = TlsIdentity::load(ca, cert, key);
+        identity
+            .map(Self)
+            .map_err(|error| OperatorError::Identity(error.into()))
+    }
+
+    /// True for who has this key.
+    pub fn is(&self, key: &[u8; 32]) -> bool {
+        self.0.key().bytes() == *key
+    }
+
+    /// A connection to the node at `address`.
+    pub async fn connect(&self, address: &str) -> Result<AdminClient, OperatorError> {
+        AdminClient::connect(address, &self.0)
+            .await
+            .map_err(at(address))
+    }
+
+    /// What the node at `address` says, if it says so soon.
+    pub async fn status(&self, address: &str) -> Result<NodeView, OperatorError> {
+        let silent = |_| OperatorError::Silent {
+            address: address.to_owned(),
+            after: STATUS_TIMEOUT,
+        };
+        let ask = async {
+            let mut client = self.connect(address).await?;
+            let request = messages::StatusRequest {
+                // It would read the whole state.
+                with_state_hash: false,
+            };
+            client.status(request).await.map_err(at(address))
+        };
+        tokio::time::timeout(STATUS_TIMEOUT, ask)
+            .await
+            .map_err(silent)?
+            .map(view)
+    }
+}
+
+/// For `map_err`: names the node.
+fn at(address: &str) -> impl Fn(AdminError) -> OperatorError + '_ {
+    move |error| {
+        let address = address.to_owned();
+        OperatorError::Node { address, error }
+    }
+}
+
+impl From<messages::PromotedKey> for PromotedKey {
+    fn from(key: messages::PromotedKey) -> Self {
+        Self {
+            key: key.key,
+            promoted: key.promoted,
+            detail: key.detail,
+        }
+    }
+}
+
+fn view(status: messages::NodeStatus) -> NodeView {
+    NodeView {
+        region: status.region.clone(),
+        node: status.node,
+        role: match status.role() {
+            messages::Role::Leader => "leader",
+            messages::Role::Follower => "follower",
+            messages::Role::Learner => "learner",
+            messages::Role::Stopped => "stopped",
+            messages::Role::Unspecified => "unknown",
+        },
+        term: status.term,
+        leader: status.leader,
+        last_log: status.last_log_index,
+        applied: status.last_applied_index,
+        snapshot: status.snapshot_index,
+        members: status.members.into_iter().map(member).collect(),
+        not_admitted: status.not_admitted,
+        region_time_ms: status.region_time_ms,
+        keys: status.key_count,
+        multi_region_keys: status.multi_region_key_count,
+        peers: status.peer_regions.into_iter().map(peer).collect(),
+        directory: status.directory.map(directory),
+        unsettled_keys: status.unsettled_keys,
+        alarms: status.alarms,
+        domain_keys: status
+            .domain_keys
+            .into_iter()
+            .map(|key| DomainKeyView {
+                version: key.version,
+                materials: key.materials,
+            })
+            .collect(),
+        root_keys: status.root_keys,
+        own_root_key: status.own_root_key,
+        backups_configured: status.backups_configured,
+        root_key_tokens: status.root_key_tokens,
+        signing_keys: status.signing_keys,
+        signing_key: status.known_signing_key,
+        identity: IdentityView {
+            // The protocol has an empty text for none.
+            home: Some(status.identity_home).filter(|home| !home.is_empty()),
+            sequence: status.identity_sequence,
+            lag: status.identity_lag,
+            ready: status.identity_ready,
+        },
+        backup: status.backup.map(|backup| BackupView {
+            place: backup.place,
+            age_ms: backup.age_ms,
+            whole_age_ms: backup.whole_age_ms,
+            bytes: backup.bytes,
+        }),
+        history: Some(status.history).filter(|id| !id.is_empty()),
+        version: status.version,
+        level: status.level,
+        knows_level: status.knows_level,
+        uptime_ms: status.uptime_ms,
+    }
+}
+
+fn directory(directory: messages::DirectoryStatus) -> DirectoryView {
+    DirectoryView {
+        generation: directory.generation,
+        voters: directory.voters,
+        next_generation: directory.next_generation,
+        next_voters: directory.next_voters,
+        pending: directory.next_generation.map(|_| PendingChange {
+            change: directory.next_change,
+            proposer: directory.next_proposer,
+        }),
+        reading: directory.reading,
+        votes: directory.votes,
+        removed: directory.removed,
+        rolled_back_by: Some(directory.rolled_back_by).filter(|peer| !peer.is_empty()),
+        isolated: directory.isolated,
+        forced: directory.forced,
+    }
+}
+
+fn member(member: messages::Member) -> MemberView {
+    MemberView {
+        node: member.node,
+        cluster: member.cluster,
+        voter: member.voter,
+        matched: member.matched_index,
+        last_heard_ms: member.last_heard_ms,
+    }
+}
+
+impl PeerView {
+    /// The rotations that wait for it and are not named, if there are any.
+    pub fn more_rotations(&self) -> Option<u64> {
+        let named = self.rotations_held_up.len() as u64;
+        Some(self.rotations_waiting.saturating_sub(named)).filter(|more| *more > 0)
+    }
+}
+
+fn peer(peer: messages::PeerRegion) -> PeerView {
+    PeerView {
+        region: peer.region,
+        role: peer.role,
+        last_heard_ms: peer.last_heard_ms,
+        lag: peer.lag,
+        alarms: peer.alarms,
+        rotations_waiting: (peer.rotations_held_up.len() as u64).max(peer.rotations_waiting),
+        rotations_held_up: peer.rotations_held_up,
+        canary_age_ms: peer.canary_age_ms,
+        incarnation: peer.incarnation,
+        refused: peer.refused.into_iter().collect(),
+        last_refusal: Some(peer.last_refusal).filter(|why| !why.is_empty()),
+        isolated: peer.isolated,
+        level: peer.level,
+    }
+}

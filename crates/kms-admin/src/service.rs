@@ -1,0 +1,392 @@
+//! Administration: operators ask and command, one node answers for itself or passes on to its
+//! group.
+//!
+//! The messages are those of `proto/kms/admin/v1`, re-exported; their comments are their
+//! documentation.
+
+use crate::{
+    OrderedRequest,
+    admin_messages::{self as pb, admin_client::AdminClient as Rpc, admin_server::Admin},
+    client_tls,
+    limits::{
+        ADMIN_TIMEOUT, CONNECT_TIMEOUT, LONG_ADMIN_TIMEOUT, MAX_ADMIN_MESSAGE_BYTES,
+        MAX_ORDER_REPLY_BYTES,
+    },
+    order::OrderSigner,
+};
+use futures::{StreamExt, TryStreamExt, stream::BoxStream};
+use kms_os::{error::explain, system::now};
+use kms_pki::{TlsIdentity, tls_peer::any_node_name};
+use kms_region::Order;
+use std::{fmt, sync::Arc, time::Duration};
+use tonic::{
+    Code, Request, Response, Status,
+    transport::{Channel, Endpoint},
+};
+
+/// Why a command was not carried out.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AdminError {
+    /// The request makes no sense.
+    #[error("{0}")]
+    Invalid(String),
+    /// The state of the Region forbids it.
+    #[error("{0}")]
+    Refused(String),
+    /// Another node leads: the command belongs there.
+    #[error("{message}")]
+    NotLeader {
+        /// The same for a person.
+        message: String,
+        /// The leader's cluster address.
+        leader: String,
+    },
+    /// No quorum, no leader, or no answer in time; the command may have been carried out.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The node does not accept this certificate as an operator's.
+    #[error("{0}")]
+    NotOperator(String),
+    /// Anything else.
+    #[error("{0}")]
+    Internal(String),
+}
+
+type Reply<T> = Result<T, AdminError>;
+
+/// A backup on its way, in parts.
+pub type BackupParts = BoxStream<'static, Reply<pb::BackupPart>>;
+
+/// The node's side of administration.
+#[tonic::async_trait]
+pub trait AdminHandler: Send + Sync + 'static {
+    /// What this node knows.
+    async fn status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus>;
+    /// Founds the Region.
+    async fn found(&self, request: pb::FoundRequest) -> Reply<pb::ChangeReply>;
+    /// Adds a learner and waits until it has caught up.
+    async fn add_node(&self, request: pb::AddNodeRequest) -> Reply<pb::ChangeReply>;
+    /// Makes a learner a voter.
+    async fn promote_node(&self, request: pb::NodeRequest) -> Reply<pb::ChangeReply>;
+    /// What a command would take away that does not come back.
+    async fn cost(&self, request: pb::CostRequest) -> Reply<pb::CostReply>;
+    /// Removes a node.
+    async fn remove_node(&self, request: pb::RemoveNodeRequest) -> Reply<pb::ChangeReply>;
+    /// Moves leadership.
+    async fn transfer_leader(&self, request: pb::TransferLeaderRequest) -> Reply<pb::ChangeReply>;
+    /// Makes this Region primary of keys.
+    async fn region_promote(
+        &self,
+        request: pb::RegionPromoteRequest,
+    ) -> Reply<pb::RegionPromoteReply>;
+    /// Names the key that opens the secrets of access keys when their home is lost.
+    async fn set_recovery_key(&self, request: pb::RecoveryKeyRequest) -> Reply<pb::ChangeReply>;
+    /// Removes a Region from a key's members.
+    async fn region_evict(&self, request: pb::RegionEvictRequest) -> Reply<pb::ChangeReply>;
+    /// Lets a Region in.
+    async fn region_invite(&self, request: pb::RegionInviteRequest)
+    -> Reply<pb::RegionInviteReply>;
+    /// Removes a Region from the deployment.
+    async fn region_remove(&self, request: pb::RegionRemoveRequest) -> Reply<pb::ChangeReply>;
+    /// Ends a change of the voting Regions that waits for some of them.
+    async fn region_withdraw(&self, request: pb::RegionWithdrawRequest) -> Reply<pb::ChangeReply>;
+    /// Tells where the nodes of a Region are reached.
+    async fn region_link(&self, request: pb::RegionLinkRequest) -> Reply<pb::ChangeReply>;
+    /// Stops or resumes messages with another Region.
+    async fn region_isolate(&self, request: pb::RegionIsolateRequest) -> Reply<pb::ChangeReply>;
+    /// What keys wait for.
+    async fn rotation_status(
+        &self,
+        request: pb::RotationStatusRequest,
+    ) -> Reply<pb::RotationStatusReply>;
+    /// A page of registers.
+    async fn region_registers(
+        &self,
+        request: pb::RegionRegistersRequest,
+    ) -> Reply<pb::RegionRegistersReply>;
+    /// The hash of the applied state.
+    async fn state_hash(&self, request: pb::StateHashRequest) -> Reply<pb::StateHashReply>;
+    /// Region time, and what has fallen due.
+    async fn clock(&self, request: pb::ClockRequest) -> Reply<pb::ClockReply>;
+    /// Moves a virtual clock forward.
+    async fn advance_clock(&self, request: pb::AdvanceClockRequest) -> Reply<pb::ClockReply>;
+    /// Lets Region time follow its clocks after a jump.
+    async fn confirm_clock(&self, request: pb::ConfirmClockRequest) -> Reply<pb::ClockReply>;
+    /// Takes a snapshot now.
+    async fn trigger_snapshot(&self, request: pb::TriggerSnapshotRequest)
+    -> Reply<pb::ChangeReply>;
+    /// Ends an operator's certificate.
+    async fn revoke_operator(&self, request: pb::RevokeOperatorRequest) -> Reply<pb::ChangeReply>;
+    /// Which releases the nodes run, and raising the feature level.
+    async fn upgrade(&self, request: pb::UpgradeRequest) -> Reply<pb::UpgradeReply>;
+    /// Says why a caller may or may not do something.
+    async fn explain(&self, request: pb::ExplainRequest) -> Reply<pb::ExplainReply>;
+    /// Puts new material under another domain key.
+    async fn add_domain_key(&self, request: pb::AddDomainKeyRequest) -> Reply<pb::ChangeReply>;
+    /// Ends that earlier root keys open the Region.
+    async fn retire_root_keys(&self, request: pb::RetireRootKeysRequest) -> Reply<pb::ChangeReply>;
+    /// Has all Regions know this one by another signing key.
+    async fn region_rekey(&self, request: pb::RegionRekeyRequest) -> Reply<pb::ChangeReply>;
+    /// What lay under the domain key before the present one.
+    async fn keys_to_rotate(
+        &self,
+        request: pb::KeysToRotateRequest,
+    ) -> Reply<pb::KeysToRotateReply>;
+    /// Opens the sealed root key file of this node.
+    async fn unlock_root_key(&self, request: pb::UnlockRootKeyRequest) -> Reply<pb::ChangeReply>;
+    /// What the audit log of this node has.
+    async fn search_audit(&self, request: pb::SearchAuditRequest) -> Reply<pb::SearchAuditReply>;
+    /// Takes a backup.
+    async fn backup(&self, request: pb::BackupRequest) -> Reply<BackupParts>;
+}
+
+/// Where a refusal names the leader.
+const LEADER: &str = "meridian-leader";
+
+impl From<AdminError> for Status {
+    fn from(error: AdminError) -> Self {
+        let text = error.to_string();
+        let code = match error {
+            AdminError::NotLeader { leader, .. } => {
+                let mut status = Self::failed_precondition(text);
+                // An address that no header can carry is in the text, for a person.
+                if let Ok(leader) = leader.parse() {
+                    status.metadata_mut().insert(LEADER, leader);
+                }
+                return status;
+            }
+            AdminError::Invalid(_) => Code::InvalidArgument,
+            AdminError::Refused(_) => Code::FailedPrecondition,
+            AdminError::Unavailable(_) => Code::Unavailable,
+            AdminError::NotOperator(_) => Code::PermissionDenied,
+            AdminError::Internal(_) => Code::Internal,
+        };
+        Self::new(code, text)
+    }
+}
+
+impl From<Status> for AdminError {
+    fn from(status: Status) -> Self {
+        let text = status.message().to_owned();
+        let leader = status.metadata().get(LEADER);
+        if let Some(leader) = leader.and_then(|leader| leader.to_str().ok()) {
+            let leader = leader.to_owned();
+            return Self::NotLeader {
+                message: text,
+                leader,
+            };
+        }
+        match status.code() {
+            Code::InvalidArgument => Self::Invalid(text),
+            Code::FailedPrecondition => Self::Refused(text),
+            Code::PermissionDenied | Code::Unauthenticated => Self::NotOperator(text),
+            // Also what tonic makes of a connection that breaks: the command may have been carried
+            // out.
+            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => {
+                Self::Unavailable(text)
+            }
+            _ => Self::Internal(text),
+        }
+    }
+}
+
+/// Serves the gRPC protocol with a handler.
+pub struct AdminService(pub Arc<dyn AdminHandler>);
+
+macro_rules! time_limit {
+    () => {
+        ADMIN_TIMEOUT
+    };
+    ($limit:ident) => {
+        $limit
+    };
+}
+
+/// One row per call, the same on both sides; with its time limit, unless that is the usual one.
+macro_rules! calls {
+    (
+        {$(#[$doc:meta] $call:ident($request:ident) -> $reply:ident $(, $limit:ident)?;)*}
+        signed {
+            $(#[$signed_doc:meta] $signed:ident($signed_request:ident) -> $signed_reply:ident;)*
+        }
+    ) => {
+        #[tonic::async_trait]
+        impl Admin for AdminService {
+            type BackupStream = BoxStream<'static, Result<pb::BackupPart, Status>>;
+
+            async fn backup(
+                &self,
+                request: Request<pb::BackupRequest>,
+            ) -> Result<Response<Self::BackupStream>, Status> {
+                let parts = self.0.backup(request.into_inner()).await?;
+                Ok(Response::new(parts.map_err(Status::from).boxed()))
+            }
+
+            $(async fn $call(
+                &self,
+                request: Request<pb::$request>,
+            ) -> Result<Response<pb::$reply>, Status> {
+                Ok(Response::new(self.0.$call(request.into_inner()).await?))
+            })*
+            $(async fn $signed(
+                &self,
+                request: Request<pb::$signed_request>,
+            ) -> Result<Response<pb::$signed_reply>, Status> {
+                Ok(Response::new(self.0.$signed(request.into_inner()).await?))
+            })*
+        }
+
+        impl AdminClient {
+            $(#[$doc]
+            pub async fn $call(&mut self, request: pb::$request) -> Result<pb::$reply, AdminError> {
+                Ok(self.rpc.$call(within(time_limit!($($limit)?), request)).await?.into_inner())
+            })*
+
+            $(#[$signed_doc]
+            pub async fn $signed(
+                &mut self,
+                mut request: pb::$signed_request,
+            ) -> Result<pb::$signed_reply, AdminError> {
+                self.sign(&mut request).await?;
+                let mut rpc = self.rpc.clone().max_decoding_message_size(MAX_ORDER_REPLY_BYTES);
+                Ok(rpc.$signed(within(LONG_ADMIN_TIMEOUT, request)).await?.into_inner())
+            })*
+        }
+    };
+}
+
+/// An operator's connection to one node.
+#[derive(Clone)]
+pub struct AdminClient {
+    rpc: Rpc<Channel>,
+    orders: OrderSigner,
+}
+
+impl fmt::Debug for AdminClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("AdminClient(..)")
+    }
+}
+
+impl AdminClient {
+    /// Connects to the `cluster` address of any node of the deployment.
+    pub async fn connect(address: &str, tls: &TlsIdentity) -> Result<Self, AdminError> {
+        let unreachable = |e: tonic::transport::Error| AdminError::Unavailable(explain(&e));
+        let endpoint = Endpoint::from_shared(format!("https://{address}"))
+            .map_err(|e| AdminError::Invalid(format!("`{address}`: {e}")))?
+            // An operator names an address and no node, so every node's certificate will do.
+            .tls_config(client_tls(tls, &any_node_name()).timeout(CONNECT_TIMEOUT))
+            .map_err(|e| AdminError::Invalid(explain(&e)))?
+            .connect_timeout(CONNECT_TIMEOUT)
+            // A node that is gone is not waited for as long as a call may take.
+            .http2_keep_alive_interval(ADMIN_TIMEOUT / 2)
+            .keep_alive_timeout(ADMIN_TIMEOUT / 2);
+        let channel = endpoint.connect().await.map_err(unreachable)?;
+        Ok(Self {
+            rpc: Rpc::new(channel).max_decoding_message_size(MAX_ADMIN_MESSAGE_BYTES),
+            orders: OrderSigner::new(tls),
+        })
+    }
+
+    /// Takes a backup of the Region.
+    pub async fn backup(&mut self, request: pb::BackupRequest) -> Result<BackupParts, AdminError> {
+        let request = within(ADMIN_TIMEOUT, request);
+        let parts = self.rpc.backup(request).await?.into_inner();
+        Ok(parts.map_err(AdminError::from).boxed())
+    }
+
+    /// Signs a command that other Regions have to believe, for the Region that this node is of and
+    /// the directory that it goes by.
+    async fn sign(&mut self, request: &mut impl OrderedRequest) -> Result<(), AdminError> {
+        let action = request.action()?;
+        let status = self.status(pb::StatusRequest::default()).await?;
+        let unknown = || AdminError::Unavailable("the node does not know its Region yet".into());
+        let order = Order {
+            deployment: status.deployment.parse().map_err(|_| unknown())?,
+            region: status.region.parse().map_err(|_| unknown())?,
+            generation: status.directory.ok_or_else(unknown)?.generation,
+            issued_at: now(),
+            action,
+        };
+        let signed = self.orders.sign(&order).ok_or_else(|| {
+            AdminError::Invalid("the key of the operator's certificate cannot sign".into())
+        })?;
+        request.set_order(signed.into());
+        Ok(())
+    }
+}
+
+fn within<T>(limit: Duration, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(limit);
+    request
+}
+
+calls! {
+    {
+        /// What the node knows.
+        status(StatusRequest) -> NodeStatus;
+        /// Founds the Region.
+        found(FoundRequest) -> ChangeReply;
+        /// Adds a learner and waits until it has caught up.
+        add_node(AddNodeRequest) -> ChangeReply, LONG_ADMIN_TIMEOUT;
+        /// Makes a learner a voter.
+        promote_node(NodeRequest) -> ChangeReply;
+        /// What a command would take away that does not come back.
+        cost(CostRequest) -> CostReply;
+        /// Removes a node.
+        remove_node(RemoveNodeRequest) -> ChangeReply;
+        /// Names the recovery key.
+        set_recovery_key(RecoveryKeyRequest) -> ChangeReply;
+        /// Moves leadership.
+        transfer_leader(TransferLeaderRequest) -> ChangeReply;
+        /// Stops or resumes messages with another Region.
+        region_isolate(RegionIsolateRequest) -> ChangeReply;
+        /// What keys of this primary wait for.
+        rotation_status(RotationStatusRequest) -> RotationStatusReply;
+        /// A page of the Region's registers.
+        region_registers(RegionRegistersRequest) -> RegionRegistersReply;
+        /// The hash of the applied state.
+        state_hash(StateHashRequest) -> StateHashReply;
+        /// Region time, and what has fallen due.
+        clock(ClockRequest) -> ClockReply;
+        /// Moves a virtual clock forward.
+        advance_clock(AdvanceClockRequest) -> ClockReply;
+        /// Lets Region time follow a jump of its clocks.
+        confirm_clock(ConfirmClockRequest) -> ClockReply;
+        /// Takes a snapshot now.
+        trigger_snapshot(TriggerSnapshotRequest) -> ChangeReply;
+        /// Ends an operator's certificate in the node's Region.
+        revoke_operator(RevokeOperatorRequest) -> ChangeReply;
+        /// Which releases the Region's nodes run, and raising its feature level.
+        upgrade(UpgradeRequest) -> UpgradeReply;
+        /// Why a caller may or may not do something.
+        explain(ExplainRequest) -> ExplainReply;
+        /// Puts new material under another domain key.
+        add_domain_key(AddDomainKeyRequest) -> ChangeReply;
+        /// Ends that earlier root keys open the Region.
+        retire_root_keys(RetireRootKeysRequest) -> ChangeReply;
+        /// Opens the sealed root key file of this node.
+        unlock_root_key(UnlockRootKeyRequest) -> ChangeReply;
+        /// What the node's audit log has.
+        search_audit(SearchAuditRequest) -> SearchAuditReply;
+        /// What lay under the domain key before the present one.
+        keys_to_rotate(KeysToRotateRequest) -> KeysToRotateReply;
+    }
+    signed {
+        /// Makes the node's Region primary of keys.
+        region_promote(RegionPromoteRequest) -> RegionPromoteReply;
+        /// Removes a Region from a key's members.
+        region_evict(RegionEvictRequest) -> ChangeReply;
+        /// Lets a Region in, new or as a new incarnation.
+        region_invite(RegionInviteRequest) -> RegionInviteReply;
+        /// Removes a Region from the deployment.
+        region_remove(RegionRemoveRequest) -> ChangeReply;
+        /// Ends a change that waits for other Regions.
+        region_withdraw(RegionWithdrawRequest) -> ChangeReply;
+        /// Tells all Regions where the nodes of one are reached.
+        region_link(RegionLinkRequest) -> ChangeReply;
+        /// Has all Regions know one by another signing key.
+        region_rekey(RegionRekeyRequest) -> ChangeReply;
+    }
+}

@@ -1,0 +1,353 @@
+//! One verified call from a linearizable view to its answer: prepare, propose, wait, respond.
+//!
+//! Deliberately absent: HTTP, signatures and the audit record; `kms-node` adds those.
+
+use kms_ops::{
+    AuditFacts, Call, Decision, Elsewhere, Env, Error, KeyRing, Pending, RespondError, Response,
+    Settings, Weight,
+    iam::{self, IamCall, IamDecision, IamError},
+    key_stores::KeyStoreError,
+};
+use kms_state::{Outcome, Proposal, State};
+use kms_transport::async_trait;
+use std::{error::Error as StdError, sync::Arc, time::Duration};
+use tokio::time::Instant;
+
+use crate::{
+    entropy::OsEntropy,
+    group::{Committed, Group, ProposeError},
+    heavy::{GivenUp, HeavyPool},
+    keyring::RegionKeyRing,
+    request_trace::RequestTrace,
+};
+
+/// How often a call is authorized again because the key changed between its view and its entry
+/// (invariant B2).
+const ATTEMPTS: usize = 16;
+/// How long a shared change waits for a majority of Regions before the caller is told that the
+/// outcome is unknown.
+const REGIONS_DEADLINE: Duration = Duration::from_secs(8);
+
+/// What a caller hears from a node that takes no part in its Region; why is in the node's log and
+/// status.
+pub const NOT_ADMITTED: &str =
+    "This node takes no part in its Region. Send the request to another node.";
+
+/// Attaches a request's audit record to the change that the request proposes. `T` is what the
+/// decision adds to the record.
+pub trait ChangeRecorder<T>: Send {
+    /// Returns the proposal to make, with the record in it if the feature level allows that.
+    fn before_proposal(
+        &mut self,
+        proposal: Proposal,
+        details: &T,
+    ) -> Result<Proposal, Box<dyn StdError>>;
+
+    /// Notes the result of the proposal.
+    fn after_proposal(&mut self, result: Result<&Outcome, &ProposeError>);
+
+    /// Notes that the request is decided again, so that the earlier attempt no longer counts.
+    fn before_retry(&mut self);
+}
+
+/// Limits the number of threads that wait for each custom key store.
+#[async_trait]
+pub trait KeyStoreGate: Send + Sync {
+    /// Waits for the right to block a thread on `store`, which is served by `backend`.
+    async fn permit(
+        self: Arc<Self>,
+        store: &str,
+        backend: &str,
+    ) -> Result<Box<dyn KeyStorePermit>, Error>;
+}
+
+/// The right to block one thread on a custom key store.
+pub trait KeyStorePermit: Send {
+    /// Returns a key ring for `call` whose methods may block.
+    fn key_ring<'a>(self: Box<Self>, call: &'a Call) -> Box<dyn KeyRing + 'a>;
+}
+
+/// Decides requests.
+pub struct Decider {
+    /// The Region's Raft group.
+    pub group: Group,
+    /// Opens wrapped key material.
+    pub keyring: Arc<RegionKeyRing>,
+    /// What the configuration allows.
+    pub settings: Arc<Settings>,
+    heavy: HeavyPool,
+    /// None in a simulation.
+    key_stores: Option<Arc<dyn KeyStoreGate>>,
+}
+
+impl Decider {
+    /// Creates a decider without custom key stores.
+    pub fn new(group: Group, keyring: Arc<RegionKeyRing>, settings: Arc<Settings>) -> Self {
+        Self {
+            group,
+            keyring,
+            settings,
+            heavy: HeavyPool::new(),
+            key_stores: None,
+        }
+    }
+
+    /// The same with a way to custom key stores.
+    pub fn with_key_stores(self, stores: Arc<dyn KeyStoreGate>) -> Self {
+        Self {
+            key_stores: Some(stores),
+            ..self
+        }
+    }
+
+    /// Decides one call, at first in the view that its signature was verified in. `facts` is filled
+    /// as far as the decision gets, for the audit record. A simulation has no `audit`.
+    pub async fn decide(
+        &self,
+        call: &Call,
+        admitted: State,
+        facts: &mut AuditFacts,
+        trace: &mut RequestTrace,
+        mut audit: Option<&mut (dyn ChangeRecorder<AuditFacts> + '_)>,
+    ) -> Result<Response, Error> {
+        let mut admitted = Some(admitted);
+        for _ in 0..ATTEMPTS {
+            // The audit record is of the attempt that counted.
+            *facts = AuditFacts::default();
+            // The view of the signature serves the first attempt only: a refusal says that it is
+            // outdated.
+            let decision = match self.prepare(call, admitted.take(), facts).await {
+                Err(Error::KeyStore(KeyStoreError::WouldBlock { store, backend })) => {
+                    Box::pin(self.prepare_waiting(call, (&store, &backend), facts)).await
+                }
+                decision => decision,
+            };
+            match decision? {
+                Decision::Answer(response) => return Ok(response),
+                Decision::Propose(pending) => {
+                    // Boxed: most calls change nothing, and would carry room for it.
+                    let change = self.carry_out(*pending, facts, trace, audit.as_deref_mut());
+                    match Box::pin(change).await {
+                        Ok(response) => return Ok(response),
+                        Err(RespondError::Failed(error)) => return Err(error),
+                        Err(RespondError::Retry(refusal)) => {
+                            tracing::debug!(%refusal, "deciding the call again");
+                            if let Some(audit) = &mut audit {
+                                audit.before_retry();
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        Err(Error::Internal(
+            "the key changes faster than the call can be decided; retry",
+        ))
+    }
+
+    /// Decides one call of IAM or STS.
+    pub async fn decide_iam(
+        &self,
+        call: &IamCall,
+        admitted: State,
+        audit: &mut (dyn ChangeRecorder<iam::Answer> + '_),
+    ) -> Result<iam::Answer, IamError> {
+        let mut admitted = Some(admitted);
+        for _ in 0..ATTEMPTS {
+            let view = match admitted.take() {
+                Some(view) => view,
+                None => self.view().await?,
+            };
+            match self.prepare_iam(call, &view)? {
+                IamDecision::Answer(answer) => return Ok(answer),
+                IamDecision::Propose(pending) => {
+                    let proposal = pending.proposal.clone();
+                    let committed = self.commit(proposal, pending.answer(), Some(audit)).await;
+                    let outcome = committed.map_err(IamError::Internal)?.outcome;
+                    if let Some(answer) = pending.respond(&outcome)? {
+                        return Ok(answer);
+                    }
+                    tracing::debug!("deciding the call again");
+                }
+            }
+        }
+        Err(IamError::Internal(
+            "the records change faster than the call can be decided; retry",
+        ))
+    }
+
+    fn prepare_iam(&self, call: &IamCall, view: &State) -> Result<IamDecision, IamError> {
+        let mut entropy = OsEntropy;
+        iam::prepare(
+            call,
+            view,
+            &mut Env {
+                entropy: &mut entropy,
+                keyring: &*self.keyring,
+                settings: &self.settings,
+            },
+        )
+    }
+
+    /// A linearizable view of the Region (invariant B1).
+    pub async fn view(&self) -> Result<State, Error> {
+        let view = self.group.leased_view().await.map_err(|error| {
+            tracing::warn!(%error, "no linearizable view");
+            Error::Internal("the Region has no leader that a majority confirms; retry")
+        })?;
+        // What is decided in this view may need a domain key that came with it.
+        self.keyring.follow(&view.state);
+        Ok(view.state)
+    }
+
+    /// Decides on the view that the call was admitted in, or on a new one. What computes for long
+    /// does so in the pool, on a view that is taken once it has a place there: waiting does not age
+    /// it.
+    async fn prepare(
+        &self,
+        call: &Call,
+        admitted: Option<State>,
+        facts: &mut AuditFacts,
+    ) -> Result<Decision, Error> {
+        if call.request.weight() == Weight::Light {
+            let view = match admitted {
+                Some(view) => view,
+                None => self.view().await?,
+            };
+            return prepare(call, &view, &*self.keyring, &self.settings, facts);
+        }
+        Box::pin(self.prepare_heavy(call, facts)).await
+    }
+
+    async fn prepare_heavy(&self, call: &Call, facts: &mut AuditFacts) -> Result<Decision, Error> {
+        let given_up = |GivenUp| Error::Internal("the computation was given up; retry");
+        let place = self.heavy.place().await.map_err(given_up)?;
+        let call = call.clone();
+        let view = self.view().await?;
+        let keyring = self.keyring.clone();
+        let settings = self.settings.clone();
+        let work = move || {
+            let mut facts = AuditFacts::default();
+            let decision = prepare(&call, &view, &*keyring, &settings, &mut facts);
+            (decision, facts)
+        };
+        let (decision, seen) = place.run(work).await.map_err(given_up)?;
+        *facts = seen;
+        decision
+    }
+
+    /// Decides again, on a thread that may wait for a custom key store.
+    async fn prepare_waiting(
+        &self,
+        call: &Call,
+        (store, backend): (&str, &str),
+        facts: &mut AuditFacts,
+    ) -> Result<Decision, Error> {
+        let given_up = Error::Internal("this node reaches no custom key store");
+        let stores = self.key_stores.clone().ok_or(given_up.clone())?;
+        let permit = stores.permit(store, backend).await?;
+        // No older than the view that this call was admitted in (B1).
+        let view = self.group.applied().state.clone();
+        self.keyring.follow(&view);
+        let call = call.clone();
+        let settings = self.settings.clone();
+        let work = move || {
+            let keyring = permit.key_ring(&call);
+            let mut facts = AuditFacts::default();
+            (
+                prepare(&call, &view, &*keyring, &settings, &mut facts),
+                facts,
+            )
+        };
+        let (decision, seen) = tokio::task::spawn_blocking(work)
+            .await
+            .map_err(|_| given_up)?;
+        *facts = seen;
+        decision
+    }
+
+    /// A Region that does not answer has no say: the change may be what its loss is met with.
+    async fn ask_elsewhere(&self, copy: Option<&Elsewhere>) -> Result<(), Error> {
+        let Some(copy) = copy else { return Ok(()) };
+        let arn = &copy.arn;
+        let state = self.group.key_state_in(&arn.region, arn.key).await;
+        state.map_or(Ok(()), |state| copy.check(state))
+    }
+
+    /// Commits a caller's change together with its audit record. An error is the reason for an
+    /// internal failure.
+    async fn commit<T: Sync>(
+        &self,
+        mut proposal: Proposal,
+        details: &T,
+        mut audit: Option<&mut (dyn ChangeRecorder<T> + '_)>,
+    ) -> Result<Committed, &'static str> {
+        if let Some(audit) = &mut audit {
+            proposal = audit.before_proposal(proposal, details).map_err(|error| {
+                tracing::error!(%error, "a change is not proposed");
+                "the audit record of the change cannot be encoded"
+            })?;
+        }
+        let committed = self.group.commit(proposal).await;
+        if let Some(audit) = audit {
+            audit.after_proposal(committed.as_ref().map(|committed| &committed.outcome));
+        }
+        committed.map_err(|error| {
+            // Not decided again: if this one is committed after all, the change would be made twice
+            // (B4).
+            tracing::warn!(%error, "proposal without a known outcome");
+            "the outcome of the change is unknown; look before you retry"
+        })
+    }
+
+    async fn carry_out(
+        &self,
+        pending: Pending,
+        facts: &AuditFacts,
+        trace: &mut RequestTrace,
+        audit: Option<&mut (dyn ChangeRecorder<AuditFacts> + '_)>,
+    ) -> Result<Response, RespondError> {
+        let elsewhere = self.ask_elsewhere(pending.elsewhere.as_ref()).await;
+        elsewhere.map_err(RespondError::Failed)?;
+        let proposed = Instant::now();
+        let committed = self.commit(pending.proposal.clone(), facts, audit).await;
+        let committed = committed.map_err(Error::Internal)?;
+        trace.committed(proposed, committed.index);
+        if matches!(committed.outcome, Outcome::RecordProposed { .. }) {
+            let wait = pending.wait.clone();
+            // Given up silently: `respond` then tells the caller that the outcome is unknown.
+            let _ = self
+                .group
+                .wait_until(|state| wait.is_over(state), REGIONS_DEADLINE)
+                .await;
+        }
+        // Another view than the one it was decided in: the answer shows what the change has made.
+        let after = self.group.view_from(committed.index).await;
+        let after = after.map_err(|error| {
+            tracing::warn!(%error, "no view of a change that is in force");
+            Error::Internal(
+                "the change is in force, and this node has not seen it; look before you retry",
+            )
+        })?;
+        pending.respond(&after.state, committed.outcome)
+    }
+}
+
+fn prepare(
+    call: &Call,
+    view: &State,
+    keyring: &dyn KeyRing,
+    settings: &Settings,
+    facts: &mut AuditFacts,
+) -> Result<Decision, Error> {
+    kms_ops::prepare(
+        call,
+        view,
+        &mut Env {
+            entropy: &mut OsEntropy,
+            keyring,
+            settings,
+        },
+        facts,
+    )
+}

@@ -1,0 +1,146 @@
+//! Whom of its Region this node listens to: the present members, each by the key that the members'
+//! list has for it (K4, docs/adr/0032-membership-is-access.md).
+//!
+//! A node that was away, or is new, goes by an older list or by none. It would refuse the very
+//! leader that could bring it the newest, so it also believes what the others answer when it calls
+//! them.
+
+use super::Group;
+use kms_crypto::KeyPin;
+use kms_raft::LogId;
+use kms_transport::{Found, MembersOpinion, Opinion};
+use kms_types::NodeId;
+use openraft::async_runtime::watch::WatchReceiver;
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+/// The members' lists that other nodes answered with, by who did.
+#[derive(Debug, Default)]
+pub(super) struct ReportedMembers(Mutex<BTreeMap<NodeId, MembersOpinion>>);
+
+impl ReportedMembers {
+    fn lists(&self) -> MutexGuard<'_, BTreeMap<NodeId, MembersOpinion>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What a node answered to a call of this one.
+    pub(super) fn note(&self, by: NodeId, opinion: &Opinion) {
+        if let Some(members) = &opinion.members
+            && !members.keys.is_empty()
+        {
+            self.lists().insert(by, members.clone());
+        }
+    }
+
+    /// Whether a list that is newer than `own` has the node with this key.
+    fn vouch_for(&self, node: NodeId, key: &KeyPin, own: Option<LogId>) -> bool {
+        let lists = self.lists();
+        // Nobody speaks for itself: a node that was removed would. Except the only one there is.
+        let is_only = lists.keys().all(|by| *by == node);
+        lists
+            .iter()
+            .filter(|(by, _)| is_only || **by != node)
+            .any(|(_, list)| {
+                list.set_by > own && list.keys.get(&node).is_some_and(|pin| fits(pin, key))
+            })
+    }
+}
+
+/// A key that is not pinned yet is the one that the certificate has.
+fn fits(pin: &Option<KeyPin>, key: &KeyPin) -> bool {
+    pin.is_none_or(|pin| pin == *key)
+}
+
+impl Group {
+    /// Whether a node may call; the refusal says which list this node goes by.
+    pub(super) fn judge_caller(
+        &self,
+        node: NodeId,
+        key: &KeyPin,
+    ) -> Result<(), Box<MembersOpinion>> {
+        // The newest list may be of a leader that was deposed before anybody agreed, and the one
+        // that was agreed on last may be older than the leader of now. Both count.
+        let (agreed, newest) = {
+            let metrics = self.core.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            (
+                metrics.committed_membership_config.clone(),
+                metrics.membership_config.clone(),
+            )
+        };
+        let pins = [&agreed, &newest].map(|list| list.get_node(&node).map(|peer| peer.key));
+        let is_member = pins.iter().flatten().any(|pin| fits(pin, key));
+        // The Region is being created, or this node waits to be added: it holds nothing, and takes
+        // part only once a majority of the nodes that it was configured with agrees.
+        let is_blank = newest.nodes().next().is_none() && self.reported.lists().is_empty();
+        if is_member || is_blank || self.reported.vouch_for(node, key, *newest.log_id()) {
+            return Ok(());
+        }
+        let is_known = pins.iter().flatten().next().is_some();
+        let opinion = self.core.opinion(node).members;
+        Err(Box::new(MembersOpinion {
+            found: match is_known {
+                true => Found::OtherKey,
+                false => Found::Unasked,
+            },
+            // Who is no member learns that, and not who is.
+            keys: BTreeMap::new(),
+            ..opinion.unwrap_or_default()
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kms_raft::LeaderId;
+
+    fn key(of: u8) -> KeyPin {
+        KeyPin::of(&[of])
+    }
+
+    fn at(index: u64) -> Option<LogId> {
+        let leader = LeaderId {
+            term: 1,
+            node_id: 1,
+        };
+        Some(LogId::new(leader, index))
+    }
+
+    /// A list of these members, each with the key of its number.
+    fn list(set_at: u64, members: &[NodeId]) -> Opinion {
+        let keys = members.iter().map(|node| (*node, Some(key(*node as u8))));
+        Opinion {
+            members: Some(MembersOpinion {
+                set_by: at(set_at),
+                keys: keys.collect(),
+                ..MembersOpinion::default()
+            }),
+            remembered: None,
+        }
+    }
+
+    #[test]
+    fn a_newer_list_of_another_lets_a_new_leader_in() {
+        let heard = ReportedMembers::default();
+        heard.note(1, &list(9, &[1, 2, 5]));
+        assert!(heard.vouch_for(5, &key(5), at(3)));
+        assert!(!heard.vouch_for(5, &key(6), at(3)), "another key");
+        assert!(!heard.vouch_for(4, &key(4), at(3)), "not in the list");
+        assert!(
+            !heard.vouch_for(5, &key(5), at(9)),
+            "the own list is as new"
+        );
+    }
+
+    #[test]
+    fn nobody_vouches_for_itself_beside_others() {
+        let heard = ReportedMembers::default();
+        heard.note(2, &list(u64::MAX, &[2]));
+        assert!(heard.vouch_for(2, &key(2), at(3)), "there is no other");
+        heard.note(1, &list(9, &[1, 3]));
+        assert!(!heard.vouch_for(2, &key(2), at(3)), "it was removed");
+    }
+}

@@ -1,0 +1,381 @@
+//! Changing who takes part: first members, learners, voters, leadership.
+//!
+//! Changes run on the leader. A node whose disk was lost is removed before it is added again: a
+//! voter that forgot its vote would break the promise it gave (invariant A5).
+
+use super::{Group, leader::Leader};
+use crate::entropy::OsEntropy;
+use kms_admin::admin_messages::Member;
+use kms_raft::{NodeHistory, NodeIncarnation, Peer, TypeConfig};
+use kms_types::{Entropy, NodeId};
+use openraft::{
+    ChangeMembers,
+    async_runtime::watch::WatchReceiver,
+    error::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError},
+    raft::ClientWriteResponse,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    time::Duration,
+};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// Longest wait for a change of members to be committed.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest wait for a new node that answers to catch up: it may need a snapshot of a million keys.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(870);
+/// Longest wait for a new node to say its key.
+const KEY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Longest wait for a new node to name its history.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest wait until this node refuses one that was removed.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause before a change is tried again on a leader that is taking leadership.
+const LEADERSHIP_PAUSE: Duration = Duration::from_millis(50);
+/// A voter that has not answered for so long is away. A new leader hears all others within it.
+const SILENT_AFTER: Duration = Duration::from_secs(2);
+/// Longest wait for another node to take over.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a change of members was not made.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    /// This node does not lead.
+    #[error("this node does not lead; ask {}", leader_text(leader.as_ref()))]
+    NotLeader {
+        /// The leader and its cluster address, if known.
+        leader: Option<(NodeId, String)>,
+    },
+    /// The group refuses the change.
+    #[error("{0}")]
+    Refused(String),
+    /// Not finished in time; it may still happen.
+    #[error("the change was not finished within {0:?}; it may still happen")]
+    TimedOut(Duration),
+    /// No other voter can take over.
+    #[error("no other voter can take over")]
+    NoSuccessor,
+}
+
+/// Who would vote once a node is gone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VotersLeft {
+    /// Those that the leader hears, itself included.
+    pub live: Vec<NodeId>,
+    /// The others.
+    pub silent: Vec<NodeId>,
+}
+
+impl VotersLeft {
+    /// How many there are.
+    pub fn count(&self) -> usize {
+        self.live.len() + self.silent.len()
+    }
+
+    /// How many have to answer.
+    pub fn majority(&self) -> usize {
+        self.count() / 2 + 1
+    }
+
+    /// True when enough of them answer.
+    pub fn can_agree(&self) -> bool {
+        self.live.len() >= self.majority()
+    }
+}
+
+fn leader_text(leader: Option<&(NodeId, String)>) -> String {
+    leader.map_or(
+        "again when there is a leader".to_owned(),
+        |(id, address)| format!("node {id} at `{address}`"),
+    )
+}
+
+type Written =
+    Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
+
+impl Group {
+    /// Sets the first members. On a group that has a log already this changes nothing and succeeds.
+    pub async fn initialize(&self, members: BTreeMap<NodeId, Peer>) -> Result<(), ChangeError> {
+        match self.core.raft.initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(refused(error)),
+        }
+    }
+
+    /// Adds a node that receives entries and does not vote; returns when it has nearly caught up.
+    /// It begins a new incarnation: what the others remember of an earlier one counts no more.
+    pub async fn add_learner(
+        &self,
+        node: NodeId,
+        cluster: String,
+        api: String,
+    ) -> Result<(), ChangeError> {
+        let _changing = self.changes.read().await;
+        if !self.is_leader() {
+            return Err(self.not_leader());
+        }
+        let peer = match self.core.peer(node) {
+            // The same call again, as after a time-out: the node keeps the incarnation that it was
+            // given.
+            Some(known) if (&known.cluster, &known.api) == (&cluster, &api) => known,
+            Some(_) => {
+                return Err(refused(format!(
+                    "node {node} is a member under another address; remove it first"
+                )));
+            }
+            None => {
+                let newcomer = Peer {
+                    cluster,
+                    api,
+                    incarnation: NodeIncarnation(fresh_bytes()),
+                    key: None,
+                };
+                let deadline = Instant::now() + KEY_TIMEOUT;
+                self.check_history(node, &newcomer).await?;
+                let key = self.key_of(node, &newcomer, deadline).await?;
+                self.check_release(node, &newcomer).await?;
+                Peer { key, ..newcomer }
+            }
+        };
+        self.written(|| self.core.raft.add_learner(node, peer.clone(), true))
+            .await?;
+        // The consensus library also ends its wait, as a success, when there is nobody to wait for.
+        self.check_led(node, &peer)
+    }
+
+    /// Refuses a newcomer with a log that may be of another history. One that is silent now is
+    /// refused by admission when it starts.
+    async fn check_history(&self, node: NodeId, peer: &Peer) -> Result<(), ChangeError> {
+        let answer = self.core.client.history(node, peer, HISTORY_TIMEOUT).await;
+        let is_foreign = match &answer {
+            Ok(history) => *history == Some(NodeHistory::Unidentified),
+            Err(error) => !self.foreign_among([(node, error)].into_iter()).is_empty(),
+        };
+        match is_foreign {
+            true => Err(refused(format!(
+                "node {node} holds data that is not from this history of the Region: stop it, move \
+                 its data directory away, start it, and add it again"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// That this node still leads that incarnation of another.
+    fn check_led(&self, node: NodeId, peer: &Peer) -> Result<(), ChangeError> {
+        match self.core.peer(node) {
+            _ if !self.is_leader() => Err(self.not_leader()),
+            Some(known) if known.incarnation == peer.incarnation => Ok(()),
+            _ => Err(refused(format!(
+                "another command has removed node {node} meanwhile"
+            ))),
+        }
+    }
+
+    /// As [`Self::add_learner`], for as long as the node and a majority answer.
+    pub async fn add_learner_patiently(
+        &self,
+        node: NodeId,
+        cluster: &str,
+        api: &str,
+    ) -> Result<(), ChangeError> {
+        let began = Instant::now();
+        loop {
+            let added = self.add_learner(node, cluster.into(), api.into()).await;
+            let (Err(ChangeError::TimedOut(_)), Some(peer)) = (&added, self.core.peer(node)) else {
+                return added;
+            };
+            let is_on_its_way = began.elapsed() < CATCH_UP_TIMEOUT
+                && self.read_view().await.is_ok()
+                && self.release_of_newcomer(node, &peer).await.is_some();
+            self.check_led(node, &peer)?;
+            if !is_on_its_way {
+                let waited = Duration::from_secs(began.elapsed().as_secs());
+                return Err(ChangeError::TimedOut(waited));
+            }
+        }
+    }
+
+    /// Makes a learner a voter.
+    pub async fn promote(&self, node: NodeId) -> Result<(), ChangeError> {
+        let _changing = self.changes.read().await;
+        let change = ChangeMembers::AddVoterIds(BTreeSet::from([node]));
+        self.written(|| self.core.raft.change_membership(change.clone(), true))
+            .await
+    }
+
+    /// Who is left to agree without a node. Only the leader knows who answers.
+    pub async fn voters_without(&self, node: NodeId) -> Result<VotersLeft, ChangeError> {
+        let asked_at = Instant::now();
+        while self.is_leader() {
+            // What was heard before the question does not count: a node may have died since.
+            let left = self.heard_without(node, asked_at.elapsed());
+            if left.can_agree() || asked_at.elapsed() >= SILENT_AFTER {
+                return Ok(left);
+            }
+            sleep(LEADERSHIP_PAUSE).await;
+        }
+        Err(self.not_leader())
+    }
+
+    /// Who does not answer this node, if it leads; others do not know.
+    pub(super) fn silent_members(&self) -> BTreeSet<NodeId> {
+        let members = self.status().members;
+        let silent = members
+            .iter()
+            .filter(|member| self.is_leader() && !self.is_heard(member, SILENT_AFTER));
+        silent.map(|member| member.node).collect()
+    }
+
+    fn is_heard(&self, member: &Member, within: Duration) -> bool {
+        let heard = member.last_heard_ms.map(Duration::from_millis);
+        member.node == self.core.node || heard.is_some_and(|ago| ago < within)
+    }
+
+    fn heard_without(&self, node: NodeId, within: Duration) -> VotersLeft {
+        let members = self.status().members;
+        let voters = members
+            .iter()
+            .filter(|member| member.voter && member.node != node);
+        let (live, silent): (Vec<&Member>, Vec<&Member>) =
+            voters.partition(|member| self.is_heard(member, within));
+        let numbers = |members: Vec<&Member>| members.iter().map(|member| member.node).collect();
+        VotersLeft {
+            live: numbers(live),
+            silent: numbers(silent),
+        }
+    }
+
+    /// Removes a node, voter or learner. The leader hands over first. When this returns, calls of
+    /// the node are refused here, and the others refuse them once they hear the same.
+    pub async fn remove(&self, node: NodeId) -> Result<(), ChangeError> {
+        let _changing = self.changes.read().await;
+        if self.core.peer(node).is_none() {
+            return Err(refused(format!("node {node} is no member")));
+        }
+        // The next leader does it: until the change is committed, this one would lead a group that
+        // it is no member of.
+        if node == self.core.node && self.is_leader() {
+            self.transfer_leader(None).await?;
+            return Err(self.not_leader());
+        }
+        let voter = self.core.raft.voter_ids().any(|voter| voter == node);
+        let nodes = BTreeSet::from([node]);
+        let change = if voter {
+            ChangeMembers::RemoveVoters(nodes)
+        } else {
+            ChangeMembers::RemoveNodes(nodes)
+        };
+        // `false`: a voter that is removed does not stay as a learner.
+        self.written(|| self.core.raft.change_membership(change.clone(), false))
+            .await?;
+        let gone = self.core.until(|metrics| {
+            let agreed = &metrics.committed_membership_config;
+            agreed.get_node(&node).is_none()
+        });
+        // It is removed in any case; this node may have lost its leadership just now.
+        let _ = timeout(REFUSAL_TIMEOUT, gone).await;
+        Ok(())
+    }
+
+    /// Hands leadership to a node, or to the most advanced voter; returns the new leader.
+    pub async fn transfer_leader(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
+        if !self.is_leader() {
+            return Err(self.not_leader());
+        }
+        let to = to
+            .or_else(|| self.most_advanced_voter())
+            .ok_or(ChangeError::NoSuccessor)?;
+        if !self.core.raft.voter_ids().any(|voter| voter == to) {
+            return Err(refused(format!("node {to} is no voter")));
+        }
+        self.core
+            .raft
+            .trigger()
+            .transfer_leader(to)
+            .await
+            .map_err(refused)?;
+        // The request returns once it is sent. The successor may still fail to be elected.
+        let wait = self.core.raft.wait(Some(TRANSFER_TIMEOUT));
+        let moved = wait
+            .metrics(
+                |metrics| metrics.current_leader == Some(to),
+                "the successor leads",
+            )
+            .await;
+        moved
+            .map(|_| to)
+            .map_err(|_| ChangeError::TimedOut(TRANSFER_TIMEOUT))
+    }
+
+    /// Takes a snapshot now.
+    pub async fn trigger_snapshot(&self) -> Result<(), ChangeError> {
+        self.core.raft.trigger().snapshot().await.map_err(refused)
+    }
+
+    fn most_advanced_voter(&self) -> Option<NodeId> {
+        let metrics = self.core.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let matched = metrics.replication.as_ref()?;
+        let voters = metrics
+            .membership_config
+            .voter_ids()
+            .filter(|voter| *voter != self.core.node);
+        // What a successor lacks it has to get before it can lead.
+        voters.max_by_key(|voter| {
+            matched
+                .get(voter)
+                .and_then(|log_id| log_id.map(|id| id.index))
+        })
+    }
+
+    /// Repeats a change while this node takes leadership: a new leader refuses changes until a
+    /// quorum has heard of it.
+    pub(super) async fn written<F>(&self, change: impl Fn() -> F) -> Result<(), ChangeError>
+    where
+        F: Future<Output = Written>,
+    {
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        loop {
+            match timeout_at(deadline, change()).await {
+                Ok(Ok(_)) => return Ok(()),
+                Ok(Err(error)) if beginning_leadership(&error) && self.is_leader() => {
+                    sleep(LEADERSHIP_PAUSE).await
+                }
+                Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
+                    return Err(self.not_leader());
+                }
+                Ok(Err(error)) => return Err(refused(error)),
+                Err(_) => return Err(ChangeError::TimedOut(CHANGE_TIMEOUT)),
+            }
+        }
+    }
+
+    /// The refusal that names who leads.
+    pub fn not_leader(&self) -> ChangeError {
+        let leader = match self.core.find_leader(None) {
+            Some(Leader::There(id, peer)) => Some((id, peer.cluster)),
+            _ => None,
+        };
+        ChangeError::NotLeader { leader }
+    }
+}
+
+fn fresh_bytes() -> [u8; 16] {
+    (&mut OsEntropy as &mut dyn Entropy).array()
+}
+
+fn beginning_leadership(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> bool {
+    use ChangeMembershipError::UncommittedLeaderLog;
+    matches!(
+        error,
+        RaftError::APIError(
+            ClientWriteError::ForwardToLeader(_)
+                | ClientWriteError::ChangeMembershipError(UncommittedLeaderLog(_))
+        )
+    )
+}
+
+fn refused(error: impl Display) -> ChangeError {
+    ChangeError::Refused(error.to_string())
+}

@@ -1,0 +1,141 @@
+//! The Region's domain keys, opened with its root keys and kept in memory only, beside its signing
+//! key.
+//!
+//! The root-key provider is needed at start; running nodes serve without it (failure case 23).
+
+use kms_crypto::{DomainKey, RecipientId, RootKey, SigningKey};
+use kms_ops::KeyRing;
+use kms_rootkey::RootKeys;
+use kms_state::State;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, PoisonError, RwLock},
+};
+
+use crate::signing_keys::SigningKeys;
+
+/// The domain keys that this node could open, and the signing key.
+pub struct RegionKeyRing {
+    roots: RwLock<Option<RootKeys>>,
+    /// Those before the last change, which still open new domain keys while a wrong file is in
+    /// place.
+    previous_roots: RwLock<Option<RootKeys>>,
+    signing: Arc<SigningKeys>,
+    /// The one of them that the Region signs with.
+    known: RwLock<Arc<SigningKey>>,
+    opened: RwLock<BTreeMap<u32, Arc<DomainKey>>>,
+}
+
+impl RegionKeyRing {
+    /// Without domain keys yet; a witness has no root key and opens none.
+    pub fn new(roots: Option<RootKeys>, signing: Arc<SigningKeys>) -> Self {
+        Self {
+            roots: RwLock::new(roots),
+            previous_roots: RwLock::default(),
+            known: RwLock::new(signing.newest()),
+            signing,
+            opened: RwLock::default(),
+        }
+    }
+
+    /// Opens the domain keys of `state` that are not open yet, and signs as its directory says.
+    /// Cheap when there is nothing new.
+    pub fn follow(&self, state: &State) {
+        let known = self.signing.of(state);
+        if known.verifying() != self.known().verifying() {
+            *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
+        }
+        // Each domain key is there once per root key; what is wrapped for another one does not
+        // open.
+        for wrapped in state.domain_keys() {
+            if self.domain_key(wrapped.version).is_some() {
+                continue;
+            }
+            let root = self.root_key(wrapped.recipient);
+            let Some(root) = root.or_else(|| self.previous_root_key(wrapped.recipient)) else {
+                continue;
+            };
+            match root.unwrap_domain_key(wrapped) {
+                Ok(key) => self.insert(key),
+                Err(error) => {
+                    tracing::error!(version = wrapped.version, %error, "domain key does not open")
+                }
+            }
+        }
+    }
+
+    fn known(&self) -> Arc<SigningKey> {
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        known.clone()
+    }
+
+    /// Those in the Region's file.
+    pub fn signing(&self) -> &SigningKeys {
+        &self.signing
+    }
+
+    /// True when everything in the Region can be opened here.
+    pub fn opens(&self, state: &State) -> bool {
+        self.follow(state);
+        let mut keys = state.domain_keys();
+        keys.all(|wrapped| self.domain_key(wrapped.version).is_some())
+    }
+
+    /// The root keys of this node; none on a witness, and while they are sealed.
+    pub fn root_keys(&self) -> Option<RootKeys> {
+        let roots = self.roots.read().unwrap_or_else(PoisonError::into_inner);
+        roots.clone()
+    }
+
+    /// The root key of this name, if the node has it.
+    pub fn root_key(&self, recipient: RecipientId) -> Option<Arc<RootKey>> {
+        let roots = self.roots.read().unwrap_or_else(PoisonError::into_inner);
+        roots.as_ref()?.find(recipient).cloned()
+    }
+
+    /// From now on these are the root keys. Domain keys that are open stay so.
+    pub fn set_root_keys(&self, keys: RootKeys) {
+        let mut roots = self.roots.write().unwrap_or_else(PoisonError::into_inner);
+        if roots.as_ref() != Some(&keys) {
+            let previous = self.previous_roots.write();
+            *previous.unwrap_or_else(PoisonError::into_inner) = roots.replace(keys);
+        }
+    }
+
+    fn previous_root_key(&self, recipient: RecipientId) -> Option<Arc<RootKey>> {
+        let previous = self.previous_roots.read();
+        let previous = previous.unwrap_or_else(PoisonError::into_inner);
+        previous.as_ref()?.find(recipient).cloned()
+    }
+
+    fn insert(&self, key: DomainKey) {
+        let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
+        opened.insert(key.version(), Arc::new(key));
+    }
+}
+
+impl KeyRing for RegionKeyRing {
+    fn domain_key(&self, version: u32) -> Option<Arc<DomainKey>> {
+        self.opened
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&version)
+            .cloned()
+    }
+
+    fn current_domain_key(&self) -> Option<Arc<DomainKey>> {
+        let opened = self.opened.read().unwrap_or_else(PoisonError::into_inner);
+        opened.last_key_value().map(|(_, key)| key.clone())
+    }
+
+    fn signing_key(&self) -> Option<Arc<SigningKey>> {
+        Some(self.known())
+    }
+
+    fn signing_keys(&self) -> Vec<Arc<SigningKey>> {
+        let known = self.known();
+        let mut others = self.signing.all();
+        others.retain(|key| key.verifying() != known.verifying());
+        std::iter::once(known).chain(others).collect()
+    }
+}

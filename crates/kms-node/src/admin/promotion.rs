@@ -1,0 +1,121 @@
+//! Promotes this Region to primary of keys, and evicts other Regions from keys.
+
+use kms_admin::{AdminError, OrderedRequest, admin_messages as pb};
+use kms_crypto::RecoveryKey;
+use kms_region::{KeyResult, OrderedAction};
+use kms_state::State;
+use kms_types::KeyId;
+use std::collections::BTreeMap;
+use zeroize::Zeroizing;
+
+use super::{Admin, Reply, done, driver, other_action};
+use crate::keys::access_keys::{self};
+
+impl Admin {
+    pub(super) async fn evict(&self, request: &pb::RegionEvictRequest) -> Reply<pb::ChangeReply> {
+        self.cost_of_eviction(request)?
+            .accept(&request.confirmation)?;
+        let OrderedAction::Evict { region, scope } = request.action()? else {
+            return Err(other_action());
+        };
+        let results = self
+            .region
+            .evict(region, scope, request.signed_order()?)
+            .await
+            .map_err(driver)?;
+        // One key that stays as it was makes the command a refusal.
+        let mut refused = results
+            .iter()
+            .filter(|(_, result)| !matches!(result, KeyResult::Removed { .. }));
+        match refused.next() {
+            Some((key, result)) if results.len() == 1 => {
+                Err(AdminError::Refused(format!("key `{key}`: {result}")))
+            }
+            Some((key, result)) => Err(AdminError::Refused(format!(
+                "`{}` is still a member of {} of {} keys; key `{key}`: {result}",
+                request.region,
+                refused.count() + 1,
+                results.len()
+            ))),
+            None => done(format!(
+                "`{}` is removed from {} keys",
+                request.region,
+                results.len()
+            )),
+        }
+    }
+
+    pub(super) async fn promote(
+        &self,
+        request: &pb::RegionPromoteRequest,
+    ) -> Reply<pb::RegionPromoteReply> {
+        self.cost_of_promotion(request)
+            .accept(&request.confirmation)?;
+        let OrderedAction::Promote { scope, force } = request.action()? else {
+            return Err(other_action());
+        };
+        let recovery = recovery_key(request)?;
+        let order = request.signed_order()?;
+        let promoting = self.region.promote(scope, force, order);
+        let results = promoting.await.map_err(driver)?;
+        let state = self.group.applied().state.clone();
+        // A home that was promoted without the key is given it later.
+        let is_given = recovery.is_some() && access_keys::is_home(&state);
+        let access_keys = match is_given || moved_home(&results, &state) {
+            true => self.access_keys.after_promotion(recovery.as_ref()).await,
+            false => String::new(),
+        };
+        Ok(self.promoted(results, &state, access_keys))
+    }
+
+    pub(super) fn promoted(
+        &self,
+        results: BTreeMap<KeyId, KeyResult>,
+        state: &State,
+        access_keys: String,
+    ) -> pb::RegionPromoteReply {
+        let one = |(key, result): (KeyId, KeyResult)| pb::PromotedKey {
+            key: key.to_string(),
+            promoted: is_promoted(&result),
+            detail: self.promotion_detail(&key, &result, state),
+        };
+        pb::RegionPromoteReply {
+            keys: results.into_iter().map(one).collect(),
+            access_keys,
+        }
+    }
+}
+
+/// True when the identity key was promoted, with which the home of access keys moves.
+pub(super) fn moved_home(results: &BTreeMap<KeyId, KeyResult>, state: &State) -> bool {
+    let result = state.identity_key().and_then(|key| results.get(&key.id));
+    result.is_some_and(is_promoted)
+}
+
+pub(super) fn is_promoted(result: &KeyResult) -> bool {
+    matches!(
+        result,
+        KeyResult::Promoted { .. } | KeyResult::PromotedUnsafely { .. } | KeyResult::AlreadyPrimary
+    )
+}
+
+/// Used once and kept nowhere.
+pub(super) fn recovery_key(request: &pb::RegionPromoteRequest) -> Reply<Option<RecoveryKey>> {
+    if request.recovery_key.is_empty() {
+        return Ok(None);
+    }
+    let invalid = || AdminError::Invalid("the recovery key is not one of 32 bytes".into());
+    let seed = <[u8; 32]>::try_from(request.recovery_key.as_slice()).map_err(|_| invalid())?;
+    RecoveryKey::from_seed(&Zeroizing::new(seed))
+        .map(Some)
+        .map_err(|_| invalid())
+}
+
+pub(super) fn scope_name(request: &pb::RegionPromoteRequest) -> String {
+    use pb::region_promote_request::What;
+    match &request.what {
+        Some(What::Key(key)) => format!("key {key}"),
+        Some(What::LostRegion(region)) => format!("keys whose primary is {region}"),
+        None => String::new(),
+    }
+}

@@ -1,0 +1,107 @@
+//! The status that a node reports to operators.
+
+use kms_admin::{AdminHandler, admin_messages as pb};
+use kms_crypto::RecipientId;
+use kms_engine::signing_keys;
+use kms_types::KeyState;
+use tokio::time::Instant;
+
+use super::{Admin, Reply, clock, domain_keys, hash, millis, regions};
+use crate::{
+    config::Role,
+    keys::access_keys::{self},
+};
+
+impl Admin {
+    pub(super) async fn node_status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus> {
+        let state = self.group.applied().state.clone();
+        let (key_count, multi_region_key_count) = state.key_counts();
+        let state_hash = match request.with_state_hash {
+            true => Some(hash(state.clone()).await?),
+            false => None,
+        };
+        Ok(pb::NodeStatus {
+            region: self.config.region.to_string(),
+            region_role: match self.config.role {
+                Role::Data => "data".into(),
+                Role::Witness => "witness".into(),
+            },
+            key_count,
+            multi_region_key_count,
+            state_hash,
+            peer_regions: regions::peers(&state, &self.region.peers()),
+            directory: regions::directory_status(&state),
+            unsettled_keys: self.region.link().map(|link| link.unsettled_keys),
+            alarms: self
+                .alarms()
+                .into_iter()
+                .chain(access_keys::alarm(&state))
+                .chain(self.root_tokens.alarms())
+                .chain(self.key_files.alarm(&state, &self.config))
+                .chain(signing_keys::alarm(
+                    &state,
+                    self.access_keys.keyring.signing(),
+                ))
+                .chain(clock::alarm(&state))
+                .collect(),
+            identity_home: state
+                .identity_home()
+                .map(|(home, _)| home.to_string())
+                .unwrap_or_default(),
+            identity_sequence: state.identity().position().sequence,
+            identity_lag: self.region.identity().map(|identity| identity.lag),
+            identity_ready: state
+                .identity_key()
+                .is_some_and(|key| key.state(&self.config.region) == KeyState::Enabled),
+            domain_keys: domain_keys::status(&state),
+            root_keys: state
+                .root_keys()
+                .iter()
+                .map(RecipientId::to_string)
+                .collect(),
+            backups_configured: Some(self.backups.is_some()),
+            root_key_tokens: self.root_tokens.holding(),
+            own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),
+            signing_keys: domain_keys::signing_keys(&self.access_keys.keyring),
+            known_signing_key: domain_keys::known_signing_key(&state),
+            backup: self.last_backup(),
+            deployment: self.config.deployment.to_string(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            level: state.level().number(),
+            knows_level: self.config.release().knows.number(),
+            uptime_ms: millis(self.started.elapsed()),
+            ..self.group.status()
+        })
+    }
+
+    /// What is wrong with this node, and what its Region's leader noticed last.
+    pub(super) fn alarms(&self) -> Vec<String> {
+        let of_region = self.region.link().map(|link| link.alarms);
+        let backups = self.backups.iter();
+        self.space
+            .alarm()
+            .into_iter()
+            .chain(self.audit_scrub.alarm())
+            .chain(self.certificates.alarms())
+            .chain(self.group.history_alarms())
+            .chain(self.group.state_alarms())
+            .chain(self.peer_histories.alarms())
+            .chain(self.key_files.unusable.alarm())
+            .chain(self.group.clock_error_ms().and_then(clock::own_alarm))
+            .chain(backups.flat_map(|plan| plan.watch.alarms(Instant::now())))
+            .chain(of_region.unwrap_or_default())
+            .collect()
+    }
+
+    /// Of those that the Region makes by itself.
+    pub(super) fn last_backup(&self) -> Option<pb::BackupStatus> {
+        let watch = &self.backups.as_ref()?.watch;
+        let last = watch.last()?;
+        Some(pb::BackupStatus {
+            place: watch.place().to_owned(),
+            age_ms: millis(last.taken.elapsed()),
+            whole_age_ms: millis(last.whole_taken.elapsed()),
+            bytes: last.bytes,
+        })
+    }
+}

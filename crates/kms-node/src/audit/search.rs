@@ -1,0 +1,101 @@
+//! What the audit logs of all nodes of the Region have: each node keeps the records of the calls
+//! that it answered, and another one a copy of them.
+
+use bytes::Bytes;
+use futures::future::join_all;
+use kms_audit::{Answer, Question, unanswered_logs};
+use kms_types::NodeId;
+use serde::{Serialize, de::DeserializeOwned};
+use std::{collections::BTreeMap, time::Duration};
+
+use kms_engine::group::Group;
+
+/// Reading many files takes a while; who waits for longer asks for less.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the nodes of the Region say.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    /// The answers.
+    pub(crate) answers: Vec<Answer>,
+    /// Nodes without one: what they have recorded is not in the answers.
+    pub(crate) unseen: Vec<NodeId>,
+    /// Logs that only copies have answered for: their node, and the time of the newest copied
+    /// record.
+    pub(crate) copied: Vec<(NodeId, u32)>,
+}
+
+/// Asks every node of the Region, and the copies of logs that none of them answers for.
+pub(crate) async fn search_region(group: &Group, question: &Question) -> Found {
+    let mut found = Found::default();
+    let members = group.member_ids().into_iter();
+    let asked = members.map(|node| (node, question.clone())).collect();
+    let own = search_each(group, asked, &mut found.unseen).await;
+    let own: BTreeMap<NodeId, Answer> = own.into_iter().collect();
+    for holders in unanswered_logs(&own) {
+        let asked = holders.iter();
+        let asked = asked
+            .map(|(holder, log)| (*holder, question.to_copies_of(log)))
+            .collect();
+        let copies = search_each(group, asked, &mut found.unseen).await;
+        let copies = copies.into_iter().map(|(_, answer)| answer).collect();
+        let answer = Answer::of_copies(copies);
+        let until_s = answer.as_ref().and_then(|answer| answer.coverage().until_s);
+        let node = holders.first().map(|(_, log)| log.node);
+        found.copied.extend(node.zip(until_s));
+        found.answers.extend(answer);
+    }
+    found.answers.extend(own.into_values());
+    found
+}
+
+async fn search_each(
+    group: &Group,
+    asked: Vec<(NodeId, Question)>,
+    unseen: &mut Vec<NodeId>,
+) -> Vec<(NodeId, Answer)> {
+    let searches = asked
+        .iter()
+        .map(|(node, question)| search_node(group, *node, question));
+    let mut answers = Vec::new();
+    for ((node, _), answer) in asked.iter().zip(join_all(searches).await) {
+        match answer {
+            Ok(answer) => answers.push((*node, answer)),
+            Err(error) => {
+                tracing::warn!(node, error, "audit records of a node are not seen");
+                unseen.push(*node);
+            }
+        }
+    }
+    answers
+}
+
+/// Queries the log of one node, which may be this one.
+async fn search_node(group: &Group, node: NodeId, question: &Question) -> Result<Answer, String> {
+    let response = group.search_audit(node, encode(question)?, SEARCH_TIMEOUT);
+    decode(&response.await?)
+}
+
+/// Queries this node's log, also while the node is not a member.
+pub(crate) async fn search_own(group: &Group, question: &Question) -> Result<Answer, String> {
+    decode(&group.audit_records().search(encode(question)?).await?)
+}
+
+/// Queries this node's copies of the files of `node`. Returns `None` if it has none.
+pub(crate) async fn search_copies(
+    group: &Group,
+    node: NodeId,
+    question: &Question,
+) -> Result<Option<Answer>, String> {
+    let response = group.audit_records().search_copies(node, encode(question)?);
+    decode(&response.await?)
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, String> {
+    let json = serde_json::to_vec(value).map_err(|error| error.to_string())?;
+    Ok(json.into())
+}
+
+pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(json).map_err(|error| error.to_string())
+}

@@ -1,0 +1,544 @@
+//! Begins a Region anew from a backup, or from the disk of a node that is left of it
+//! (docs/adr/0035-backups.md): writes the data directory of its first node, as a new incarnation.
+//!
+//! Runs where no node does. Asks nobody for leave: who may do it can read the keys of the Region.
+
+mod unfinished;
+
+use kms_archive::ArchiveError;
+use kms_backup::{About, BackupError};
+use kms_crypto::{CryptoError, DomainKey, SigningKey, VerifyingKey, WrappedDomainKey, material_id};
+use kms_engine::entropy::OsEntropy;
+use kms_raft::{Applied, SnapshotError, StorageError};
+use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
+use kms_state::{
+    DirectoryError, RegionClock, RegionRole, Restoration, RestoredPlace, State, Voter,
+};
+use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, KeyId, Region, Timestamp};
+use sha2::{Digest, Sha256};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, BufReader},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use zeroize::Zeroizing;
+
+pub use kms_state::RestoredKeys;
+pub use unfinished::UnfinishedRestore;
+
+use crate::{
+    admin::invitation::{Invitation, InvitationError},
+    backup::{self, FileError, HistorySummary, LeftOut},
+    config::{NodeConfig, Role},
+    host::data_dir::{self, DataDirError},
+    keys::{root_keys, root_tokens},
+    node::read_signing_keys,
+};
+
+/// Why a Region cannot be begun anew.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup does not open.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// The place that has it cannot be read.
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    /// There is nothing to go on from.
+    #[error("there is no backup{} in {places}", of_region(region.as_ref()))]
+    NoBackup {
+        /// The Region, if one was asked for.
+        region: Option<Region>,
+        /// Where it was looked for.
+        places: String,
+    },
+    /// A backup that was asked for by its name does not exist.
+    #[error("there is no file `{name}` in `{place}`")]
+    NoSuchFile {
+        /// The file.
+        name: String,
+        /// Where it was looked for.
+        place: String,
+    },
+    /// The location did not deliver a file, so the newest state is not known.
+    #[error(
+        "cannot read `{path}`: {why}\nThe file may be intact, so no older state is used in its \
+         place. Try again, or name the backups to use instead of their location"
+    )]
+    Unavailable {
+        /// The file.
+        path: String,
+        /// Why.
+        why: FileError,
+    },
+    /// No state can be read.
+    #[error("cannot use `{path}`: {why}")]
+    Unusable {
+        /// The newest file that was tried.
+        path: String,
+        /// Why.
+        why: String,
+    },
+    /// The operator has to choose a history.
+    #[error(
+        "the backups belong to {} histories; choose one with --history:{}",
+        .0.len(),
+        lines(.0)
+    )]
+    SeveralHistories(Vec<HistorySummary>),
+    /// The chosen history is not among those found.
+    #[error(
+        "no history is named `{name}`; choose one with --history:{}",
+        lines(found)
+    )]
+    UnknownHistory {
+        /// The name as it was typed.
+        name: String,
+        /// The histories that exist.
+        found: Vec<HistorySummary>,
+    },
+    /// The restore would differ from the plan that was confirmed.
+    #[error(
+        "nothing is restored: the plan is now {current}, not {confirmed}. Read it again, and \
+         confirm it with --plan {current}"
+    )]
+    PlanChanged {
+        /// The id that the operator has passed.
+        confirmed: String,
+        /// The id of what would be done now.
+        current: String,
+    },
+    /// Later backups are unusable, and the operator has not accepted their loss.
+    #[error(
+        "nothing is restored: later backups cannot be used, such as `{}`: {}\nRepair them, or add \
+         --plan {plan} to accept their loss",
+        first.name,
+        first.why
+    )]
+    LossUnconfirmed {
+        /// The newest file that is left out.
+        first: LeftOut,
+        /// The id of the plan.
+        plan: String,
+    },
+    /// A node's configuration cannot be given the Region's new identity.
+    #[error("cannot update the configuration `{}`: {why}", path.display())]
+    Configuration {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        why: String,
+    },
+    /// Another process holds the marker of the data directory.
+    #[error("another restore is writing `{}`", .0.display())]
+    InProgress(PathBuf),
+    /// The data directory does not hold what was written to it.
+    #[error(
+        "`{}` does not hold the state that was written to it: check the disk, and restore again",
+        .0.display()
+    )]
+    ReadBackDiffers(PathBuf),
+    /// Its content was changed, cut short, or is none.
+    #[error("the content of the backup cannot be read")]
+    Content(#[from] SnapshotError),
+    /// The disk of the node cannot be read, or the new one not be written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// One of the two belongs to somebody else.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// The root key cannot be read or made.
+    #[error(transparent)]
+    RootKey(#[from] RootKeyError),
+    /// The signing key cannot be read or made.
+    #[error("signing key `{}`: {why}", path.display())]
+    SigningKey {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        why: String,
+    },
+    /// The operating system refused.
+    #[error("cannot use `{}`", path.display())]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: io::Error,
+    },
+    /// The node never was in a Region.
+    #[error("`{}` holds no Region", .0.display())]
+    NoRegion(PathBuf),
+    /// A domain key is under another root key.
+    #[error("root key `{}` does not open domain key {version}", path.display())]
+    OtherRootKey {
+        /// The file with the root key.
+        path: PathBuf,
+        /// The domain key.
+        version: u32,
+    },
+    /// A material does not open, so that what it has sealed would not, either.
+    #[error("a material of key `{key}` does not open")]
+    Material {
+        /// The key.
+        key: KeyId,
+        /// Why.
+        #[source]
+        source: CryptoError,
+    },
+    /// The configuration is for another Region.
+    #[error(
+        "this is `{found}` of deployment {found_deployment}, the configuration is for `{region}` \
+         of {deployment}"
+    )]
+    OtherRegion {
+        /// What was found.
+        found: Region,
+        /// What was found.
+        found_deployment: DeploymentId,
+        /// What the configuration says.
+        region: Region,
+        /// What the configuration says.
+        deployment: DeploymentId,
+    },
+    /// A witness holds nothing that could be restored.
+    #[error("a witness holds no key material: start it with an empty data directory")]
+    Witness,
+    /// The node is not among the members of its configuration.
+    #[error("the configuration has no [[member]] entry for this node")]
+    NotAMember,
+    /// The configuration still has the identity of what was lost.
+    #[error(
+        "the Region goes on under a new identity, and the configuration has the one that was lost, \
+         {0}"
+    )]
+    SameIncarnation(Incarnation),
+    /// The new identity was used before, or is not that of the invitation.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The others have not invited this Region as it is configured.
+    #[error(transparent)]
+    Invitation(#[from] InvitationError),
+    /// There is something that might still be needed.
+    #[error(
+        "`{}` is not empty. If an earlier restore into it has finished, start the node; otherwise \
+         move it away",
+        .0.display()
+    )]
+    NotEmpty(PathBuf),
+    /// The clock of a local cluster was moved by hand.
+    #[error("the Region follows another kind of clock than the configuration says")]
+    Clock,
+}
+
+fn of_region(region: Option<&Region>) -> String {
+    region.map_or_else(String::new, |region| format!(" of `{region}`"))
+}
+
+fn lines(histories: &[HistorySummary]) -> String {
+    let lines = histories.iter().map(|history| format!("\n  {history}"));
+    lines.collect()
+}
+
+/// The state of a Region outside of its nodes, with the keys that open it.
+#[derive(Debug)]
+pub struct Recovered {
+    pub(crate) about: About,
+    pub(crate) applied: Applied,
+    pub(crate) domain_keys: BTreeMap<u32, DomainKey>,
+    pub(crate) left_out: Vec<LeftOut>,
+    /// The incarnations of all backups that were found beside this state.
+    pub(crate) other_incarnations: BTreeSet<Incarnation>,
+}
+
+/// What was written.
+#[derive(Debug)]
+pub struct Restored {
+    /// Keys that did not exist and were made: the Region's other nodes need them, too.
+    pub made: Vec<PathBuf>,
+    /// How many keys wait for their deletion, each for its whole window from now on.
+    pub scheduled: u64,
+}
+
+impl Recovered {
+    /// Reads the data directory of a node that does not run.
+    pub fn from_disk(dir: &Path, root_key: &FileProvider) -> Result<Self, RestoreError> {
+        let node = data_dir::node_of(dir)?;
+        let applied = kms_raft::read_stopped(dir, node)?;
+        let none = || RestoreError::NoRegion(dir.to_owned());
+        let about = backup::about(&applied, None).ok_or_else(none)?;
+        let roots = root_key.root_keys()?;
+        let domain_keys = open_domain_keys(&applied.state, &roots, root_key.path())?;
+        Ok(Self {
+            about,
+            applied,
+            domain_keys,
+            left_out: Vec::new(),
+            other_incarnations: BTreeSet::new(),
+        })
+    }
+
+    /// What it is a state of.
+    pub fn about(&self) -> &About {
+        &self.about
+    }
+
+    /// Later backups that do not open: what only they have is missing.
+    pub fn left_out(&self) -> &[LeftOut] {
+        &self.left_out
+    }
+
+    /// Opens every material of every key; how many there are.
+    pub fn open_materials(&self) -> Result<u64, RestoreError> {
+        let mut opened = 0;
+        for key in self.applied.state.keys() {
+            for (id, wrapped) in &key.held {
+                let domain = self.domain_keys.get(&wrapped.domain_version);
+                let material = domain
+                    .ok_or(CryptoError::InvalidWrappedKey)
+                    .and_then(|domain| domain.unwrap_key(&key.id, key.spec, id, wrapped));
+                let is_named = |material: &_| material_id(&key.id, material) == *id;
+                let named = material.and_then(|material| match is_named(&material) {
+                    true => Ok(()),
+                    false => Err(CryptoError::MaterialMismatch),
+                });
+                named.map_err(|source| RestoreError::Material {
+                    key: key.id,
+                    source,
+                })?;
+                opened += 1;
+            }
+        }
+        Ok(opened)
+    }
+
+    /// Returns a short id of what a restore would do: which state it writes, to which node, and
+    /// which files it leaves out.
+    pub fn plan_id(&self, config: &NodeConfig) -> String {
+        let left_out: Vec<&str> = self.left_out.iter().map(|file| &*file.name).collect();
+        let plan = (
+            self.applied.state.hash(),
+            self.applied.index,
+            left_out,
+            config.node,
+            config.invitation.is_some(),
+        );
+        let digest = Sha256::digest(kms_state::encode(&plan));
+        hex::encode(digest.iter().take(6).copied().collect::<Vec<u8>>())
+    }
+
+    /// Checks that the operator has confirmed this very plan. Without a plan id, only a restore
+    /// that leaves nothing out counts as confirmed.
+    pub fn check_plan(
+        &self,
+        config: &NodeConfig,
+        confirmed: Option<&str>,
+    ) -> Result<(), RestoreError> {
+        match (confirmed, self.left_out.first()) {
+            (None, None) => Ok(()),
+            (None, Some(first)) => Err(RestoreError::LossUnconfirmed {
+                first: first.clone(),
+                plan: self.plan_id(config),
+            }),
+            (Some(confirmed), _) => match self.plan_id(config) {
+                current if current.eq_ignore_ascii_case(confirmed) => Ok(()),
+                current => Err(RestoreError::PlanChanged {
+                    confirmed: confirmed.to_owned(),
+                    current,
+                }),
+            },
+        }
+    }
+
+    /// Refuses what [`Self::restore`] would refuse, before anybody is asked to confirm it.
+    pub fn check(&self, config: &NodeConfig) -> Result<(), RestoreError> {
+        let About {
+            deployment, region, ..
+        } = &self.about;
+        if (deployment, region) != (&config.deployment, &config.region) {
+            return Err(RestoreError::OtherRegion {
+                found: region.clone(),
+                found_deployment: *deployment,
+                region: config.region.clone(),
+                deployment: config.deployment,
+            });
+        }
+        if config.role == Role::Witness {
+            return Err(RestoreError::Witness);
+        }
+        let directory = self.applied.state.directory();
+        if self.about.incarnation == config.incarnation
+            || self.other_incarnations.contains(&config.incarnation)
+            || directory.is_some_and(|known| known.removed.contains_key(&config.incarnation))
+        {
+            return Err(RestoreError::SameIncarnation(config.incarnation));
+        }
+        let is_real = |clock| matches!(clock, RegionClock::Real);
+        if is_real(self.applied.state.clock()) != is_real(config.clock()) {
+            return Err(RestoreError::Clock);
+        }
+        if !config.initial_members().contains_key(&config.node) {
+            return Err(RestoreError::NotAMember);
+        }
+        unfinished::check_available(&config.data_dir)
+    }
+
+    /// Writes the data directory of the node that the configuration is for. It begins the Region
+    /// anew, alone: other nodes join it. The directory is read back before a node may use it.
+    pub fn restore(
+        &self,
+        mut target: UnfinishedRestore,
+        config: &NodeConfig,
+        keys: RestoredKeys,
+        clocks: Timestamp,
+    ) -> Result<Restored, RestoreError> {
+        self.check(config)?;
+        let mut members = config.initial_members();
+        let own = members
+            .remove(&config.node)
+            .ok_or(RestoreError::NotAMember)?;
+        let entropy: &mut dyn Entropy = &mut OsEntropy;
+        let roots = root_keys(config, entropy, &mut target)?;
+        let root = roots.newest();
+        let signing = signing_key(config, entropy, &mut target)?;
+        let wrapped = self.domain_keys.values();
+        let with = Restoration {
+            history: HistoryId::from_random(entropy.array()),
+            voter: Voter {
+                incarnation: config.incarnation,
+                verifying_key: signing.verifying(),
+                role: RegionRole::Data,
+            },
+            place: place(config, signing.verifying())?,
+            domain_keys: wrapped
+                .map(|domain| root.wrap_domain_key(domain, entropy))
+                .collect(),
+            clocks,
+            keys,
+        };
+        let restored = self.applied.state.restored(&with);
+        let state = restored.ok_or_else(|| RestoreError::NoRegion(config.data_dir.clone()))??;
+        let scheduled = state
+            .keys()
+            .filter(|key| key.lifecycle.is_scheduled())
+            .count();
+        let applied = Applied::alone(config.node, own, self.applied.index, state);
+        target.remove_earlier_attempt()?;
+        data_dir::make_private(&config.data_dir)?;
+        kms_raft::found(&config.data_dir, &applied)?;
+        data_dir::claim_during_restore(config)?;
+        self.read_back(config, &applied, &roots)?;
+        Ok(Restored {
+            made: target.finish()?,
+            scheduled: u64::try_from(scheduled).unwrap_or(u64::MAX),
+        })
+    }
+
+    /// Reads the snapshot from which the node will start, and compares it with what was written.
+    fn read_back(
+        &self,
+        config: &NodeConfig,
+        written: &Applied,
+        roots: &RootKeys,
+    ) -> Result<(), RestoreError> {
+        let root_key = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
+        let differs = || RestoreError::ReadBackDiffers(config.data_dir.clone());
+        let snapshots = config.data_dir.join("snapshots");
+        let mut entries = fs::read_dir(&snapshots).map_err(io_error(&snapshots))?;
+        let entry = entries.next().ok_or_else(differs)?;
+        let path = entry.map_err(io_error(&snapshots))?.path();
+        let file = File::open(&path).map_err(io_error(&path))?;
+        let found = Applied::read_from(BufReader::new(file)).map_err(|_| differs())?;
+        let domain_keys = open_domain_keys(&found.state, roots, &root_key.file)?;
+        let is_same = found.index == written.index
+            && found.state.hash() == written.state.hash()
+            && domain_keys.keys().eq(self.domain_keys.keys());
+        match is_same {
+            true => Ok(()),
+            false => Err(differs()),
+        }
+    }
+}
+
+fn open_domain_keys(
+    state: &State,
+    roots: &RootKeys,
+    path: &Path,
+) -> Result<BTreeMap<u32, DomainKey>, RestoreError> {
+    let open = |wrapped: &WrappedDomainKey| {
+        let root = roots.find(wrapped.recipient)?;
+        root.unwrap_domain_key(wrapped).ok()
+    };
+    let opened = state.domain_keys().filter_map(open);
+    let opened: BTreeMap<u32, DomainKey> = opened.map(|key| (key.version(), key)).collect();
+    let mut versions = state.domain_keys().map(|wrapped| wrapped.version);
+    match versions.find(|version| !opened.contains_key(version)) {
+        Some(version) => Err(RestoreError::OtherRootKey {
+            path: path.to_owned(),
+            version,
+        }),
+        None => Ok(opened),
+    }
+}
+
+/// Among the Regions that have invited it, or alone.
+fn place(config: &NodeConfig, signing: VerifyingKey) -> Result<RestoredPlace, RestoreError> {
+    let Some(path) = &config.invitation else {
+        return Ok(RestoredPlace::Alone);
+    };
+    let invitation = Invitation::read(path)?;
+    invitation.check(config, signing)?;
+    Ok(RestoredPlace::Among(Box::new(invitation.directory)))
+}
+
+/// The Region's root key. One that was lost with the Region is made anew: nothing lies under it.
+fn root_keys(
+    config: &NodeConfig,
+    entropy: &mut dyn Entropy,
+    target: &mut UnfinishedRestore,
+) -> Result<RootKeys, RestoreError> {
+    let file = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
+    target.create_key_if_missing(&file.file, || {
+        FileProvider::create(&file.file, entropy)?;
+        Ok(())
+    })?;
+    let opened = root_keys::open_file(config)?.ok_or(RestoreError::Witness)?;
+    let keys = match opened.root_keys() {
+        Err(RootKeyError::Sealed { .. }) if !file.tokens.is_empty() => {
+            root_tokens::open(&opened, &file.tokens)?.root_keys()
+        }
+        keys => keys,
+    };
+    Ok(keys?)
+}
+
+/// The same for the key that the Region signs with. Others who have invited it know that already.
+fn signing_key(
+    config: &NodeConfig,
+    entropy: &mut dyn Entropy,
+    target: &mut UnfinishedRestore,
+) -> Result<Arc<SigningKey>, RestoreError> {
+    let path = &config.signing_key;
+    if config.invitation.is_none() {
+        target.create_key_if_missing(path, || {
+            let seed = Zeroizing::new(entropy.array::<32>());
+            let text = Zeroizing::new(hex::encode(seed.as_slice()));
+            kms_os::file::create(path, text.as_bytes()).map_err(io_error(path))
+        })?;
+    }
+    let keys = read_signing_keys(path).map_err(|error| RestoreError::SigningKey {
+        path: path.to_owned(),
+        why: error.to_string(),
+    })?;
+    Ok(keys.newest())
+}
+
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RestoreError + '_ {
+    |source| RestoreError::Io {
+        path: path.to_owned(),
+        source,
+    }
+}

@@ -1,0 +1,5 @@
+//! The node's data directory, disk space and changing files.
+
+pub(crate) mod data_dir;
+pub(crate) mod file_changes;
+pub(crate) mod space;

@@ -1,0 +1,9 @@
+//! The keys and certificates that a node itself needs, and custom key stores.
+
+pub(crate) mod access_keys;
+pub(crate) mod certificates;
+pub(crate) mod domain_keys;
+pub(crate) mod key_stores;
+pub(crate) mod root_keys;
+pub mod root_tokens;
+pub(crate) mod tokens;

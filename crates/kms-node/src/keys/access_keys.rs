@@ -1,0 +1,218 @@
+//! Keeps access keys usable in every Region (docs/adr/0033): the leader of the identity home seals
+//! them anew before their days run out, for Regions that come in, and once for what was written
+//! before. What has to be sealed is found by `kms-ops/src/iam/access_secrets.rs`.
+
+use kms_crypto::{RecoveryKey, RecoveryPublic, sigv4::beginning, sigv4::day};
+use kms_engine::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing};
+use kms_ops::{Env, KeyRing, Settings, iam};
+use kms_state::{Outcome, Position, Proposal, State};
+use std::{sync::Arc, time::Duration};
+
+use crate::api::credentials::ConfiguredCredentials;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// So many are sealed before other work has its turn; one takes about a millisecond.
+const BATCH: usize = 8;
+/// How long a promoted Region waits until it knows that it is the home.
+const ATTEMPTS: u32 = 50;
+const PAUSE: Duration = Duration::from_millis(100);
+/// With fewer days an operator has to look why the identity home does not renew access keys.
+const ALARM_DAYS: u32 = 60;
+
+/// What the identity home seals access keys with.
+pub(crate) struct AccessKeys {
+    pub(crate) group: Group,
+    pub(crate) keyring: Arc<RegionKeyRing>,
+    pub(crate) settings: Arc<Settings>,
+    /// Roots and services whose secrets the configuration has.
+    pub(crate) configured: Arc<ConfiguredCredentials>,
+    /// Only nodes of a local cluster have it: elsewhere it lies with an operator.
+    pub(crate) recovery: Option<Arc<RecoveryKey>>,
+}
+
+/// How a round ended.
+#[derive(PartialEq)]
+enum Renewal {
+    /// Nothing is due that can be done here.
+    Complete,
+    /// Something is; the next round goes on.
+    Broken,
+}
+
+/// What may make a new sealing necessary. While it stays, a round that found nothing is not
+/// repeated: there may be many access keys.
+#[derive(PartialEq)]
+struct Situation {
+    position: Position,
+    generation: Option<u64>,
+    today: u32,
+    is_home: bool,
+    domain_key: Option<u32>,
+}
+
+impl Situation {
+    fn of(state: &State) -> Self {
+        Self {
+            position: state.identity().position().clone(),
+            generation: state.directory().map(|directory| directory.generation),
+            today: iam::access_key_day(state),
+            is_home: is_home(state),
+            domain_key: state.domain_versions().last().copied(),
+        }
+    }
+}
+
+pub(crate) fn is_home(state: &State) -> bool {
+    let home = state.identity_home().map(|(home, _)| home);
+    home.is_some() && home == state.region()
+}
+
+impl AccessKeys {
+    /// Runs without end. Every node runs it; only the leader of the home proposes.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval(INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut settled = None;
+        loop {
+            self.group.until_leader().await;
+            ticks.tick().await;
+            let seen = self.group.applied().index;
+            let state = self.group.applied().state.clone();
+            let situation = Situation::of(&state);
+            let has_work = situation.is_home && settled.as_ref() != Some(&situation);
+            // Before its first tick a Region would seal for days of 1970, and the others would
+            // refuse every call until they hear of the next sealing.
+            let knows_the_day = situation.today > 0;
+            if !has_work {
+                // The situation is the state's.
+                self.group.until_entry_after(seen).await;
+                continue;
+            }
+            if !knows_the_day || !self.group.is_leader() {
+                continue;
+            }
+            self.keyring.follow(&state);
+            if self.keyring.current_domain_key().is_none() {
+                continue;
+            }
+            self.name_recovery_key(&state).await;
+            if self.renew(self.recovery.as_deref()).await == Renewal::Complete {
+                settled = Some(situation);
+            }
+        }
+    }
+
+    /// A local cluster has its recovery key from the beginning, so that its drills need no
+    /// operator.
+    async fn name_recovery_key(&self, state: &State) {
+        if let Some(key) = &self.recovery
+            && state.identity().recovery_key().is_none()
+        {
+            let _ = self.set_recovery_key(key.public().clone()).await;
+        }
+    }
+
+    /// From now on secrets are sealed for this key, and for no earlier one.
+    pub(crate) async fn set_recovery_key(&self, key: RecoveryPublic) -> Result<(), String> {
+        let state = self.group.applied().state.clone();
+        let proposal =
+            self.with_env(|env| iam::set_recovery_key(&state, env, self.group.node(), key));
+        match self.group.propose(proposal).await {
+            Ok(Outcome::Refused(refusal)) => Err(refusal.to_string()),
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Seals anew what has to be.
+    async fn renew(&self, recovery: Option<&RecoveryKey>) -> Renewal {
+        let before = self.group.applied().state.clone();
+        let old = iam::unmoved_access_keys(&before);
+        // Every round seals at least one, or finds it changed by somebody else.
+        let most_rounds = before.identity().len() + self.configured.secrets().len();
+        let mut renewed = 0;
+        for _ in 0..=most_rounds {
+            let state = self.group.applied().state.clone();
+            let due = self.renewals(&state, recovery);
+            if due.is_empty() {
+                if renewed > 0 {
+                    tracing::info!(renewed, "access keys are sealed anew for every Region");
+                }
+                if old > 0 && iam::unmoved_access_keys(&state) == 0 {
+                    tracing::info!(
+                        moved = old,
+                        "no other Region can read the secrets of access keys any more (ADR 0033)"
+                    );
+                }
+                return Renewal::Complete;
+            }
+            for proposal in due {
+                match self.group.propose(proposal).await {
+                    Ok(Outcome::Applied) => renewed += 1,
+                    Ok(outcome) => tracing::debug!(?outcome, "an access key was not sealed anew"),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot seal an access key anew");
+                        return Renewal::Broken;
+                    }
+                }
+            }
+        }
+        Renewal::Broken
+    }
+
+    fn renewals(&self, state: &State, recovery: Option<&RecoveryKey>) -> Vec<Proposal> {
+        let configured = self.configured.secrets();
+        self.with_env(|env| {
+            let node = self.group.node();
+            iam::access_key_renewals(state, env, node, &configured, recovery, BATCH)
+        })
+    }
+
+    fn with_env<T>(&self, work: impl FnOnce(&mut Env<'_>) -> T) -> T {
+        work(&mut Env {
+            entropy: &mut OsEntropy,
+            keyring: &*self.keyring,
+            settings: &self.settings,
+        })
+    }
+
+    /// What becomes of access keys now that this Region has been promoted to their home, in words.
+    pub(crate) async fn after_promotion(&self, recovery: Option<&RecoveryKey>) -> String {
+        // What made it the home is agreed on, and applied here in a moment.
+        for _ in 0..ATTEMPTS {
+            if is_home(&self.group.applied().state) {
+                break;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        self.keyring.follow(&self.group.applied().state);
+        self.renew(recovery.or(self.recovery.as_deref())).await;
+        let state = self.group.applied().state.clone();
+        match iam::unrecovered_access_keys(&state) {
+            0 => "access keys are renewed here from now on".into(),
+            left => format!(
+                "{left} access keys work until {}: promote again with --recovery-key FILE before \
+                 then",
+                last_day(&state)
+            ),
+        }
+    }
+}
+
+fn last_day(state: &State) -> String {
+    let left = state.access_key_days_left().unwrap_or_default();
+    let last = day(state.outside_time()).saturating_add(left);
+    beginning(last).format("%Y-%m-%d")
+}
+
+/// What an operator should know of access keys, if anything.
+pub(crate) fn alarm(state: &State) -> Option<String> {
+    let left = state.access_key_days_left()?;
+    (left < ALARM_DAYS).then(|| {
+        format!(
+            "access keys can be checked here until {}, {left} days: the identity home does not \
+             renew them",
+            last_day(state)
+        )
+    })
+}

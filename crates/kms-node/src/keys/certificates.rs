@@ -1,0 +1,358 @@
+//! The certificates of a running node: renewed files are taken up without a restart, and an end is
+//! announced long before it comes.
+//!
+//! A node whose certificate has ended runs on, and nobody takes its calls: that it says so is all
+//! that an operator sees of the reason.
+
+use kms_engine::{clock::Clock, rounds::next_round};
+use kms_pki::{
+    TlsError, TlsIdentity,
+    api_tls::{ApiTls, Reloaded},
+    authority::{Issued, PkiError, issuer::RegionIssuer},
+    end_of_certificate,
+};
+use kms_raft::blocking;
+use kms_transport::{CurrentTls, Renewed};
+use kms_types::{Region, Timestamp};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+use crate::{
+    config::{NodeConfig, TlsFiles},
+    host::file_changes::{FileChanges, UnusableFiles, before_restart},
+};
+
+/// How often the files are looked at. A renewal comes days before a certificate ends.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How long before its end a certificate is an alarm.
+const ANNOUNCED_DAYS: u64 = 60;
+/// How often the log repeats it.
+const TELL_EVERY: Duration = Duration::from_secs(24 * 3_600);
+const DAY_MS: u64 = 86_400_000;
+
+/// What a certificate is for, as a word for operators and metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Names this node to others.
+    Node,
+    /// Certifies all nodes and operators.
+    Authority,
+    /// Is shown to clients.
+    Api,
+}
+
+impl Purpose {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Authority => "authority",
+            Self::Api => "api",
+        }
+    }
+}
+
+/// When a certificate ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct CertificateEnd {
+    pub(crate) purpose: Purpose,
+    pub(crate) at: Timestamp,
+    file: PathBuf,
+}
+
+/// Why a node keeps the certificate that it has.
+#[derive(Debug, thiserror::Error)]
+enum RenewalError {
+    /// The files cannot be used.
+    #[error(transparent)]
+    Files(#[from] TlsError),
+    /// It cannot make another by itself.
+    #[error("it cannot be renewed here: {0}")]
+    Own(#[from] PkiError),
+}
+
+/// The certificates of this node.
+pub(crate) struct Certificates {
+    region: Region,
+    tls: CurrentTls,
+    files: TlsFiles,
+    api: Option<PathBuf>,
+    clock: Arc<dyn Clock>,
+    ends: Mutex<Vec<CertificateEnd>>,
+    unusable: UnusableFiles,
+    /// Those of each port that clients call.
+    unusable_of_ports: Mutex<Vec<Arc<UnusableFiles>>>,
+}
+
+impl Certificates {
+    pub(crate) fn new(config: &NodeConfig, tls: CurrentTls, clock: Arc<dyn Clock>) -> Self {
+        let certificates = Self {
+            region: config.region.clone(),
+            tls,
+            files: config.tls.clone(),
+            api: config.api_tls.as_ref().map(|files| files.cert.clone()),
+            clock,
+            ends: Mutex::default(),
+            unusable: UnusableFiles::default(),
+            unusable_of_ports: Mutex::default(),
+        };
+        certificates.read_ends();
+        certificates
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn follow(self: Arc<Self>) {
+        let mut told: Option<Instant> = None;
+        let TlsFiles { ca, cert, key, .. } = &self.files;
+        let mut files = FileChanges::of([ca, cert, key].into_iter().chain(&self.api).cloned());
+        loop {
+            if told.is_none_or(|at| at.elapsed() >= TELL_EVERY) {
+                told = Some(Instant::now());
+                for alarm in self.ending_soon() {
+                    tracing::warn!("{alarm}");
+                }
+            }
+            next_round(LOOK_EVERY).await;
+            if !(files.look() || self.unusable.are_unusable() || self.needs_reading()) {
+                continue;
+            }
+            let looking = self.clone();
+            let error = match blocking(move || looking.renew()).await {
+                Ok(Ok(Renewed::Changed)) => {
+                    tracing::info!(
+                        cert = %self.files.cert.display(),
+                        "new certificate of this node"
+                    );
+                    told = None;
+                    None
+                }
+                Ok(Ok(Renewed::Unchanged)) | Err(_) => None,
+                Ok(Err(error)) => {
+                    let why = format!(
+                        "this node keeps its certificate `{}`: {error}",
+                        cert.display()
+                    );
+                    Some(match error {
+                        RenewalError::Files(_) => before_restart(why),
+                        RenewalError::Own(_) => why,
+                    })
+                }
+            };
+            self.unusable.note(error);
+        }
+    }
+
+    /// Gives a port that clients call what its files hold, until it is dropped.
+    pub(crate) async fn follow_port(self: Arc<Self>, tls: Arc<ApiTls>) {
+        let named = tls.files();
+        let paths = [&named.cert, &named.key]
+            .into_iter()
+            .chain(&named.client_ca);
+        let mut files = FileChanges::of(paths.cloned());
+        let cert = named.cert.display();
+        let unusable = Arc::new(UnusableFiles::default());
+        self.ports().push(unusable.clone());
+        loop {
+            next_round(LOOK_EVERY).await;
+            if !(files.look() || unusable.are_unusable()) {
+                continue;
+            }
+            let reloaded = tls.reload().await;
+            if let Ok(Reloaded::Changed) = reloaded {
+                tracing::info!(%cert, "new certificate of the API");
+            }
+            let why = |error| format!("a port keeps its certificate `{cert}`: {error}");
+            unusable.note(reloaded.err().map(why).map(before_restart));
+        }
+    }
+
+    /// True, whether or not the files have changed, while an end could not be read or this node has
+    /// to make itself another certificate.
+    fn needs_reading(&self) -> bool {
+        let ends = self.ends();
+        let soon = self.clock.now().plus_days(ANNOUNCED_DAYS);
+        let is_due = |end: &CertificateEnd| end.purpose == Purpose::Node && end.at <= soon;
+        ends.len() < 2 + self.api.iter().len()
+            || self.files.issuer.is_some() && ends.iter().any(is_due)
+    }
+
+    fn renew(&self) -> Result<Renewed, RenewalError> {
+        let renewed = renew_own(&self.region, &self.files, self.clock.now());
+        self.read_ends();
+        let TlsFiles { ca, cert, key, .. } = &self.files;
+        let taken = self.tls.renew(TlsIdentity::load(ca, cert, key)?)?;
+        // Last: an operator may have renewed it where the node cannot.
+        renewed?;
+        Ok(taken)
+    }
+
+    fn read_ends(&self) {
+        let end = |purpose, file: &Path| {
+            Some(CertificateEnd {
+                purpose,
+                at: end_of_certificate(&kms_os::file::read(file).ok()?)?,
+                file: file.to_owned(),
+            })
+        };
+        let api = self.api.iter().map(|file| end(Purpose::Api, file));
+        let own = [
+            end(Purpose::Node, &self.files.cert),
+            end(Purpose::Authority, &self.files.ca),
+        ];
+        let ends = own.into_iter().chain(api).flatten().collect();
+        *self.ends.lock().unwrap_or_else(PoisonError::into_inner) = ends;
+    }
+
+    /// When each of them ends.
+    pub(crate) fn ends(&self) -> Vec<CertificateEnd> {
+        self.ends
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// What an operator has to see to.
+    pub(crate) fn alarms(&self) -> Vec<String> {
+        let mut alarms = self.ending_soon();
+        alarms.extend(self.unusable.alarm());
+        alarms.extend(self.ports().iter().filter_map(|files| files.alarm()));
+        alarms
+    }
+
+    fn ports(&self) -> MutexGuard<'_, Vec<Arc<UnusableFiles>>> {
+        let ports = self.unusable_of_ports.lock();
+        ports.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Those that end soon, or have ended.
+    fn ending_soon(&self) -> Vec<String> {
+        let now = self.clock.now();
+        let ends = self.ends();
+        ends.iter().filter_map(|end| end.alarm(now)).collect()
+    }
+}
+
+/// Renews a node's certificate for the key that it has, if its Region has an issuer and less is
+/// left than is announced. Before the node listens as well: one that was off for long comes back.
+pub(crate) fn renew_own(region: &Region, files: &TlsFiles, now: Timestamp) -> Result<(), PkiError> {
+    let Some(issuer) = &files.issuer else {
+        return Ok(());
+    };
+    let read = |path: &PathBuf| {
+        kms_os::file::read_to_string(path).map_err(|source| PkiError::File {
+            path: path.clone(),
+            source,
+        })
+    };
+    let certificate_pem = read(&files.cert)?;
+    let end = end_of_certificate(certificate_pem.as_bytes());
+    if end.is_some_and(|end| end > now.plus_days(ANNOUNCED_DAYS)) {
+        return Ok(());
+    }
+    let earlier = Issued {
+        certificate_pem,
+        key_pem: read(&files.key)?,
+    };
+    let issuer = RegionIssuer::load(region, issuer)?;
+    let Some(renewed) = issuer.renew(&earlier, now)? else {
+        return Ok(());
+    };
+    let written = kms_os::file::replace(&files.cert, renewed.certificate_pem.as_bytes());
+    written.map_err(|source| PkiError::File {
+        path: files.cert.clone(),
+        source,
+    })
+}
+
+impl CertificateEnd {
+    fn alarm(&self, now: Timestamp) -> Option<String> {
+        let days = self.at.millis_since(now) / DAY_MS;
+        if self.at <= now {
+            let consequence = match self.purpose {
+                Purpose::Node => "other nodes and operators do not reach this one",
+                Purpose::Authority => "no node and no operator reaches another",
+                Purpose::Api => "clients refuse to connect",
+            };
+            return Some(format!("{self} has ended: {consequence}"));
+        }
+        (days < ANNOUNCED_DAYS).then(|| format!("{self} ends in {days} days: renew it"))
+    }
+}
+
+/// Which certificate, and its date.
+impl fmt::Display for CertificateEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { purpose, at, file } = self;
+        write!(
+            f,
+            "the {} certificate `{}` of {}",
+            purpose.name(),
+            file.display(),
+            at.format("%Y-%m-%d")
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kms_pki::authority::Authority;
+
+    #[test]
+    fn an_end_is_announced_sixty_days_before() {
+        let at = Timestamp::from_millis(1_800_000_000_000);
+        let end = CertificateEnd {
+            purpose: Purpose::Node,
+            at,
+            file: "node.pem".into(),
+        };
+        let before = |days: u64| Timestamp::from_millis(at.as_millis() - days * DAY_MS);
+        assert_eq!(end.alarm(before(61)), None);
+        let soon = end.alarm(before(59)).unwrap();
+        assert!(
+            soon.contains("`node.pem` of 2027-01-15 ends in 59 days"),
+            "{soon}"
+        );
+        let ended = end.alarm(at).unwrap();
+        assert!(ended.contains("has ended: other nodes"), "{ended}");
+    }
+
+    #[test]
+    fn a_node_renews_its_certificate_before_that_is_announced_and_after_its_end() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |day| Timestamp::from_millis(1_770_000_000_000).plus_days(day);
+        let region: Region = "us-east-1".parse().unwrap();
+        let authority = Authority::generate(at(0)).unwrap();
+        authority
+            .issue_node(&region, 1, at(0))
+            .unwrap()
+            .write(dir.path(), "node")
+            .unwrap();
+        authority
+            .issue_issuer(&region, at(0))
+            .unwrap()
+            .write(dir.path(), "issuer")
+            .unwrap();
+        let file = |name: &str| dir.path().join(name);
+        let files = TlsFiles {
+            ca: file("ca.pem"),
+            cert: file("node.pem"),
+            key: file("node.key"),
+            issuer: Some(file("issuer.pem")),
+        };
+        let left = |day: u64| {
+            renew_own(&region, &files, at(day)).unwrap();
+            let end = end_of_certificate(&std::fs::read(file("node.pem")).unwrap()).unwrap();
+            end.millis_since(at(day)) / DAY_MS
+        };
+        assert_eq!((left(0), left(700)), (824, 124));
+        assert_eq!((left(770), left(780)), (89, 79));
+        assert_eq!(left(1_900), 89, "it was off for three years");
+        // A clock that is wrong, and set right, shortens nothing.
+        assert!(left(1_000) > 900);
+    }
+}

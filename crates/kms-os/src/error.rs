@@ -1,0 +1,89 @@
+//! Errors that name a file, and the text of an error with its causes.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+/// A file that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// The system refuses.
+    #[error("cannot {action} `{}`", path.display())]
+    Io {
+        /// What was tried, as a verb.
+        action: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: io::Error,
+    },
+    /// It does not parse.
+    #[error("`{}` is damaged", path.display())]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// It was written by another version of this program.
+    #[error("`{}` has version {found}, this program reads version {known}", path.display())]
+    UnknownVersion {
+        /// The file.
+        path: PathBuf,
+        /// What it says.
+        found: u32,
+        /// What this program writes.
+        known: u32,
+    },
+    /// A key, certificate or configuration cannot be made.
+    #[error("cannot create {what}: {why}")]
+    Create {
+        /// Which.
+        what: String,
+        /// Why.
+        why: Box<dyn std::error::Error + Send + Sync>,
+    },
+}
+
+/// For `map_err`: names the action and the file of an I/O error.
+pub fn io_error<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> FileError + 'a {
+    move |source| FileError::Io {
+        action,
+        path: path.to_owned(),
+        source,
+    }
+}
+
+/// For `map_err`: a file that does not parse, or a value that cannot be serialized.
+pub fn damaged(path: &Path) -> impl Fn(serde_json::Error) -> FileError + '_ {
+    move |source| FileError::Damaged {
+        path: path.to_owned(),
+        source: source.into(),
+    }
+}
+
+/// For `map_err`: names what cannot be created.
+pub fn cannot_create<E: Into<Box<dyn std::error::Error + Send + Sync>>>(
+    what: impl Into<String>,
+) -> impl FnOnce(E) -> FileError {
+    let what = what.into();
+    move |why| FileError::Create {
+        what,
+        why: why.into(),
+    }
+}
+
+/// Returns the message of an error followed by those of its causes, separated by colons.
+pub fn explain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        text.push_str(": ");
+        text.push_str(&error.to_string());
+        cause = error.source();
+    }
+    text
+}

@@ -1,0 +1,19 @@
+//! Reads and writes files.
+//!
+//! Reading ignores byte order marks and the kind of line ending, and has a size limit. Writing is
+//! atomic and durable.
+
+mod private;
+mod read;
+mod text;
+mod text_file;
+mod write;
+
+pub use private::{private_dir, replace_private, write_private};
+pub use read::{
+    MAX_FILE_BYTES, PrivateFileError, check_secret, read, read_secret, read_secret_verbatim,
+    read_to_string,
+};
+pub use text::{EncodingError, normalize, normalize_line};
+pub use text_file::{MAX_TEXT_FILE_BYTES, read_text_file};
+pub use write::{create, remove, replace, sync_parent, update};

@@ -1,0 +1,13 @@
+//! What every Meridian program needs from the operating system.
+//!
+//! This crate has no Cargo features: most crates depend on it, and each would be compiled once for
+//! every set of features.
+
+pub mod error;
+pub mod file;
+pub mod say;
+pub mod slots;
+pub mod span;
+pub mod stdin;
+pub mod stop;
+pub mod system;

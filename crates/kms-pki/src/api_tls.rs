@@ -1,0 +1,352 @@
+//! TLS on a port of the API: certificate and key come from files and are read again when these
+//! change; key exchange is hybrid with ML-KEM where the client can, so that recorded traffic stays
+//! closed to a later quantum computer.
+//!
+//! Deliberately absent: who calls. A client certificate may be asked for to open a connection;
+//! SigV4 alone says whose request it is.
+
+use rustls::{
+    CipherSuite, ClientConfig, ConfigBuilder, NamedGroup, ProtocolVersion, RootCertStore,
+    ServerConfig, ServerConnection,
+    client::{WantsClientCert, verify_server_name},
+    crypto::{CryptoProvider, aws_lc_rs},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier},
+};
+use serde::Deserialize;
+use sha2::{Digest, Sha256};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError, RwLock},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use zeroize::Zeroizing;
+
+/// What a port speaks TLS with.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TlsFiles {
+    /// PEM file with the certificate, followed by those between it and its authority.
+    pub cert: PathBuf,
+    /// PEM file with its private key.
+    pub key: PathBuf,
+    /// PEM file with authorities: only clients with a certificate of one of them can connect.
+    #[serde(default)]
+    pub client_ca: Option<PathBuf>,
+    /// Host names of which a client's certificate must have one: a public authority certifies
+    /// everybody. Any without them.
+    #[serde(default)]
+    pub client_names: Vec<String>,
+    /// Serve HTTP without TLS as well, on the same port.
+    #[serde(default)]
+    pub plain_http: bool,
+}
+
+/// Why TLS cannot be spoken with these files.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiTlsError {
+    /// A file cannot be read.
+    #[error("`{}`: {source}", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: io::Error,
+    },
+    /// A file holds no PEM text of the expected kind.
+    #[error("`{}` holds no {what} in PEM", path.display())]
+    Pem {
+        /// The file.
+        path: PathBuf,
+        /// What was looked for.
+        what: &'static str,
+    },
+    /// Certificate and key do not belong together, or are of a kind that TLS does not know.
+    #[error("certificate and key cannot be used: {0}")]
+    Unusable(#[from] rustls::Error),
+    /// The authorities of clients cannot be used.
+    #[error("client_ca cannot be used: {0}")]
+    ClientAuthority(#[from] VerifierBuilderError),
+}
+
+/// The TLS of a port, with the newest files that were whole.
+pub struct ApiTls {
+    files: TlsFiles,
+    served: RwLock<Arc<ServerConfig>>,
+    /// The hash of the files that are served.
+    seen: Mutex<[u8; 32]>,
+}
+
+/// Whether the files had changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reloaded {
+    /// They are those that are served.
+    Unchanged,
+    /// New connections get the new certificate.
+    Changed,
+}
+
+impl ApiTls {
+    /// TLS with `files`, which must be usable.
+    pub async fn load(files: TlsFiles) -> Result<Self, ApiTlsError> {
+        let contents = Contents::read(&files).await?;
+        let config = contents.config(&files)?;
+        Ok(Self {
+            served: RwLock::new(Arc::new(config)),
+            seen: Mutex::new(contents.hash()),
+            files,
+        })
+    }
+
+    /// Looks at the files once. With an error, connections go on getting what they got before.
+    pub async fn reload(&self) -> Result<Reloaded, ApiTlsError> {
+        let contents = Contents::read(&self.files).await?;
+        let hash = contents.hash();
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if *seen == hash {
+            return Ok(Reloaded::Unchanged);
+        }
+        let config = Arc::new(contents.config(&self.files)?);
+        *self.served.write().unwrap_or_else(PoisonError::into_inner) = config;
+        *seen = hash;
+        Ok(Reloaded::Changed)
+    }
+
+    /// Where certificate, key and authorities come from.
+    pub fn files(&self) -> &TlsFiles {
+        &self.files
+    }
+
+    fn served(&self) -> Arc<ServerConfig> {
+        let served = self.served.read();
+        served.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether the port serves HTTP without TLS as well.
+    pub fn serves_plain_http(&self) -> bool {
+        self.files.plain_http
+    }
+
+    /// The server's side of a handshake over `stream`.
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<(TlsStream<S>, TlsSession)> {
+        let stream = TlsAcceptor::from(self.served()).accept(stream).await?;
+        let connection = stream.get_ref().1;
+        if !self.files.client_names.is_empty() && !self.is_named_client(connection) {
+            return Err(io::Error::other(
+                "the client's certificate has none of `client_names`",
+            ));
+        }
+        let session = TlsSession::of(connection);
+        Ok((stream, session))
+    }
+
+    fn is_named_client(&self, connection: &ServerConnection) -> bool {
+        let shown = connection.peer_certificates().and_then(<[_]>::first);
+        let Some(Ok(certificate)) = shown.map(ParsedCertificate::try_from) else {
+            return false;
+        };
+        let names = self.files.client_names.iter();
+        names
+            .filter_map(|name| ServerName::try_from(name.as_str()).ok())
+            .any(|name| verify_server_name(&certificate, &name).is_ok())
+    }
+}
+
+/// Whether the client begins with a TLS handshake. Takes nothing of what it sent.
+pub async fn begins_with_handshake(stream: &TcpStream) -> io::Result<bool> {
+    // The content type of a handshake record [RFC8446 §5.1]; no method begins with that.
+    const HANDSHAKE: u8 = 22;
+    let mut first = [0];
+    let read = stream.peek(&mut first).await?;
+    Ok(read == 1 && first == [HANDSHAKE])
+}
+
+/// What a client and the port agreed on, in the words of CloudTrail's `tlsDetails`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TlsSession {
+    /// For example `TLSv1.3`.
+    pub version: &'static str,
+    /// For example `TLS_AES_128_GCM_SHA256`.
+    pub cipher_suite: &'static str,
+    /// For example `X25519MLKEM768`; absent where an earlier session of TLS 1.2 is resumed.
+    pub key_exchange: Option<&'static str>,
+}
+
+impl TlsSession {
+    fn of(connection: &ServerConnection) -> Self {
+        let suite = connection.negotiated_cipher_suite();
+        let group = connection.negotiated_key_exchange_group();
+        Self {
+            version: match connection.protocol_version() {
+                Some(ProtocolVersion::TLSv1_2) => "TLSv1.2",
+                _ => "TLSv1.3",
+            },
+            cipher_suite: suite.map_or("-", |suite| suite_name(suite.suite())),
+            key_exchange: group.map(|group| group_name(group.name())),
+        }
+    }
+}
+
+/// CloudTrail has the names of OpenSSL, which differ from the standard's up to TLS 1.2.
+fn suite_name(suite: CipherSuite) -> &'static str {
+    match suite {
+        CipherSuite::TLS13_AES_128_GCM_SHA256 => "TLS_AES_128_GCM_SHA256",
+        CipherSuite::TLS13_AES_256_GCM_SHA384 => "TLS_AES_256_GCM_SHA384",
+        CipherSuite::TLS13_CHACHA20_POLY1305_SHA256 => "TLS_CHACHA20_POLY1305_SHA256",
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 => "ECDHE-ECDSA-AES128-GCM-SHA256",
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384 => "ECDHE-ECDSA-AES256-GCM-SHA384",
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256 => {
+            "ECDHE-ECDSA-CHACHA20-POLY1305"
+        }
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 => "ECDHE-RSA-AES128-GCM-SHA256",
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 => "ECDHE-RSA-AES256-GCM-SHA384",
+        CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256 => "ECDHE-RSA-CHACHA20-POLY1305",
+        other => other.as_str().unwrap_or("unknown"),
+    }
+}
+
+fn group_name(group: NamedGroup) -> &'static str {
+    match group {
+        NamedGroup::X25519MLKEM768 => "X25519MLKEM768",
+        NamedGroup::X25519 => "x25519",
+        NamedGroup::secp256r1 => "secp256r1",
+        NamedGroup::secp384r1 => "secp384r1",
+        _ => "unknown",
+    }
+}
+
+/// A client's side that trusts the authorities in `authorities_pem` alone. Speaks HTTP/1.1.
+pub fn client_config(authorities_pem: &[u8]) -> Result<Arc<ClientConfig>, rustls::Error> {
+    Ok(Arc::new(trusting(authorities_pem)?.with_no_client_auth()))
+}
+
+/// The same for a client that shows a certificate.
+pub fn mutual_client_config(
+    authorities_pem: &[u8],
+    chain_pem: &[u8],
+    key_pem: &[u8],
+) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let chain = CertificateDer::pem_slice_iter(chain_pem)
+        .flatten()
+        .collect();
+    let none = |_| rustls::Error::General("there is no private key".to_owned());
+    let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(none)?;
+    trusting(authorities_pem)?
+        .with_client_auth_cert(chain, key)
+        .map(Arc::new)
+}
+
+fn trusting(
+    authorities_pem: &[u8],
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
+    let authorities_pem = kms_os::file::normalize(authorities_pem)
+        .map_err(|error| rustls::Error::General(error.to_string()))?;
+    let mut roots = RootCertStore::empty();
+    // Among those of a system are some that nobody can use any more.
+    let found = CertificateDer::pem_slice_iter(&authorities_pem).flatten();
+    let (usable, _) = roots.add_parsable_certificates(found);
+    if usable == 0 {
+        return Err(rustls::Error::General(
+            "there is no certificate of an authority".to_owned(),
+        ));
+    }
+    Ok(ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots))
+}
+
+/// AWS-LC's algorithms, with the hybrid key exchange before the others.
+fn provider() -> Arc<CryptoProvider> {
+    use aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+    Arc::new(CryptoProvider {
+        kx_groups: vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1],
+        ..aws_lc_rs::default_provider()
+    })
+}
+
+/// The files as they were read at one moment.
+struct Contents {
+    cert: Vec<u8>,
+    key: Zeroizing<Vec<u8>>,
+    client_ca: Option<Vec<u8>>,
+}
+
+impl Contents {
+    async fn read(files: &TlsFiles) -> Result<Self, ApiTlsError> {
+        Ok(Self {
+            cert: read(&files.cert).await?,
+            key: Zeroizing::new(read(&files.key).await?),
+            client_ca: match &files.client_ca {
+                Some(path) => Some(read(path).await?),
+                None => None,
+            },
+        })
+    }
+
+    fn hash(&self) -> [u8; 32] {
+        let mut hash = Sha256::new();
+        let client_ca = self.client_ca.as_deref().unwrap_or_default();
+        for text in [self.cert.as_slice(), self.key.as_slice(), client_ca] {
+            // Hashed one by one, so that nothing can move from one file to the next unseen.
+            hash.update(Sha256::digest(text));
+        }
+        hash.finalize().into()
+    }
+
+    fn config(&self, files: &TlsFiles) -> Result<ServerConfig, ApiTlsError> {
+        let provider = provider();
+        let config = ServerConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()?;
+        let config = match (&self.client_ca, &files.client_ca) {
+            (Some(text), Some(path)) => {
+                let mut roots = RootCertStore::empty();
+                for authority in certificates(text, path)? {
+                    roots.add(authority)?;
+                }
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+                config.with_client_cert_verifier(verifier.build()?)
+            }
+            _ => config.with_no_client_auth(),
+        };
+        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|_| ApiTlsError::Pem {
+            path: files.key.clone(),
+            what: "private key",
+        })?;
+        // Refuses a key that is not the certificate's.
+        let mut config = config.with_single_cert(certificates(&self.cert, &files.cert)?, key)?;
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(config)
+    }
+}
+
+async fn read(path: &Path) -> Result<Vec<u8>, ApiTlsError> {
+    let owned = path.to_owned();
+    tokio::task::spawn_blocking(move || kms_os::file::read(&owned).map(|text| text.to_vec()))
+        .await
+        .unwrap_or_else(|error| Err(error.into()))
+        .map_err(|source| ApiTlsError::File {
+            path: path.to_owned(),
+            source,
+        })
+}
+
+fn certificates(text: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, ApiTlsError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
+    found
+        .ok()
+        .filter(|certificates| !certificates.is_empty())
+        .ok_or_else(|| ApiTlsError::Pem {
+            path: path.to_owned(),
+            what: "certificate",
+        })
+}

@@ -1,0 +1,14 @@
+//! Certificates and TLS settings.
+//!
+//! A deployment has one certificate authority, which issues certificates to nodes and operators.
+//! The API port has a separate certificate, which any authority may issue.
+
+pub mod api_tls;
+pub mod authority;
+mod identity;
+pub mod tls_peer;
+mod validity;
+
+pub use identity::{TlsError, TlsIdentity, certificate_from_pem};
+pub use tls_peer::{TlsPeer, TlsPeerError};
+pub use validity::{certificate_owner, end_of_certificate};
