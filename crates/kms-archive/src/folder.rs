@@ -1,5 +1,6 @@
 //! Backups in a folder: written aside, read back, and only then given their names.
 
+use kms_os::file;
 use rustix::fs::statvfs;
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -76,19 +77,16 @@ impl Folder {
         let kept = self.write(&aside, &file, content).and_then(|bytes| {
             let path = self.dir.join(name);
             let named = match if_exists {
-                IfExists::Replace => fs::rename(&aside, &path),
-                IfExists::Fail => link_new(&aside, &path),
+                IfExists::Replace => file::rename(&aside, &path),
+                IfExists::Fail => file::rename_new(&aside, &path),
             };
             named.map_err(|source| match source.kind() {
                 io::ErrorKind::AlreadyExists => ArchiveError::AlreadyExists(name.to_owned()),
                 _ => ArchiveError::File { path, source },
             })?;
-            // The name is durable only after its folder is.
-            let synced = File::open(&self.dir).and_then(|dir| dir.sync_all());
-            synced.map_err(ArchiveError::file(&self.dir))?;
             Ok(bytes)
         });
-        // It is half a backup, or a second name of a complete one.
+        // After a failure it is half a backup.
         let _ = fs::remove_file(&aside);
         kept
     }
@@ -146,18 +144,6 @@ impl Folder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(ArchiveError::file(path)),
         }
-    }
-}
-
-/// Gives a file the name `to`, unless that name is taken.
-fn link_new(from: &Path, to: &Path) -> io::Result<()> {
-    match fs::hard_link(from, to) {
-        // Some file systems have no hard links. There the check and the rename are two steps.
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => match fs::exists(to)? {
-            true => Err(io::ErrorKind::AlreadyExists.into()),
-            false => fs::rename(from, to),
-        },
-        linked => linked,
     }
 }
 

@@ -5,8 +5,10 @@
 //! us-east-1-20261223T170000Z-48211.20261223T170412Z-48377.changes   what came after it
 //! ```
 //!
-//! What has a name here is whole: it gets it once it was read back and found to be what was
-//! written. Deliberately absent: what is in a backup, when one is taken, and who may open it.
+//! What has a name here is whole. A file gets its name after it was read back. An object gets it
+//! after S3 has verified its checksums, and is then read back.
+//!
+//! Deliberately absent: what is in a backup, when one is taken, and who may open it.
 
 mod archive;
 mod bucket;

@@ -345,13 +345,7 @@ fn write_index(path: &Path, bytes: &[u8], reserve_bytes: u64) -> io::Result<()> 
     if !has_room(directory, bytes.len() as u64, reserve_bytes)? {
         return Err(io::ErrorKind::StorageFull.into());
     }
-    let unfinished = path.with_extension(format!("{INDEX}.{}", std::process::id()));
-    let written = fs::write(&unfinished, bytes).and_then(|()| fs::rename(&unfinished, path));
-    if written.is_err() {
-        // What is left of it would take the room that it lacked.
-        let _ = fs::remove_file(&unfinished);
-    }
-    written
+    kms_os::file::replace(path, bytes)
 }
 
 #[cfg(test)]

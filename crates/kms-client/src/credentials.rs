@@ -1,270 +1,228 @@
-//! Access keys from where AWS's own programs look for them, in their order [AWS:credentials]: the
-//! environment, the file of profiles, the container, the machine.
-//!
-//! Deliberately absent: single sign-on and roles that are assumed. A node has a role of its own.
+//! Caches access keys, and renews them before they expire.
 
 use bytes::Bytes;
-use http::{Method, Request, header};
-use http_body_util::Full;
-use kms_os::file::read_text_file;
+use http::{HeaderValue, Request};
+use kms_os::error::explain;
+use kms_sigv4::{SigningContext, sign_request};
 use kms_types::Timestamp;
-use serde::Deserialize;
-use std::io;
-use tokio::sync::Mutex;
+use std::{
+    collections::VecDeque,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep_until};
 use zeroize::Zeroizing;
 
-use crate::{
-    AwsEnvironment, ClientError, Endpoint,
-    profiles::{Profiles, Settings},
-    read_text,
-};
+use crate::{AwsEnvironment, ClientError, chain, profiles::Profiles};
 
-/// New ones are fetched so long before the old ones end.
-const RENEWED_BEFORE_MS: u64 = 300_000;
-/// A file may be written anew while a program runs: it is read again after a minute.
-const OF_FILE_MS: u64 = RENEWED_BEFORE_MS + 60_000;
-/// The settings by which a profile gets its credentials from elsewhere.
-const UNSUPPORTED_SOURCES: [&str; 4] = [
-    "role_arn",
-    "credential_process",
-    "sso_session",
-    "sso_start_url",
-];
-const CONTAINER: &str = "http://169.254.170.2";
-const MACHINE: &str = "http://169.254.169.254";
-const MACHINE_TOKEN: &str = "x-aws-ec2-metadata-token";
-const MACHINE_ROLES: &str = "/latest/meta-data/iam/security-credentials/";
+/// How long before their expiry keys are renewed.
+const RENEW_BEFORE_MS: u64 = 300_000;
+/// How often keys without an expiry are read again, because their file may have changed.
+const REREAD_MS: u64 = 60_000;
+/// The shortest time between two renewals in the background.
+const RENEW_PAUSE_MS: u64 = 2_000;
+/// The shortest time between two lookups for an unknown access key id.
+const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
+/// How many keys are remembered. Other programs may still sign with earlier ones.
+const MAX_KEYS: usize = 8;
 
-/// An access key for a while.
+/// An access key.
 #[derive(Clone)]
 pub struct AccessKeys {
     /// The public half.
     pub access_key_id: String,
     /// The secret half; wiped on drop.
     pub secret: Zeroizing<String>,
-    /// What a temporary one is sent with.
+    /// The token of a temporary key.
     pub session_token: Option<String>,
-    /// None for one that stays.
-    ends: Option<Timestamp>,
+    pub(crate) expires_at: Option<Timestamp>,
 }
 
-/// Finds access keys, and keeps the one that it has found for as long as it lasts.
-pub struct Credentials {
+impl AccessKeys {
+    pub(crate) fn new(id: &str, secret: &str, session_token: Option<&str>) -> Self {
+        Self {
+            access_key_id: id.to_owned(),
+            secret: secret.to_owned().into(),
+            session_token: session_token.map(str::to_owned),
+            expires_at: None,
+        }
+    }
+
+    /// Adds the session token and the signature to a request that has its `host` header.
+    pub fn sign(&self, request: &mut Request<Bytes>, context: &SigningContext) -> io::Result<()> {
+        if let Some(token) = &self.session_token {
+            let token = HeaderValue::from_str(token).map_err(io::Error::other)?;
+            request.headers_mut().insert("x-amz-security-token", token);
+        }
+        sign_request(request, &self.access_key_id, &self.secret, context).map_err(io::Error::other)
+    }
+}
+
+/// Supplies the access keys of an environment. Clones share their cache.
+#[derive(Clone)]
+pub struct Credentials(Arc<Shared>);
+
+struct Shared {
     environment: AwsEnvironment,
-    known: Mutex<Option<AccessKeys>>,
-    /// The one before, with which others may still sign.
-    before: Mutex<Option<AccessKeys>>,
+    cache: Mutex<Cache>,
+    /// Held during a lookup, so that concurrent callers share its result.
+    last_lookup: tokio::sync::Mutex<Option<Lookup>>,
 }
 
-/// What containers and machines answer.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Answer {
-    access_key_id: String,
-    secret_access_key: Zeroizing<String>,
-    token: Option<String>,
-    expiration: Option<String>,
+#[derive(Default)]
+struct Cache {
+    /// The newest first.
+    keys: VecDeque<AccessKeys>,
+    renew_at: Timestamp,
+    is_shared: bool,
+}
+
+struct Lookup {
+    started: Instant,
+    ended: Instant,
+    result: Result<AccessKeys, String>,
+}
+
+/// Which lookup by another caller is recent enough.
+#[derive(Clone, Copy)]
+enum Freshness {
+    EndedSince(Instant),
+    StartedSince(Instant),
 }
 
 impl Credentials {
-    /// Looks where this environment says.
+    /// Creates an empty cache. Nothing is looked up before the first use.
     pub fn new(environment: AwsEnvironment) -> Self {
-        Self {
+        Self(Arc::new(Shared {
             environment,
-            known: Mutex::default(),
-            before: Mutex::default(),
-        }
+            cache: Mutex::default(),
+            last_lookup: tokio::sync::Mutex::default(),
+        }))
     }
 
-    /// An access key that lasts for a while from `now` on.
+    /// Returns an access key that has not expired at `now`.
+    ///
+    /// A key that expires soon is renewed in the background, and is used until that succeeds.
     pub async fn current(&self, now: Timestamp) -> Result<AccessKeys, ClientError> {
-        let mut known = self.known.lock().await;
-        let lasts = |keys: &&AccessKeys| {
-            let ends = keys.ends;
-            ends.is_none_or(|ends| ends > now.plus_millis(RENEWED_BEFORE_MS))
-        };
-        if let Some(keys) = known.as_ref().filter(lasts) {
-            return Ok(keys.clone());
+        let freshness = Freshness::EndedSince(Instant::now());
+        match self.cached(now, freshness) {
+            Some(keys) => Ok(keys),
+            None => self.look_up(now, freshness).await,
         }
-        let found = self.find(now).await?;
-        let is_other = |keys: &AccessKeys| keys.access_key_id != found.access_key_id;
-        if let Some(replaced) = known.replace(found.clone()).filter(is_other) {
-            *self.before.lock().await = Some(replaced);
-        }
-        Ok(found)
     }
 
-    /// The access key with this id, if this program may use it: the current one, the one before, or
-    /// one of any profile.
+    /// Returns the access key with this id, if this program may use it: the current one, a recent
+    /// one, one of any profile, or one that the machine's role has just been issued.
     pub async fn with_id(&self, id: &str, now: Timestamp) -> Option<AccessKeys> {
+        let arrived = Instant::now();
         let is_it = |keys: &AccessKeys| keys.access_key_id == id;
-        // What cannot be found now may be another one than is asked for.
-        if let Some(keys) = self.current(now).await.ok().filter(is_it) {
+        let remembered = || self.0.cache().keys.iter().find(|keys| is_it(keys)).cloned();
+        self.cached(now, Freshness::EndedSince(arrived));
+        if let Some(keys) = remembered() {
             return Some(keys);
         }
-        if let Some(keys) = self.before.lock().await.clone().filter(is_it) {
-            return Some(keys);
+        match Profiles::read(&self.0.environment) {
+            Ok(profiles) => {
+                if let Some(keys) = profiles.all_keys().find(is_it) {
+                    return Some(keys);
+                }
+            }
+            Err(error) => tracing::warn!(error = explain(&error), "cannot read the AWS profiles"),
         }
-        let profiles = Profiles::read(&self.environment)
-            .inspect_err(|error| tracing::warn!(?error, "cannot read the AWS profiles"))
-            .ok()?;
-        profiles.all().filter_map(keys_of).find(is_it)
+        let may_be_new = {
+            let cache = self.0.cache();
+            cache.is_shared || cache.keys.is_empty()
+        };
+        if may_be_new && let Err(error) = self.look_up(now, Freshness::StartedSince(arrived)).await
+        {
+            tracing::debug!(%error, "an unknown access key cannot be looked up");
+        }
+        remembered()
     }
 
-    async fn find(&self, now: Timestamp) -> Result<AccessKeys, ClientError> {
-        if let Some(keys) = self.in_environment() {
-            return Ok(keys);
-        }
-        if let Some(keys) = self.in_profile()? {
-            return Ok(AccessKeys {
-                ends: Some(now.plus_millis(OF_FILE_MS)),
-                ..keys
+    /// Returns the newest key unless it has expired, and starts its renewal if that is due.
+    fn cached(&self, now: Timestamp, freshness: Freshness) -> Option<AccessKeys> {
+        let mut cache = self.0.cache();
+        let is_valid = |keys: &&AccessKeys| keys.expires_at.is_none_or(|end| end > now);
+        let keys = cache.keys.front().filter(is_valid)?.clone();
+        if now >= cache.renew_at {
+            cache.renew_at = now.plus_millis(RENEW_PAUSE_MS);
+            let shared = self.0.clone();
+            tokio::spawn(async move {
+                if let Err(error) = shared.look_up(now, freshness).await {
+                    tracing::warn!(error, "cannot renew the AWS credentials; the old ones stay");
+                }
             });
         }
-        let fetched = match self.container() {
-            Some(uri) => self.of_container(&uri).await,
-            None if self.is_machine_asked() => self.of_machine().await,
-            None => Err(io::ErrorKind::NotFound.into()),
-        };
-        fetched.map_err(|error| {
-            ClientError::Credentials(format!(
-                "none in the environment or in the file of profiles, and none from this container \
-                 or machine ({error})"
-            ))
-        })
+        Some(keys)
     }
 
-    fn in_environment(&self) -> Option<AccessKeys> {
-        let get = |name| self.environment.get(name).map(str::to_owned);
-        Some(AccessKeys {
-            access_key_id: get("AWS_ACCESS_KEY_ID")?,
-            secret: get("AWS_SECRET_ACCESS_KEY")?.into(),
-            session_token: get("AWS_SESSION_TOKEN"),
-            ends: None,
-        })
-    }
-
-    fn in_profile(&self) -> Result<Option<AccessKeys>, ClientError> {
-        let profiles = Profiles::read(&self.environment)?;
-        let profile = profiles.selected();
-        let keys = profile.and_then(keys_of);
-        let (None, Some(name)) = (&keys, &profiles.named) else {
-            return Ok(keys);
-        };
-        // Falling back to the machine's role would sign as another identity than was asked for.
-        let Some(profile) = profile else {
-            return Err(ClientError::Credentials(format!(
-                "the profile `{name}` is in neither ~/.aws/config nor ~/.aws/credentials"
-            )));
-        };
-        match UNSUPPORTED_SOURCES
-            .iter()
-            .find(|source| profile.contains_key(**source))
-        {
-            None => Ok(None),
-            Some(source) => Err(ClientError::Credentials(format!(
-                "the profile `{name}` uses `{source}`, which is not supported; run `eval \"$(aws \
-                 configure export-credentials --format env)\"` first"
-            ))),
-        }
-    }
-
-    fn container(&self) -> Option<String> {
-        let relative = self
-            .environment
-            .get("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
-        let whole = self.environment.get("AWS_CONTAINER_CREDENTIALS_FULL_URI");
-        relative
-            .map(|path| format!("{CONTAINER}{path}"))
-            .or_else(|| whole.map(str::to_owned))
-    }
-
-    async fn of_container(&self, uri: &str) -> io::Result<AccessKeys> {
-        let file = self
-            .environment
-            .get("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
-        // Read each time: it is renewed.
-        let token = match file {
-            Some(path) => Some(read_text_file(path)?.to_string()),
-            None => {
-                let token = self.environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN");
-                token.map(str::to_owned)
-            }
-        };
-        let token = token
-            .as_deref()
-            .map(|token| ("authorization", token.trim()));
-        keys(&self.ask(Method::GET, uri, token).await?)
-    }
-
-    fn is_machine_asked(&self) -> bool {
-        let disabled = self.environment.get("AWS_EC2_METADATA_DISABLED");
-        disabled.is_none_or(|value| !value.eq_ignore_ascii_case("true"))
-    }
-
-    /// By version 2 of the machine's service, which a request that was smuggled in cannot ask.
-    async fn of_machine(&self) -> io::Result<AccessKeys> {
-        let named = self.environment.get("AWS_EC2_METADATA_SERVICE_ENDPOINT");
-        let service = named.unwrap_or(MACHINE).trim_end_matches('/');
-        let lifetime = Some(("x-aws-ec2-metadata-token-ttl-seconds", "300"));
-        let uri = format!("{service}/latest/api/token");
-        let token = self.ask(Method::PUT, &uri, lifetime).await?;
-        let token = Some((MACHINE_TOKEN, token.as_str()));
-        let roles = format!("{service}{MACHINE_ROLES}");
-        let names = self.ask(Method::GET, &roles, token).await?;
-        let role = names.lines().next().unwrap_or_default();
-        keys(
-            &self
-                .ask(Method::GET, &format!("{roles}{role}"), token)
-                .await?,
-        )
-    }
-
-    async fn ask(
+    /// Runs in a task, so that a caller that gives up does not cancel a slow lookup.
+    async fn look_up(
         &self,
-        method: Method,
-        uri: &str,
-        with: Option<(&'static str, &str)>,
-    ) -> io::Result<Zeroizing<String>> {
-        let endpoint = Endpoint::parse(uri, &self.environment).map_err(io::Error::other)?;
-        let mut request = Request::builder()
-            .method(method)
-            .uri(endpoint.path())
-            .header(header::HOST, endpoint.authority());
-        if let Some((name, value)) = with {
-            request = request.header(name, value);
-        }
-        let request = request.body(Full::new(Bytes::new()));
-        let answer = endpoint
-            .exchange(request.map_err(io::Error::other)?)
-            .await?;
-        let status = answer.status();
-        match status.is_success() {
-            true => Ok(Zeroizing::new(read_text(answer).await?)),
-            false => Err(io::Error::other(format!("`{endpoint}` answers {status}"))),
-        }
+        now: Timestamp,
+        freshness: Freshness,
+    ) -> Result<AccessKeys, ClientError> {
+        let result = tokio::spawn(self.0.clone().look_up(now, freshness)).await;
+        let result = result.unwrap_or_else(|error| Err(error.to_string()));
+        result.map_err(ClientError::Credentials)
     }
 }
 
-fn keys(json: &str) -> io::Result<AccessKeys> {
-    let answer: Answer = serde_json::from_str(json)?;
-    Ok(AccessKeys {
-        access_key_id: answer.access_key_id,
-        secret: answer.secret_access_key,
-        session_token: answer.token,
-        ends: answer.expiration.as_deref().and_then(Timestamp::parse_iso),
-    })
-}
+impl Shared {
+    async fn look_up(
+        self: Arc<Self>,
+        now: Timestamp,
+        freshness: Freshness,
+    ) -> Result<AccessKeys, String> {
+        let mut last_lookup = self.last_lookup.lock().await;
+        match (&*last_lookup, freshness) {
+            (Some(last), Freshness::EndedSince(at)) if last.ended >= at => {
+                return last.result.clone();
+            }
+            (Some(last), Freshness::StartedSince(at)) if last.started >= at => {
+                return last.result.clone();
+            }
+            (Some(last), Freshness::StartedSince(_)) => {
+                sleep_until(last.started + LOOKUP_PAUSE).await
+            }
+            _ => {}
+        }
+        let started = Instant::now();
+        let result = match Box::pin(chain::find(&self.environment)).await {
+            Ok(found) => Ok(self.remember(found, now)),
+            Err(ClientError::Credentials(why)) => Err(why),
+            Err(error) => Err(explain(&error)),
+        };
+        *last_lookup = Some(Lookup {
+            started,
+            ended: Instant::now(),
+            result: result.clone(),
+        });
+        result
+    }
 
-/// The access key that is written in a profile.
-fn keys_of(profile: &Settings) -> Option<AccessKeys> {
-    let get = |name: &str| profile.get(name).map(|value| value.to_string());
-    Some(AccessKeys {
-        access_key_id: get("aws_access_key_id")?,
-        secret: get("aws_secret_access_key")?.into(),
-        session_token: get("aws_session_token"),
-        ends: None,
-    })
+    fn remember(&self, found: chain::Found, now: Timestamp) -> AccessKeys {
+        let chain::Found { keys, is_shared } = found;
+        let mut cache = self.cache();
+        let due_ms = match keys.expires_at {
+            Some(end) => end.as_millis().saturating_sub(RENEW_BEFORE_MS),
+            None => now.plus_millis(REREAD_MS).as_millis(),
+        };
+        cache.renew_at = Timestamp::from_millis(due_ms).max(now.plus_millis(RENEW_PAUSE_MS));
+        cache.is_shared = is_shared;
+        cache
+            .keys
+            .retain(|earlier| earlier.access_key_id != keys.access_key_id);
+        cache.keys.push_front(keys.clone());
+        cache.keys.truncate(MAX_KEYS);
+        keys
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[cfg(test)]
@@ -294,13 +252,12 @@ role_arn = arn:aws:iam::111122223333:role/r
         let path = dir.path().join("credentials");
         fs::write(&path, FILE).unwrap();
         let found = async |profile: Option<&str>, own: Option<&str>| {
-            let environment = AwsEnvironment::read(|name| match name {
-                "AWS_SHARED_CREDENTIALS_FILE" => path.to_str().map(str::to_owned),
-                "AWS_PROFILE" => profile.map(str::to_owned),
-                "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => own.map(str::to_owned),
-                "AWS_EC2_METADATA_DISABLED" => Some("true".into()),
-                _ => None,
-            });
+            let environment = AwsEnvironment::of([
+                ("AWS_SHARED_CREDENTIALS_FILE", path.to_str().unwrap()),
+                ("AWS_PROFILE", profile.unwrap_or_default()),
+                ("AWS_ACCESS_KEY_ID", own.unwrap_or_default()),
+                ("AWS_SECRET_ACCESS_KEY", own.unwrap_or_default()),
+            ]);
             let found = Credentials::new(environment)
                 .current(Timestamp::default())
                 .await;
@@ -316,7 +273,7 @@ role_arn = arn:aws:iam::111122223333:role/r
         for (profile, reason) in [
             ("empty", "no credentials: none in"),
             ("other", "`other` is in neither"),
-            ("role", "uses `role_arn`"),
+            ("role", "from the profile `role`"),
         ] {
             let none = found(Some(profile), None).await.unwrap_err();
             assert!(none.to_string().contains(reason), "{none}");
@@ -328,11 +285,8 @@ role_arn = arn:aws:iam::111122223333:role/r
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("credentials");
         fs::write(&path, FILE).unwrap();
-        let environment = AwsEnvironment::read(|name| match name {
-            "AWS_SHARED_CREDENTIALS_FILE" => path.to_str().map(str::to_owned),
-            "AWS_EC2_METADATA_DISABLED" => Some("true".into()),
-            _ => None,
-        });
+        let environment =
+            AwsEnvironment::of([("AWS_SHARED_CREDENTIALS_FILE", path.to_str().unwrap())]);
         let credentials = Credentials::new(environment);
         for (id, secret) in [("AKIA1", "one"), ("AKIA2", "two")] {
             let found = credentials.with_id(id, Timestamp::default()).await;
@@ -340,14 +294,5 @@ role_arn = arn:aws:iam::111122223333:role/r
         }
         let none = credentials.with_id("AKIA3", Timestamp::default()).await;
         assert!(none.is_none());
-    }
-
-    #[test]
-    fn a_container_says_when_its_key_ends() {
-        let answer = r#"{"AccessKeyId": "ASIA1", "SecretAccessKey": "s", "Token": "t",
-            "Expiration": "2026-12-23T20:00:00Z", "RoleArn": "arn:aws:iam::111122223333:role/r"}"#;
-        let keys = keys(answer).unwrap();
-        assert_eq!(keys.ends, Timestamp::parse_iso("20261223T200000Z"));
-        assert_eq!(keys.session_token.as_deref(), Some("t"));
     }
 }

@@ -1,33 +1,36 @@
-//! One request and its answer, over a connection of its own.
+//! An HTTP server, and a pool of connections to it.
 
 use bytes::Bytes;
-use http::{Request, Response, Uri};
+use http::{Request, Response, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{
-    body::Incoming,
-    client::conn::http1::{SendRequest, handshake},
+use hyper::body::Incoming;
+use hyper_util::{
+    client::legacy::Client,
+    rt::{TokioExecutor, TokioTimer},
 };
-use hyper_util::rt::TokioIo;
-use kms_os::file::read_text_file;
+use kms_os::{error::explain, file::read_text_file};
 use kms_pki::api_tls::client_config;
-use std::{fmt, io, sync::Arc, time::Duration};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-    time::timeout,
+use std::{
+    error::Error,
+    fmt, io, iter,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
-use tokio_rustls::{
-    TlsConnector,
-    rustls::{ClientConfig, pki_types::ServerName},
+use tokio::time::timeout;
+use tokio_rustls::rustls::ClientConfig;
+
+use crate::{
+    AwsEnvironment, ClientError,
+    connector::{Connector, proxy_for},
 };
 
-use crate::{AwsEnvironment, ClientError};
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a request of 8 MiB over a slow line, to the head of its answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
-/// Lists of a thousand names have some hundred kilobytes.
-const MOST_TEXT_BYTES: usize = 4 << 20;
+/// The time limit until the head of a response, enough to send 8 MiB over a slow line.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Shorter than the 20 seconds after which S3 closes an idle connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+const MAX_IDLE_CONNECTIONS: usize = 64;
+/// The size limit of a response that is read into memory.
+const MAX_BODY_BYTES: usize = 16 << 20;
 /// Where systems keep the authorities that they trust.
 const AUTHORITIES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -36,19 +39,19 @@ const AUTHORITIES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Where requests go to.
+type Pool = Client<Connector, Full<Bytes>>;
+
+/// A server. Clones share their connections.
 #[derive(Clone)]
 pub struct Endpoint {
     uri: Uri,
-    /// Host and port that are connected to.
-    address: String,
-    /// Absent for plain HTTP.
-    tls: Option<Arc<ClientConfig>>,
+    connector: Connector,
+    pool: Arc<Mutex<Pool>>,
 }
 
 impl Endpoint {
-    /// `https://HOST[:PORT]`, or `http://` where the way is trusted: requests are signed, not
-    /// sealed.
+    /// Parses `https://HOST[:PORT]` or `http://HOST[:PORT]`. `environment` supplies the proxy and
+    /// the trusted authorities.
     pub fn parse(text: &str, environment: &AwsEnvironment) -> Result<Self, ClientError> {
         let none = || ClientError::Settings(format!("`{text}` is no https:// or http:// address"));
         let uri: Uri = text.parse().map_err(|_| none())?;
@@ -58,22 +61,35 @@ impl Endpoint {
             _ => return Err(none()),
         };
         let port = uri.port_u16().unwrap_or(port);
-        let address = format!("{}:{port}", uri.host().ok_or_else(none)?);
-        Ok(Self { uri, address, tls })
+        let connector = Connector {
+            address: format!("{}:{port}", uri.host().ok_or_else(none)?),
+            tls,
+            proxy: proxy_for(&uri, environment),
+        };
+        Ok(Self::new(uri, connector))
     }
 
     /// The server with the name in `uri`, found at `address`, `HOST:PORT`.
     pub fn at(uri: Uri, address: String, tls: Arc<ClientConfig>) -> Self {
-        Self {
-            uri,
+        let connector = Connector {
             address,
             tls: Some(tls),
+            proxy: None,
+        };
+        Self::new(uri, connector)
+    }
+
+    fn new(uri: Uri, connector: Connector) -> Self {
+        Self {
+            uri,
+            pool: Arc::new(Mutex::new(new_pool(&connector))),
+            connector,
         }
     }
 
     /// Host and port that are connected to.
     pub fn address(&self) -> &str {
-        &self.address
+        &self.connector.address
     }
 
     /// Host and port as a request names them.
@@ -87,44 +103,46 @@ impl Endpoint {
         self.uri.path_and_query().map_or("/", |path| path.as_str())
     }
 
-    /// The head of the answer; its body is read from what is returned.
-    pub async fn exchange(&self, request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
-        let mut connection = self.connect().await?;
-        let answer = timeout(ANSWER_TIMEOUT, connection.send_request(request)).await?;
-        answer.map_err(io::Error::other)
+    /// Sends a request once, and returns the response with its body unread. Only the path and the
+    /// query of the request's URI are used.
+    pub async fn exchange(
+        &self,
+        mut request: Request<Full<Bytes>>,
+    ) -> io::Result<Response<Incoming>> {
+        let mut uri = self.uri.clone().into_parts();
+        uri.path_and_query = request.uri().path_and_query().cloned();
+        *request.uri_mut() = Uri::from_parts(uri).map_err(io::Error::other)?;
+        // With TLS the credentials belong to the tunnel, and the server must not see them.
+        if let Some(proxy) = self
+            .connector
+            .proxy
+            .as_ref()
+            .filter(|_| self.connector.tls.is_none())
+            && let Some(credentials) = proxy.basic_auth()
+        {
+            let headers = request.headers_mut();
+            headers.insert(header::PROXY_AUTHORIZATION, credentials.clone());
+        }
+        let response = self.pool().request(request);
+        let response = timeout(RESPONSE_TIMEOUT, response).await?;
+        response.map_err(|error| flatten(error.source().unwrap_or(&error)))
     }
 
-    /// A new connection, for who sends many requests.
-    pub async fn connect(&self) -> io::Result<SendRequest<Full<Bytes>>> {
-        timeout(CONNECT_TIMEOUT, self.open()).await?
+    /// Makes later requests use new connections.
+    pub fn drop_connections(&self) {
+        *self.pool() = new_pool(&self.connector);
     }
 
-    async fn open(&self) -> io::Result<SendRequest<Full<Bytes>>> {
-        let host = self.uri.host().unwrap_or_default();
-        // An IPv6 address is in brackets.
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let stream = TcpStream::connect(&self.address).await?;
-        stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else {
-            return speak(stream).await;
-        };
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(tls.clone())
-            .connect(name, stream)
-            .await?;
-        speak(stream).await
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn speak(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> io::Result<SendRequest<Full<Bytes>>> {
-    let (sender, connection) = handshake(TokioIo::new(stream))
-        .await
-        .map_err(io::Error::other)?;
-    // Ends with the answer, or with an error that the answer has as well.
-    tokio::spawn(connection);
-    Ok(sender)
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = self.uri.scheme_str().unwrap_or_default();
+        write!(f, "{scheme}://{}", self.authority())
+    }
 }
 
 /// Reads `https://HOST`, for every Region, or `REGION=https://HOST`.
@@ -138,16 +156,39 @@ pub fn read_endpoint(text: &str) -> Result<(Option<String>, String), String> {
     }
 }
 
-/// Under which the hosts of AWS's services in a Region are.
-pub fn aws_domain(region: &str) -> &'static str {
-    match region.starts_with("cn-") {
-        true => "amazonaws.com.cn",
-        false => "amazonaws.com",
-    }
+/// Reads the whole body of a response as text.
+pub async fn read_text(response: Response<Incoming>) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&read_body(response.into_body()).await?).into_owned())
+}
+
+pub(crate) async fn read_body(body: Incoming) -> io::Result<Bytes> {
+    let body = timeout(
+        RESPONSE_TIMEOUT,
+        Limited::new(body, MAX_BODY_BYTES).collect(),
+    )
+    .await?;
+    Ok(body.map_err(io::Error::other)?.to_bytes())
+}
+
+fn new_pool(connector: &Connector) -> Pool {
+    Client::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
+        .build(connector.clone())
+}
+
+/// Keeps the kind of the underlying I/O error, by which callers recognize TLS failures.
+fn flatten(error: &(dyn Error + 'static)) -> io::Error {
+    let mut causes = iter::successors(Some(error), |&error| error.source());
+    let of_socket = causes.find_map(|cause| cause.downcast_ref::<io::Error>());
+    let kind = of_socket.map_or(io::ErrorKind::Other, io::Error::kind);
+    io::Error::new(kind, explain(error))
 }
 
 fn tls(environment: &AwsEnvironment) -> Result<Arc<ClientConfig>, ClientError> {
-    let named = environment.get("AWS_CA_BUNDLE");
+    let named = environment.ca_bundle()?;
+    let named = named.as_deref();
     let paths = named.into_iter().chain(AUTHORITIES);
     let found = paths.map(|path| (path, read_text_file(path)));
     // Whoever names a file means that one and no other.
@@ -160,24 +201,4 @@ fn tls(environment: &AwsEnvironment) -> Result<Arc<ClientConfig>, ClientError> {
     let (path, text) = readable.next().ok_or_else(none)?;
     let config = client_config(text.map_err(ClientError::file(path))?.as_bytes());
     config.map_err(|error| ClientError::Settings(format!("`{path}`: {error}")))
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = self.uri.scheme_str().unwrap_or_default();
-        write!(f, "{scheme}://{}", self.authority())
-    }
-}
-
-/// A whole answer that is a short text.
-pub async fn read_text(answer: Response<Incoming>) -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&read_body(answer).await?).into_owned())
-}
-
-pub(crate) async fn read_body(answer: Response<Incoming>) -> io::Result<Bytes> {
-    let body = Limited::new(answer.into_body(), MOST_TEXT_BYTES).collect();
-    let body = timeout(ANSWER_TIMEOUT, body)
-        .await?
-        .map_err(io::Error::other)?;
-    Ok(body.to_bytes())
 }

@@ -1,74 +1,87 @@
-use std::{collections::BTreeMap, fmt};
+//! The environment variables that AWS's programs read [AWS:environment].
+
+use std::{collections::BTreeMap, env, fmt};
 use zeroize::Zeroizing;
 
-use crate::{ClientError, profiles::Profiles};
-
-/// What AWS's own programs read from the environment [AWS:environment]. Whoever starts this one
-/// reads it, once.
+/// The source of AWS settings: variables, and the profile files that they lead to.
+///
+/// The default has no variables, so it finds no credentials and no files.
 #[derive(Clone, Default)]
-pub struct AwsEnvironment(BTreeMap<&'static str, Zeroizing<String>>);
+pub struct AwsEnvironment {
+    variables: BTreeMap<String, Zeroizing<String>>,
+    /// A profile from the command line. Unlike `AWS_PROFILE`, it overrides keys in variables.
+    profile: Option<String>,
+    is_of_process: bool,
+}
 
 impl AwsEnvironment {
-    /// The variables that mean something here.
-    pub const NAMES: [&'static str; 27] = [
-        "AWS_ACCESS_KEY_ID",
-        "AWS_CA_BUNDLE",
-        "AWS_CONFIG_FILE",
-        "AWS_CONTAINER_AUTHORIZATION_TOKEN",
-        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
-        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-        "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-        "AWS_DEFAULT_PROFILE",
-        "AWS_DEFAULT_REGION",
-        "AWS_EC2_METADATA_DISABLED",
-        "AWS_EC2_METADATA_SERVICE_ENDPOINT",
-        "AWS_ENDPOINT_URL",
-        "AWS_ENDPOINT_URL_CLOUDTRAIL",
-        "AWS_ENDPOINT_URL_EC2",
-        "AWS_ENDPOINT_URL_IAM",
-        "AWS_ENDPOINT_URL_KMS",
-        "AWS_ENDPOINT_URL_ORGANIZATIONS",
-        "AWS_ENDPOINT_URL_S3",
-        "AWS_ENDPOINT_URL_SERVICE_QUOTAS",
-        "AWS_ENDPOINT_URL_STS",
-        "AWS_KMS_ENDPOINT",
-        "AWS_PROFILE",
-        "AWS_REGION",
-        "AWS_SECRET_ACCESS_KEY",
-        "AWS_SESSION_TOKEN",
-        "AWS_SHARED_CREDENTIALS_FILE",
-        "HOME",
-    ];
-
-    /// Asks for each of them. One that is empty is not there.
-    pub fn read(value: impl Fn(&str) -> Option<String>) -> Self {
-        let known = Self::NAMES.into_iter();
-        let set = known.filter_map(|name| Some((name, Zeroizing::new(value(name)?))));
-        Self(set.filter(|(_, value)| !value.is_empty()).collect())
+    /// Reads the variables of this process. Only this environment runs credential processes,
+    /// assumes roles and contacts metadata services.
+    pub fn of_process() -> Self {
+        let is_relevant = |name: &str| {
+            name.starts_with("AWS_") || name == "HOME" || name.to_lowercase().ends_with("_proxy")
+        };
+        let variables = env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+            .filter(|(name, _)| is_relevant(name));
+        Self {
+            is_of_process: true,
+            ..Self::of(variables)
+        }
     }
 
-    /// The value of one of them.
+    /// Creates an environment with these variables only.
+    pub fn of(variables: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>) -> Self {
+        Self::default().with(variables)
+    }
+
+    /// Sets variables. An empty value removes one.
+    #[must_use]
+    pub fn with(
+        mut self,
+        variables: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Self {
+        for (name, value) in variables {
+            self.variables.insert(name.into(), value.into().into());
+        }
+        self.variables.retain(|_, value| !value.is_empty());
+        self
+    }
+
+    /// Selects a profile as `aws --profile` does, so that no other credentials are used.
+    #[must_use]
+    pub fn with_profile(mut self, profile: &str) -> Self {
+        self.profile = Some(profile.to_owned());
+        self
+    }
+
+    /// Returns the value of a variable.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(|value| value.as_str())
+        self.variables.get(name).map(|value| value.as_str())
     }
 
-    /// The value of the first of these that is set.
+    /// Returns the value of the first of these variables that is set.
     pub fn first(&self, names: &[&str]) -> Option<&str> {
         names.iter().find_map(|name| self.get(name))
     }
 
-    /// The default Region: from the environment, or else from the selected profile.
-    pub fn region(&self) -> Result<Option<String>, ClientError> {
-        match self.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]) {
-            Some(region) => Ok(Some(region.to_owned())),
-            None => Ok(Profiles::read(self)?.setting("region").map(str::to_owned)),
-        }
+    pub(crate) fn profile_name(&self) -> Option<&str> {
+        let variable = || self.first(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]);
+        self.profile.as_deref().or_else(variable)
+    }
+
+    pub(crate) fn is_profile_forced(&self) -> bool {
+        self.profile.is_some()
+    }
+
+    pub(crate) fn is_of_process(&self) -> bool {
+        self.is_of_process
     }
 }
 
-/// Names, and no values: some are secrets.
+/// Shows only names, because some values are secrets.
 impl fmt::Debug for AwsEnvironment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.keys()).finish()
+        f.debug_list().entries(self.variables.keys()).finish()
     }
 }

@@ -1,22 +1,31 @@
-//! A client of KMS, and what clients of other services of AWS need: where to go, with which access
-//! key, and how a request is signed. All of it is found where AWS's own programs look.
+//! Meridian's only AWS client.
 //!
-//! Deliberately absent: what is asked of S3 (`kms-archive`), and the small client of drills and
-//! benchmarks, which measures and never retries (`kms_http::client`).
+//! It finds credentials, Region, endpoints, proxy and CA bundle as the AWS CLI does, and speaks the
+//! JSON and Query protocols over pooled connections. `kms-archive` builds S3 requests on it.
 
+mod chain;
+mod client;
+mod connector;
 mod credentials;
 mod endpoint;
 mod environment;
 mod error;
 mod failover;
-mod kms;
 mod profiles;
 mod response;
+pub mod retry;
+mod sdk_http;
+pub mod service;
+mod settings;
+mod simple;
+mod xml;
 
+pub use client::{CallError, Client, signed_call};
 pub use credentials::{AccessKeys, Credentials};
-pub use endpoint::{Endpoint, aws_domain, read_endpoint, read_text};
+pub use endpoint::{Endpoint, read_endpoint, read_text};
 pub use environment::AwsEnvironment;
 pub use error::ClientError;
 pub use failover::{Failover, Scope, Unavailable};
-pub use kms::{CallError, Kms, signed_call};
 pub use response::Response;
+pub use service::Service;
+pub use simple::{CallFailure, KmsClient};

@@ -1,72 +1,136 @@
-//! The profiles in `~/.aws/config` and `~/.aws/credentials`, read as the AWS CLI reads them.
+//! The profiles in `~/.aws/config` and `~/.aws/credentials`.
+//!
+//! `aws-config` parses them. This module reads the files, and rewrites the spellings that only the
+//! AWS CLI accepts.
 
-use kms_os::file::read_text_file;
-use std::{collections::BTreeMap, io, path::PathBuf};
+use aws_runtime::env_config::{
+    EnvConfigValue,
+    file::{EnvConfigFileKind, EnvConfigFiles},
+    section::EnvConfigSections,
+};
+use aws_types::os_shim_internal::{Env, Fs};
+use futures::FutureExt;
+use kms_os::{error::explain, file::read_text_file};
+use kms_types::percent;
+use std::{io, path::PathBuf};
 use zeroize::Zeroizing;
 
-use crate::{AwsEnvironment, ClientError};
+use crate::{AccessKeys, AwsEnvironment, ClientError};
 
-/// Values by lower-case name. A value nested under `kms =` is named `kms.<name>`.
-pub(crate) type Settings = BTreeMap<String, Zeroizing<String>>;
-
-/// Both files, merged. The credentials file takes precedence.
-#[derive(Default)]
+/// Both files, and the profile that is selected.
 pub(crate) struct Profiles {
-    /// The profile that the environment names, if it names one.
-    pub(crate) named: Option<String>,
-    profiles: BTreeMap<String, Settings>,
-    /// The `[services <name>]` sections, which hold endpoints by service.
-    services: BTreeMap<String, Settings>,
+    config: Zeroizing<String>,
+    credentials: Zeroizing<String>,
+    sections: EnvConfigSections,
 }
 
 impl Profiles {
+    /// Reads both files. A profile or a `services` section that is named must exist: without it,
+    /// requests would be signed by another identity or be sent to another endpoint.
     pub(crate) fn read(environment: &AwsEnvironment) -> Result<Self, ClientError> {
-        let named = environment.first(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]);
-        let mut all = Self {
-            named: named.map(str::to_owned),
-            ..Self::default()
-        };
-        for (header, settings) in sections(&read(environment, "AWS_CONFIG_FILE", "config")?) {
-            let (kind, name) = header.split_once([' ', '\t']).unwrap_or(("", &header));
-            let name = name.trim().trim_matches(['"', '\'']);
-            let sections = match (kind, name) {
-                ("profile", _) | ("", "default") => &mut all.profiles,
-                ("services", _) => &mut all.services,
-                _ => continue,
-            };
-            sections.entry(name.into()).or_default().extend(settings);
-        }
+        let config = read(environment, "AWS_CONFIG_FILE", "config")?;
         let credentials = read(environment, "AWS_SHARED_CREDENTIALS_FILE", "credentials")?;
-        for (name, settings) in sections(&credentials) {
-            all.profiles.entry(name).or_default().extend(settings);
+        let named = environment.profile_name();
+        let selected = identifier(named.unwrap_or("default"));
+        let sections = parse(&config, &credentials, &selected)?;
+        if let Some(name) = named.filter(|_| sections.get_profile(&selected).is_none()) {
+            return Err(ClientError::Settings(format!(
+                "the profile `{name}` is in neither ~/.aws/config nor ~/.aws/credentials"
+            )));
         }
-        Ok(all)
+        if let Some(name) = sections.get("services") {
+            let is_it = |header: &str| header.split_whitespace().eq(["services", name]);
+            if !config.lines().filter_map(header_of).any(is_it) {
+                return Err(ClientError::Settings(format!(
+                    "the profile names `services = {name}`, but ~/.aws/config has no such section"
+                )));
+            }
+        }
+        Ok(Self {
+            config,
+            credentials,
+            sections,
+        })
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Settings> {
-        self.profiles.values()
+    /// Returns the name of the selected profile as it is written in [`Self::files`].
+    pub(crate) fn name(&self) -> &str {
+        self.sections.selected_profile()
     }
 
-    /// The profile that the environment names, or `default`.
-    pub(crate) fn selected(&self) -> Option<&Settings> {
-        self.profiles
-            .get(self.named.as_deref().unwrap_or("default"))
-    }
-
-    /// A setting of the selected profile.
+    /// Returns a setting of the selected profile.
     pub(crate) fn setting(&self, name: &str) -> Option<&str> {
-        Some(self.selected()?.get(name)?.as_str())
+        self.sections.get(name).filter(|value| !value.is_empty())
     }
 
-    pub(crate) fn kms_endpoint(&self) -> Option<&str> {
-        let services = self
-            .setting("services")
-            .and_then(|name| self.services.get(name));
-        let of_kms = services.and_then(|services| services.get("kms.endpoint_url"));
-        of_kms
-            .map(|url| url.as_str())
-            .or_else(|| self.setting("endpoint_url"))
+    /// Returns the profile's endpoints for a service, the most specific one first.
+    pub(crate) fn endpoints(&self, service_id: &str) -> Vec<String> {
+        let no_variables = Env::from_slice(&[]);
+        let setting = EnvConfigValue::new().profile("endpoint_url");
+        let specific = setting
+            .service_id(service_id)
+            .load(&no_variables, Some(&self.sections));
+        let specific = specific.map(|(url, _)| url.into_owned());
+        let general = self.setting("endpoint_url").map(str::to_owned);
+        let mut urls: Vec<String> = specific.into_iter().chain(general).collect();
+        urls.dedup();
+        urls
     }
+
+    /// Returns both files for `aws-config`, with `extra` appended to the configuration.
+    pub(crate) fn files(&self, extra: &str) -> EnvConfigFiles {
+        files(&format!("{}\n{extra}", *self.config), &self.credentials)
+    }
+
+    /// Returns the access keys that are written in any profile.
+    pub(crate) fn all_keys(&self) -> impl Iterator<Item = AccessKeys> {
+        let names = self.sections.profiles();
+        names.filter_map(|name| keys_of(&self.sections, name))
+    }
+
+    /// Returns the access key that is written in the selected profile.
+    pub(crate) fn keys(&self) -> Option<AccessKeys> {
+        keys_of(&self.sections, self.name())
+    }
+
+    /// Like [`Self::keys`], but ignores the configuration file.
+    pub(crate) fn keys_in_credentials_file(&self) -> Option<AccessKeys> {
+        let sections = parse("", &self.credentials, self.name()).ok()?;
+        keys_of(&sections, self.name())
+    }
+}
+
+fn keys_of(sections: &EnvConfigSections, name: &str) -> Option<AccessKeys> {
+    let profile = sections.get_profile(name)?;
+    let get = |name| profile.get(name).filter(|value| !value.is_empty());
+    Some(AccessKeys::new(
+        get("aws_access_key_id")?,
+        get("aws_secret_access_key")?,
+        get("aws_session_token"),
+    ))
+}
+
+fn files(config: &str, credentials: &str) -> EnvConfigFiles {
+    EnvConfigFiles::builder()
+        .with_contents(EnvConfigFileKind::Config, config)
+        .with_contents(EnvConfigFileKind::Credentials, credentials)
+        .build()
+}
+
+fn parse(config: &str, credentials: &str, profile: &str) -> Result<EnvConfigSections, ClientError> {
+    let files = files(config, credentials);
+    let profile = Some(profile.to_owned().into());
+    // The contents are in memory, so nothing is awaited.
+    let parsed = aws_config::profile::load(&Fs::real(), &Env::from_slice(&[]), &files, profile)
+        .now_or_never();
+    let why = match parsed {
+        Some(Ok(sections)) => return Ok(sections),
+        Some(Err(error)) => explain(&error),
+        None => "the parser did not finish".to_owned(),
+    };
+    Err(ClientError::Settings(format!(
+        "cannot parse ~/.aws/config or ~/.aws/credentials: {why}"
+    )))
 }
 
 /// Reads the file that `variable` names, or `~/.aws/<name>`. A missing file is empty.
@@ -75,58 +139,78 @@ fn read(
     variable: &str,
     name: &str,
 ) -> Result<Zeroizing<String>, ClientError> {
-    let home = environment.get("HOME").map(PathBuf::from);
-    let path = match environment.get(variable) {
-        Some(path) => match (path.strip_prefix("~/"), home) {
-            (Some(rest), Some(home)) => Some(home.join(rest)),
-            _ => Some(path.into()),
-        },
-        None => home.map(|home| home.join(".aws").join(name)),
+    let named = environment.get(variable);
+    let in_home = |rest: &str| Some(PathBuf::from(environment.get("HOME")?).join(rest));
+    let path = match named {
+        Some(path) => path.strip_prefix("~/").map_or(Some(path.into()), in_home),
+        None => in_home(&format!(".aws/{name}")),
     };
     let Some(path) = path else {
         return Ok(Zeroizing::default());
     };
     match read_text_file(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Zeroizing::default()),
-        read => read.map_err(ClientError::file(path)),
+        Ok(text) => Ok(normalize(&text, name == "config")),
+        Err(error) => match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(Zeroizing::default()),
+            // A service often inherits a `HOME` that its user cannot enter.
+            io::ErrorKind::PermissionDenied if named.is_none() && !path.exists() => {
+                Ok(Zeroizing::default())
+            }
+            _ => Err(ClientError::file(path)(error)),
+        },
     }
 }
 
-/// The sections of an INI file with their headers, in order.
-fn sections(text: &str) -> Vec<(String, Settings)> {
-    let mut sections: Vec<(String, Settings)> = Vec::new();
-    // The setting without a value, and its indentation: deeper lines are nested under it.
-    let mut parent: Option<(String, usize)> = None;
-    for raw in text.lines() {
-        let line = raw.trim();
-        if line.starts_with(['#', ';']) {
-            continue;
-        }
-        if let Some((header, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            sections.push((header.trim().to_owned(), Settings::new()));
-            parent = None;
-            continue;
-        }
-        let (Some((_, settings)), Some((name, value))) =
-            (sections.last_mut(), line.split_once(['=', ':']))
-        else {
-            continue;
-        };
-        let name = name.trim().to_lowercase();
-        let value = value.trim();
-        let indentation = raw.len() - raw.trim_start().len();
-        parent = parent.filter(|(_, depth)| indentation > *depth);
-        match &parent {
-            Some((parent, _)) => {
-                settings.insert(format!("{parent}.{name}"), value.to_owned().into());
+/// Unquotes a profile name, and percent-encodes the characters that `aws-config` rejects in one.
+fn identifier(name: &str) -> String {
+    let encode = |c: char| match "/@:+".contains(c) {
+        true => c.to_string(),
+        false => percent::encode(c.to_string()),
+    };
+    name.trim()
+        .trim_matches(['"', '\''])
+        .chars()
+        .map(encode)
+        .collect()
+}
+
+fn header_of(line: &str) -> Option<&str> {
+    Some(line.trim().strip_prefix('[')?.split_once(']')?.0)
+}
+
+/// Rewrites `name: value`, indented sections and unusual profile names. Line numbers are kept.
+fn normalize(text: &str, is_config: bool) -> Zeroizing<String> {
+    let mut out = Zeroizing::new(String::with_capacity(2 * text.len() + 1));
+    // The indentation of the last top-level setting. Deeper lines are nested in it.
+    let mut top_indent = None;
+    for line in text.lines() {
+        let content = line.trim_start();
+        let indent = line.len() - content.len();
+        let is_nested = top_indent.is_some_and(|top| indent > top);
+        if let Some(header) = header_of(content).filter(|_| !is_nested) {
+            top_indent = None;
+            let header = match header.trim().split_once([' ', '\t']) {
+                Some(("profile", name)) if is_config => format!("profile {}", identifier(name)),
+                _ if is_config => header.to_owned(),
+                _ => identifier(header),
+            };
+            out.push_str(&format!("[{header}]"));
+        } else if !content.is_empty() && !content.starts_with(['#', ';']) {
+            match is_nested {
+                true => out.push(' '),
+                false => top_indent = Some(indent),
             }
-            None if value.is_empty() => parent = Some((name, indentation)),
-            None => {
-                settings.insert(name, value.to_owned().into());
+            match content.split_once(['=', ':']) {
+                Some((name, value)) if name.trim() == "source_profile" => {
+                    out.extend([name, "=", &identifier(value)]);
+                }
+                Some((name, value)) => out.extend([name, "=", value]),
+                None => out.push_str(content),
             }
         }
+        out.push('\n');
     }
-    sections
+    out
 }
 
 #[cfg(test)]
@@ -146,17 +230,16 @@ mod tests {
         std::fs::write(aws.join("config"), config).unwrap();
         std::fs::write(aws.join("credentials"), "[work]\naws_access_key_id = new").unwrap();
         let read = |profile: Option<&str>| {
-            let environment = AwsEnvironment::read(|name| match name {
-                "HOME" => home.path().to_str().map(str::to_owned),
-                "AWS_PROFILE" => profile.map(str::to_owned),
-                _ => None,
-            });
+            let environment = AwsEnvironment::of([
+                ("HOME", home.path().to_str().unwrap()),
+                ("AWS_PROFILE", profile.unwrap_or_default()),
+            ]);
             Profiles::read(&environment).unwrap()
         };
         let work = read(Some("work"));
         assert_eq!(work.setting("region"), Some("eu-west-1"));
         assert_eq!(work.setting("aws_access_key_id"), Some("new"));
-        assert_eq!(work.kms_endpoint(), Some("http://kms"));
-        assert_eq!(read(None).kms_endpoint(), Some("http://default"));
+        assert_eq!(work.endpoints("kms"), ["http://kms", "http://all"]);
+        assert_eq!(read(None).endpoints("kms"), ["http://default"]);
     }
 }

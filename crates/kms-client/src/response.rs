@@ -1,15 +1,14 @@
+//! A response that has been read completely.
+
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
-use serde::Deserialize;
+use hyper::body::Incoming;
+use serde::{Deserialize, de::DeserializeOwned};
+use std::io;
 
-/// The error codes of a request that was not judged because there were too many [KMS:API].
-const THROTTLING_CODES: [&str; 3] = [
-    "ThrottlingException",
-    "LimitExceededException",
-    "RequestLimitExceeded",
-];
+use crate::{endpoint::read_body, retry, xml};
 
-/// A complete HTTP response of KMS.
+/// A complete HTTP response.
 pub struct Response {
     /// The Region that sent it.
     pub region: String,
@@ -17,30 +16,52 @@ pub struct Response {
     pub status: StatusCode,
     /// The headers.
     pub headers: HeaderMap,
-    /// The JSON body.
+    /// The body, in JSON or XML.
     pub body: Bytes,
 }
 
 /// The body of an error response.
 #[derive(Deserialize)]
 pub(crate) struct ErrorBody {
-    #[serde(rename = "__type", default)]
+    #[serde(rename = "__type", alias = "Code", default)]
     pub(crate) code: String,
     #[serde(alias = "Message", default)]
     pub(crate) message: String,
 }
 
 impl Response {
-    /// Returns the error code without its namespace, or `None` for a successful response.
-    pub fn error_code(&self) -> Option<String> {
-        self.error().map(|error| error.code)
+    /// Reads the body of a response from `region`.
+    pub async fn read(region: String, response: http::Response<Incoming>) -> io::Result<Self> {
+        let (head, body) = response.into_parts();
+        Ok(Self {
+            region,
+            status: head.status,
+            headers: head.headers,
+            body: read_body(body).await?,
+        })
+    }
+
+    /// Parses the body. XML is read as the equivalent JSON, and an empty body as `{}`.
+    pub(crate) fn parse<T: DeserializeOwned>(&self) -> io::Result<T> {
+        Ok(match self.body.trim_ascii() {
+            [] => serde_json::from_str("{}")?,
+            text @ [b'<', ..] => {
+                let json = str::from_utf8(text).ok().and_then(xml::to_json);
+                serde_json::from_value(json.ok_or_else(|| io::Error::other("invalid XML"))?)?
+            }
+            text => serde_json::from_slice(text)?,
+        })
     }
 
     pub(crate) fn error(&self) -> Option<ErrorBody> {
-        if self.status == StatusCode::OK {
+        if self.status.is_success() {
             return None;
         }
-        let mut error = serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
+        let parsed = self
+            .parse()
+            .ok()
+            .filter(|body: &ErrorBody| !body.code.is_empty());
+        let mut error = parsed.unwrap_or_else(|| ErrorBody {
             code: self.status.to_string(),
             message: String::new(),
         });
@@ -52,7 +73,14 @@ impl Response {
 
     /// Returns whether the Region failed or throttled the request instead of judging it.
     pub(crate) fn is_retryable(&self) -> bool {
-        let is_throttling = |code: String| THROTTLING_CODES.contains(&code.as_str());
-        self.status.is_server_error() || self.error_code().is_some_and(is_throttling)
+        // AWS's SDKs treat `LimitExceededException` as throttling too.
+        self.error_code().is_some_and(|code| {
+            retry::is_retryable(self.status.as_u16(), &code) || code == "LimitExceededException"
+        })
+    }
+
+    /// Returns the error code without its namespace, or `None` for a successful response.
+    pub fn error_code(&self) -> Option<String> {
+        self.error().map(|error| error.code)
     }
 }

@@ -4,7 +4,6 @@
 //! Deliberately absent: deciding anything about keys. A verified, typed request goes to the
 //! service.
 
-pub mod client;
 pub mod error;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -18,7 +17,6 @@ pub mod target;
 mod trace_context;
 pub mod validate;
 
-pub use client::{ClientError, KmsClient};
 pub use error::{ApiError, Message, TransportError};
 pub use server::{ApiPort, ServerOptions, TrustedProxies, serve, serve_health};
 pub use service::{

@@ -25,9 +25,6 @@ use kms_engine::{
 use kms_state::{Command, OperatorKey, Origin, Outcome, Proposal, State};
 use kms_transport::async_trait;
 use kms_types::{Entropy, ProposalId, Region};
-use promotion::is_promoted;
-use promotion::moved_home;
-use promotion::recovery_key;
 use promotion::scope_name;
 use serde_json::json;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -138,17 +138,6 @@ pub(crate) fn about_new(applied: &Applied, trigger: Trigger) -> Result<About, Un
     }
 }
 
-/// An error with what lies behind it.
-fn causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        text = format!("{text}: {cause}");
-        next = cause.source();
-    }
-    text
-}
-
 /// A domain key that this node cannot open.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum NoDomainKey {

@@ -2,7 +2,7 @@
 //! median of the voters' clocks, has come: what EnableKeyRotation,
 //! ScheduleKeyDeletion and the ValidTo of ImportKeyMaterial lead to. `apply` refuses whatever is
 //! not due, so that a proposal made twice, or on an old view, does nothing. It is asked by
-//! `kms-node/src/timers.rs`.
+//! `kms-engine/src/timers.rs`.
 
 use kms_state::{Command, Deadline, Key, Lifecycle, Origin, Proposal, State};
 use kms_types::{NodeId, ProposalId, Region, RotationType, Timestamp};

@@ -16,4 +16,7 @@ pub use read::{
 };
 pub use text::{EncodingError, normalize, normalize_line};
 pub use text_file::{MAX_TEXT_FILE_BYTES, read_text_file};
-pub use write::{create, remove, replace, sync_parent, update};
+pub use write::{
+    AtomicFile, create, is_stream, remove, rename, rename_new, replace, sync, sync_parent, update,
+    write_output,
+};

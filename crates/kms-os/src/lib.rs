@@ -5,9 +5,11 @@
 
 pub mod error;
 pub mod file;
+pub mod interrupt;
 pub mod say;
 pub mod slots;
 pub mod span;
 pub mod stdin;
 pub mod stop;
 pub mod system;
+pub mod table;

@@ -1,6 +1,43 @@
-//! Spans of time as people type them: `400d`, `36h`, `90m`, `1d12h30m`.
+//! Durations as people type them: `400d`, `1d12h30m`, `1.5s`, `250ms`, `900us`.
 
-use std::{fmt, str::FromStr};
+use jiff::SpanRelativeTo;
+use std::{fmt, str::FromStr, time::Duration};
+
+/// Parses one or more numbers with units. This is the grammar of every duration in flags and files.
+///
+/// A day has 24 hours. Returns `None` for a number without a unit, and for months and years.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
+    let mut total = None;
+    let mut rest = text.trim();
+    // jiff reads one term at a time, so that units may come in any order.
+    while !rest.is_empty() {
+        let (number, after) = rest.split_at(rest.find(|c| !is_numeric(c))?);
+        let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
+        if !number.contains(|c: char| c.is_ascii_digit()) {
+            return None;
+        }
+        let term = format!(
+            "0{}{}",
+            number.strip_suffix('.').unwrap_or(number),
+            unit.trim()
+        );
+        let term = term.parse::<jiff::Span>().ok()?;
+        let term = term.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+        total = Some(
+            Duration::try_from(term)
+                .ok()?
+                .checked_add(total.unwrap_or_default())?,
+        );
+        rest = after;
+    }
+    total
+}
+
+/// Rounds a duration to the nearest millisecond.
+pub fn whole_ms(duration: Duration) -> Option<u64> {
+    u64::try_from((duration.as_micros() + 500) / 1_000).ok()
+}
 
 /// A span of whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,31 +80,10 @@ impl FromStr for Span {
                 "`{text}` is no span of time; write for example `400d`, `36h`, `90m` or `1d12h`"
             )
         };
-        let mut total = 0_u64;
-        let mut digits = String::new();
-        for character in text.chars() {
-            if character.is_ascii_digit() {
-                digits.push(character);
-                continue;
-            }
-            let (_, ms) = UNITS
-                .iter()
-                .find(|(unit, _)| *unit == character)
-                .ok_or_else(invalid)?;
-            let number: u64 = digits.parse().map_err(|_| invalid())?;
-            total = number
-                .checked_mul(*ms)
-                .and_then(|part| total.checked_add(part))
-                .ok_or_else(invalid)?;
-            digits.clear();
-        }
-        // A number without a unit could be days or seconds, which is too much of a difference to
-        // guess.
-        if text.is_empty() || !digits.is_empty() {
-            Err(invalid())
-        } else {
-            Ok(Self(total))
-        }
+        parse_duration(text)
+            .and_then(whole_ms)
+            .map(Self)
+            .ok_or_else(invalid)
     }
 }
 
@@ -106,6 +122,29 @@ mod tests {
         );
         assert_eq!(Span(5_400_000).to_string(), "1h30m");
         assert_eq!(Span(0).to_string(), "0s");
+    }
+
+    #[test]
+    fn one_grammar_has_all_units_in_any_order() {
+        for (text, us) in [
+            ("1d12h", 129_600_000_000),
+            ("12h1d", 129_600_000_000),
+            ("1.5s", 1_500_000),
+            (".5m", 30_000_000),
+            ("2.s", 2_000_000),
+            ("80 ms", 80_000),
+            ("900us", 900),
+            ("900µs", 900),
+        ] {
+            assert_eq!(
+                parse_duration(text),
+                Some(Duration::from_micros(us)),
+                "{text}"
+            );
+        }
+        for text in [".s", "1mo", "1y", "1d ago", "1.2.3s"] {
+            assert_eq!(parse_duration(text), None, "{text}");
+        }
     }
 
     #[test]

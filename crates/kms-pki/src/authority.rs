@@ -16,7 +16,7 @@ use rcgen::{
 };
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::{
-    fmt, fs, io,
+    fmt, io,
     path::{Path, PathBuf},
 };
 
@@ -90,9 +90,7 @@ impl Issued {
         kms_os::file::replace(&pending_key, self.key_pem.as_bytes()).map_err(file_error(&key))?;
         kms_os::file::create(&certificate, self.certificate_pem.as_bytes())
             .map_err(file_error(&certificate))?;
-        fs::rename(&pending_key, &key)
-            .and_then(|()| kms_os::file::sync_parent(&key))
-            .map_err(file_error(&key))
+        kms_os::file::rename(&pending_key, &key).map_err(file_error(&key))
     }
 }
 
@@ -290,6 +288,7 @@ fn file_error(path: &Path) -> impl Fn(io::Error) -> PkiError + '_ {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     const NOW: Timestamp = Timestamp::from_millis(1_770_000_000_000);

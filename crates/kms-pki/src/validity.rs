@@ -3,14 +3,13 @@
 
 use kms_types::Timestamp;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
+use x509_cert::{
+    certificate::{CertificateInner, Raw},
+    der::Decode,
+    time::Time,
+};
 
 use crate::TlsPeer;
-
-/// DER's tags for what stands in front of the dates.
-const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
 
 /// When the first certificate of a PEM text ends.
 pub fn end_of_certificate(pem: &[u8]) -> Option<Timestamp> {
@@ -25,73 +24,21 @@ pub fn certificate_owner(pem: &[u8]) -> Option<TlsPeer> {
 }
 
 pub(crate) fn end_of(certificate: &[u8]) -> Option<Timestamp> {
-    let (_, _, end) = element(validity(certificate)?)?;
-    date(end)
+    validity(certificate).map(|(_, end)| end)
 }
 
 pub(crate) fn begin_of(certificate: &[u8]) -> Option<Timestamp> {
-    date(validity(certificate)?)
+    validity(certificate).map(|(begin, _)| begin)
 }
 
-/// Begin and end, one after the other.
-fn validity(certificate: &[u8]) -> Option<&[u8]> {
-    let (_, certificate, _) = element(certificate)?;
-    let (_, mut fields, _) = element(certificate)?;
-    let (first, _, after_version) = element(fields)?;
-    if first == VERSION {
-        fields = after_version;
-    }
-    // The serial number, the algorithm and the issuer.
-    for _ in 0..3 {
-        fields = element(fields)?.2;
-    }
-    let (SEQUENCE, validity, _) = element(fields)? else {
-        return None;
-    };
-    Some(validity)
-}
-
-fn date(element_of_date: &[u8]) -> Option<Timestamp> {
-    let (tag, text, _) = element(element_of_date)?;
-    time(tag, text)
-}
-
-/// The tag and the content of the first element, and what follows it.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (tag, rest) = der.split_first()?;
-    let (first, rest) = rest.split_first()?;
-    let (length, rest) = match first {
-        short @ 0..0x80 => (usize::from(*short), rest),
-        long => {
-            let (digits, rest) = rest.split_at_checked(usize::from(long & 0x7f))?;
-            let add = |length: usize, digit: &u8| {
-                length.checked_mul(256)?.checked_add(usize::from(*digit))
-            };
-            (digits.iter().try_fold(0, add)?, rest)
-        }
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((*tag, content, rest))
-}
-
-/// `YYMMDDhhmmssZ` until 2049, and `YYYYMMDDhhmmssZ` from then on.
-fn time(tag: u8, text: &[u8]) -> Option<Timestamp> {
-    let text = std::str::from_utf8(text).ok()?;
-    let (century, text) = match tag {
-        UTC_TIME if text.get(..2)? < "50" => ("20", text),
-        UTC_TIME => ("19", text),
-        GENERALIZED_TIME => text.split_at_checked(2)?,
-        _ => return None,
-    };
-    let part = |from: usize| text.get(from..from + 2);
-    Timestamp::parse_iso(&format!(
-        "{century}{}-{}-{}T{}:{}:{}Z",
-        part(0)?,
-        part(2)?,
-        part(4)?,
-        part(6)?,
-        part(8)?,
-        part(10)?
+fn validity(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
+    // `Raw` accepts what TLS libraries accept, such as serial numbers of more than 20 bytes.
+    let certificate = CertificateInner::<Raw>::from_der(certificate).ok()?;
+    let validity = certificate.tbs_certificate().validity();
+    let timestamp = |time: Time| Timestamp::from_millis(time.to_unix_duration().as_secs() * 1_000);
+    Some((
+        timestamp(validity.not_before),
+        timestamp(validity.not_after),
     ))
 }
 

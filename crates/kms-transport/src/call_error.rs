@@ -1,6 +1,7 @@
 //! What can go wrong with a call to a peer, as far as the caller has to act differently.
 
 use crate::{Participation, node_service::MembersOpinion};
+use kms_os::error::explain;
 use std::error::Error;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -64,11 +65,8 @@ impl From<Status> for CallError {
 }
 
 fn describe(status: &Status) -> String {
-    let mut text = status.message().to_owned();
-    let mut source = status.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
+    match status.source() {
+        Some(cause) => format!("{}: {}", status.message(), explain(cause)),
+        None => status.message().to_owned(),
     }
-    text
 }

@@ -1,17 +1,17 @@
 //! What is typed, and how long the agent runs.
 
 use clap::Args;
-use kms_client::{AwsEnvironment, Credentials, Endpoint, Kms};
+use kms_client::{AwsEnvironment, Credentials, Endpoint, service::KMS};
 use kms_os::{say, stop::stop_requested};
 use kms_types::Region;
 use std::{collections::BTreeSet, net::SocketAddr};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, lookup_host};
 
 use crate::{
     Error,
-    place::Place,
     port::{Agent, serve},
     regions::Regions,
+    upstream::Upstream,
 };
 
 /// Examples of the command.
@@ -25,15 +25,15 @@ docs/integrate/agent.md says which calls move, and what they see.";
 /// Flags of `agent`.
 #[derive(Debug, Args)]
 pub struct AgentArgs {
-    /// A Region and where its KMS is; without an address at AWS. Repeat for each, in the order in
-    /// which they are to stand in for one that is lost.
+    /// A Region and its KMS endpoint. Without a URL, the endpoint comes from the AWS configuration,
+    /// or is that of AWS. Repeat for each Region, in failover order.
     #[arg(
         long = "region",
         required = true,
         value_name = "REGION[=URL]",
         env = "MERIDIAN_AGENT_REGIONS",
         value_delimiter = ',',
-        value_parser = place
+        value_parser = upstream
     )]
     regions: Vec<(Region, Option<String>)>,
     /// Where programs call, on this machine alone.
@@ -46,7 +46,7 @@ pub struct AgentArgs {
     listen: SocketAddr,
 }
 
-fn place(text: &str) -> Result<(Region, Option<String>), String> {
+fn upstream(text: &str) -> Result<(Region, Option<String>), String> {
     let (region, url) = match text.split_once('=') {
         Some((region, url)) => (region, Some(url.to_owned())),
         None => (text, None),
@@ -62,25 +62,61 @@ pub async fn run(args: AgentArgs, environment: AwsEnvironment) -> Result<(), Err
     if !args.listen.ip().is_loopback() {
         return Err(Error::NotLoopback(args.listen));
     }
-    let mut seen = BTreeSet::new();
-    let mut places = Vec::with_capacity(args.regions.len());
-    for (region, url) in args.regions {
-        if !seen.insert(region.clone()) {
-            return Err(Error::Twice(region));
-        }
-        let url = url.unwrap_or_else(|| Kms::at_aws(region.as_str()));
-        let endpoint = Endpoint::parse(&url, &environment)?;
-        places.push(Place::new(region, endpoint));
-    }
     let address = args.listen;
     let listener = TcpListener::bind(address).await;
     let listener = listener.map_err(|source| Error::Listen { address, source })?;
     let own = listener.local_addr().unwrap_or(address);
+    let mut seen = BTreeSet::new();
+    let mut upstreams = Vec::with_capacity(args.regions.len());
+    for (region, url) in args.regions {
+        if !seen.insert(region.clone()) {
+            return Err(Error::Twice(region));
+        }
+        let endpoint = endpoint(&region, url, own, &environment).await?;
+        upstreams.push(Upstream { region, endpoint });
+    }
     let agent = Agent {
-        regions: Regions::new(places),
+        regions: Regions::new(upstreams),
         credentials: Credentials::new(environment),
     };
     say!("serving; for programs on this machine: export AWS_ENDPOINT_URL_KMS=http://{own}");
     serve(agent, listener, stop_requested()).await;
     Ok(())
+}
+
+/// Returns `url`, or else the first endpoint of the AWS configuration that is not the agent itself.
+/// The variable that points programs to the agent is usually set for the agent too.
+async fn endpoint(
+    region: &Region,
+    url: Option<String>,
+    own: SocketAddr,
+    environment: &AwsEnvironment,
+) -> Result<Endpoint, Error> {
+    let urls = match url {
+        Some(url) => vec![url],
+        None => {
+            let mut urls = environment.configured_endpoints(&KMS)?;
+            urls.push(format!(
+                "https://{}",
+                environment.aws_host(&KMS, region.as_str())?
+            ));
+            urls
+        }
+    };
+    for url in urls {
+        let endpoint = Endpoint::parse(&url, environment)?;
+        if !leads_to(&endpoint, own).await {
+            return Ok(endpoint);
+        }
+    }
+    Err(Error::ForwardsToItself(region.clone(), own))
+}
+
+async fn leads_to(endpoint: &Endpoint, own: SocketAddr) -> bool {
+    // Compared first, so that the names of other servers need not resolve at the start.
+    if !endpoint.address().ends_with(&format!(":{}", own.port())) {
+        return false;
+    }
+    let mut addresses = lookup_host(endpoint.address()).await.into_iter().flatten();
+    addresses.any(|found| found.ip().to_canonical() == own.ip() || found.ip().is_unspecified())
 }

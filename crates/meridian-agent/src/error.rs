@@ -4,6 +4,11 @@ use std::{io, net::SocketAddr};
 /// Why the agent does not run.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// A Region's endpoint is the agent's own address.
+    #[error(
+        "the endpoint of {0} is the agent itself ({1}); name the Region's KMS: --region {0}=URL"
+    )]
+    ForwardsToItself(kms_types::Region, std::net::SocketAddr),
     /// Nobody else may hear what programs send to it.
     #[error(
         "`{0}` can be reached by other machines, and the agent speaks plain HTTP: name a loopback \

@@ -20,8 +20,8 @@ mod call;
 mod callers;
 pub mod commands;
 mod error;
-mod place;
 mod port;
 mod regions;
+mod upstream;
 
 pub use error::Error;

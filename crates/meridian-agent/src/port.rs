@@ -27,8 +27,8 @@ use tokio::{
 use crate::{
     call::Call,
     callers::{self, Unknown},
-    place::Outgoing,
     regions::{NoAnswer, Regions},
+    upstream::Outgoing,
 };
 
 const MAX_CONNECTIONS: u64 = 16_384;

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::{
     aliases::Aliases,
     call::Call,
-    place::{Outgoing, Place},
+    upstream::{Outgoing, Upstream},
 };
 
 /// Longest wait for a response; SDKs wait for a minute.
@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 /// The Regions in the order in which they stand in for each other.
 pub(crate) struct Regions {
-    places: Vec<(Arc<Place>, Arc<Failover>)>,
+    upstreams: Vec<(Arc<Upstream>, Arc<Failover>)>,
     aliases: Arc<Aliases>,
 }
 
@@ -35,13 +35,13 @@ pub(crate) enum NoAnswer {
 }
 
 impl Regions {
-    pub(crate) fn new(places: Vec<Place>) -> Self {
-        let with_failover = |place: Place| {
-            let failover = Failover::new(place.region.as_str());
-            (Arc::new(place), failover)
+    pub(crate) fn new(upstreams: Vec<Upstream>) -> Self {
+        let with_failover = |upstream: Upstream| {
+            let failover = Failover::new(upstream.region.as_str());
+            (Arc::new(upstream), failover)
         };
         Self {
-            places: places.into_iter().map(with_failover).collect(),
+            upstreams: upstreams.into_iter().map(with_failover).collect(),
             aliases: Arc::default(),
         }
     }
@@ -54,13 +54,15 @@ impl Regions {
     ) -> Result<Response, NoAnswer> {
         let call = Arc::new(call);
         let outgoing = Arc::new(outgoing);
-        let places = || self.places.iter().map(|(place, _)| place);
+        let upstreams = || self.upstreams.iter().map(|(upstream, _)| upstream);
         let own = self
-            .places
+            .upstreams
             .iter()
-            .find(|(place, _)| place.region == call.region);
+            .find(|(upstream, _)| upstream.region == call.region);
         let Some((own, failover)) = own else {
-            let known: Vec<&str> = places().map(|place| place.region.as_str()).collect();
+            let known: Vec<&str> = upstreams()
+                .map(|upstream| upstream.region.as_str())
+                .collect();
             return Err(NoAnswer::NotKnown(call.region.clone(), known.join(", ")));
         };
         let intended = ask_intended(
@@ -77,12 +79,15 @@ impl Regions {
         let call = &*call;
         let outgoing = &*outgoing;
         let usage = &usage;
-        let fallbacks = places()
-            .filter(|place| usage.may_fail_over && place.region != call.region)
-            .map(|place| {
-                let request =
-                    async move { place.ask(outgoing, usage.body_for(&place.region)).await };
-                (place.region.as_str(), request)
+        let fallbacks = upstreams()
+            .filter(|upstream| usage.may_fail_over && upstream.region != call.region)
+            .map(|upstream| {
+                let request = async move {
+                    upstream
+                        .send(outgoing, usage.body_for(&upstream.region))
+                        .await
+                };
+                (upstream.region.as_str(), request)
             });
         let mut response = failover
             .call(usage.scope(call), LIMIT, intended, fallbacks.collect())
@@ -96,12 +101,12 @@ impl Regions {
 
 /// Owns its arguments, because the request may outlive the call that a fallback has served.
 async fn ask_intended(
-    place: Arc<Place>,
+    upstream: Arc<Upstream>,
     call: Arc<Call>,
     outgoing: Arc<Outgoing>,
     aliases: Arc<Aliases>,
 ) -> io::Result<Response> {
-    let response = place.ask(&outgoing, call.body.clone()).await?;
+    let response = upstream.send(&outgoing, call.body.clone()).await?;
     call.learn(&response, &aliases);
     Ok(response)
 }

@@ -1,7 +1,7 @@
 //! What keeps a benchmark from having a result.
 
+use kms_client::CallFailure;
 use kms_crypto::CryptoError;
-use kms_http::ClientError;
 use kms_types::Region;
 
 /// Why there are no figures.
@@ -25,7 +25,7 @@ pub enum Error {
         /// The operation.
         operation: String,
         /// Why.
-        error: ClientError,
+        error: CallFailure,
     },
     /// An answer without what it must have. The answer is not repeated: it may hold a plaintext.
     #[error("the benchmark stopped: no {0} in an answer")]

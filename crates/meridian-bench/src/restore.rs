@@ -3,7 +3,7 @@
 
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
-use kms_http::KmsClient;
+use kms_client::KmsClient;
 use kms_os::say;
 use kms_types::Region;
 use meridian_local::{

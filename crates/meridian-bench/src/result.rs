@@ -1,6 +1,10 @@
 //! The figures of one benchmark, as a table and as JSON.
 
 use http::Uri;
+use kms_os::table::{
+    Align::{Left, Right},
+    Table,
+};
 use serde::Serialize;
 use std::fmt::Write;
 
@@ -108,11 +112,8 @@ impl Bench {
 
 fn table(text: &mut String, title: &str, lines: &[Line]) {
     let _ = writeln!(text, "\n{title}");
-    let _ = writeln!(
-        text,
-        "  {:<24} {:>11} {:>11} {:>9} {:>9} {:>8}",
-        "", "connections", "per second", "p50 ms", "p99 ms", "ratio"
-    );
+    let mut table = Table::new("  ", &[Left, Right]);
+    table.row(["", "connections", "per second", "p50 ms", "p99 ms", "ratio"]);
     for line in lines {
         let Line {
             name,
@@ -123,10 +124,14 @@ fn table(text: &mut String, title: &str, lines: &[Line]) {
             ratio,
             ..
         } = line;
-        let _ = writeln!(
-            text,
-            "  {name:<24} {connections:>11} {per_second:>11.1} {p50_ms:>9.3} {p99_ms:>9.3} \
-             {ratio:>8.3}"
-        );
+        table.row([
+            name.to_string(),
+            connections.to_string(),
+            format!("{per_second:.1}"),
+            format!("{p50_ms:.3}"),
+            format!("{p99_ms:.3}"),
+            format!("{ratio:.3}"),
+        ]);
     }
+    text.push_str(&table.to_string());
 }

@@ -1,7 +1,6 @@
 //! The drill's API clients, one per data Region. Counts every failed call and every repetition.
 
-use kms_client::{CallError, Kms};
-use kms_http::client::{ClientError, KmsClient};
+use kms_client::{CallFailure, Client, KmsClient};
 use kms_types::Region;
 use meridian_local::client::{client, is_transient};
 use serde_json::Value;
@@ -22,32 +21,18 @@ enum Caller {
     /// On this machine, with the credentials of every local cluster.
     Near(Box<KmsClient>),
     /// As applications do.
-    Far(Arc<Kms>),
+    Far(Arc<Client>),
 }
 
 impl Caller {
-    async fn call(&self, operation: &'static str, body: Value) -> Result<Value, ClientError> {
+    async fn call(&self, operation: &'static str, body: Value) -> Result<Value, CallFailure> {
         match self {
             Self::Near(client) => client.call(operation, body).await,
             Self::Far(client) => {
                 let called = client.call_once(operation, &body, CALL_TIMEOUT).await;
-                called.map_err(|error| in_short(&error))
+                called.map_err(CallFailure::from)
             }
         }
-    }
-}
-
-/// 0 for a call without an answer, 500 for a refusal that passes, 400 for one that stays.
-fn in_short(error: &CallError) -> ClientError {
-    let (status, code) = match error {
-        CallError::Refused { code, passes, .. } => (if *passes { 500 } else { 400 }, code.as_str()),
-        CallError::Unreachable { .. } => (0, "ConnectionError"),
-        CallError::Client(_) => (400, "InvalidRequest"),
-    };
-    ClientError {
-        status,
-        code: code.to_owned(),
-        message: error.to_string(),
     }
 }
 
@@ -73,7 +58,7 @@ impl Callers {
     }
 
     /// Callers of a deployment's Regions.
-    pub fn of_site(clients: &BTreeMap<Region, Arc<Kms>>, observer: Arc<Observer>) -> Self {
+    pub fn of_site(clients: &BTreeMap<Region, Arc<Client>>, observer: Arc<Observer>) -> Self {
         let clients = clients.iter();
         let callers = clients.map(|(region, client)| (region.clone(), Caller::Far(client.clone())));
         Self::with(callers.collect(), observer)
@@ -101,10 +86,10 @@ impl Callers {
         region: &Region,
         operation: &'static str,
         body: Value,
-    ) -> Result<Value, ClientError> {
+    ) -> Result<Value, CallFailure> {
         let Some(client) = self.by_region.get(region) else {
             let message = format!("the drill has no caller of `{region}`");
-            return Err(ClientError {
+            return Err(CallFailure {
                 status: 0,
                 code: "InvalidRequest".into(),
                 message,
@@ -125,7 +110,7 @@ impl Callers {
         operation: &'static str,
         body: Value,
         patience: Duration,
-    ) -> Result<Value, ClientError> {
+    ) -> Result<Value, CallFailure> {
         let until = Instant::now() + patience;
         let mut pause = PAUSE;
         loop {

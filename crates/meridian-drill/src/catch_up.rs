@@ -1,7 +1,7 @@
 //! What a Region must show after its return: it is a replica, refuses shared changes, and becomes
 //! equal to the others.
 
-use kms_http::client::ClientError;
+use kms_client::CallFailure;
 use kms_types::Region;
 use meridian_local::client::is_transient;
 use serde_json::{Value, json};
@@ -112,7 +112,7 @@ async fn try_change(
     callers: &Callers,
     region: &Region,
     key: &DrillKey,
-) -> Result<Value, ClientError> {
+) -> Result<Value, CallFailure> {
     let body = json!({ "KeyId": key.id, "RotationPeriodInDays": FORBIDDEN_PERIOD_DAYS });
     callers.once(region, "EnableKeyRotation", body).await
 }

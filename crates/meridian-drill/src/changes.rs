@@ -3,7 +3,7 @@
 //!
 //! Each change is tried once: a repeated attempt would blur what was acknowledged.
 
-use kms_http::client::ClientError;
+use kms_client::CallFailure;
 use kms_types::Region;
 use meridian_local::{client::is_transient, credentials::ACCOUNT};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
@@ -331,7 +331,7 @@ impl Changes {
 
     /// Asks for a rotation once and writes it down. In a task of its own: who asks may stop
     /// waiting, and the request has its effect all the same.
-    pub async fn try_rotate(&self, key: &DrillKey, region: &Region) -> Result<(), ClientError> {
+    pub async fn try_rotate(&self, key: &DrillKey, region: &Region) -> Result<(), CallFailure> {
         let changes = self.clone();
         let key = key.clone();
         let region = region.clone();
@@ -343,7 +343,7 @@ impl Changes {
             drop(under_way);
             result
         });
-        let ended = |error: tokio::task::JoinError| ClientError {
+        let ended = |error: tokio::task::JoinError| CallFailure {
             status: 0,
             code: "InvalidAnswer".into(),
             message: error.to_string(),
@@ -351,7 +351,7 @@ impl Changes {
         asked.await.unwrap_or_else(|error| Err(ended(error)))
     }
 
-    async fn rotate_once(&self, key: &DrillKey, region: &Region) -> Result<(), ClientError> {
+    async fn rotate_once(&self, key: &DrillKey, region: &Region) -> Result<(), CallFailure> {
         let result = self
             .callers
             .once(region, "RotateKeyOnDemand", json!({ "KeyId": key.id }))
@@ -415,7 +415,7 @@ impl Changes {
 }
 
 /// A refusal has no effect and is nothing to look for; everything else is.
-fn outcome(result: &Result<Value, ClientError>) -> Option<Outcome> {
+fn outcome(result: &Result<Value, CallFailure>) -> Option<Outcome> {
     match result {
         Ok(_) => Some(Outcome::Acknowledged),
         Err(error) if is_transient(error) => Some(Outcome::Unknown),
@@ -457,7 +457,7 @@ mod tests {
     #[test]
     fn refusals_are_no_changes_and_faults_are_unknown_ones() {
         let error = |status| {
-            Err(ClientError {
+            Err(CallFailure {
                 status,
                 code: "X".into(),
                 message: String::new(),

@@ -5,7 +5,11 @@ mod run;
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 use kms_client::AwsEnvironment;
-use kms_os::{say, say::answer};
+use kms_os::{
+    say,
+    say::answer,
+    table::{Align::Left, Table},
+};
 use kms_types::Region;
 use serde_json::json;
 use std::path::PathBuf;
@@ -161,8 +165,10 @@ fn list(args: &ListArgs) -> Result<(), Error> {
             .map(|drill| json!({ "name": drill.name, "description": drill.description }));
         say!("{}", json!({ "drills": entries.collect::<Vec<_>>() }));
     } else {
+        let mut table = Table::new("", &[Left]);
         all.iter()
-            .for_each(|drill| say!("{:<20} {}", drill.name, drill.description));
+            .for_each(|drill| table.row([&drill.name, &drill.description]));
+        say!("{}", table.to_string().trim_end());
     }
     Ok(())
 }

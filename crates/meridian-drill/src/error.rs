@@ -1,7 +1,7 @@
 //! What ends a drill, or keeps it from beginning. Values only: each message is written once, here.
 
 use kms_admin::AdminError;
-use kms_http::ClientError;
+use kms_client::CallFailure;
 use kms_types::Region;
 use meridian_local::node_key::NodeKey;
 use std::time::Duration;
@@ -140,7 +140,7 @@ pub enum KeyError {
         /// Where.
         region: Region,
         /// Why.
-        error: ClientError,
+        error: CallFailure,
     },
     /// CreateKey answered without a key id.
     #[error("the drill stopped: CreateKey in {region} named no key: {answer}")]
@@ -358,7 +358,7 @@ pub enum StepError {
     CommandRefused(AdminError),
     /// A call that had to be answered was not.
     #[error("{0}")]
-    CallFailed(ClientError),
+    CallFailed(CallFailure),
     /// `replace-node` needs one leader, or one number.
     #[error("one node is replaced at a time")]
     OneNodeOnly,

@@ -1,8 +1,12 @@
 //! Earlier runs of a drill, as their reports tell it: how its figures change with time.
 
+use kms_os::table::{
+    Align::{Left, Right},
+    Table,
+};
 use meridian_local::error::io_error;
 use serde::{Deserialize, Serialize};
-use std::{fmt::Write, fs, path::Path};
+use std::{fs, path::Path};
 
 use crate::{error::Error, verdict::Verdict};
 
@@ -111,25 +115,28 @@ fn collect(folder: &Path, depth: usize, all: &mut Vec<Past>) -> Result<(), Error
 
 /// One line per run.
 pub fn table(drill: &str, runs: &[Past]) -> String {
-    let mut text = format!(
-        "Drill {drill}, runs from the oldest on: {}; milliseconds\n\n",
-        runs.len()
+    let mut table = Table::new(
+        "",
+        &[&[Left; 2][..], &COLUMNS.map(|_| Right), &[Left]].concat(),
     );
-    let _ = write!(text, "{:<17}{:<12}", "", "");
-    for (_, _, head) in COLUMNS {
-        let _ = write!(text, "{head:>12}");
-    }
-    let _ = writeln!(text, "  conditions");
+    table.row(
+        ["", ""]
+            .into_iter()
+            .chain(COLUMNS.map(|(_, _, head)| head))
+            .chain(["conditions"]),
+    );
     for run in runs {
         let started = run.started.get(..16).unwrap_or(&run.started);
-        let _ = write!(text, "{started:<17}{:<12}", run.verdict.word());
+        let mut cells = vec![started.to_owned(), run.verdict.word().to_owned()];
         for value in run.values() {
-            let value = value.map_or_else(|| "-".to_owned(), |value| value.to_string());
-            let _ = write!(text, "{value:>12}");
+            cells.push(value.map_or_else(|| "-".to_owned(), |value| value.to_string()));
         }
-        let _ = writeln!(text, "  {}", conditions(run));
+        table.row(cells.into_iter().chain([conditions(run)]));
     }
-    text
+    format!(
+        "Drill {drill}, runs from the oldest on: {}; milliseconds\n\n",
+        runs.len()
+    ) + &table.to_string()
 }
 
 /// Only runs under the same conditions can be compared.

@@ -1,7 +1,7 @@
 //! The keys that a drill makes, and what is known of them: who holds them, and who is their
 //! primary.
 
-use kms_http::ClientError;
+use kms_client::CallFailure;
 use kms_types::Region;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -238,7 +238,7 @@ async fn enabled(
     }
 }
 
-fn failed(operation: &'static str, region: &Region, error: ClientError) -> KeyError {
+fn failed(operation: &'static str, region: &Region, error: CallFailure) -> KeyError {
     KeyError::Call {
         operation,
         region: region.clone(),

@@ -2,7 +2,7 @@
 //! Region; a client whose Region does not answer goes to the next one, as an application would.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use kms_http::client::ClientError;
+use kms_client::CallFailure;
 use kms_types::Region;
 use meridian_local::client::is_transient;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
@@ -183,7 +183,7 @@ impl HomeClient {
         None
     }
 
-    async fn encrypt_in(&self, region: &Region, draw: &Draw) -> Result<Arc<Sealed>, ClientError> {
+    async fn encrypt_in(&self, region: &Region, draw: &Draw) -> Result<Arc<Sealed>, CallFailure> {
         let plaintext = BASE64_STANDARD.encode(&draw.plaintext);
         let body = json!({
             "KeyId": draw.key.id,
@@ -239,7 +239,7 @@ impl HomeClient {
     }
 
     /// A Region may be away; it may not deny what it must be able to do.
-    fn judge(&self, region: &Region, operation: &str, error: &ClientError, draw: &Draw) {
+    fn judge(&self, region: &Region, operation: &str, error: &CallFailure, draw: &Draw) {
         // An SDK repeats this one, and so it counts as transient. But whoever is called here is a
         // member and must hold the material already (C1).
         let denied = !is_transient(error) || error.code == "KeyUnavailableException";
@@ -283,7 +283,7 @@ impl HomeClient {
 #[derive(Debug)]
 pub enum Unopened {
     /// The call failed.
-    Call(ClientError),
+    Call(CallFailure),
     /// It opened to something else.
     WrongPlaintext,
 }

@@ -1,5 +1,9 @@
 //! Many runs of one drill: how they went as a whole. Pure book-keeping.
 
+use kms_os::table::{
+    Align::{Left, Right},
+    Table,
+};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
@@ -161,11 +165,8 @@ impl Series {
             "Drill {}: {} of {} runs, {} passed, seeds from {}\n\n",
             summary.drill, summary.runs, summary.wanted, summary.passed, summary.first_seed
         );
-        let _ = writeln!(
-            text,
-            "  {:<42} {:>9} {:>9} {:>9} {:>9}",
-            "milliseconds", "min", "p50", "p99", "max"
-        );
+        let mut table = Table::new("  ", &[Left, Right]);
+        table.row(["milliseconds", "min", "p50", "p99", "max"]);
         for (
             name,
             Spread {
@@ -177,11 +178,10 @@ impl Series {
             },
         ) in &summary.figures
         {
-            let _ = writeln!(
-                text,
-                "  {name:<42} {min_ms:>9} {p50_ms:>9} {p99_ms:>9} {max_ms:>9}"
-            );
+            let figures = [min_ms, p50_ms, p99_ms, max_ms].map(ToString::to_string);
+            table.row([name.to_string()].into_iter().chain(figures));
         }
+        text.push_str(&table.to_string());
         let Summary {
             ciphertexts,
             decrypts,

@@ -4,8 +4,7 @@
 //! does as a client and as an operator of Meridian, and to keys of its own alone.
 
 use kms_admin::{node_file::Role, operator::Operator};
-use kms_client::{AwsEnvironment, ClientError, Credentials, Kms};
-use kms_os::system::now;
+use kms_client::{AwsEnvironment, Client, ClientError, Credentials, service::KMS};
 use kms_types::{DeploymentId, Incarnation, NodeId, Region};
 use meridian_local::{
     layout::{Came, Cluster, NodePlan, RegionPlan, Serving, VERSION},
@@ -127,7 +126,7 @@ pub struct Site {
     cluster: Arc<Cluster>,
     operator: OperatorFiles,
     commands: Commands,
-    clients: BTreeMap<Region, Arc<Kms>>,
+    clients: BTreeMap<Region, Arc<Client>>,
     probe: Probe,
 }
 
@@ -145,16 +144,15 @@ impl Site {
             regions,
             commands,
         } = parse(&text).map_err(|error| fail(error.to_string()))?;
-        let credentials = Arc::new(Credentials::new(environment.clone()));
+        let credentials = Credentials::new(environment.clone());
         let mut clients = BTreeMap::new();
         for region in &regions {
             if let Some(endpoint) = &region.endpoint {
-                let open = || -> Result<Kms, ClientError> {
+                let open = || -> Result<Client, ClientError> {
                     let credentials = credentials.clone();
-                    let clock = Arc::new(now);
                     let name = region.name.as_str();
                     let endpoint = Some(endpoint.as_str());
-                    Kms::open(name, endpoint, environment, credentials, clock)
+                    Client::open(&KMS, name, endpoint, environment, credentials)
                 };
                 let client = open().map_err(|error| fail(error.to_string()))?;
                 clients.insert(region.name.clone(), Arc::new(client));
@@ -187,7 +185,7 @@ impl Site {
     }
 
     /// A client for each data Region.
-    pub fn clients(&self) -> &BTreeMap<Region, Arc<Kms>> {
+    pub fn clients(&self) -> &BTreeMap<Region, Arc<Client>> {
         &self.clients
     }
 

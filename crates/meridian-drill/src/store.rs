@@ -58,7 +58,7 @@ impl RunDir {
     /// Writes a file of the report.
     pub fn write(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
         let path = self.path.join(name);
-        fs::write(&path, text).map_err(io_error("write", &path))?;
+        kms_os::file::write_output(&path, text.as_bytes()).map_err(io_error("write", &path))?;
         Ok(path)
     }
 

@@ -1,8 +1,9 @@
 //! What is typed, and the order in which things are done.
 
-use aws_lc_rs::rand;
 use clap::Args;
 use kms_client::{AwsEnvironment, read_endpoint};
+use kms_os::{interrupt::Interrupt, system::OsEntropy};
+use kms_types::Entropy;
 use std::{
     collections::BTreeMap,
     ffi::OsStr,
@@ -10,12 +11,8 @@ use std::{
     io::{self, BufReader, Read},
     os::{fd::AsFd, unix::ffi::OsStrExt},
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
 };
-use tokio::{signal::ctrl_c, task::spawn_blocking};
+use tokio::task::spawn_blocking;
 
 use crate::{
     Error,
@@ -123,9 +120,11 @@ pub async fn encrypt(args: EncryptArgs, environment: AwsEnvironment) -> Result<(
         context.insert(PUBLIC_KEY.to_owned(), public_key);
     }
     let keys = common.keys(environment);
-    let (data_key, wrapped) = keys.generate(&args.key, &context).await?;
+    let (data_key, wrapped) = input
+        .unless_interrupted(keys.generate(&args.key, &context))
+        .await?;
     let mut id = [0; ID_BYTES];
-    rand::fill(&mut id).map_err(|_| Error::Process("there are no random numbers"))?;
+    OsEntropy.fill(&mut id);
     let suite = match signer {
         Some(_) => Suite::Signed,
         None => Suite::Unsigned,
@@ -189,7 +188,9 @@ pub async fn decrypt(args: DecryptArgs, environment: AwsEnvironment) -> Result<(
     };
     let keys = common.keys(environment);
     let allowed = (!args.any_key).then_some(args.key.as_slice());
-    let data_key = keys.open(&header, allowed).await?;
+    let data_key = input
+        .unless_interrupted(keys.open(&header, allowed))
+        .await?;
     let opened = match Opened::new(&header, &covered, &tag, &data_key) {
         Ok(opened) => opened,
         Err(error) => return Err(refused(error)),
@@ -213,23 +214,6 @@ pub async fn decrypt(args: DecryptArgs, environment: AwsEnvironment) -> Result<(
     .await
 }
 
-/// Does the work beside a watch for Ctrl-C, which ends the input: nothing half-written stays.
-async fn run(
-    input: Input,
-    work: impl FnOnce(Input) -> Result<(), Error> + Send + 'static,
-) -> Result<(), Error> {
-    let is_stopped = input.is_stopped.clone();
-    let mut working = spawn_blocking(move || work(input));
-    let done = tokio::select! {
-        done = &mut working => done,
-        _ = ctrl_c() => {
-            is_stopped.store(true, Ordering::Relaxed);
-            working.await
-        }
-    };
-    done.unwrap_or(Err(Error::Process("the work broke off")))
-}
-
 impl CommonArgs {
     fn keys(&self, environment: AwsEnvironment) -> Keys {
         Keys::new(environment, self.endpoint.iter().cloned().collect())
@@ -248,10 +232,18 @@ struct Input {
     source: BufReader<File>,
     metadata: Metadata,
     whole_bytes: Option<u64>,
-    is_stopped: Arc<AtomicBool>,
+    interrupt: Interrupt,
 }
 
 impl Input {
+    async fn unless_interrupted<T>(
+        &self,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let result = self.interrupt.unless_interrupted(request).await;
+        result.unwrap_or(Err(Error::Process("stopped by Ctrl-C")))
+    }
+
     fn open(path: &Path) -> Result<Self, Error> {
         let failed = Error::file(path);
         let file = match path == Path::new("-") {
@@ -267,7 +259,8 @@ impl Input {
             source: BufReader::with_capacity(BUFFER_BYTES, file),
             whole_bytes: metadata.is_file().then_some(metadata.len()),
             metadata,
-            is_stopped: Arc::default(),
+            // Before the output is created, so that no interruption leaves it behind.
+            interrupt: Interrupt::catch().map_err(&failed)?,
         })
     }
 }
@@ -277,9 +270,18 @@ impl Read for Input {
         let count = self.source.read(buffer)?;
         // Checked after reading: Ctrl-C also ends the writer of a pipe, which looks like the end
         // of a complete input.
-        match self.is_stopped.load(Ordering::Relaxed) {
+        match self.interrupt.has_happened() {
             true => Err(io::Error::other("stopped by Ctrl-C")),
             false => Ok(count),
         }
     }
+}
+
+/// Runs the blocking part of a command. An interruption makes its input fail.
+async fn run(
+    input: Input,
+    work: impl FnOnce(Input) -> Result<(), Error> + Send + 'static,
+) -> Result<(), Error> {
+    let done = spawn_blocking(move || work(input)).await;
+    done.unwrap_or(Err(Error::Process("the work broke off")))
 }

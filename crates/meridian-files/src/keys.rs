@@ -2,13 +2,11 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{StreamExt, stream::FuturesUnordered};
-use kms_client::{AwsEnvironment, CallError, Credentials, Kms};
-use kms_os::system::now;
+use kms_client::{AwsEnvironment, CallError, Client, Credentials, service};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::Arc,
     time::Duration,
 };
 use tokio::time::{error::Elapsed, timeout};
@@ -29,7 +27,7 @@ type Context = BTreeMap<String, String>;
 /// KMS wherever a command needs it.
 pub(crate) struct Keys {
     environment: AwsEnvironment,
-    credentials: Arc<Credentials>,
+    credentials: Credentials,
     /// By Region; the one without a Region is for all others.
     endpoints: BTreeMap<Option<String>, String>,
 }
@@ -63,7 +61,7 @@ impl Keys {
         endpoints: BTreeMap<Option<String>, String>,
     ) -> Self {
         Self {
-            credentials: Arc::new(Credentials::new(environment.clone())),
+            credentials: Credentials::new(environment.clone()),
             environment,
             endpoints,
         }
@@ -165,12 +163,12 @@ impl Keys {
         let region = &region.ok_or_else(|| Error::NoRegion(key.to_owned()))?;
         let own = self.endpoints.get(&Some(region.to_owned()));
         let endpoint = own.or_else(|| self.endpoints.get(&None));
-        let kms = Kms::open(
+        let kms = Client::open(
+            &service::KMS,
             region,
             endpoint.map(String::as_str),
             &self.environment,
             self.credentials.clone(),
-            Arc::new(now),
         )?;
         Ok(kms.call(operation, question).await?)
     }

@@ -1,6 +1,7 @@
 //! Where a result goes. A file gets its name once it is complete and on the disk; a pipe or a
 //! device is written to directly.
 
+use kms_os::file::{AtomicFile, is_stream};
 use std::{
     fs::{self, File, Metadata, OpenOptions},
     io::{self, BufWriter, Write},
@@ -10,7 +11,6 @@ use std::{
     },
     path::{Path, PathBuf},
 };
-use tempfile::TempPath;
 
 use crate::Error;
 
@@ -19,8 +19,8 @@ const BUFFER_BYTES: usize = 1 << 20;
 pub(crate) struct Output {
     writer: BufWriter<File>,
     path: PathBuf,
-    /// The name under which a regular file is written. It is removed on drop.
-    temporary: Option<TempPath>,
+    /// `None` for a pipe or a device.
+    temporary: Option<AtomicFile>,
     force: bool,
 }
 
@@ -33,18 +33,18 @@ impl Output {
             (File::from(stdout.map_err(&failed)?), None)
         } else if !force && exists(path).map_err(&failed)? {
             return Err(Error::Exists(path.to_owned()));
-        } else if is_written_in_place(path) {
+        } else if is_stream(path) {
             // Fails for a directory. Appending leaves a redirected file as the shell opened it.
             let is_file = path.is_file();
             let file = OpenOptions::new().write(true).append(is_file).open(path);
             (file.map_err(&failed)?, None)
         } else {
             // Created exclusively, with mode 0600: no file or link that exists is ever used.
-            let mut builder = tempfile::Builder::new();
-            let temporary = builder.prefix("meridian-").suffix(".partial");
-            let temporary = temporary.tempfile_in(directory_of(path));
-            let (file, temporary) = temporary.map_err(&failed)?.into_parts();
-            (file, Some(temporary))
+            let temporary = AtomicFile::new(path).map_err(&failed)?;
+            (
+                temporary.file().try_clone().map_err(&failed)?,
+                Some(temporary),
+            )
         };
         let output = file.metadata().map_err(&failed)?;
         if is_storage(&output) && (output.dev(), output.ino()) == (input.dev(), input.ino()) {
@@ -62,25 +62,17 @@ impl Output {
         let failed = Error::file(&self.path);
         self.writer.flush().map_err(&failed)?;
         let file = self.writer.get_ref();
-        if is_storage(&file.metadata().map_err(&failed)?) {
-            file.sync_all().map_err(&failed)?;
-        }
-        let Some(temporary) = self.temporary else {
-            return Ok(());
-        };
         // Without --force, a file that has appeared meanwhile is kept too.
-        let renamed = match self.force {
-            true => temporary.persist(&self.path),
-            false => temporary.persist_noclobber(&self.path),
+        let finished = match self.temporary {
+            Some(temporary) if self.force => temporary.replace(),
+            Some(temporary) => temporary.create(),
+            None if is_storage(&file.metadata().map_err(&failed)?) => file.sync_all(),
+            None => Ok(()),
         };
-        renamed.map_err(|failure| match failure.error.kind() {
+        finished.map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => Error::Exists(self.path.clone()),
-            _ => failed(failure.error),
-        })?;
-        let directory = File::open(directory_of(&self.path));
-        directory
-            .and_then(|directory| directory.sync_all())
-            .map_err(&failed)
+            _ => failed(error),
+        })
     }
 }
 
@@ -103,24 +95,8 @@ fn exists(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Returns whether a rename must not replace `path`: it is not a regular file, or it stands for a
-/// file descriptor, like `/dev/stdout`. Any other link to a regular file is replaced, not followed.
-fn is_written_in_place(path: &Path) -> bool {
-    let is_descriptor = ["/dev", "/dev/fd", "/proc/self/fd"]
-        .map(Path::new)
-        .contains(&directory_of(path));
-    fs::metadata(path).is_ok_and(|target| !target.is_file() || is_descriptor && path.is_symlink())
-}
-
 fn is_storage(metadata: &Metadata) -> bool {
     metadata.is_file() || metadata.file_type().is_block_device()
-}
-
-fn directory_of(path: &Path) -> &Path {
-    match path.parent() {
-        Some(directory) if directory != Path::new("") => directory,
-        _ => Path::new("."),
-    }
 }
 
 #[cfg(test)]

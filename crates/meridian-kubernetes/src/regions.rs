@@ -2,9 +2,9 @@
 //! its fallbacks under the rules of [`Failover`].
 
 use kms_client::{
-    AwsEnvironment, CallError, ClientError, Credentials, Failover, Kms, Scope, Unavailable,
+    AwsEnvironment, CallError, Client, ClientError, Credentials, Failover, Scope, Unavailable,
+    service::KMS,
 };
-use kms_os::system::now;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
@@ -23,7 +23,7 @@ pub(crate) struct Regions {
 
 struct Place {
     arn: String,
-    kms: Kms,
+    kms: Client,
 }
 
 impl Regions {
@@ -32,7 +32,7 @@ impl Regions {
         endpoints: &[(Option<String>, String)],
         environment: &AwsEnvironment,
     ) -> Result<Self, Error> {
-        let credentials = Arc::new(Credentials::new(environment.clone()));
+        let credentials = Credentials::new(environment.clone());
         let mut places = Vec::with_capacity(arns.len());
         let mut shared: Option<(String, String)> = None;
         for arn in arns {
@@ -53,12 +53,12 @@ impl Regions {
                 found.next().map(|(_, url)| url.as_str())
             };
             let endpoint = own(Some(parsed.region)).or_else(|| own(None));
-            let kms = Kms::open(
+            let kms = Client::open(
+                &KMS,
                 parsed.region,
                 endpoint,
                 environment,
                 credentials.clone(),
-                Arc::new(now),
             )?;
             places.push(Place {
                 arn: arn.clone(),
@@ -89,7 +89,7 @@ impl Regions {
     ) -> Result<T, RequestError> {
         let body = |place: &Place| request(&with_key(&place.arn, key));
         let [intended, others @ ..] = self.places.as_slice() else {
-            return Err(CallError::nobody(operation).into());
+            return Err(CallError::no_region(operation).into());
         };
         // The plugin is one caller, however often its credentials are renewed.
         let scope = Scope::new("", operation, &body(intended), &[Some(key.to_owned())]);
@@ -129,7 +129,7 @@ pub(crate) enum RequestError {
 impl RequestError {
     pub(crate) fn is_retryable(&self) -> bool {
         match self {
-            Self::Call(error) => error.passes(),
+            Self::Call(error) => error.is_retryable(),
             Self::Unavailable(_) => true,
             Self::Client(_) | Self::Malformed(_) => false,
         }
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn only_one_key_is_served() {
-        let environment = AwsEnvironment::read(|_| None);
+        let environment = AwsEnvironment::default();
         let endpoints = [(None, "http://127.0.0.1:1".to_owned())];
         let opened = |arns: &[&str]| {
             let arns: Vec<String> = arns.iter().map(|arn| (*arn).to_owned()).collect();

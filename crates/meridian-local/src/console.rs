@@ -123,11 +123,10 @@ fn bind(port: u16) -> io::Result<TcpListener> {
 /// The root of the first account, as `local env` has it.
 fn caller(dir: &DataDir, cluster: &Cluster) -> Result<Caller, Error> {
     let root = root_credential(dir, cluster)?;
-    let environment = AwsEnvironment::read(|name| match name {
-        "AWS_ACCESS_KEY_ID" => Some(root.access_key_id.clone()),
-        "AWS_SECRET_ACCESS_KEY" => Some(root.secret_access_key.clone()),
-        _ => None,
-    });
+    let environment = AwsEnvironment::of([
+        ("AWS_ACCESS_KEY_ID", root.access_key_id),
+        ("AWS_SECRET_ACCESS_KEY", root.secret_access_key),
+    ]);
     let caller = Caller::new(&cluster.endpoint(), environment, Arc::new(now));
     Ok(caller.map_err(|error| RequestError::Console(error.to_string()))?)
 }

@@ -64,7 +64,7 @@ pub enum SeedError {
         /// Its id or alias.
         name: String,
         /// What the service says.
-        error: kms_http::ClientError,
+        error: kms_client::CallFailure,
     },
 }
 

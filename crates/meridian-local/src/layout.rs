@@ -6,8 +6,7 @@ use kms_os::error::{FileError, damaged};
 use kms_types::{DeploymentId, Incarnation, NodeId, Region};
 use serde::{Deserialize, Serialize};
 use std::{
-    fs::{self, File},
-    io::Write,
+    fs,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
@@ -254,24 +253,11 @@ impl Cluster {
         Ok(Self::load(dir)?.ok_or_else(none)?)
     }
 
-    /// Writes `cluster.json` aside, renames it, and makes both durable.
+    /// Replaces `cluster.json` atomically, because commands read it at any moment.
     pub fn save(&self, dir: &DataDir) -> Result<(), Error> {
         let path = dir.cluster_file();
-        let aside = dir.root().join("cluster.json.tmp");
         let text = serde_json::to_vec_pretty(self).map_err(damaged(&path))?;
-        // Commands read this file at any moment, and after a crash: they find the old text or the
-        // new one.
-        let written = File::create(&aside).and_then(|mut file| {
-            file.write_all(&text)?;
-            file.sync_all()
-        });
-        written
-            .and_then(|()| fs::rename(&aside, &path))
-            .map_err(io_error("write", &path))?;
-        // A new name is durable only with its directory.
-        File::open(dir.root())
-            .and_then(|d| d.sync_all())
-            .map_err(io_error("sync", dir.root()))
+        kms_os::file::write_output(&path, &text).map_err(io_error("write", &path))
     }
 }
 

@@ -62,13 +62,14 @@ mod tests {
             ("-5m", -300_000),
             ("1h", 3_600_000),
             ("0", 0),
+            ("5 m", 300_000),
             ("-1d12h", -129_600_000),
         ] {
             assert_eq!(text.parse::<Skew>().unwrap().ms, ms, "{text}");
         }
         assert_eq!(Skew { ms: 90_000 }.to_string(), "+1m30s");
         assert_eq!(Skew { ms: -300_000 }.to_string(), "-5m");
-        for text in ["", "+", "-", "90", "fast", "+-5m", "5 m"] {
+        for text in ["", "+", "-", "90", "fast", "+-5m", "5 x"] {
             assert!(text.parse::<Skew>().is_err(), "{text}");
         }
     }

@@ -11,7 +11,7 @@ use kms_admin::{
     node_file::Role,
     operator::Operator,
 };
-use kms_os::{error::damaged, system::OsEntropy};
+use kms_os::{error::damaged, file::write_output, system::OsEntropy};
 use kms_types::Region;
 
 use std::{
@@ -115,7 +115,7 @@ fn prepare(
     let plan = generate::newcomer(dir, region, role, places, &mut OsEntropy)?;
     let path = dir.prepared(region);
     let text = serde_json::to_vec_pretty(&plan).map_err(damaged(&path))?;
-    fs::write(&path, text).map_err(io_error("write", &path))?;
+    write_output(&path, text.as_ref()).map_err(io_error("write", &path))?;
     Ok(plan)
 }
 
@@ -165,7 +165,8 @@ async fn invite(
         match leader.region_invite(request.clone()).await {
             Ok(reply) => {
                 let path = dir.invitation(&plan.name);
-                return fs::write(&path, reply.invitation).map_err(io_error("write", &path));
+                return write_output(&path, reply.invitation.as_bytes())
+                    .map_err(io_error("write", &path));
             }
             Err(AdminError::Refused(_) | AdminError::Unavailable(_)) if Instant::now() < until => {
                 tokio::time::sleep(POLL).await;

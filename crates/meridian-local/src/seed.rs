@@ -1,7 +1,7 @@
 //! Keys that a cluster is to begin with, from a file: with the ids, aliases and materials that
 //! recorded fixtures name.
 
-use kms_http::client::KmsClient;
+use kms_client::KmsClient;
 use kms_os::file::read_text_file;
 use kms_types::Region;
 use serde::Deserialize;
@@ -154,16 +154,16 @@ impl SeedKey {
     }
 }
 
-type Called = Result<Value, kms_http::ClientError>;
+type Called = Result<Value, kms_client::CallFailure>;
 
-fn allow_existing(called: Called) -> Result<(), kms_http::ClientError> {
+fn allow_existing(called: Called) -> Result<(), kms_client::CallFailure> {
     match called {
         Err(error) if error.code != "AlreadyExistsException" => Err(error),
         _ => Ok(()),
     }
 }
 
-async fn enabled(kms: &KmsClient, id: &str) -> Result<(), kms_http::ClientError> {
+async fn enabled(kms: &KmsClient, id: &str) -> Result<(), kms_client::CallFailure> {
     let waits = async {
         loop {
             // Not found until the Region has the key's record.
@@ -176,7 +176,7 @@ async fn enabled(kms: &KmsClient, id: &str) -> Result<(), kms_http::ClientError>
             tokio::time::sleep(POLL).await;
         }
     };
-    let late = |_| kms_http::ClientError {
+    let late = |_| kms_client::CallFailure {
         status: 0,
         code: "Timeout".into(),
         message: format!(

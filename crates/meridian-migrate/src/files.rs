@@ -108,8 +108,7 @@ pub(crate) fn sync_tree(path: &Path) -> Result<(), Error> {
 }
 
 pub(crate) fn sync(path: &Path) -> Result<(), Error> {
-    let synced = File::open(path).and_then(|file| file.sync_all());
-    synced.map_err(io_error("sync", path))
+    kms_os::file::sync(path).map_err(io_error("sync", path))
 }
 
 /// Opening a pipe would wait for its writer.

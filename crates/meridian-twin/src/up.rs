@@ -8,7 +8,10 @@ mod keys;
 mod stand_ins;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use kms_client::AwsEnvironment;
+use kms_client::{
+    AwsEnvironment,
+    service::{IAM, KMS, Service},
+};
 use kms_types::Region;
 use meridian_local::{credentials::SECRET_ACCESS_KEY, layout::DataDir};
 use serde::Serialize;
@@ -23,11 +26,7 @@ use std::{
 use crate::{
     Error,
     account::Account,
-    aws::{
-        Client, Question,
-        action::{IAM, KMS, Service},
-        or_refusal,
-    },
+    aws::{Client, Question, or_refusal},
     progress::Progress,
 };
 pub(crate) use cluster::Shape;
@@ -113,16 +112,15 @@ impl Builder<'_> {
     async fn call(
         &self,
         account: &str,
-        (service, region): (&Service, &Region),
+        (service, region): (&'static Service, &Region),
         action: &str,
         input: Value,
     ) -> Result<Value, Error> {
-        let client = Client::new(AwsEnvironment::read(|name| match name {
-            "AWS_ENDPOINT_URL" => Some(self.built.borrow().endpoint.clone()),
-            "AWS_ACCESS_KEY_ID" => Some(account.to_owned()),
-            "AWS_SECRET_ACCESS_KEY" => Some(SECRET_ACCESS_KEY.to_owned()),
-            _ => None,
-        }));
+        let client = Client::new(AwsEnvironment::of([
+            ("AWS_ENDPOINT_URL", self.built.borrow().endpoint.as_str()),
+            ("AWS_ACCESS_KEY_ID", account),
+            ("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY),
+        ]));
         client
             .ask(
                 &Question {

@@ -4,15 +4,6 @@ use kms_node::backup::{Archive, ArchiveError, AwsEnvironment, BucketOptions, Loc
 use kms_os::system::now;
 use std::sync::Arc;
 
-/// AWS's variables.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "their names are AWS's, and a secret that is a flag can be seen by everybody"
-)]
-pub(crate) fn environment() -> AwsEnvironment {
-    AwsEnvironment::read(|name| std::env::var(name).ok())
-}
-
 /// Opens a place for backups as the environment says.
 pub(crate) fn open(location: Location) -> Result<Archive, ArchiveError> {
     open_with(location, BucketOptions::default())
@@ -24,7 +15,7 @@ pub(crate) fn open_with(
     options: BucketOptions,
 ) -> Result<Archive, ArchiveError> {
     let options = BucketOptions {
-        environment: environment(),
+        environment: AwsEnvironment::of_process(),
         ..options
     };
     Archive::open(location, "backup", &options, Arc::new(now))

@@ -3,6 +3,7 @@
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
+use kms_client::AwsEnvironment;
 use meridian_agent::commands as agent;
 use meridian_files::commands;
 use meridian_kubernetes::plugin;
@@ -13,8 +14,8 @@ use std::{
 };
 
 use crate::{
-    aws, backup, cert, failure::Failure, init, logging::LogLevels, migrate, operate, restore,
-    server, version,
+    backup, cert, failure::Failure, init, logging::LogLevels, migrate, operate, restore, server,
+    version,
 };
 
 /// Meridian: a self-hosted, multi-Region key management service that speaks the AWS KMS API.
@@ -191,10 +192,10 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
             Box::pin(async { Ok(meridian_local::commands::run(command).await?) })
         }
         Command::Drill(command) => Box::pin(async {
-            Ok(meridian_drill::commands::run(command, aws::environment()).await?)
+            Ok(meridian_drill::commands::run(command, AwsEnvironment::of_process()).await?)
         }),
         Command::Twin(command) => {
-            Box::pin(async { Ok(meridian_twin::run(command, aws::environment()).await?) })
+            Box::pin(async { Ok(meridian_twin::run(command, AwsEnvironment::of_process()).await?) })
         }
         Command::Bench(args) => Box::pin(async { Ok(meridian_bench::run(args).await?) }),
         Command::Region(command) => Box::pin(async move { operate::region::run(&command).await }),
@@ -213,15 +214,17 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         Command::Backup(command) => Box::pin(async move { backup::run(&command).await }),
         Command::Restore(args) => Box::pin(async move { restore::run(&args).await }),
         Command::Encrypt(args) => {
-            Box::pin(async { Ok(commands::encrypt(args, aws::environment()).await?) })
+            Box::pin(async { Ok(commands::encrypt(args, AwsEnvironment::of_process()).await?) })
         }
         Command::Decrypt(args) => {
-            Box::pin(async { Ok(commands::decrypt(args, aws::environment()).await?) })
+            Box::pin(async { Ok(commands::decrypt(args, AwsEnvironment::of_process()).await?) })
         }
-        Command::Agent(args) => Box::pin(async { Ok(agent::run(args, aws::environment()).await?) }),
+        Command::Agent(args) => {
+            Box::pin(async { Ok(agent::run(args, AwsEnvironment::of_process()).await?) })
+        }
         Command::Console(args) => Box::pin(operate::console::run(args)),
         Command::KubernetesPlugin(args) => {
-            Box::pin(async { Ok(plugin::run(args, aws::environment()).await?) })
+            Box::pin(async { Ok(plugin::run(args, AwsEnvironment::of_process()).await?) })
         }
         Command::Authz(command) => Box::pin(async move { operate::authz::run(&command).await }),
         Command::Audit(command) => Box::pin(async move { operate::audit::run(&command).await }),

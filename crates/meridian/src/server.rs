@@ -3,6 +3,7 @@
 
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
+use kms_client::AwsEnvironment;
 use kms_engine::disturbance::{Disturbance, Disturbances};
 use kms_node::{
     NodeConfig,
@@ -28,7 +29,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
 use crate::{
-    aws, disturbances,
+    disturbances,
     failure::Failure,
     logging::{LogFormat, LogLevels},
     opener, second_start, toml_file,
@@ -343,7 +344,7 @@ fn override_audit(config: &mut NodeConfig, args: &ServerArgs) {
         }
     }
     if let Some(archive) = &mut config.audit_archive {
-        archive.aws = aws::environment();
+        archive.aws = AwsEnvironment::of_process();
     }
 }
 
@@ -375,7 +376,7 @@ fn override_backup(
     }
     backup.every_s = args.backup_every_s.unwrap_or(backup.every_s);
     backup.keep = args.backup_keep.unwrap_or(backup.keep);
-    backup.aws = aws::environment();
+    backup.aws = AwsEnvironment::of_process();
     Ok(())
 }
 

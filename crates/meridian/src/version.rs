@@ -2,7 +2,10 @@
 
 use clap::Args;
 use kms_crypto::modules::{ALGORITHMS, fips_module};
-use kms_os::say;
+use kms_os::{
+    say,
+    table::{Align::Left, Table},
+};
 use serde_json::json;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -43,17 +46,17 @@ fn certificate() -> String {
 
 fn print_algorithms() {
     say!("meridian {VERSION}\ncertificate: {}\n", certificate());
-    say!("{:<21}{:<17}USED BY", "ALGORITHM", "LIBRARY");
+    let mut table = Table::new("", &[Left]);
+    table.row(["ALGORITHM", "LIBRARY", "USED BY"]);
     for algorithm in ALGORITHMS {
-        say!(
-            "{:<21}{:<17}{}",
-            algorithm.name,
-            algorithm.library,
-            algorithm.used_by
-        );
+        table.row([
+            algorithm.name.to_string(),
+            algorithm.library.to_string(),
+            algorithm.used_by.to_string(),
+        ]);
         if let Some((why, _)) = algorithm.outside.zip(fips_module()) {
-            say!("{:<38}not approved: {why}", "");
+            table.note(&format!("not approved: {why}"));
         }
     }
-    say!("\nKeys in a PKCS#11 token are used by that token, under its own certificate.");
+    say!("{table}\nKeys in a PKCS#11 token are used by that token, under its own certificate.");
 }

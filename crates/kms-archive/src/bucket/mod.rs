@@ -5,23 +5,30 @@
 //! more             POST ?uploads, PUT ?partNumber=1 .., POST ?uploadId: it has its name after the last
 //! ```
 //!
-//! Every request is signed with the hash of its body, so that S3 refuses what was changed on the
-//! way. Deliberately absent: streaming signatures, buckets that are made, proxies.
+//! Every upload carries the SHA-256 and the MD5 of its body, so S3 refuses changed bytes before the
+//! object gets its name. Object Lock requires the MD5.
 
 mod download;
 mod upload;
 mod xml;
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use kms_client::{AwsEnvironment, Credentials, Endpoint, aws_domain, read_text};
+use kms_client::{
+    AwsEnvironment, Credentials, Endpoint, read_text,
+    retry::{PAUSES, with_retries},
+    service::S3,
+};
 use kms_os::system::Clock;
-use kms_sigv4::{PathForm, SigningContext, sign_request};
+use kms_sigv4::{PathForm, SigningContext};
+use kms_types::percent;
+use md5::Md5;
 use sha2::{Digest, Sha256};
 use std::{fmt, io, sync::Arc, time::Duration};
-use tokio::{sync::mpsc, time::sleep};
+use tokio::sync::mpsc;
 
 use crate::{
     ArchiveError, Content, Kept, Stored,
@@ -30,16 +37,7 @@ use crate::{
 use download::Download;
 use upload::{PartWriter, Upload};
 
-const SERVICE: &str = "s3";
 const DEFAULT_REGION: &str = "us-east-1";
-/// Before each attempt.
-const PAUSES: [Duration; 4] = [
-    Duration::ZERO,
-    Duration::from_millis(200),
-    Duration::from_secs(1),
-    Duration::from_secs(5),
-];
-
 /// How a bucket is reached.
 #[derive(Debug, Clone, Default)]
 pub struct BucketOptions {
@@ -49,7 +47,7 @@ pub struct BucketOptions {
     pub region: Option<String>,
     /// Where credentials come from, and what is not said here.
     pub environment: AwsEnvironment,
-    /// The pause before each attempt of a request [default: 0, 0.2, 1 and 5 seconds].
+    /// The pause before each attempt of a request [default: 0, 0.2, 1 and 4 seconds].
     pub pauses: Option<[Duration; 4]>,
 }
 
@@ -105,22 +103,23 @@ impl Bucket {
         clock: Clock,
     ) -> Result<Self, ArchiveError> {
         let environment = &options.environment;
-        let region = options.region.as_deref();
-        let region = region
-            .or_else(|| environment.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]))
-            .unwrap_or(DEFAULT_REGION);
-        let endpoint = options.endpoint.as_deref();
-        let endpoint =
-            endpoint.or_else(|| environment.first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
-        let (endpoint, root) = match endpoint {
-            Some(endpoint) => (endpoint.to_owned(), format!("/{bucket}/")),
-            None => endpoint_of_aws(bucket, region),
+        let region = match &options.region {
+            Some(region) => region.clone(),
+            None => environment.region()?.unwrap_or(DEFAULT_REGION.to_owned()),
+        };
+        let configured = match &options.endpoint {
+            Some(endpoint) => Some(endpoint.clone()),
+            None => environment.configured_endpoints(&S3)?.into_iter().next(),
+        };
+        let (endpoint, root) = match configured {
+            Some(endpoint) => (endpoint, format!("/{bucket}/")),
+            None => endpoint_of_aws(bucket, &environment.aws_host(&S3, &region)?),
         };
         Ok(Self {
             endpoint: Endpoint::parse(&endpoint, environment)?,
             root,
             prefix: prefix.to_owned(),
-            region: region.to_owned(),
+            region,
             credentials: Credentials::new(environment.clone()),
             clock,
             pauses: options.pauses.unwrap_or(PAUSES),
@@ -128,31 +127,29 @@ impl Bucket {
     }
 
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Stored>, ArchiveError> {
-        let full_prefix = xml::in_query(&format!("{}{prefix}", self.prefix));
+        let full_prefix = percent::encode(format!("{}{prefix}", self.prefix));
         let mut found = Vec::new();
         let mut next: Option<String> = None;
         loop {
             let mut query = format!("list-type=2&prefix={full_prefix}");
             if let Some(token) = &next {
-                query.push_str(&format!("&continuation-token={}", xml::in_query(token)));
+                query.push_str(&format!("&continuation-token={}", percent::encode(token)));
             }
             let call = Call {
                 query,
                 ..Call::new(Method::GET, None)
             };
-            let page = self.text(&call).await?;
-            for object in page.split("<Contents>").skip(1) {
-                let name = xml::element(object, "Key");
-                let name = name.and_then(|key| Some(key.strip_prefix(&self.prefix)?.to_owned()));
-                let bytes = xml::element(object, "Size").and_then(|size| size.parse().ok());
+            let page = xml::page(&self.text(&call).await?);
+            let page = page.map_err(|error| self.unreachable(error))?;
+            for (key, bytes) in page.objects {
                 // What lies deeper is somebody else's.
-                let name = name.filter(|name| name.starts_with(prefix) && !name.contains('/'));
-                if let Some((name, bytes)) = name.zip(bytes) {
+                let is_own = |name: &&str| name.starts_with(prefix) && !name.contains('/');
+                if let Some(name) = key.strip_prefix(&self.prefix).filter(is_own) {
+                    let name = name.to_owned();
                     found.push(Stored { name, bytes });
                 }
             }
-            // Only a list that is cut off has one.
-            next = xml::element(&page, "NextContinuationToken");
+            next = page.next_token;
             if next.is_none() {
                 return Ok(found);
             }
@@ -194,6 +191,11 @@ impl Bucket {
             Err(ArchiveError::Refused { status: 412, .. }) => {
                 let content = self.check(name, content).await;
                 let content = content.map_err(|_| ArchiveError::AlreadyExists(name.to_owned()))?;
+                return Ok(Kept { content, bytes });
+            }
+            // The same for an upload in parts, which no longer exists once it is complete.
+            Err(error) if error.code() == Some("NoSuchUpload") => {
+                let content = self.check(name, content).await.map_err(|_| error)?;
                 return Ok(Kept { content, bytes });
             }
             completed => completed?,
@@ -260,26 +262,27 @@ impl Bucket {
         self.text(&call).await.map(drop)
     }
 
-    /// The whole answer, which is short.
+    /// Sends a request with retries, and reads the whole response.
     async fn text(&self, call: &Call) -> Result<String, ArchiveError> {
-        let answer = self.send(call).await?;
-        read_text(answer).await.map_err(|e| self.unreachable(e))
+        let attempt = || async {
+            let text = read_text(self.attempt(call).await?).await;
+            let text = text.map_err(|error| self.unreachable(error))?;
+            // S3 sends the status of a long operation before it knows the result [S3:API].
+            match xml::is_error(&text) {
+                true => Err(self.refused(call, StatusCode::OK, &text)),
+                false => Ok(text),
+            }
+        };
+        with_retries(&self.pauses, ArchiveError::is_retryable, attempt).await
     }
 
-    /// Repeats what may fare better. All calls can be repeated: an upload that has begun twice
+    /// Sends a request with retries. All requests can be repeated: an upload that has begun twice
     /// leaves one without parts.
     async fn send(&self, call: &Call) -> Result<Response<Incoming>, ArchiveError> {
-        let mut result = Err(self.unreachable(io::ErrorKind::TimedOut.into()));
-        for pause in self.pauses {
-            sleep(pause).await;
-            result = self.attempt(call).await;
-            match &result {
-                Err(ArchiveError::Unreachable { .. }) => {}
-                Err(ArchiveError::Refused { status, .. }) if is_transient(*status) => {}
-                _ => break,
-            }
-        }
-        result
+        with_retries(&self.pauses, ArchiveError::is_retryable, || {
+            self.attempt(call)
+        })
+        .await
     }
 
     async fn attempt(&self, call: &Call) -> Result<Response<Incoming>, ArchiveError> {
@@ -290,6 +293,16 @@ impl Bucket {
             return Ok(answer);
         }
         let status = answer.status();
+        let actual = answer.headers().get("x-amz-bucket-region");
+        if let Some(actual) = actual.and_then(|region| region.to_str().ok())
+            && actual != self.region
+            && matches!(status.as_u16(), 301 | 307 | 400)
+        {
+            return Err(ArchiveError::Settings(format!(
+                "the bucket is in {actual}, not in {}; set `s3_region` or AWS_REGION to {actual}",
+                self.region
+            )));
+        }
         // The status says enough where the text does not come.
         let text = read_text(answer).await.unwrap_or_default();
         Err(self.refused(call, status, &text))
@@ -318,9 +331,13 @@ impl Bucket {
             .body(call.body.clone())
             .map_err(|error| settings(&error))?;
         let headers = request.headers_mut();
-        if let Some(token) = &keys.session_token {
-            let token = HeaderValue::from_str(token).map_err(|error| settings(&error))?;
-            headers.insert("x-amz-security-token", token);
+        if matches!(call.method, Method::PUT | Method::POST) {
+            // hyper omits the length of an empty body, and S3 then responds with 411.
+            headers.insert(header::CONTENT_LENGTH, call.body.len().into());
+        }
+        if call.method == Method::PUT {
+            let md5 = HeaderValue::from_str(&BASE64_STANDARD.encode(Md5::digest(&call.body)));
+            headers.insert("content-md5", md5.map_err(|error| settings(&error))?);
         }
         if call.if_exists == IfExists::Fail {
             headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
@@ -334,11 +351,11 @@ impl Bucket {
         }
         let context = SigningContext {
             region: self.region.clone(),
-            service: SERVICE.into(),
+            service: S3.name.into(),
             time: now,
             path_form: PathForm::AsSent,
         };
-        sign_request(&mut request, &keys.access_key_id, &keys.secret, &context)
+        keys.sign(&mut request, &context)
             .map_err(|error| settings(&error))?;
         Ok(request.map(Full::new))
     }
@@ -362,23 +379,11 @@ impl Bucket {
     }
 }
 
-/// S3 is busy, or something between it and here is.
-fn is_transient(status: u16) -> bool {
-    matches!(status, 429 | 500 | 502 | 503 | 504)
-}
-
-/// With the bucket in the name of the host, unless the certificate would not fit it.
-fn endpoint_of_aws(bucket: &str, region: &str) -> (String, String) {
-    let domain = aws_domain(region);
+/// Puts the bucket into the host name, unless a dot in it would not match S3's certificate.
+fn endpoint_of_aws(bucket: &str, host: &str) -> (String, String) {
     match bucket.contains('.') {
-        true => (
-            format!("https://s3.{region}.{domain}"),
-            format!("/{bucket}/"),
-        ),
-        false => (
-            format!("https://{bucket}.s3.{region}.{domain}"),
-            "/".to_owned(),
-        ),
+        true => (format!("https://{host}"), format!("/{bucket}/")),
+        false => (format!("https://{bucket}.{host}"), "/".to_owned()),
     }
 }
 

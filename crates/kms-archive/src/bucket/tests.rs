@@ -25,6 +25,10 @@ struct Server {
     damages: bool,
     /// Responds with 501 to conditional writes.
     lacks_conditions: bool,
+    /// Responds to the next requests whose query starts with the text with a status and a body.
+    faults: Vec<(&'static str, u16, &'static str)>,
+    /// Completes the next upload in parts, and then responds with 500.
+    loses_completion: bool,
     /// Method and query of every request that it took.
     seen: Vec<String>,
 }
@@ -43,6 +47,26 @@ impl Server {
         let name = uri.path().strip_prefix("/bucket/").unwrap().to_owned();
         let query = uri.query().unwrap_or_default().to_owned();
         self.seen.push(format!("{method} {query}"));
+        if let Some(at) = self
+            .faults
+            .iter()
+            .position(|(of, ..)| query.starts_with(of))
+        {
+            let (_, status, body) = self.faults.remove(at);
+            return (status, String::new(), body.into());
+        }
+        // What a bucket with Object Lock requires of every upload.
+        if method == Method::PUT {
+            assert_eq!(head.headers[header::CONTENT_LENGTH], body.len().to_string());
+            assert_eq!(
+                head.headers["content-md5"],
+                BASE64_STANDARD.encode(Md5::digest(body))
+            );
+        }
+        if query.starts_with("uploadId=") && method == Method::POST && self.parts.is_empty() {
+            let gone = b"<Error><Code>NoSuchUpload</Code></Error>";
+            return (404, String::new(), gone.into());
+        }
         if head.headers.contains_key(header::IF_NONE_MATCH) {
             if self.lacks_conditions {
                 return (501, String::new(), Vec::new());
@@ -71,18 +95,27 @@ impl Server {
             }
             ("POST", _) if query == "uploads=" => ok("<R><UploadId>a/b</UploadId></R>"),
             ("POST", _) => {
-                assert!(body.ends_with(b"<PartNumber>3</PartNumber><ETag>\"tag-3\"</ETag></Part></CompleteMultipartUpload>"));
+                let last = self.parts.len();
+                let end = format!(
+                    "<PartNumber>{last}</PartNumber><ETag>\"tag-{last}\"</ETag></Part>\
+                     </CompleteMultipartUpload>"
+                );
+                assert!(body.ends_with(end.as_bytes()));
                 let parts = std::mem::take(&mut self.parts);
                 self.objects
                     .insert(name, parts.into_values().flatten().collect());
-                ok("<R></R>")
+                match std::mem::take(&mut self.loses_completion) {
+                    true => (500, String::new(), Vec::new()),
+                    false => ok("<R></R>"),
+                }
             }
             ("GET", _) if query.starts_with("list-type=2") => {
                 let objects = self.objects.iter().map(|(name, bytes)| {
                     let size = bytes.len();
                     format!("<Contents><Key>{name}</Key><Size>{size}</Size></Contents>")
                 });
-                ok(&objects.collect::<String>())
+                let objects: String = objects.collect();
+                ok(&format!("<ListBucketResult>{objects}</ListBucketResult>"))
             }
             ("GET", _) => match self.objects.get(&name) {
                 Some(bytes) => (200, String::new(), bytes.clone()),
@@ -110,11 +143,11 @@ async fn serve() -> (Arc<Mutex<Server>>, Arc<Bucket>) {
     let options = BucketOptions {
         endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
         region: None,
-        pauses: None,
-        environment: AwsEnvironment::read(|name| match name {
-            "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("test".into()),
-            _ => None,
-        }),
+        pauses: Some([Duration::ZERO; 4]),
+        environment: AwsEnvironment::of([
+            ("AWS_ACCESS_KEY_ID", "test"),
+            ("AWS_SECRET_ACCESS_KEY", "test"),
+        ]),
     };
     let own = server.clone();
     tokio::spawn(async move {
@@ -129,7 +162,17 @@ async fn serve() -> (Arc<Mutex<Server>>, Arc<Bucket>) {
                     let hash = &head.headers["x-amz-content-sha256"];
                     assert_eq!(hash, &hex::encode(Sha256::digest(&body)));
                     let (status, tag, text) = server.lock().unwrap().answer(&head, &body);
-                    let answer = Response::builder().status(status).header("etag", tag);
+                    let answer = Response::builder()
+                        .status(status)
+                        .header("etag", tag)
+                        .header(
+                            "x-amz-bucket-region",
+                            if status == 301 {
+                                "eu-west-1"
+                            } else {
+                                "us-east-1"
+                            },
+                        );
                     answer.body(Full::new(Bytes::from(text)))
                 }
             });
@@ -245,6 +288,69 @@ async fn a_refusal_says_what_was_refused_and_why() {
     );
 }
 
+#[tokio::test]
+async fn a_length_that_fills_its_parts_exactly_has_no_empty_part() {
+    let (server, bucket) = serve().await;
+    for (name, bytes) in [("empty", 0), ("one", 8 << 20), ("two", 16 << 20)] {
+        bucket
+            .keep(name, Zeros(bytes), IfExists::Fail)
+            .await
+            .unwrap();
+    }
+    let seen = server.lock().unwrap().seen.clone();
+    assert_eq!(
+        seen.iter()
+            .filter(|request| request.contains("partNumber"))
+            .count(),
+        2
+    );
+}
+
+#[tokio::test]
+async fn a_request_timeout_and_an_error_with_status_200_are_retried() {
+    let (server, bucket) = serve().await;
+    server.lock().unwrap().faults = vec![
+        (
+            "partNumber=2",
+            400,
+            "<Error><Code>RequestTimeout</Code></Error>",
+        ),
+        (
+            "uploadId",
+            200,
+            "\n\n<Error><Code>InternalError</Code></Error>",
+        ),
+        (
+            "uploadId",
+            409,
+            "<Error><Code>ConditionalRequestConflict</Code></Error>",
+        ),
+    ];
+    bucket
+        .keep("a", Zeros((8 << 20) + 1), IfExists::Fail)
+        .await
+        .unwrap();
+    assert_eq!(server.lock().unwrap().faults, []);
+}
+
+#[tokio::test]
+async fn an_upload_whose_completion_was_not_acknowledged_is_recognized() {
+    let (server, bucket) = serve().await;
+    server.lock().unwrap().loses_completion = true;
+    let kept = bucket
+        .keep("a", Zeros((8 << 20) + 1), IfExists::Replace)
+        .await;
+    assert_eq!(kept.unwrap().bytes, (8 << 20) + 1);
+}
+
+#[tokio::test]
+async fn a_redirect_names_the_region_of_the_bucket() {
+    let (server, bucket) = serve().await;
+    server.lock().unwrap().faults = vec![("list-type", 301, "")];
+    let error = bucket.list("").await.unwrap_err().to_string();
+    assert!(error.contains("the bucket is in eu-west-1"), "{error}");
+}
+
 #[test]
 fn without_an_endpoint_it_is_that_of_aws() {
     for (bucket, region, expected) in [
@@ -264,7 +370,10 @@ fn without_an_endpoint_it_is_that_of_aws() {
             ("https://b.s3.cn-north-1.amazonaws.com.cn", "/"),
         ),
     ] {
-        let (endpoint, root) = endpoint_of_aws(bucket, region);
+        let (endpoint, root) = endpoint_of_aws(
+            bucket,
+            &AwsEnvironment::default().aws_host(&S3, region).unwrap(),
+        );
         assert_eq!((endpoint.as_str(), root.as_str()), expected);
     }
 }

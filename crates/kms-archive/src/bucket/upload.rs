@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::{Method, header};
+use kms_types::percent;
 use std::io::{self, Write};
 use tokio::sync::mpsc;
 
@@ -25,9 +26,12 @@ impl PartWriter {
         }
     }
 
-    /// The last part. Without it the object is not kept.
+    /// Sends the last part, unless it is empty.
     pub(super) fn end(mut self) -> io::Result<()> {
-        self.send()
+        match self.part.is_empty() {
+            true => Ok(()),
+            false => self.send(),
+        }
     }
 
     fn send(&mut self) -> io::Result<()> {
@@ -100,7 +104,7 @@ impl<'a> Upload<'a> {
             Some(parts) => parts,
             None => self.begin().await?,
         };
-        let upload = xml::in_query(&upload_id);
+        let upload = percent::encode(&upload_id);
         let call = Call {
             query: format!("partNumber={}&uploadId={upload}", tags.len() + 1),
             body,
@@ -173,17 +177,12 @@ impl<'a> Upload<'a> {
         });
         let parts: String = parts.collect();
         let call = Call {
-            query: format!("uploadId={}", xml::in_query(upload_id)),
+            query: format!("uploadId={}", percent::encode(upload_id)),
             body: format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>").into(),
             if_exists: self.if_exists,
             ..self.call(Method::POST)
         };
-        let answer = self.bucket.create(call.clone()).await?;
-        // S3 begins to answer before it knows how it ends [S3:API].
-        match answer.contains("<Error>") {
-            true => Err(self.bucket.refused(&call, http::StatusCode::OK, &answer)),
-            false => Ok(()),
-        }
+        self.bucket.create(call).await.map(drop)
     }
 
     /// Nobody pays for parts of nothing.
@@ -192,7 +191,7 @@ impl<'a> Upload<'a> {
             return;
         };
         let call = Call {
-            query: format!("uploadId={}", xml::in_query(upload_id)),
+            query: format!("uploadId={}", percent::encode(upload_id)),
             ..self.call(Method::DELETE)
         };
         if let Err(error) = self.bucket.text(&call).await {

@@ -1,41 +1,47 @@
-//! What is needed of XML to read S3's answers: the text of an element that has no attributes.
+//! Reads the XML of S3's responses.
 
-use std::fmt::Write;
+use roxmltree::{Document, Node};
+use std::io;
 
-/// The text of the first element of this name.
+/// One page of `ListObjectsV2`.
+#[derive(Debug, PartialEq)]
+pub(super) struct Page {
+    /// Each key with its size.
+    pub(super) objects: Vec<(String, u64)>,
+    pub(super) next_token: Option<String>,
+}
+
+/// Returns the text of the first element with this name.
 pub(super) fn element(xml: &str, name: &str) -> Option<String> {
-    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
-    let (text, _) = rest.split_once(&format!("</{name}>"))?;
-    Some(unescaped(text))
+    text(Document::parse(xml.trim()).ok()?.root(), name)
 }
 
-fn unescaped(text: &str) -> String {
-    let characters = [
-        ("&lt;", "<"),
-        ("&gt;", ">"),
-        ("&quot;", "\""),
-        ("&#34;", "\""),
-        ("&apos;", "'"),
-        ("&#39;", "'"),
-        // Last: what it makes is no character of these.
-        ("&amp;", "&"),
-    ];
-    characters
-        .into_iter()
-        .fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
+/// Returns whether the document is an `<Error>`, which S3 can send with status 200.
+pub(super) fn is_error(xml: &str) -> bool {
+    Document::parse(xml.trim()).is_ok_and(|document| document.root_element().has_tag_name("Error"))
 }
 
-/// A value of a query, written as a signature wants it.
-pub(super) fn in_query(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            true => out.push(char::from(byte)),
-            // Writing to a string does not fail.
-            false => _ = write!(out, "%{byte:02X}"),
-        }
+/// Parses a listing. Anything else is an error, so that it is not taken for an empty bucket.
+pub(super) fn page(xml: &str) -> io::Result<Page> {
+    let invalid = || io::Error::other("the response is not a complete list of objects");
+    let document = Document::parse(xml.trim()).map_err(|_| invalid())?;
+    let root = document.root_element();
+    let next_token = text(root, "NextContinuationToken").filter(|token| !token.is_empty());
+    let is_truncated = text(root, "IsTruncated").is_some_and(|value| value == "true");
+    if !root.tag_name().name().starts_with("List") || is_truncated && next_token.is_none() {
+        return Err(invalid());
     }
-    out
+    let objects = root.children().filter(|node| node.has_tag_name("Contents"));
+    let objects = objects.map(|object| text(object, "Key").zip(text(object, "Size")?.parse().ok()));
+    Ok(Page {
+        objects: objects.collect::<Option<_>>().ok_or_else(invalid)?,
+        next_token,
+    })
+}
+
+fn text(within: Node<'_, '_>, name: &str) -> Option<String> {
+    let found = within.descendants().find(|node| node.has_tag_name(name))?;
+    Some(found.text().unwrap_or_default().to_owned())
 }
 
 #[cfg(test)]
@@ -44,12 +50,24 @@ mod tests {
 
     #[test]
     fn texts_are_found_and_unescaped() {
-        let xml = "<A><ETag>&quot;a&amp;lt;&quot;</ETag><B>2</B><B>3</B><C></C></A>";
+        let xml = r#"<A xmlns="s3"><ETag>&quot;a&amp;lt;&quot;</ETag><B>2</B><B>3</B><C></C></A>"#;
         assert_eq!(element(xml, "ETag").as_deref(), Some("\"a&lt;\""));
         assert_eq!(element(xml, "B").as_deref(), Some("2"));
         assert_eq!(element(xml, "C").as_deref(), Some(""));
         assert_eq!(element(xml, "D"), None);
         assert_eq!(element("<B>2", "B"), None);
-        assert_eq!(in_query("a/b+c=~"), "a%2Fb%2Bc%3D~");
+    }
+
+    #[test]
+    fn only_a_complete_listing_is_a_page() {
+        assert_eq!(page("<ListBucketResult/>").unwrap().objects, []);
+        for xml in [
+            "",
+            "<html>Please log in</html>",
+            "<ListBucketResult><Contents><Key>a</Key></Contents></ListBucketResult>",
+            "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
+        ] {
+            assert!(page(xml).is_err(), "{xml}");
+        }
     }
 }

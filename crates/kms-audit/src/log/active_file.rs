@@ -39,7 +39,7 @@ use crate::{
     AuditError, AuditOptions,
     search::index_full_file,
     store::{
-        disk::{has_room, private, sync_directory},
+        disk::{has_room, private},
         full_file::{self, full_files},
         record_tree::RecordTree,
         watermark::Watermark,
@@ -286,7 +286,7 @@ impl ActiveFile {
         self.file = appending().create_new(true).open(&self.path)?;
         // A lock belongs to the open file and not to its name, so the new one needs its own.
         self.file.try_lock().map_err(io::Error::from)?;
-        sync_directory(&self.directory)?;
+        kms_os::file::sync(&self.directory)?;
         // Only after the rename is durable: before it, this would count the active file twice.
         let start = self.path.with_extension(START);
         if let Err(error) = self.lock_tree().save_start(&start) {
@@ -325,11 +325,7 @@ pub(crate) fn log_id(path: &Path, new: [u8; 8]) -> io::Result<String> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => {
             let id = format!("{:016x}", u64::from_be_bytes(new));
-            let unfinished = path.with_extension("id-new");
-            let mut file = private().create(true).truncate(true).open(&unfinished)?;
-            file.write_all(id.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(unfinished, path)?;
+            kms_os::file::replace(path, id.as_bytes())?;
             Ok(id)
         }
     }
@@ -438,7 +434,7 @@ fn recover(directory: &Path, path: &Path, file: &mut File) -> io::Result<Scan> {
         );
     }
     file.sync_all()?;
-    sync_directory(directory)?;
+    kms_os::file::sync(directory)?;
     Ok(scan)
 }
 
@@ -472,7 +468,7 @@ fn write_beside(
     let mut copy = private().create_new(true).open(&side)?;
     io::copy(content, &mut copy)?;
     copy.sync_all()?;
-    sync_directory(side.parent().unwrap_or(Path::new(".")))?;
+    kms_os::file::sync(side.parent().unwrap_or(Path::new(".")))?;
     Ok(side)
 }
 

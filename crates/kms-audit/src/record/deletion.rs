@@ -20,9 +20,7 @@ struct DeletedRecords {
 }
 
 pub(crate) fn deletion(line: &[u8]) -> Option<u64> {
-    if memchr::memmem::find(line, DELETED.as_bytes()).is_none() {
-        return None;
-    }
+    memchr::memmem::find(line, DELETED.as_bytes())?;
     let said: Deletion = serde_json::from_slice(line).ok()?;
     (said.event_name == DELETED).then_some(said.request_parameters.deleted_until)
 }

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::{
-    AuditOptions, Copies, DELETED, Event as Subject, Part, Record, Retention, UserIdentity,
+    AuditLog, AuditOptions, Copies, DELETED, Event as Subject, Gap, Part, Record, Retention,
+    UserIdentity,
 };
 use kms_types::Timestamp;
 use serde_json::json;

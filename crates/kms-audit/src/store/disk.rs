@@ -1,11 +1,6 @@
 //! File modes and free space.
 
-use std::{
-    fs::{File, OpenOptions},
-    io,
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-};
+use std::{fs::OpenOptions, io, os::unix::fs::OpenOptionsExt, path::Path};
 
 /// Only the owner reads an audit log: it names keys, callers and encryption contexts.
 const MODE: u32 = 0o600;
@@ -21,8 +16,4 @@ pub(crate) fn has_room(directory: &Path, bytes: u64, reserve_bytes: u64) -> io::
     let disk = rustix::fs::statvfs(directory)?;
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
     Ok(free_bytes >= reserve_bytes.saturating_add(bytes))
-}
-
-pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
 }

@@ -3,6 +3,7 @@
 //!
 //! Each is known by the path that it got when it was full, also once it is compressed.
 
+use kms_os::file::AtomicFile;
 use rustix::io::Errno;
 use std::{
     fs::{self, File},
@@ -14,7 +15,7 @@ use std::{
 
 use crate::store::{
     compressed::{Decompressor, compress},
-    disk::{has_room, private, sync_directory},
+    disk::has_room,
     listing::{files_of_records, if_there},
     record_tree::TREE,
     tree_file::TreePart,
@@ -30,6 +31,7 @@ pub(crate) const PLAIN: &str = "jsonl";
 pub(crate) const COMPRESSED: &str = "jsonl.zst";
 /// The extension of a copy until it is complete.
 pub(crate) const PART: &str = "part";
+/// The extension of a compressed file that an earlier release did not finish.
 const UNFINISHED: &str = "jsonl.zst-new";
 /// All that lies on the disk for the sake of one file. The records last: without them nobody would
 /// find the rest again.
@@ -223,7 +225,8 @@ impl FullFile {
         // After a crash, or of somebody who has unpacked it: never written over.
         if compressed.exists() {
             check_same(&self.path, &compressed)?;
-            File::open(&compressed)?.sync_all()?;
+            kms_os::file::sync(&compressed)?;
+            kms_os::file::sync(directory)?;
         } else {
             let content = compress(buffered(File::open(&self.path)?))?;
             if !has_room(directory, content.len() as u64, self.reserve_bytes)? {
@@ -231,20 +234,15 @@ impl FullFile {
             }
             self.write_checked(&content, &compressed)?;
         }
-        sync_directory(directory)?;
         fs::remove_file(&self.path)
     }
 
     fn write_checked(&self, content: &[u8], to: &Path) -> io::Result<()> {
-        let unfinished = self.path.with_extension(UNFINISHED);
-        let mut file = private().create(true).truncate(true).open(&unfinished)?;
-        let written = file.write_all(content).and_then(|()| file.sync_all());
-        let checked = written.and_then(|()| check_same(&self.path, &unfinished));
-        if checked.is_err() {
-            // It would take the room that it lacked.
-            let _ = fs::remove_file(&unfinished);
-        }
-        checked.and_then(|()| fs::rename(&unfinished, to))
+        if_there(fs::remove_file(self.path.with_extension(UNFINISHED)))?;
+        let compressed = AtomicFile::new(to)?;
+        compressed.file().write_all(content)?;
+        check_same(&self.path, compressed.temporary_path())?;
+        compressed.replace()
     }
 
     /// Deletes it with what lies beside it.

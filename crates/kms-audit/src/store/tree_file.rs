@@ -9,13 +9,11 @@
 
 use kms_tlog::{Frontier, Hash};
 use std::{
-    fs::{self, File},
-    io::{self, BufReader, Read, Write},
+    fs::File,
+    io::{self, BufReader, Read},
     ops::Range,
     path::Path,
 };
-
-use crate::store::disk::private;
 
 const MAGIC: &[u8; 16] = b"meridian tree 1\n";
 const HEAD_BYTES: u64 = MAGIC.len() as u64 + 8;
@@ -39,14 +37,10 @@ impl TreePart {
 
     /// Writes all of it to a new file, durably, in place of one of this name.
     pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
-        let unfinished = path.with_extension("tree-new");
-        let mut file = private().create(true).truncate(true).open(&unfinished)?;
         let head = self.before.size().to_be_bytes();
         let hashes = self.before.peaks().iter().chain(&self.leaves).flatten();
         let bytes: Vec<u8> = MAGIC.iter().chain(&head).chain(hashes).copied().collect();
-        file.write_all(&bytes)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, path)
+        kms_os::file::replace(path, &bytes)
     }
 
     /// What is there in whole hashes; a torn one at the end was never answered for.
@@ -87,6 +81,7 @@ fn read_size(file: &mut impl Read) -> io::Result<u64> {
 mod tests {
     use super::*;
     use kms_tlog::leaf;
+    use std::fs;
 
     fn part(before: u8, records: u8) -> TreePart {
         let leaves = |numbers: Range<u8>| numbers.map(|n| leaf(&[n])).collect();

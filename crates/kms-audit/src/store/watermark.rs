@@ -12,7 +12,7 @@ use std::{
     path::Path,
 };
 
-use super::disk::{private, sync_directory};
+use super::disk::private;
 use crate::store::{gap::Gap, listing::if_there};
 
 /// The extension of the file that lists the losses of a log, one JSON object per line.
@@ -107,7 +107,7 @@ fn record_loss(path: &Path, loss: Loss) -> io::Result<()> {
     let mut file = private().create(true).append(true).open(path)?;
     file.write_all(format!("{}\n", serde_json::to_string(&loss)?).as_bytes())?;
     file.sync_all()?;
-    sync_directory(path.parent().unwrap_or(Path::new(".")))
+    kms_os::file::sync(path.parent().unwrap_or(Path::new(".")))
 }
 
 /// The losses of the log `stem`. A line that cannot be read is a loss of unknown size and time.

@@ -24,7 +24,7 @@ use crate::{
     log::active_file::log_id,
     store::{
         compressed::Decompressor,
-        disk::{has_room, private, sync_directory},
+        disk::{has_room, private},
         full_file::{self, COMPRESSED, FullFile, INDEX, MOST_FILE_BYTES, PART, PLAIN, stem_of},
         listing::if_there,
     },
@@ -163,8 +163,8 @@ impl Copies {
         }
         fs::create_dir_all(&present.path)?;
         log_id(&present.id_path(), id.to_be_bytes())?;
-        sync_directory(&present.path)?;
-        Ok(sync_directory(&self.directory)?)
+        kms_os::file::sync(&present.path)?;
+        Ok(kms_os::file::sync(&self.directory)?)
     }
 
     /// How much is there afterwards.
@@ -299,12 +299,12 @@ fn finish(whole: &Path, plain: &Path) -> io::Result<bool> {
     if whole != plain && Decompressor::open(file).is_err() {
         return fs::remove_file(&unfinished).map(|()| false);
     }
-    fs::rename(&unfinished, whole)?;
+    kms_os::file::rename(&unfinished, whole)?;
     // What had come of its other form.
     for ending in [PLAIN, COMPRESSED] {
         let _ = fs::remove_file(plain.with_extension(ending).with_extension(PART));
     }
-    sync_directory(whole.parent().unwrap_or(Path::new(".")))?;
+    kms_os::file::sync(whole.parent().unwrap_or(Path::new(".")))?;
     Ok(true)
 }
 

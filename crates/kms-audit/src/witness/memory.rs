@@ -148,9 +148,7 @@ impl Memory {
 
     fn replace_checkpoint(&self, log: &str, signed: &Note) -> io::Result<()> {
         let path = self.of(log).join(CHECKPOINT);
-        let unfinished = path.with_extension("new");
-        fs::write(&unfinished, signed.to_string())?;
-        fs::rename(unfinished, path)
+        kms_os::file::replace(&path, signed.to_string().as_bytes())
     }
 
     fn begin(&self, log: &str, growth: &Growth, tree: Frontier) -> io::Result<Known> {

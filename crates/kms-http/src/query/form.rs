@@ -1,6 +1,6 @@
 //! `application/x-www-form-urlencoded`, strictly: UTF-8, every name once.
 
-use kms_types::percent::decode as percent_decode;
+use kms_types::percent;
 use std::collections::BTreeMap;
 
 use kms_ops::iam::Params;
@@ -47,7 +47,7 @@ fn decode(text: &[u8]) -> Result<String, FormError> {
         .iter()
         .map(|b| if *b == b'+' { b' ' } else { *b })
         .collect();
-    String::from_utf8(percent_decode(&spaced)).map_err(|_| FormError::NotText)
+    String::from_utf8(percent::decode(&spaced)).map_err(|_| FormError::NotText)
 }
 
 #[cfg(test)]

@@ -83,8 +83,9 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::slots::Slots;
     use futures::FutureExt;
+    use kms_os::slots::OWN_BYTES;
+    use kms_os::slots::Slots;
     use std::net::{IpAddr, Ipv4Addr};
 
     const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

@@ -3,7 +3,7 @@
 
 use http::{header, request::Parts};
 use kms_sigv4::{ALGORITHM, scope::Scope, sha256_hex};
-use kms_types::percent::decode as percent_decode;
+use kms_types::percent;
 use std::borrow::Cow;
 
 use super::{
@@ -119,7 +119,7 @@ fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 fn decode(text: &str) -> String {
-    String::from_utf8_lossy(&percent_decode(text.as_bytes())).into_owned()
+    String::from_utf8_lossy(&percent::decode(text.as_bytes())).into_owned()
 }
 
 fn of_query(query: &str) -> Result<Claim<'static>, SignatureError> {

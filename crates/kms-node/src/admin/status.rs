@@ -1,6 +1,6 @@
 //! The status that a node reports to operators.
 
-use kms_admin::{AdminHandler, admin_messages as pb};
+use kms_admin::admin_messages as pb;
 use kms_crypto::RecipientId;
 use kms_engine::signing_keys;
 use kms_types::KeyState;

@@ -9,7 +9,6 @@ pub(crate) mod record;
 
 pub(crate) use completion::Completion;
 
-use futures::TryFutureExt;
 use kms_audit::{AuditLog, Event};
 use kms_engine::{
     decide::{Decider, NOT_ADMITTED},

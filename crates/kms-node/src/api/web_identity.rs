@@ -254,10 +254,7 @@ impl Issuer {
 
 async fn fetch(url: &str, ca: Option<&PathBuf>) -> io::Result<String> {
     let authority = ca.map(|path| path.display().to_string());
-    let environment = AwsEnvironment::read(|name| match name {
-        "AWS_CA_BUNDLE" => authority.clone(),
-        _ => None,
-    });
+    let environment = AwsEnvironment::of(authority.map(|path| ("AWS_CA_BUNDLE", path)));
     let endpoint = Endpoint::parse(url, &environment).map_err(io::Error::other)?;
     let request = Request::builder()
         .method(Method::GET)

@@ -3,6 +3,7 @@
 use futures::{StreamExt, stream};
 use kms_archive::{Archive, ArchiveError, BackupName, Stored};
 use kms_backup::{About, BackupId, Base, SealedBackup};
+use kms_os::error::explain;
 use kms_raft::blocking;
 use kms_types::Region;
 use std::{
@@ -10,7 +11,6 @@ use std::{
     io::{self, Read},
 };
 
-use super::causes;
 use crate::backup::restore::RestoreError;
 
 /// Maximum number of headers that are read at the same time.
@@ -178,7 +178,7 @@ async fn read<T: Send + 'static>(
     let input = archive.read(name).await;
     let input = input.map_err(|error| match error.is_not_found() {
         true => FileError::Removed,
-        false => FileError::Unavailable(causes(&error)),
+        false => FileError::Unavailable(explain(&error)),
     })?;
     let decoded = blocking(move || {
         let mut input = MonitoredReader {
@@ -188,11 +188,11 @@ async fn read<T: Send + 'static>(
         };
         decode(&mut input).map_err(|error| match input.failure {
             Some(why) => FileError::Unavailable(why),
-            None => FileError::Unusable(causes(&error)),
+            None => FileError::Unusable(explain(&error)),
         })
     });
     let decoded = decoded.await;
-    decoded.map_err(|error| FileError::Unavailable(causes(&error)))?
+    decoded.map_err(|error| FileError::Unavailable(explain(&error)))?
 }
 
 /// Remembers whether the transfer failed. A decoder reports that like damaged content.
@@ -212,7 +212,7 @@ impl Read for MonitoredReader {
             }
             Ok(read) => self.remaining_bytes = self.remaining_bytes.saturating_sub(*read as u64),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => self.failure = Some(causes(error)),
+            Err(error) => self.failure = Some(explain(error)),
         }
         result
     }

@@ -2,10 +2,11 @@
 
 use kms_archive::Archive;
 use kms_engine::clock::{Clock, SystemClock};
+use kms_os::error::explain;
 use kms_types::{DeploymentId, Incarnation, Region};
 use std::sync::Arc;
 
-use super::{Catalog, FileError, causes};
+use super::{Catalog, FileError};
 use crate::config::{NodeConfig, Role};
 
 /// Looks for a backup of the configured deployment, Region and incarnation.
@@ -19,7 +20,7 @@ pub(crate) async fn earlier_backup(config: &NodeConfig) -> Result<Option<String>
     };
     let clock = Arc::new(|| SystemClock.now());
     let archive = Archive::open(backup.to.clone(), "founding", &backup.bucket(), clock);
-    let archive = archive.map_err(|error| causes(&error))?;
+    let archive = archive.map_err(|error| explain(&error))?;
     search(
         archive,
         config.deployment,
@@ -37,7 +38,7 @@ pub(super) async fn search(
 ) -> Result<Option<String>, String> {
     let mut catalog = Catalog::new(archive);
     let listed = catalog.refresh_region(region).await;
-    listed.map_err(|error| causes(&error))?;
+    listed.map_err(|error| explain(&error))?;
     let newest = catalog
         .files_of(region)
         .filter_map(|file| Some((file, &file.header.as_ref().ok()?.about)))

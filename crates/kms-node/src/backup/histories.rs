@@ -6,6 +6,7 @@
 
 use kms_backup::{About, BackupId, Lineage, Provenance, SealedBackup};
 use kms_crypto::{DomainKey, RecoveryKey};
+use kms_os::error::explain;
 use kms_raft::{Applied, AppliedChanges, SnapshotError};
 use std::{
     cmp::Reverse,
@@ -15,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{BackupFile, FileError, FileHeader, causes};
+use super::{BackupFile, FileError, FileHeader};
 use crate::backup::restore::{Recovered, RestoreError};
 
 /// An unusable file that may hold changes which the restored state lacks.
@@ -173,7 +174,7 @@ fn summarize(heads: Vec<(BackupId, Recovered)>, failures: &[Failure<'_>]) -> Vec
             summary: HistorySummary {
                 name,
                 about,
-                unusable: newest.as_ref().err().map(|error| causes(error)),
+                unusable: newest.as_ref().err().map(|error| explain(error)),
             },
             newest,
         }
@@ -273,7 +274,7 @@ impl<'a> ChainReader<'a> {
         let read = |input: &mut dyn Read| Applied::read_from(input);
         let (applied, keys) = self.decrypt(whole, read).await?;
         let applied = applied.followed_by(changes);
-        let applied = applied.map_err(|error| (file, FileError::Unusable(causes(&error))))?;
+        let applied = applied.map_err(|error| (file, FileError::Unusable(explain(&error))))?;
         self.chains_read.insert(whole_header.id);
         // The header of an earlier release has no provenance, but its state does.
         let provenance = Provenance::of(&applied.state, header.about.provenance().trigger);

@@ -13,13 +13,14 @@ use kms_engine::{
     keyring::RegionKeyRing,
     rounds::next_round,
 };
+use kms_os::error::explain;
 use kms_raft::Applied;
 use kms_types::Region;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    BackupWatch, LastBackup, NoDomainKey, causes, domain_keys, read_recipient,
+    BackupWatch, LastBackup, NoDomainKey, domain_keys, read_recipient,
     watch::LocationReport,
     writer::{ChainWriter, WriteError},
 };
@@ -230,7 +231,7 @@ impl ScheduledBackups {
     }
 
     fn failed(&self, error: &NoBackup) {
-        let why = causes(error);
+        let why = explain(error);
         if self.plan.watch.failed(&why) {
             tracing::warn!(
                 place = self.plan.watch.place(),

@@ -3,12 +3,13 @@
 use kms_archive::{Archive, ArchiveError, BackupName, Kept, Retention};
 use kms_backup::{About, Lineage, Trigger};
 use kms_crypto::{DomainKey, RecoveryPublic};
+use kms_os::error::explain;
 use kms_raft::Applied;
 use kms_types::Region;
 use std::sync::Arc;
 
 use super::{
-    Catalog, FileError, Source, UnfitState, about, about_new, causes,
+    Catalog, FileError, Source, UnfitState, about, about_new,
     chain::{Chain, Link},
     content::NewBackup,
     retention,
@@ -178,7 +179,7 @@ impl ChainWriter {
         for name in names {
             if let Err(error) = archive.remove(&name.to_string()).await {
                 let place = archive.location().to_string();
-                let why = causes(&error);
+                let why = explain(&error);
                 tracing::warn!(%name, place, %why, "cannot remove an outdated backup");
             }
         }

@@ -7,7 +7,7 @@ use kms_types::{DeploymentId, Incarnation, NodeId, Region};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
-    io::{self, Write},
+    io,
     os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
@@ -218,14 +218,7 @@ fn confirm(path: &Path, bytes: &[u8], own: &Owner) -> Result<(), DataDirError> {
 
 /// Written aside and renamed, durable before anything else in the directory exists.
 fn write(path: &Path, own: &Owner) -> io::Result<()> {
-    // Half a file would make the directory unusable for its own node.
-    let aside = path.with_extension("tmp");
-    let mut file = private_file(&aside)?;
-    file.write_all(&serde_json::to_vec_pretty(own)?)?;
-    file.sync_all()?;
-    fs::rename(&aside, path)?;
-    path.parent()
-        .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+    kms_os::file::replace(path, &serde_json::to_vec_pretty(own)?)
 }
 
 #[cfg(test)]

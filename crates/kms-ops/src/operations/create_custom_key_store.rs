@@ -1,5 +1,5 @@
 //! CreateCustomKeyStore makes a store that is DISCONNECTED [KMS:CreateCustomKeyStore]. Its cluster
-//! or proxy is one that the nodes' configuration names: `kms-node/src/key_stores.rs`.
+//! or proxy is one that the nodes' configuration names: `kms-node/src/keys/key_stores.rs`.
 
 use kms_state::{Backend, KeyStore, KeyStoreChange, Level};
 use kms_types::{ConnectionState, CustomKeyStoreType};

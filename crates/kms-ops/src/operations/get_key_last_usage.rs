@@ -1,6 +1,6 @@
 //! GetKeyLastUsage tells when a key was last used for cryptography in this Region
 //! [KMS:GetKeyLastUsage]. Each node notes uses in memory and brings them into the state in batches:
-//! `kms-node/src/usage.rs`.
+//! `kms-engine/src/usage.rs`.
 
 use kms_state::LastUsage;
 use kms_types::{KeyArn, Timestamp};

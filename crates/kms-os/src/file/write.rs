@@ -1,48 +1,170 @@
-//! Writes files that only their owner can read, atomically and durably: after a crash or a power
-//! cut the path has its earlier content or all of the new one.
+//! Writes files atomically and durably: after a crash or a power cut, a path has its earlier
+//! content or all of the new content.
 
+use kms_types::Entropy;
 use rustix::{
     fs::{CWD, RenameFlags, renameat_with},
     io::Errno,
-    process::{Pid, test_kill_process},
 };
 use std::{
-    fs::{self, File},
+    fs::{self, File, TryLockError},
     io::{self, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt, chown},
+    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
     path::{Path, PathBuf},
-    process,
 };
 
-/// Creates a file. Fails with [`io::ErrorKind::AlreadyExists`] instead of overwriting one.
-pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    write_then(path, bytes, |temporary| {
-        match renameat_with(CWD, temporary, CWD, path, RenameFlags::NOREPLACE) {
-            // Network file systems lack the flag, and a hard link never overwrites either.
-            Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
-                fs::hard_link(temporary, path).and_then(|()| fs::remove_file(temporary))
-            }
-            renamed => Ok(renamed?),
-        }
-    })
+use crate::system::OsEntropy;
+
+const PRIVATE_MODE: u32 = 0o600;
+/// Leaves room for the suffix of a temporary name within the 255 bytes of a file name.
+const MAX_STEM_BYTES: usize = 200;
+
+/// A file that gets its name only when it is complete and on the disk.
+///
+/// It is written under a hidden name beside its path, and is removed if it is dropped before
+/// [`AtomicFile::replace`] or [`AtomicFile::create`].
+#[derive(Debug)]
+pub struct AtomicFile {
+    file: File,
+    temporary: PathBuf,
+    path: PathBuf,
 }
 
-/// Creates a file, or replaces whatever has its name.
+impl AtomicFile {
+    /// Begins a file that only its owner can read.
+    pub fn new(path: &Path) -> io::Result<Self> {
+        Self::with_mode(path, PRIVATE_MODE)
+    }
+
+    fn with_mode(path: &Path, mode: u32) -> io::Result<Self> {
+        let name = path
+            .file_name()
+            .ok_or(io::ErrorKind::InvalidInput)?
+            .to_string_lossy();
+        let stem = name
+            .get(..name.floor_char_boundary(MAX_STEM_BYTES))
+            .unwrap_or_default();
+        let prefix = format!(".{stem}.partial-");
+        remove_abandoned(parent(path), &prefix)?;
+        let entropy: &mut dyn Entropy = &mut OsEntropy;
+        let suffix = u64::from_le_bytes(entropy.array());
+        let temporary = parent(path).join(format!("{prefix}{suffix}"));
+        let file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(&temporary)?;
+        // Without locks, a concurrent writer of this path may remove the file. Then this write
+        // fails, and nothing is lost.
+        let _ = file.try_lock();
+        Ok(Self {
+            file,
+            temporary,
+            path: path.to_owned(),
+        })
+    }
+
+    /// Returns the file to write to.
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Returns the hidden name, under which the content can be checked before it is published.
+    pub fn temporary_path(&self) -> &Path {
+        &self.temporary
+    }
+
+    /// Publishes the file in place of whatever has its name.
+    pub fn replace(self) -> io::Result<()> {
+        self.file.sync_all()?;
+        rename(&self.temporary, &self.path)
+    }
+
+    /// Publishes the file. Fails with [`io::ErrorKind::AlreadyExists`] if its name is taken.
+    pub fn create(self) -> io::Result<()> {
+        self.file.sync_all()?;
+        rename_new(&self.temporary, &self.path)
+    }
+
+    fn with_content(self, bytes: &[u8]) -> io::Result<Self> {
+        (&self.file).write_all(bytes).map(|()| self)
+    }
+}
+
+impl Drop for AtomicFile {
+    fn drop(&mut self) {
+        // After a rename there is nothing to remove. The next writer removes a file that stays.
+        let _ = fs::remove_file(&self.temporary);
+    }
+}
+
+/// Creates a private file. Fails with [`io::ErrorKind::AlreadyExists`] instead of overwriting one.
+pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    AtomicFile::new(path)?.with_content(bytes)?.create()
+}
+
+/// Creates a private file, or replaces whatever has its name.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    write_then(path, bytes, |temporary| fs::rename(temporary, path))
+    AtomicFile::new(path)?.with_content(bytes)?.replace()
 }
 
 /// Replaces the content of an existing file. A symbolic link is followed, and the file keeps its
-/// owner, so that an administrator can update a file that belongs to a service.
+/// owner and mode, so that an administrator can update a file that belongs to a service.
 pub fn update(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
     let before = fs::metadata(&path)?;
-    write_then(&path, bytes, |temporary| {
-        if fs::metadata(temporary)?.uid() != before.uid() {
-            chown(temporary, Some(before.uid()), Some(before.gid()))?;
-        }
-        fs::rename(temporary, &path)
-    })
+    let new = AtomicFile::new(&path)?.with_content(bytes)?;
+    match fchown(new.file(), Some(before.uid()), Some(before.gid())) {
+        Ok(()) => new.file().set_permissions(before.permissions())?,
+        // The owner is not in the file's group. The mode stays private, because the group differs.
+        Err(_) if new.file().metadata()?.uid() == before.uid() => {}
+        Err(error) => return Err(error),
+    }
+    new.replace()
+}
+
+/// Writes content that is no secret to a path that a user has named. A new file gets the default
+/// mode, an existing one is updated, and a pipe or a device is written to directly.
+pub fn write_output(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    match fs::metadata(path) {
+        Ok(_) if is_stream(path) => fs::write(path, bytes),
+        Ok(_) => update(path, bytes),
+        Err(_) => AtomicFile::with_mode(path, 0o666)?
+            .with_content(bytes)?
+            .replace(),
+    }
+}
+
+/// Returns whether a rename must not replace `path`: it is not a regular file, or it stands for a
+/// file descriptor, like `/dev/stdout`.
+pub fn is_stream(path: &Path) -> bool {
+    let is_descriptor = ["/dev", "/dev/fd", "/proc/self/fd"]
+        .map(Path::new)
+        .contains(&parent(path));
+    fs::metadata(path).is_ok_and(|target| !target.is_file() || is_descriptor && path.is_symlink())
+}
+
+/// Renames a file whose content is on the disk, and makes the new name durable.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_parent(to)
+}
+
+/// Like [`rename`], but fails with [`io::ErrorKind::AlreadyExists`] if `to` is taken.
+pub fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        // Network file systems lack the flag, and a hard link never overwrites either.
+        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => match fs::hard_link(from, to) {
+            Ok(()) => fs::remove_file(from)?,
+            Err(_) if to.symlink_metadata().is_ok() => {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            // Without hard links, the check and the rename are two steps.
+            Err(_) => fs::rename(from, to)?,
+        },
+        renamed => renamed?,
+    }
+    sync_parent(to)
 }
 
 /// Removes a file durably. A missing file is not an error.
@@ -55,7 +177,12 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// Syncs the directory that contains `path`, which makes a new or removed name durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(parent(path))?.sync_all()
+    sync(parent(path))
+}
+
+/// Syncs a file or a directory.
+pub fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
 }
 
 fn parent(path: &Path) -> &Path {
@@ -63,46 +190,22 @@ fn parent(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-/// Writes a temporary file beside `path`, which `publish` moves into place.
-fn write_then(
-    path: &Path,
-    bytes: &[u8],
-    publish: impl FnOnce(&Path) -> io::Result<()>,
-) -> io::Result<()> {
-    let temporary = temporary_path(path)?;
-    let mut options = File::options();
-    let options = options.write(true).create_new(true).mode(0o600);
-    let mut file = options.open(&temporary)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
-    if let Err(error) = written.and_then(|()| publish(&temporary)) {
-        // The first error is the one to report; the next write removes the file otherwise.
-        let _ = fs::remove_file(&temporary);
-        return Err(error);
-    }
-    sync_parent(path)
-}
-
-/// Returns a name that no concurrent writer uses. Removes the temporary files that killed
-/// processes have left for this path, because they may hold keys.
-fn temporary_path(path: &Path) -> io::Result<PathBuf> {
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let prefix = format!(".{}.partial-", name.to_string_lossy());
-    let own = parent(path).join(format!("{prefix}{}", process::id()));
-    for entry in fs::read_dir(parent(path))? {
+/// Removes the temporary files that killed processes have left, because they may hold keys. A
+/// writer that is still running holds a lock on its file.
+fn remove_abandoned(directory: &Path, prefix: &str) -> io::Result<()> {
+    let is_unlocked = |file: File| !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name();
-        let pid = name.to_str().and_then(|name| name.strip_prefix(&prefix));
-        let pid = pid.and_then(|pid| pid.parse::<u32>().ok());
-        if pid.is_some_and(|pid| pid == process::id() || has_ended(pid)) {
+        let suffix = name.to_str().and_then(|name| name.strip_prefix(prefix));
+        if suffix.is_some_and(|suffix| suffix.parse::<u64>().is_ok())
+            && entry.file_type().is_ok_and(|kind| kind.is_file())
+            && File::open(entry.path()).is_ok_and(is_unlocked)
+        {
             remove(&entry.path())?;
         }
     }
-    Ok(own)
-}
-
-fn has_ended(pid: u32) -> bool {
-    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
-    pid.is_none_or(|pid| test_kill_process(pid) == Err(Errno::SRCH))
+    Ok(())
 }
 
 #[cfg(test)]
@@ -133,5 +236,21 @@ mod tests {
         update(&link, b"second").unwrap();
         assert!(link.is_symlink());
         assert_eq!(fs::read(&path).unwrap(), b"second");
+    }
+
+    #[test]
+    fn two_writers_of_one_path_do_not_disturb_each_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("n".repeat(255));
+        let slow = AtomicFile::new(&path)
+            .unwrap()
+            .with_content(b"slow")
+            .unwrap();
+        let dropped = AtomicFile::new(&path).unwrap();
+        replace(&path, b"fast").unwrap();
+        slow.replace().unwrap();
+        drop(dropped);
+        assert_eq!(fs::read(&path).unwrap(), b"slow");
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
     }
 }

@@ -34,7 +34,8 @@ pub fn renew(dir: &Path, more: &[String], now: Timestamp) -> Result<(), PkiError
     if known != wanted || !dir.join(format!("{AUTHORITY}.key")).exists() {
         create_authority(dir, more, now)?;
         let path = dir.join(FOR_NAMES);
-        fs::write(&path, wanted).map_err(|source| PkiError::File { path, source })?;
+        kms_os::file::write_output(&path, wanted.as_bytes())
+            .map_err(|source| PkiError::File { path, source })?;
     }
     let key = KeyPair::from_pem(&read(&dir.join(format!("{AUTHORITY}.key")))?)?;
     let authority = Issuer::new(authority_params(more), key);

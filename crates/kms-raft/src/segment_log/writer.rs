@@ -181,7 +181,7 @@ impl Writer {
     }
 
     fn end_process(&self, error: &LogError) {
-        (self.options.fatal)(&Chain(error));
+        (self.options.fatal)(&kms_os::error::explain(error));
     }
 
     /// Makes a group durable.
@@ -415,18 +415,5 @@ fn finish(job: Job) {
         // A waiter that gave up needs no answer.
         Done::Waiter(waiter) => waiter.send(()).unwrap_or_default(),
         Done::Nobody => {}
-    }
-}
-
-/// An error with its source, for the one line that is logged.
-struct Chain<'a>(&'a LogError);
-
-impl std::fmt::Display for Chain<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.0)?;
-        match std::error::Error::source(self.0) {
-            Some(source) => write!(f, ": {source}"),
-            None => Ok(()),
-        }
     }
 }

@@ -4,7 +4,7 @@ use super::{Context, Log};
 use crate::address::Address;
 use crate::host::{Host, StartError};
 use crate::invariants::{Violation, broken};
-use std::error::Error;
+use kms_os::error::explain;
 
 /// How long a stopped node stays away, in milliseconds: least and most.
 ///
@@ -81,17 +81,7 @@ pub(super) fn start(host: &mut Host, log: Log<'_>) -> Result<(), Violation> {
         }
         Err(error) => broken(
             "A4",
-            format!("{address} does not start: {}", with_causes(&error)),
+            format!("{address} does not start: {}", explain(&error)),
         ),
     }
-}
-
-fn with_causes(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }

@@ -3,19 +3,16 @@
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::SendRequest;
 use kms_client::Endpoint;
 use kms_ops::key_stores::StoreFault;
 use std::{
     error::Error,
     io,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
 use crate::{ErrorName, MOST_BODY_BYTES, messages::ErrorResponse};
-
-type Connection = SendRequest<Full<Bytes>>;
 
 /// A fault, and what the log says about it.
 type Failure = (StoreFault, String);
@@ -23,8 +20,8 @@ type Failure = (StoreFault, String);
 pub(super) struct Server {
     endpoint: Endpoint,
     timeout: Duration,
-    /// No more than there were requests at a time.
-    idle: Mutex<Vec<Connection>>,
+    /// The last request has left a connection in the pool.
+    has_connection: AtomicBool,
 }
 
 impl Server {
@@ -32,7 +29,7 @@ impl Server {
         Self {
             endpoint,
             timeout,
-            idle: Mutex::default(),
+            has_connection: AtomicBool::new(false),
         }
     }
 
@@ -45,7 +42,7 @@ impl Server {
         let outcome = tokio::time::timeout(self.timeout, self.send(request)).await;
         let outcome = outcome.unwrap_or_else(|_| {
             // A firewall that has forgotten this connection has forgotten the others.
-            self.idle().clear();
+            self.drop_connections();
             Err((StoreFault::TimedOut, format!("{:?}", self.timeout)))
         });
         outcome.map_err(|(fault, said)| {
@@ -61,48 +58,36 @@ impl Server {
     }
 
     async fn send(&self, request: &Request<Bytes>) -> Result<Bytes, Failure> {
-        let kept = self.idle().pop();
-        if let Some(connection) = kept {
-            match self.send_over(connection, request).await {
+        if self.has_connection.load(Relaxed) {
+            match self.send_once(request).await {
                 // The server may close a connection that is idle at any moment. Requests change
                 // nothing, so that they can be repeated.
-                Err((StoreFault::ProxyUnreachable, _)) => self.idle().clear(),
+                Err((StoreFault::ProxyUnreachable, _)) => self.drop_connections(),
                 outcome => return outcome,
             }
         }
-        let connection = self
-            .endpoint
-            .connect()
-            .await
-            .map_err(|error| broken(&error))?;
-        self.send_over(connection, request).await
+        self.send_once(request).await
     }
 
-    async fn send_over(
-        &self,
-        mut connection: Connection,
-        request: &Request<Bytes>,
-    ) -> Result<Bytes, Failure> {
-        connection.ready().await.map_err(|error| broken(&error))?;
-        let answer = connection
-            .send_request(request.clone().map(Full::new))
-            .await;
+    fn drop_connections(&self) {
+        self.has_connection.store(false, Relaxed);
+        self.endpoint.drop_connections();
+    }
+
+    async fn send_once(&self, request: &Request<Bytes>) -> Result<Bytes, Failure> {
+        let answer = self.endpoint.exchange(request.clone().map(Full::new)).await;
         let (head, body) = answer.map_err(|error| broken(&error))?.into_parts();
         let body = Limited::new(body, MOST_BODY_BYTES).collect().await;
         let body = body.map_err(|error| match error.downcast_ref::<hyper::Error>() {
             Some(error) => broken(error),
             None => (StoreFault::InvalidResponse, error.to_string()),
         })?;
-        self.idle().push(connection);
+        self.has_connection.store(true, Relaxed);
         match head.status {
             StatusCode::OK => Ok(body.to_bytes()),
             // Redirections too: only the configuration says which hosts are called.
             status => Err(refusal(status, &body.to_bytes())),
         }
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

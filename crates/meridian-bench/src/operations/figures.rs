@@ -1,7 +1,11 @@
 //! The figures of `bench operations`, as a table and as JSON.
 
+use kms_os::table::{
+    Align::{Left, Right},
+    Table,
+};
 use serde::Serialize;
-use std::{fmt::Write, time::Duration};
+use std::time::Duration;
 
 use crate::{http_load::Measured, operations::plan::Plan};
 
@@ -87,12 +91,10 @@ impl Figures {
             "{} build, {} s per measurement, one connection; medians in ns; GET /health {} ns\n\n",
             self.build, self.seconds_per_measurement, self.health_ns
         );
-        line(
-            &mut text,
-            "",
-            "",
-            ["library", "opening", "request", "beside", "p99", "ratio"],
-        );
+        let mut table = Table::new("", &[Left, Left, Right]);
+        table.row([
+            "", "", "library", "opening", "request", "beside", "p99", "ratio",
+        ]);
         for row in &self.rows {
             let [library, request, beside, p99] = [
                 row.library_ns,
@@ -106,8 +108,9 @@ impl Figures {
                 .map_or_else(|| "-".to_owned(), |ns| ns.to_string());
             let ratio = format!("{:.2}", row.ratio);
             let cells = [&library, &opening, &request, &beside, &p99, &ratio].map(String::as_str);
-            line(&mut text, row.operation, &row.subject, cells);
+            table.row([row.operation, &row.subject].into_iter().chain(cells));
         }
+        text.push_str(&table.to_string());
         text.push_str(NOTES);
         text
     }
@@ -120,14 +123,6 @@ request   what one client waits for
 beside    request less library
 ratio     request / library
 ";
-
-fn line(text: &mut String, operation: &str, subject: &str, cells: [&str; 6]) {
-    let _ = write!(text, "{operation:<36}{subject:<42}");
-    for cell in cells {
-        let _ = write!(text, " {cell:>11}");
-    }
-    text.push('\n');
-}
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,8 @@
 //! The keys that a benchmark uses: one per spec and usage, in the Region and in this process.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use kms_client::KmsClient;
 use kms_crypto::KeyMaterial;
-use kms_http::client::KmsClient;
 use kms_os::system::OsEntropy;
 use kms_types::{KeySpec, KeyUsage, Region};
 use serde_json::{Value, json};

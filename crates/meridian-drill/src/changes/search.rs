@@ -1,7 +1,7 @@
 //! The search for changes that were acknowledged and are gone. Reads through the API like anybody
 //! else.
 
-use kms_http::client::ClientError;
+use kms_client::CallFailure;
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::{
@@ -51,7 +51,7 @@ impl Changes {
     /// Looks in the new primary for every rotation that was acknowledged and not complete when the
     /// old one was lost. Rule 7 lets a promotion carry it on or give it up, at once or some time
     /// later; those given up by now are written down.
-    pub async fn settle(&self, primary: &Region) -> Result<(), ClientError> {
+    pub async fn settle(&self, primary: &Region) -> Result<(), CallFailure> {
         let met = self.rotations_in_progress();
         self.book().at_risk.extend(met.iter().cloned());
         for key in met {
@@ -104,7 +104,7 @@ impl Changes {
         &self,
         subject: &Subject,
         region: &Region,
-    ) -> Result<String, ClientError> {
+    ) -> Result<String, CallFailure> {
         let key = json!({ "KeyId": subject.key });
         let ask = |operation, body| self.callers.persist(region, operation, body, READ_PATIENCE);
         Ok(match subject.property {

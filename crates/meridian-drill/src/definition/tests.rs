@@ -225,7 +225,7 @@ fn file_as_a_whole_is_judged() {
             "unknown field `rtoo`",
         ),
         (
-            format!("{HEAD}{steps}[stop]\ntime-limit = \"1 day\"\n"),
+            format!("{HEAD}{steps}[stop]\ntime-limit = \"1 fortnight\"\n"),
             "line 6",
         ),
     ] {
@@ -242,10 +242,12 @@ fn times_are_read_and_shown() {
         ("1.5s", 1_500),
         ("10m", 600_000),
         ("5", 5_000),
+        ("1 s", 1_000),
+        ("1d", 86_400_000),
     ] {
         assert_eq!(text.parse(), Ok(Time::from_ms(ms)), "{text}");
     }
-    for text in ["", "s", "-1s", "1e3s", "NaN", "1 s", "1d", "9999999h"] {
+    for text in ["", "s", "-1s", "1e3s", "NaN", "1 x", "1y", "9999999h"] {
         assert!(text.parse::<Time>().is_err(), "{text}");
     }
     let shown = [250, 20_000, 1_500].map(|ms| Time::from_ms(ms).to_string());

@@ -1,6 +1,7 @@
 //! The values in a definition: times, Regions by name or part, and what a fault is aimed at. Read
 //! from strings, so that an error points at the string.
 
+use kms_os::span::{parse_duration, whole_ms};
 use meridian_local::target::Selector;
 use serde::Deserialize;
 use std::{fmt, str::FromStr, time::Duration};
@@ -9,14 +10,6 @@ use std::{fmt, str::FromStr, time::Duration};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Time(u64);
-
-/// Units, those first that end with another.
-const UNITS: [(&str, f64); 4] = [
-    ("ms", 1.0),
-    ("s", 1_000.0),
-    ("m", 60_000.0),
-    ("h", 3_600_000.0),
-];
 
 impl Time {
     /// From milliseconds.
@@ -42,22 +35,13 @@ impl FromStr for Time {
     fn from_str(text: &str) -> Result<Self, String> {
         let invalid =
             || format!("`{text}` is no time: write for example `250ms`, `20s`, `1.5s` or `10m`");
-        let unit = UNITS
-            .iter()
-            .find_map(|(unit, ms)| Some((text.strip_suffix(unit)?, *ms)));
-        let (number, ms) = unit.unwrap_or((text, 1_000.0));
-        let plain = !number.is_empty()
-            && number
-                .bytes()
-                .all(|byte| byte.is_ascii_digit() || byte == b'.');
-        let number: f64 = number.parse().ok().filter(|_| plain).ok_or_else(invalid)?;
-        let total = (number * ms).round();
-        // A thousand days: far above any drill, far below where a f64 is inexact.
-        if total <= 86_400_000_000.0 {
-            Ok(Self(total as u64))
-        } else {
-            Err(invalid())
-        }
+        let time = parse_duration(text).or_else(|| {
+            let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
+            parse_duration(&format!("{text}s")).filter(|_| is_number)
+        });
+        // A thousand days: far above any drill.
+        let ms = time.and_then(whole_ms).filter(|ms| *ms <= 86_400_000_000);
+        ms.map(Self).ok_or_else(invalid)
     }
 }
 

@@ -1,11 +1,12 @@
 //! What the clients of each Region waited, over time, below the timeline and on the same axis.
 
-use std::fmt::Write;
+use maud::{Markup, html};
 
 use crate::{
     html::{
-        escaped,
+        px,
         scale::{LEFT, Scale, WIDTH},
+        swatch,
     },
     latency::{Bucket, Series},
     report::Report,
@@ -50,90 +51,62 @@ impl Decades {
     }
 }
 
-pub(super) fn section(out: &mut String, report: &Report) {
-    let _ = writeln!(out, "<section>\n<h2>What clients waited</h2>");
-    let _ = writeln!(
-        out,
-        "<p class=\"legend\"><span><i style=\"background:var(--p50)\"></i>median</span>\
-         <span><i style=\"background:var(--max)\"></i>longest</span>\
-         <span><i style=\"background:var(--bad)\"></i>served by no Region</span>\
-         <span><i style=\"background:var(--fault);opacity:.2\"></i>a fault is in force</span>\
-         <span>logarithmic; what a client waited until some Region served it</span></p>"
-    );
+pub(super) fn section(report: &Report) -> Markup {
     let scale = Scale::of(report);
     let decades = Decades::of(&report.latency);
-    for series in &report.latency {
-        let _ = writeln!(
-            out,
-            "<h3>Clients of {}</h3>\n<div class=\"wide\">",
-            escaped(series.region.as_str())
-        );
-        draw(out, report, series, scale, decades);
-        let _ = writeln!(out, "</div>");
-    }
-    let _ = writeln!(out, "</section>");
-}
-
-fn draw(out: &mut String, report: &Report, series: &Series, scale: Scale, decades: Decades) {
-    let label = format!("Latency of the clients of {}", series.region);
-    let _ = writeln!(
-        out,
-        "<svg viewBox=\"0 0 {WIDTH} {:.0}\" role=\"img\" aria-label=\"{}\">",
-        BOTTOM + 18.0,
-        escaped(&label)
-    );
-    // Drawn first, so that lines and numbers are on top.
-    for fault in &report.faults {
-        let from = fault.from_ms;
-        let to = fault.to_ms.unwrap_or(report.end_ms);
-        let _ = writeln!(
-            out,
-            "<rect class=\"shade\" x=\"{:.1}\" y=\"{TOP}\" width=\"{:.1}\" height=\"{HEIGHT}\"/>",
-            scale.x(from),
-            scale.width(from, to)
-        );
-    }
-    scale.grid(out, TOP, BOTTOM);
-    for decade in decades.low..=decades.high {
-        let us = 10_f64.powi(decade) as u64;
-        let y = decades.y(us);
-        let _ = writeln!(
-            out,
-            "<line class=\"grid\" x1=\"{LEFT}\" y1=\"{y:.1}\" x2=\"{WIDTH}\" y2=\"{y:.1}\"/>\
-             <text class=\"dim\" x=\"{:.0}\" y=\"{:.1}\" text-anchor=\"end\">{}</text>",
-            LEFT - 8.0,
-            y + 4.0,
-            microseconds(us)
-        );
-    }
-    for (class, value) in [
-        ("max", (|b| b.max_us) as fn(&Bucket) -> Option<u64>),
-        ("p50", |b| b.p50_us),
-    ] {
-        for line in lines(series, value) {
-            let points: Vec<String> = line
-                .iter()
-                .map(|(at, us)| format!("{:.1},{:.1}", scale.x(*at), decades.y(*us)))
-                .collect();
-            let _ = writeln!(
-                out,
-                "<polyline class=\"{class}\" points=\"{}\"/>",
-                points.join(" ")
-            );
+    html! {
+        section {
+            h2 { "What clients waited" }
+            p.legend {
+                (swatch("background:var(--p50)", "median"))
+                (swatch("background:var(--max)", "longest"))
+                (swatch("background:var(--bad)", "served by no Region"))
+                (swatch("background:var(--fault);opacity:.2", "a fault is in force"))
+                span { "logarithmic; what a client waited until some Region served it" }
+            }
+            @for series in &report.latency {
+                h3 { "Clients of " (series.region) }
+                div.wide { (draw(report, series, scale, decades)) }
+            }
         }
     }
-    for bucket in series.buckets.iter().filter(|bucket| bucket.failed > 0) {
-        let at = bucket.from_ms + series.bucket_ms / 2;
-        let _ = writeln!(
-            out,
-            "<circle class=\"failed\" cx=\"{:.1}\" cy=\"{:.1}\" r=\"3\"><title>{} served by no \
-             Region</title></circle>",
-            scale.x(at),
-            TOP + 4.0,
-            bucket.failed
-        );
+}
+
+fn draw(report: &Report, series: &Series, scale: Scale, decades: Decades) -> Markup {
+    let polylines = |class: &str, value: fn(&Bucket) -> Option<u64>| {
+        let point = |&(at, us): &(u64, u64)| format!("{:.1},{:.1}", scale.x(at), decades.y(us));
+        html! {
+            @for line in lines(series, value) {
+                polyline.(class) points=(line.iter().map(point).collect::<Vec<_>>().join(" ")) {}
+            }
+        }
+    };
+    let label = format!("Latency of the clients of {}", series.region);
+    html! {
+        svg viewBox={ "0 0 " (WIDTH) " " (BOTTOM + 18.0) } role="img" aria-label=(label) {
+            // Drawn first, so that lines and numbers are on top.
+            @for fault in &report.faults {
+                @let width = scale.width(fault.from_ms, fault.to_ms.unwrap_or(report.end_ms));
+                rect.shade x=(px(scale.x(fault.from_ms))) y=(TOP)
+                    width=(px(width)) height=(HEIGHT) {}
+            }
+            (scale.grid(TOP, BOTTOM))
+            @for decade in decades.low..=decades.high {
+                @let us = 10_f64.powi(decade) as u64;
+                @let y = decades.y(us);
+                line.grid x1=(LEFT) y1=(px(y)) x2=(WIDTH) y2=(px(y)) {}
+                text.dim x=(LEFT - 8.0) y=(px(y + 4.0)) text-anchor="end" { (microseconds(us)) }
+            }
+            (polylines("max", |bucket| bucket.max_us))
+            (polylines("p50", |bucket| bucket.p50_us))
+            @for bucket in series.buckets.iter().filter(|bucket| bucket.failed > 0) {
+                @let x = scale.x(bucket.from_ms + series.bucket_ms / 2);
+                circle.failed cx=(px(x)) cy=(TOP + 4.0) r="3" {
+                    title { (bucket.failed) " served by no Region" }
+                }
+            }
+        }
     }
-    let _ = writeln!(out, "</svg>");
 }
 
 /// The series as unbroken lines: where nothing was served there is no line. A lone point is a short

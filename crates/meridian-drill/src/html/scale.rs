@@ -1,8 +1,8 @@
 //! Where a moment is on the page: one time axis for all drawings, so that they can be read across.
 
-use std::fmt::Write;
+use maud::{Markup, html};
 
-use crate::report::Report;
+use crate::{html::px, report::Report};
 
 /// The width of a drawing, in its own units.
 pub(super) const WIDTH: f64 = 1000.0;
@@ -67,17 +67,13 @@ impl Scale {
     }
 
     /// Draws the grid from `top` to `bottom`, with times below it.
-    pub(super) fn grid(self, out: &mut String, top: f64, bottom: f64) {
-        for at in self.ticks() {
-            let x = self.x(at);
-            let _ = write!(
-                out,
-                "<line class=\"grid\" x1=\"{x:.1}\" y1=\"{top:.1}\" x2=\"{x:.1}\" \
-                 y2=\"{bottom:.1}\"/><text class=\"dim\" x=\"{x:.1}\" y=\"{:.1}\" \
-                 text-anchor=\"middle\">{}</text>",
-                bottom + 13.0,
-                seconds(at)
-            );
+    pub(super) fn grid(self, top: f64, bottom: f64) -> Markup {
+        html! {
+            @for at in self.ticks() {
+                @let x = px(self.x(at));
+                line.grid x1=(x) y1=(px(top)) x2=(x) y2=(px(bottom)) {}
+                text.dim x=(x) y=(px(bottom + 13.0)) text-anchor="middle" { (seconds(at)) }
+            }
         }
     }
 }

@@ -190,7 +190,7 @@ fn text_of_the_report_is_escaped() {
     let page = page(&report(), &[]);
     assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt;"));
     assert!(page.contains("Lose a Region &amp; &lt;promote&gt; another"));
-    assert!(page.contains("it&#39;s &quot;over&quot;"));
+    assert!(page.contains("it's &quot;over&quot;"));
 }
 
 #[test]

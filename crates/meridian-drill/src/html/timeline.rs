@@ -1,13 +1,13 @@
 //! The timeline, drawn: steps, faults, the clients' outages, and the moments when everything was
 //! looked at.
 
-use std::fmt::Write;
+use maud::{Markup, html};
 
 use crate::{
     html::{
-        escaped,
+        px,
         scale::{LEFT, Scale, WIDTH},
-        time,
+        swatch, time,
     },
     recovery::{Disturbance, NOTABLE_MS, Standstill},
     report::{Report, StepOutcome},
@@ -33,75 +33,65 @@ struct Bar {
     title: String,
 }
 
-pub(super) fn section(out: &mut String, report: &Report) {
+pub(super) fn section(report: &Report) -> Markup {
     let rows = rows(report);
     let bottom = TOP + ROW * rows.len() as f64;
     let scale = Scale::of(report);
-    let _ = writeln!(out, "<section>\n<h2>Timeline</h2>\n<div class=\"wide\">");
-    let _ = writeln!(
-        out,
-        "<svg viewBox=\"0 0 {WIDTH} {:.0}\" role=\"img\" aria-label=\"Timeline of the drill\">",
-        bottom + 18.0
-    );
-    scale.grid(out, TOP, bottom);
-    for (number, (name, bars)) in rows.iter().enumerate() {
-        let y = TOP + ROW * number as f64;
-        let _ = writeln!(
-            out,
-            "<text x=\"{:.0}\" y=\"{:.1}\" text-anchor=\"end\">{}</text>",
-            LEFT - 8.0,
-            y + 14.0,
-            escaped(name)
-        );
-        for (number, bar) in bars.iter().enumerate() {
-            let before = number.checked_sub(1).and_then(|number| bars.get(number));
-            let room = Room {
-                left: scale.x(bar.from_ms) - before.map_or(LEFT, |before| scale.x(before.to_ms)),
-                right: bars
-                    .get(number + 1)
-                    .map_or(WIDTH, |after| scale.x(after.from_ms))
-                    - scale.x(bar.to_ms),
-            };
-            draw(out, scale, bar, room, y + (ROW - BAR) / 2.0);
+    let marker = |class: &str, at_ms: u64, what: String| {
+        let x = px(scale.x(at_ms));
+        html! {
+            line.(class) x1=(x) y1=(TOP) x2=(x) y2=(bottom) {
+                title { (what) ", at " (time(at_ms)) }
+            }
+        }
+    };
+    let gap = "nobody there is served, or no shared change acknowledged, after what the dashed \
+               lines mark";
+    html! {
+        section {
+            h2 { "Timeline" }
+            div.wide {
+                svg viewBox={ "0 0 " (WIDTH) " " (bottom + 18.0) } role="img"
+                    aria-label="Timeline of the drill" {
+                    (scale.grid(TOP, bottom))
+                    @for (number, (name, bars)) in rows.iter().enumerate() {
+                        (row(scale, name, bars, TOP + ROW * number as f64))
+                    }
+                    @for Disturbance { moment, .. } in &report.disturbances {
+                        @let what = format!("{:?}: {}", moment.kind, moment.what);
+                        (marker("event", moment.at_ms, what))
+                    }
+                    @for checkpoint in &report.checkpoints {
+                        @let what = format!("everything checked {}", checkpoint.name);
+                        (marker("mark", checkpoint.at_ms, what))
+                    }
+                }
+            }
+            p.legend {
+                (swatch("background:var(--step)", "steps, by number"))
+                (swatch("background:var(--fault)", "faults"))
+                (swatch("background:var(--gap)", gap))
+                (swatch("background:var(--mark)", "every ciphertext and every change is checked"))
+            }
         }
     }
-    for disturbance in &report.disturbances {
-        let moment = &disturbance.moment;
-        let x = scale.x(moment.at_ms);
-        let _ = writeln!(
-            out,
-            "<line class=\"event\" x1=\"{x:.1}\" y1=\"{TOP}\" x2=\"{x:.1}\" \
-             y2=\"{bottom:.1}\"><title>{}</title></line>",
-            escaped(&format!(
-                "{:?}: {}, at {}",
-                moment.kind,
-                moment.what,
-                time(moment.at_ms)
-            ))
-        );
+}
+
+fn row(scale: Scale, name: &str, bars: &[Bar], y: f64) -> Markup {
+    let room = |number: usize, bar: &Bar| {
+        let before = number.checked_sub(1).and_then(|number| bars.get(number));
+        let after = bars.get(number + 1);
+        Room {
+            left: scale.x(bar.from_ms) - before.map_or(LEFT, |before| scale.x(before.to_ms)),
+            right: after.map_or(WIDTH, |after| scale.x(after.from_ms)) - scale.x(bar.to_ms),
+        }
+    };
+    html! {
+        text x=(LEFT - 8.0) y=(y + 14.0) text-anchor="end" { (name) }
+        @for (number, bar) in bars.iter().enumerate() {
+            (draw(scale, bar, room(number, bar), y + (ROW - BAR) / 2.0))
+        }
     }
-    for checkpoint in &report.checkpoints {
-        let x = scale.x(checkpoint.at_ms);
-        let _ = writeln!(
-            out,
-            "<line class=\"mark\" x1=\"{x:.1}\" y1=\"{TOP}\" x2=\"{x:.1}\" \
-             y2=\"{bottom:.1}\"><title>{}</title></line>",
-            escaped(&format!(
-                "everything checked {}, at {}",
-                checkpoint.name,
-                time(checkpoint.at_ms)
-            ))
-        );
-    }
-    let _ = writeln!(
-        out,
-        "</svg>\n</div>\n<p class=\"legend\"><span><i style=\"background:var(--step)\"></i>steps, \
-         by number</span><span><i style=\"background:var(--fault)\"></i>faults</span><span><i \
-         style=\"background:var(--gap)\"></i>nobody there is served, or no shared change \
-         acknowledged, after what the dashed lines mark</span><span><i \
-         style=\"background:var(--mark)\"></i>every ciphertext and every change is \
-         checked</span></p>\n</section>"
-    );
 }
 
 fn rows(report: &Report) -> Vec<(String, Vec<Bar>)> {
@@ -232,29 +222,18 @@ struct Room {
     right: f64,
 }
 
-fn draw(out: &mut String, scale: Scale, bar: &Bar, room: Room, y: f64) {
+fn draw(scale: Scale, bar: &Bar, room: Room, y: f64) -> Markup {
     let x = scale.x(bar.from_ms);
     let width = scale.width(bar.from_ms, bar.to_ms);
-    let _ = writeln!(
-        out,
-        "<rect class=\"{}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{BAR}\" \
-         rx=\"2\"><title>{}</title></rect>",
-        bar.class,
-        escaped(&bar.title)
-    );
-    if let Some(Label {
-        at,
-        anchor,
-        class,
-        text,
-    }) = label(bar, x, width, room)
-    {
-        let _ = writeln!(
-            out,
-            "<text class=\"{class}\" x=\"{at:.1}\" y=\"{:.1}\" text-anchor=\"{anchor}\">{}</text>",
-            y + 12.5,
-            escaped(&text)
-        );
+    html! {
+        rect.(bar.class) x=(px(x)) y=(y) width=(px(width)) height=(BAR) rx="2" {
+            title { (bar.title) }
+        }
+        @if let Some(label) = label(bar, x, width, room) {
+            text.(label.class) x=(px(label.at)) y=(y + 12.5) text-anchor=(label.anchor) {
+                (label.text)
+            }
+        }
     }
 }
 

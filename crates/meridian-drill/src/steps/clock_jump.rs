@@ -4,7 +4,7 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use kms_admin::admin_messages::{ClockReply, ClockRequest};
-use kms_http::ClientError;
+use kms_client::CallFailure;
 use kms_types::Region;
 use meridian_local::{node_fault::NodeFault, operator::LocalOperator};
 use serde_json::{Value, json};
@@ -161,7 +161,7 @@ impl Context<'_> {
         operation: &'static str,
         body: Value,
     ) -> Result<Value, Error> {
-        let answer: Result<Value, ClientError> = self.callers.once(region, operation, body).await;
+        let answer: Result<Value, CallFailure> = self.callers.once(region, operation, body).await;
         Ok(answer.map_err(StepError::CallFailed)?)
     }
 

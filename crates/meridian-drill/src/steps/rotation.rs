@@ -1,6 +1,6 @@
 //! Steps that rotate keys.
 
-use kms_http::ClientError;
+use kms_client::CallFailure;
 use kms_types::Region;
 use meridian_local::client::is_transient;
 use rand::RngExt;
@@ -84,7 +84,7 @@ impl Context<'_> {
         key: &DrillKey,
         region: &Region,
         until: Instant,
-    ) -> Result<(), ClientError> {
+    ) -> Result<(), CallFailure> {
         loop {
             match self.changes.try_rotate(key, region).await {
                 Err(error) if is_transient(&error) && Instant::now() < until => {

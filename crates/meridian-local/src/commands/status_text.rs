@@ -1,6 +1,7 @@
 //! A cluster's status as text for a person. Computes nothing.
 
 use kms_admin::operator::{IdentityView, NodeView, PeerView};
+use kms_os::table::{Align::Left, Table};
 use std::fmt::Write;
 
 use crate::status::{ClusterStatus, NodeStatus, RegionStatus};
@@ -41,10 +42,11 @@ fn render_region(text: &mut String, region: &RegionStatus) {
         number(region.keys),
         region.endpoint.as_deref().unwrap_or("no API")
     );
-    region
-        .nodes
-        .iter()
-        .for_each(|node| render_node(text, node, &region.members));
+    let mut nodes = Table::new("  ", &[Left]);
+    for node in &region.nodes {
+        render_node(&mut nodes, node, &region.members);
+    }
+    text.push_str(&nodes.to_string());
     let leader = region
         .nodes
         .iter()
@@ -68,7 +70,7 @@ fn render_identities(text: &mut String, identity: &IdentityView) {
     }
 }
 
-fn render_node(text: &mut String, node: &NodeStatus, members: &[u64]) {
+fn render_node(table: &mut Table, node: &NodeStatus, members: &[u64]) {
     let raft = node.raft.as_ref();
     let role = raft.map_or("silent", NodeView::role_name);
     let ready = if node.ready { "ready" } else { "not ready" };
@@ -83,20 +85,20 @@ fn render_node(text: &mut String, node: &NodeStatus, members: &[u64]) {
     } else {
         String::new()
     };
-    let _ = writeln!(
-        text,
-        "  node {:<2} {:<9} {:<9} {:<9} applied {:<8} pid {:<8} {}{member}{restarts}",
-        node.id,
+    table.row([
+        format!("node {}", node.id),
         node.process.to_string(),
-        ready,
-        role,
-        number(raft.and_then(|view| view.applied)),
-        node.pid
-            .map_or_else(|| "-".to_owned(), |pid| pid.to_string()),
-        node.api,
-    );
+        ready.to_owned(),
+        role.to_owned(),
+        format!("applied {}", number(raft.and_then(|view| view.applied))),
+        format!(
+            "pid {}",
+            node.pid.map_or("-".to_owned(), |pid| pid.to_string())
+        ),
+        format!("{}{member}{restarts}", node.api),
+    ]);
     if let Some(why) = raft.and_then(|view| view.not_admitted.as_ref()) {
-        let _ = writeln!(text, "          takes no part: {why}");
+        table.note(&format!("takes no part: {why}"));
     }
 }
 

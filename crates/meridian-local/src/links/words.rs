@@ -1,5 +1,6 @@
 //! Delays, shares and rates as people write them: `80ms`, `5%`, `1mbit`.
 
+use kms_os::span::parse_duration;
 use std::{fmt, str::FromStr};
 
 use super::rule::LinkFault;
@@ -23,12 +24,10 @@ pub struct Latency {
 impl FromStr for Latency {
     type Err = WordError;
     fn from_str(text: &str) -> Result<Self, WordError> {
-        const UNITS: [(&str, f64); 4] = [("us", 1.0), ("µs", 1.0), ("ms", 1e3), ("s", 1e6)];
-        let us = quantity(text, &UNITS).filter(|us| *us <= 1e12);
-        us.map(|us| Self {
-            us: us.round() as u64,
-        })
-        .ok_or_else(|| word_error(text, "time", "80ms, 0.5s or 900us"))
+        let us = parse_duration(text).and_then(|time| u64::try_from(time.as_micros()).ok());
+        us.filter(|us| *us <= 1_000_000_000_000)
+            .map(|us| Self { us })
+            .ok_or_else(|| word_error(text, "time", "80ms, 0.5s or 900us"))
     }
 }
 

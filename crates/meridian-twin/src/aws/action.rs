@@ -1,93 +1,15 @@
 //! Every call that is ever made of an account. `meridian twin policy` prints this table, and the
 //! reader can ask for nothing else.
 
-use kms_types::Region;
+use kms_client::{
+    Service,
+    service::{CLOUDTRAIL, EC2, IAM, KMS, ORGANIZATIONS, QUOTAS, STS},
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The rest is left to the account's own programs.
 const SHARE_OF_QUOTA: f64 = 0.25;
-
-pub(crate) struct Service {
-    /// In host names, signatures and policies.
-    pub(super) name: &'static str,
-    /// Names another endpoint [AWS:environment].
-    pub(super) variable: &'static str,
-    pub(super) protocol: Protocol,
-    /// The member of an answer that leads to the next page, and that of a request which takes it.
-    pub(super) paging: (&'static str, &'static str),
-}
-
-pub(super) enum Protocol {
-    Json { target: &'static str },
-    Query { version: &'static str },
-}
-
-pub(crate) const KMS: Service = Service {
-    name: "kms",
-    variable: "AWS_ENDPOINT_URL_KMS",
-    protocol: Protocol::Json {
-        target: "TrentService",
-    },
-    paging: ("NextMarker", "Marker"),
-};
-pub(crate) const IAM: Service = Service {
-    name: "iam",
-    variable: "AWS_ENDPOINT_URL_IAM",
-    protocol: Protocol::Query {
-        version: "2010-05-08",
-    },
-    paging: ("Marker", "Marker"),
-};
-pub(crate) const STS: Service = Service {
-    name: "sts",
-    variable: "AWS_ENDPOINT_URL_STS",
-    protocol: Protocol::Query {
-        version: "2011-06-15",
-    },
-    paging: ("NextToken", "NextToken"),
-};
-const EC2: Service = Service {
-    name: "ec2",
-    variable: "AWS_ENDPOINT_URL_EC2",
-    protocol: Protocol::Query {
-        version: "2016-11-15",
-    },
-    paging: ("nextToken", "NextToken"),
-};
-const ORGANIZATIONS: Service = Service {
-    name: "organizations",
-    variable: "AWS_ENDPOINT_URL_ORGANIZATIONS",
-    protocol: Protocol::Json {
-        target: "AWSOrganizationsV20161128",
-    },
-    paging: ("NextToken", "NextToken"),
-};
-const CLOUDTRAIL: Service = Service {
-    name: "cloudtrail",
-    variable: "AWS_ENDPOINT_URL_CLOUDTRAIL",
-    protocol: Protocol::Json {
-        target: "com.amazonaws.cloudtrail.v20131101.CloudTrail_20131101",
-    },
-    paging: ("NextToken", "NextToken"),
-};
-const QUOTAS: Service = Service {
-    name: "servicequotas",
-    variable: "AWS_ENDPOINT_URL_SERVICE_QUOTAS",
-    protocol: Protocol::Json {
-        target: "ServiceQuotasV20190624",
-    },
-    paging: ("NextToken", "NextToken"),
-};
-
-impl Service {
-    pub(super) fn address(&self, region: &Region) -> String {
-        match self.name {
-            "iam" => "https://iam.amazonaws.com".to_owned(),
-            name => format!("https://{name}.{region}.amazonaws.com"),
-        }
-    }
-}
 
 macro_rules! actions {
     ($($service:ident $action:ident $per_second:literal;)+) => {
@@ -137,6 +59,17 @@ actions! {
 }
 
 impl Action {
+    /// Returns the member of a response that leads to the next page, and the member of a request
+    /// that takes it.
+    pub(super) fn paging(self) -> (&'static str, &'static str) {
+        match self.service().name {
+            "kms" => ("NextMarker", "Marker"),
+            "iam" => ("Marker", "Marker"),
+            "ec2" => ("nextToken", "NextToken"),
+            _ => ("NextToken", "NextToken"),
+        }
+    }
+
     /// The least time between two calls in one Region.
     pub(super) fn interval(self) -> Duration {
         Duration::from_secs_f64(1.0 / (self.quota_per_second() * SHARE_OF_QUOTA))

@@ -22,7 +22,10 @@ pub(crate) async fn find(
 ) -> Result<AwsEnvironment, Error> {
     let has_keys = environment.get("AWS_ACCESS_KEY_ID").is_some();
     let profile = profile.or(environment.get("AWS_PROFILE").filter(|_| !has_keys));
-    let chosen = profile.map_or_else(|| environment.clone(), |profile| only(environment, profile));
+    let chosen = profile.map_or_else(
+        || environment.clone(),
+        |profile| environment.clone().with_profile(profile),
+    );
     match Credentials::new(chosen.clone()).current(now()).await {
         Ok(_) => Ok(chosen),
         Err(error) => exported(environment, profile)
@@ -31,28 +34,14 @@ pub(crate) async fn find(
     }
 }
 
-/// Who names a profile means no other account, such as that of the machine.
-fn only(environment: &AwsEnvironment, profile: &str) -> AwsEnvironment {
-    AwsEnvironment::read(|name| match name {
-        "AWS_PROFILE" => Some(profile.to_owned()),
-        "AWS_EC2_METADATA_DISABLED" => Some("true".to_owned()),
-        "AWS_ACCESS_KEY_ID" => None,
-        _ if name.starts_with("AWS_CONTAINER_") => None,
-        _ => environment.get(name).map(str::to_owned),
-    })
-}
-
-/// Single sign-on, roles and credential processes are left to the AWS CLI, which has set them up.
+/// Asks the AWS CLI, which may know a source of credentials that `kms-client` does not.
 async fn exported(environment: &AwsEnvironment, profile: Option<&str>) -> Option<AwsEnvironment> {
     let mut command = Command::new("aws");
     command.args(["configure", "export-credentials"]);
     command.args(profile.map(|name| format!("--profile={name}")));
     let output = command.stdin(Stdio::null()).output().await.ok()?;
     let keys: Value = serde_json::from_slice(&output.stdout).ok()?;
-    Some(AwsEnvironment::read(|name| {
-        match KEYS.iter().find(|(variable, _)| *variable == name) {
-            Some((_, member)) => keys.optional(member),
-            None => environment.get(name).map(str::to_owned),
-        }
-    }))
+    keys.optional("AccessKeyId")?;
+    let variables = KEYS.map(|(variable, member)| (variable, keys.text(member)));
+    Some(environment.clone().with(variables))
 }

@@ -93,7 +93,7 @@ impl Reader {
         region: &Region,
         mut input: Value,
     ) -> Result<Value, Error> {
-        let (gives, takes) = action.service().paging;
+        let (gives, takes) = action.paging();
         let mut lists: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for _ in 0..MOST_PAGES {
             let page = self.send(action, region, &input).await?;

@@ -1,6 +1,6 @@
 //! Roles, users and groups, and the managed policies that they use.
 
-use percent_encoding::percent_decode_str;
+use kms_types::percent;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,5 +114,5 @@ fn identity(kind: &str, detail: &Value) -> Result<Identity, Error> {
 
 /// IAM hands documents out percent-encoded [IAM:API].
 fn decoded(text: &str) -> Result<Value, Error> {
-    document(&percent_decode_str(text).decode_utf8_lossy())
+    document(&percent::decode_lossy(text))
 }

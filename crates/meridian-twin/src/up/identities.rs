@@ -1,6 +1,7 @@
 //! Roles and users with their ids. Each has as inline policies all that holds for it: its own, its
 //! groups', the managed ones as they were read, and what service control policies deny.
 
+use kms_client::service::STS;
 use kms_policy::PolicyKind;
 use serde_json::{Value, json};
 
@@ -8,7 +9,6 @@ use super::{Builder, stand_ins, wait_for};
 use crate::{
     Error,
     account::{IamName, Identity, SERVICE_CONTROL},
-    aws::action::STS,
     document,
     json::Lenient,
     judge::policies::without_effect,

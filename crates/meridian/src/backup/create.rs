@@ -199,8 +199,7 @@ fn preserve(path: &Path) -> Result<(), Failure> {
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
-    fs::rename(from, to).map_err(io_error("write", to))?;
-    Ok(kms_os::file::sync_parent(to).map_err(io_error("write", to))?)
+    Ok(kms_os::file::rename(from, to).map_err(io_error("write", to))?)
 }
 
 /// Says how far it is to who waits for long.

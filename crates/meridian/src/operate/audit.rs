@@ -10,7 +10,8 @@ mod signers;
 mod table;
 mod verify;
 
-pub(super) use escape::{answer, escape_text};
+pub(super) use escape::answer;
+pub(super) use kms_os::table::escape_text;
 pub(super) use table::{ago, describe_gap};
 
 use clap::{Args, Subcommand};

@@ -3,6 +3,7 @@
 
 use clap::Args;
 use kms_admin::{node_file::Role, operator::NodeView};
+use kms_client::AwsEnvironment;
 use kms_os::{
     error::{explain, io_error},
     say,
@@ -23,7 +24,6 @@ use std::{collections::BTreeMap, path::Path, process::Stdio, sync::Arc};
 use tokio::{net::TcpListener, process::Command};
 
 use crate::{
-    aws,
     failure::Failure,
     operate::access::{Access, AccessArgs},
 };
@@ -87,7 +87,7 @@ pub async fn run(args: ConsoleArgs) -> Result<(), Failure> {
 }
 
 fn caller(regions: &[(Region, String)]) -> Result<Caller, String> {
-    let environment = aws::environment();
+    let environment = AwsEnvironment::of_process();
     let first = regions.first().map_or("", |(_, url)| url);
     let mut caller =
         Caller::new(first, environment.clone(), Arc::new(now)).map_err(|e| explain(&e))?;

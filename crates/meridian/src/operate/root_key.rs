@@ -10,7 +10,7 @@ use kms_node::keys::root_tokens;
 use kms_os::{say, system::OsEntropy};
 use kms_rootkey::{FileProvider, Opener, Recipients, RootKeyProvider};
 use kms_types::Region;
-use meridian_local::{error::Error, layout::Cluster};
+use meridian_local::layout::Cluster;
 use serde_json::json;
 use std::{
     path::{Path, PathBuf},

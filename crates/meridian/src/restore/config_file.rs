@@ -4,9 +4,7 @@ use kms_node::{NodeConfig, backup::restore::RestoreError};
 use kms_types::{DeploymentId, Incarnation, Region};
 use serde::Deserialize;
 use std::{
-    fs::{self, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
+    fs,
     path::{Path, PathBuf},
 };
 use toml::Spanned;
@@ -75,7 +73,8 @@ impl ConfigFile {
     }
 
     fn write(&self, text: &str) -> Result<(), RestoreError> {
-        replace(&self.0, text).map_err(|error| self.error(error.to_string()))
+        kms_os::file::update(&self.0, text.as_bytes())
+            .map_err(|error| self.error(error.to_string()))
     }
 
     fn error(&self, why: String) -> RestoreError {
@@ -86,31 +85,10 @@ impl ConfigFile {
     }
 }
 
-/// Replaces a file atomically. It keeps its owner and mode, and a symbolic link to it stays one.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let path = fs::canonicalize(path)?;
-    let before = fs::metadata(&path)?;
-    let aside = path.with_added_extension("restoring");
-    // Left by a command that was interrupted.
-    let _ = fs::remove_file(&aside);
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&aside)?;
-    let replaced = fchown(&file, Some(before.uid()), Some(before.gid()))
-        .and_then(|()| file.write_all(text.as_bytes()))
-        .and_then(|()| file.set_permissions(before.permissions()))
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&aside, &path));
-    replaced.inspect_err(|_| drop(fs::remove_file(&aside)))?;
-    kms_os::file::sync_parent(&path)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::MetadataExt;
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     #[test]

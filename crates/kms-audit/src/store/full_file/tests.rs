@@ -1,7 +1,7 @@
 use kms_types::Timestamp;
 
 use super::*;
-use crate::Retention;
+use crate::{Retention, search::newest_s, store::disk::private};
 
 const DAY: Timestamp = Timestamp::from_millis(1_766_000_000_000);
 

@@ -19,7 +19,6 @@ use kms_transport::{
 use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, ProposalId, Region, Timestamp};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},

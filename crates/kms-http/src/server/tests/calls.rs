@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use kms_client::CallFailure;
 use kms_ops::iam::Action;
 use kms_types::{Operation, Timestamp};
 use serde_json::json;
@@ -10,9 +11,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use tokio::net::TcpStream;
 
 use super::{fake::*, wire};
-use crate::{ClientError, RefusedCall};
+use crate::RefusedCall;
 
-fn code(result: Result<serde_json::Value, ClientError>) -> (u16, String) {
+fn code(result: Result<serde_json::Value, CallFailure>) -> (u16, String) {
     let error = result.unwrap_err();
     (error.status, error.code)
 }

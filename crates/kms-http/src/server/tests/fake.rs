@@ -1,10 +1,12 @@
 //! The service behind the tests, and a server around it.
 
+use kms_client::KmsClient;
 use kms_ops::{
     Error, Response, Secret, enable_key, generate_random,
     iam::{Action, IamError, Tree},
     list_keys,
 };
+use kms_os::slots::Slots;
 use kms_pki::api_tls::ApiTls;
 use kms_types::{Principal, Region, RequestId, Timestamp};
 use std::sync::{
@@ -20,15 +22,12 @@ use zeroize::Zeroizing;
 
 use crate::{
     Admission, Answer, ApiCall, AuditFailure, Authenticated, Authenticator, Credential,
-    Credentials, IamAnswer, KmsClient, KmsService, QueryCall, Refused, Reply, ServerOptions,
-    Throttled, TrustedProxies,
-    client::ClientCredentials,
-    serve,
+    Credentials, IamAnswer, KmsService, QueryCall, Refused, Reply, ServerOptions, Throttled,
+    TrustedProxies, serve,
     server::{
         ApiPort,
         budget::Budget,
         handler::{Calls, Client, Context},
-        slots::Slots,
     },
 };
 
@@ -298,11 +297,10 @@ impl Running {
 
     pub(super) fn client_with(&self, region: &str, secret: &str, time: Timestamp) -> KmsClient {
         let endpoint = format!("http://{}", self.address);
-        let credentials = ClientCredentials::new("test", secret);
         KmsClient::new(
-            endpoint,
-            region.parse().unwrap(),
-            credentials,
+            &endpoint,
+            &region.parse().unwrap(),
+            ("test", secret),
             Arc::new(move || time),
         )
     }

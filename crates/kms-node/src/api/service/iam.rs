@@ -1,11 +1,9 @@
 //! Serves the requests of IAM and STS.
 
-use futures::TryFutureExt;
 use kms_audit::Event;
 use kms_engine::{entropy::id_bytes, request_trace::RequestTrace};
 use kms_http::{
-    ApiError, AuditFailure, Authenticated, Caller, Credentials, IamAnswer, KmsService, QueryCall,
-    Refused, RefusedCall,
+    ApiError, AuditFailure, Authenticated, Caller, IamAnswer, QueryCall, Refused, RefusedCall,
 };
 use kms_ops::{
     CredentialRef,

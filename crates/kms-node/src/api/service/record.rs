@@ -5,10 +5,7 @@ use kms_audit::{
     AuditError, Event, Record, RecordBuilder, SessionIssuer, Source, TlsDetails, UserIdentity,
 };
 use kms_engine::entropy::id_bytes;
-use kms_http::{
-    Admission, ApiError, AuditFailure, Caller, Credentials, KmsService, Origin, Refused,
-    RefusedCall,
-};
+use kms_http::{ApiError, AuditFailure, Caller, Origin, Refused, RefusedCall};
 use kms_ops::{AuditFacts, Circumstances, CredentialRef, Transport};
 use kms_types::{AliasArn, Principal, ServicePrincipal};
 use serde_json::Value;

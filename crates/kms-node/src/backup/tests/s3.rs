@@ -27,11 +27,10 @@ impl FaultyS3 {
         let options = BucketOptions {
             endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
             region: Some("us-east-1".into()),
-            environment: AwsEnvironment::read(|name| match name {
-                "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("test".into()),
-                "AWS_EC2_METADATA_DISABLED" => Some("true".into()),
-                _ => None,
-            }),
+            environment: AwsEnvironment::of([
+                ("AWS_ACCESS_KEY_ID", "test"),
+                ("AWS_SECRET_ACCESS_KEY", "test"),
+            ]),
             pauses: Some([Duration::ZERO; 4]),
         };
         let server = Arc::new(Self {

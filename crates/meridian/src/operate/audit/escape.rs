@@ -1,20 +1,9 @@
 //! Makes text from audit records safe to print. Callers choose much of it, such as encryption
 //! contexts and key ids, and must not be able to move the cursor or to forge a line.
 
+use kms_os::table::is_unsafe;
 use serde::Serialize;
 use std::fmt::Write;
-
-/// Returns `text` with each control character as an escape, such as `\n` or `\u{1b}`.
-pub(in crate::operate) fn escape_text(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match is_unsafe(character) {
-            true => escaped.extend(character.escape_default()),
-            false => escaped.push(character),
-        }
-    }
-    escaped
-}
 
 /// Returns the same JSON value, with escapes for the control characters that JSON allows as they
 /// are.
@@ -41,13 +30,4 @@ pub(in crate::operate) fn answer(as_json: bool, value: &impl Serialize, in_words
         }
         false => in_words(),
     }
-}
-
-/// Control characters, line and paragraph separators, and those that change the text direction.
-fn is_unsafe(character: char) -> bool {
-    character.is_control()
-        || matches!(
-            character,
-            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
-        )
 }

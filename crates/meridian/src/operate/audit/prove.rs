@@ -3,10 +3,13 @@
 
 use clap::Args;
 use kms_audit::find_record;
-use kms_os::{file::read_text_file, say};
+use kms_os::{
+    file::{read_text_file, write_output},
+    say,
+};
 use kms_tlog::Proof;
 use serde_json::json;
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
 use super::{
     logs::{Log, Logs, Memories, unreadable},
@@ -49,8 +52,8 @@ pub(super) fn prove(args: &ProveArgs) -> Result<(), Failure> {
     let to = |end: &str| args.out.join(format!("{}.{end}", args.event));
     let record_file = to("json");
     let proof_file = to("tlog-proof");
-    fs::write(&record_file, record)?;
-    fs::write(&proof_file, proof.to_string())?;
+    write_output(&record_file, record.as_ref())?;
+    write_output(&proof_file, proof.to_string().as_bytes())?;
     let answer = json!({ "record": record_file, "proof": proof_file });
     say::answer(args.json, &answer, || {
         say!("{} and {}", record_file.display(), proof_file.display());

@@ -1,11 +1,15 @@
 //! Answers of `meridian audit` for people.
 
 use kms_audit::{Coverage, FoundEvent, Gap, Use};
+use kms_os::table::{
+    Align::{Left, Right},
+    Table, escape_text,
+};
 use kms_types::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-use super::{Unseen, escape::escape_text};
+use super::Unseen;
 
 /// Prints one line. Any part of it may come from a record.
 macro_rules! say {
@@ -20,28 +24,29 @@ pub(super) fn uses(uses: &[Use], is_about_key: bool, now_s: u32) {
         true => short_caller(&found.caller),
         false => found.key.clone(),
     };
-    let width = uses.iter().map(|found| named(found).len()).max();
-    let width = width.unwrap_or_default().max(6);
     let what = if is_about_key { "CALLER" } else { "KEY" };
     let has_several_keys = uses.chunk_by(|one, next| one.key == next.key).count() > 1;
-    say!("{what:width$}  LAST          CALLS  REFUSED  WHAT");
+    let mut table = Table::new("", &[Left, Left, Right, Right, Left]);
+    table.row([what, "LAST", "CALLS", "REFUSED", "WHAT"]);
     for found in uses {
         let done: u64 = found.done.values().sum();
         let refused: u64 = found.refused.values().sum();
-        say!(
-            "{:width$}  {:<9}  {done:>8}  {refused:>7}  {}",
+        table.row([
             named(found),
             ago(now_s.saturating_sub(found.last_s)),
+            done.to_string(),
+            refused.to_string(),
             counts(&found.done, &found.refused),
-        );
+        ]);
         if is_about_key && has_several_keys {
-            say!("{:width$}  of {}", "", found.key);
+            table.note(&format!("of {}", found.key));
         }
         if !found.contexts.is_empty() {
             let contexts: Vec<&str> = found.contexts.iter().map(String::as_str).collect();
-            say!("{:width$}  with {}", "", contexts.join(", "));
+            table.note(&format!("with {}", contexts.join(", ")));
         }
     }
+    kms_os::say!("{}", table.to_string().trim_end());
 }
 
 /// The most frequent first.

@@ -7,13 +7,10 @@ use kms_admin::{
     confirm::{ConfirmArgs, Cost},
     node_file::Role,
 };
-use kms_os::{error::io_error, say};
+use kms_os::{error::io_error, file::write_output, say};
 use kms_types::Region;
 use serde_json::{Value, json};
-use std::{
-    fs::{self, File},
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use super::{prepare::PreparedRegion, print_change};
 use crate::{
@@ -175,13 +172,7 @@ pub(super) async fn invite(args: &InviteArgs) -> Result<(), Failure> {
 
 /// Writes an invitation durably. It is no secret, and repeating the command writes it again.
 pub(super) fn write_invitation(path: &Path, invitation: &str) -> Result<(), Failure> {
-    let written = fs::write(path, invitation).and_then(|()| match path.is_file() {
-        true => File::open(path)?
-            .sync_all()
-            .and_then(|()| kms_os::file::sync_parent(&fs::canonicalize(path)?)),
-        // A pipe or a terminal.
-        false => Ok(()),
-    });
+    let written = write_output(path, invitation.as_bytes());
     Ok(written.map_err(io_error("write", path))?)
 }
 

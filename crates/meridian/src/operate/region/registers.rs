@@ -2,10 +2,10 @@
 
 use clap::Args;
 use kms_admin::admin_messages as messages;
-use kms_os::{error::io_error, say};
+use kms_os::{error::io_error, file::write_output, say};
 use kms_types::{KeyId, Region};
 use serde_json::{Value, json};
-use std::{fs, io::Write, path::PathBuf};
+use std::path::PathBuf;
 
 use crate::{failure::Failure, operate::access::AccessArgs};
 
@@ -66,10 +66,7 @@ pub(super) async fn run(args: &RegistersArgs) -> Result<(), Failure> {
         }
     }
     if let Some(path) = &args.output {
-        let mut file = fs::File::create(path).map_err(io_error("create", path))?;
-        file.write_all(export.as_bytes())
-            .map_err(io_error("write", path))?;
-        file.sync_all().map_err(io_error("sync", path))?;
+        write_output(path, export.as_bytes()).map_err(io_error("write", path))?;
         let answer = json!({ "file": path, "registers": count });
         say::answer(args.json, &answer, || {
             say!("{count} registers in `{}`", path.display());

@@ -7,7 +7,7 @@ use serde_json::Value;
 const MOST_DEPTH: usize = 16;
 
 /// The result or the error that is in an answer.
-pub(super) fn to_json(text: &str) -> Option<Value> {
+pub(crate) fn to_json(text: &str) -> Option<Value> {
     let document = Document::parse(text).ok()?;
     let root = document.root_element();
     let is_content = |node: &Node<'_, '_>| name(node) == "Error" || name(node).ends_with("Result");
@@ -35,5 +35,20 @@ fn value(node: Node<'_, '_>, depth: usize) -> Value {
         Some(_) => children
             .map(|child| (name(&child), value(child, depth + 1)))
             .collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn members_become_a_list_and_texts_are_unescaped() {
+        let xml = "<R><ListUsersResult><Users><member><Arn>a</Arn></member>\
+                   <member><Arn>b&amp;c</Arn></member></Users></ListUsersResult></R>";
+        let users = json!({ "Users": [{ "Arn": "a" }, { "Arn": "b&c" }] });
+        assert_eq!(to_json(xml), Some(users));
+        assert_eq!(to_json("<R><Code>"), None);
     }
 }
