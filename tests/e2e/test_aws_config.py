@@ -12,6 +12,7 @@ import time
 import boto3
 import pytest
 from botocore.config import Config
+
 from harness import settings
 from harness.aws_mock import SECRET, AwsMock, KmsCall, expiry
 from harness.clients import refused
@@ -190,7 +191,9 @@ def encrypt(env, *words):
 
 
 @pytest.mark.parametrize(("profile", "variables", "expected"), CASES)
-def test_encrypt_and_boto3_choose_the_same_identity_region_and_endpoint(mock, environment, profile, variables, expected):
+def test_encrypt_and_boto3_choose_the_same_identity_region_and_endpoint(
+    mock, environment, profile, variables, expected
+):
     env = environment(AWS_PROFILE=profile, **variables)
     wanted = [KmsCall(*expected)] if expected else []
     theirs = subprocess.run([sys.executable, "-c", BOTO3], env=env, capture_output=True, text=True, check=False)

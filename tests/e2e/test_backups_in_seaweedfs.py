@@ -5,6 +5,7 @@ import json
 import os
 
 import pytest
+
 from harness import seaweedfs
 from harness.clients import gateway, refused
 from harness.cluster import Cluster, meridian
@@ -39,7 +40,9 @@ def test_backups_of_one_part_and_of_several_are_locked_and_never_overwritten(sto
     s3, variables = store
     s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
     rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
-    s3.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule})
+    s3.put_object_lock_configuration(
+        Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
+    )
 
     def backup(*words):
         return json.loads(meridian("backup", *words, "--json", env={"HOME": str(tmp_path)} | variables).stdout)

@@ -45,11 +45,11 @@ class AwsMock:
         self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), type("Handler", (Handler,), {"mock": self}))
         self.url = f"http://127.0.0.1:{self.server.server_port}"
 
-    def __enter__(self):
+    def __enter__(self) -> "AwsMock":
         threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.server.shutdown()
         self.server.server_close()
 
@@ -62,7 +62,7 @@ def make_tls(ca_file: pathlib.Path, server_file: pathlib.Path) -> ssl.SSLContext
     ca_key, key = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
     now = datetime.datetime.now(datetime.UTC)
 
-    def issue(name, subject_key, extension):
+    def issue(name: str, subject_key: ec.EllipticCurvePrivateKey, extension: x509.ExtensionType) -> bytes:
         builder = x509.CertificateBuilder(
             issuer_name=x509.Name.from_rfc4514_string("CN=ca"),
             subject_name=x509.Name.from_rfc4514_string(f"CN={name}"),
@@ -87,10 +87,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
     mock: AwsMock
     protocol_version = "HTTP/1.1"
 
-    def log_message(self, *_):
+    def log_message(self, *_: object) -> None:
         pass
 
-    def respond(self, status: int, body: str | dict):
+    def respond(self, status: int, body: str | dict) -> None:
         text = (body if isinstance(body, str) else json.dumps(body)).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(text)))
@@ -98,7 +98,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(text)
 
-    def do_CONNECT(self):
+    def do_CONNECT(self) -> None:
         self.send_response(200)
         self.end_headers()
         try:
@@ -109,10 +109,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.setup()
         self.close_connection = False
 
-    def do_PUT(self):
+    def do_PUT(self) -> None:
         self.respond(200, "token")
 
-    def do_GET(self):
+    def do_GET(self) -> None:
         mock, path = self.mock, self.path.partition("?")[0]
         if path.endswith("/federation/credentials"):
             keys = {"accessKeyId": "ASIASSO", "secretAccessKey": SECRET, "sessionToken": "t"}
@@ -126,12 +126,14 @@ class Handler(http.server.BaseHTTPRequestHandler):
         times = {"Expiration": expiry(mock.role_lifetime_s), "LastUpdated": expiry(0)}
         return self.respond(200, keys | times | {"Code": "Success", "Type": "AWS-HMAC", "Token": "t"})
 
-    def do_POST(self):
+    def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
         signer = re.search(r"Credential=(\w+)/\d+/([\w-]+)/", self.headers.get("Authorization", ""))
         if "X-Amz-Target" in self.headers:
             is_direct = self.headers["Host"].startswith("127.")
-            self.mock.calls.append(KmsCall(*signer.groups(), self.path.strip("/") if is_direct else self.headers["Host"]))
+            self.mock.calls.append(
+                KmsCall(*signer.groups(), self.path.strip("/") if is_direct else self.headers["Host"])
+            )
             return self.respond(200, {}) if self.mock.serves_kms else self.respond(400, {"__type": "Noted"})
         form = dict(urllib.parse.parse_qsl(body))
         # The key of a session says which role was assumed, and by whom.

@@ -7,6 +7,8 @@ import pathlib
 import shutil
 import socket
 import subprocess
+from collections.abc import Iterator
+from typing import Any
 
 import boto3
 import pytest
@@ -31,7 +33,7 @@ def find() -> pathlib.Path:
 
 
 @contextlib.contextmanager
-def serve(folder: pathlib.Path):
+def serve(folder: pathlib.Path) -> Iterator[tuple[Any, dict[str, str]]]:
     """Yields a boto3 client, and the variables that point other clients to the server."""
     program = find()
     folder.mkdir()
@@ -47,7 +49,7 @@ def serve(folder: pathlib.Path):
     keys = {"aws_access_key_id": KEY, "aws_secret_access_key": SECRET}
     s3 = boto3.client("s3", "us-east-1", endpoint_url=url, config=Config(retries={"total_max_attempts": 1}), **keys)
 
-    def accepts_objects():
+    def accepts_objects() -> dict | None:
         try:
             with contextlib.suppress(s3.exceptions.BucketAlreadyOwnedByYou, s3.exceptions.BucketAlreadyExists):
                 s3.create_bucket(Bucket="probe")

@@ -1,8 +1,8 @@
 //! The first two steps of a Region's life: its Raft group, and the entry that says what the Region
 //! is.
 //!
-//! One node does this, after admission and the founding checks have found no earlier history. The other
-//! nodes wait to be contacted.
+//! One node does this, after admission and the founding checks have found no earlier history. The
+//! other nodes wait to be contacted.
 
 use kms_crypto::{DomainKey, RootKey};
 use kms_state::{Command, Directory, Origin, Outcome, Proposal, Refusal};

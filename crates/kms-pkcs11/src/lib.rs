@@ -5,7 +5,8 @@
 //!  Token ──frames over a socket pair──► `meridian pkcs11-module` ──cryptoki──► the vendor's library
 //! ```
 //!
-//! Deliberately absent: when a PIN may be sent, and what is tried again (`kms-node/src/keys/tokens.rs`).
+//! Deliberately absent: when a PIN may be sent, and what is tried again
+//! (`kms-node/src/keys/tokens.rs`).
 
 mod error;
 mod message;

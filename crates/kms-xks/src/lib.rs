@@ -1,8 +1,8 @@
 //! The XKS proxy API, version 1 [XKS], from both sides: a client for keys that lie elsewhere, and
 //! the protocol of a proxy for another KMS that uses keys of ours.
 //!
-//! Deliberately absent: keys, and who may use them (`kms-ops/src/api/xks_proxy.rs`); tenants, rates and
-//! the audit record (`kms-node/src/xks_proxy.rs`).
+//! Deliberately absent: keys, and who may use them (`kms-ops/src/api/xks_proxy.rs`); tenants, rates
+//! and the audit record (`kms-node/src/xks_proxy.rs`).
 
 mod client;
 mod error;

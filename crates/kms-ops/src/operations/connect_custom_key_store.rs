@@ -1,5 +1,6 @@
 //! ConnectCustomKeyStore makes a store CONNECTING, and answers at once [KMS:ConnectCustomKeyStore].
-//! The Region's leader takes it on to CONNECTED or FAILED: `kms-node/src/keys/key_stores/upkeep.rs`.
+//! The Region's leader takes it on to CONNECTED or FAILED:
+//! `kms-node/src/keys/key_stores/upkeep.rs`.
 
 use kms_state::{KeyStore, KeyStoreChange};
 use kms_types::ConnectionState::{Connected, Connecting, Disconnected};

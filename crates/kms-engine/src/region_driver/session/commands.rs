@@ -22,7 +22,8 @@ impl Session {
                 let view = self.view();
                 let signing = self.signing.of(&view.state);
                 let attached = self.notary.attach(&view.state, &signing, &message);
-                let attached = crate::region_driver::lie::vouch(attached, &view.state, &signing, &message);
+                let attached =
+                    crate::region_driver::lie::vouch(attached, &view.state, &signing, &message);
                 self.outbox.send(&view, &to, &message, &attached);
             }
             DriverCommand::AskHoldings { region, reply } => {
