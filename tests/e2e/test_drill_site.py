@@ -75,7 +75,12 @@ def test_a_region_of_a_deployment_is_lost_and_comes_back(cluster, tmp_path):
     assert asked.returncode != 0 and f"local kill {HOME}/1" in asked.stderr and "ours" in asked.stderr
     somebody_elses = multi_region_key(cluster, HOME, OTHER)
     before = {key["KeyId"] for key in gateway(cluster, HOME).list_keys()["Keys"]}
-    report = json.loads(drill(path, "--confirm", "ours", "--json").stdout)
+    assert "needs --probe" in drill(path, "--dry-run", "--", "sleep", "9", check=False).stderr
+    encrypt = f"echo text | {settings.BINARY} encrypt --key {somebody_elses} -o - >/dev/null"
+    probe = ["--probe-command", f"sh -c 'AWS_REGION={OTHER} AWS_ENDPOINT_URL_KMS=$MERIDIAN_ENDPOINT_EU_WEST_1; {encrypt}'"]
+    assert "The probe command is: sh -c" in drill(path, "--dry-run", *probe).stdout
+    report = json.loads(drill(path, "--confirm", "ours", "--json", *probe).stdout)
+    assert report["application"]["probes"] > 0 == report["application"]["errors"]
     assert report["verdict"] == "passed"
     assert report["figures"]["crypto_rto_ms"] >= 0
     kms = gateway(cluster, HOME)

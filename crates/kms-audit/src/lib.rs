@@ -27,7 +27,7 @@ pub use search::{
     Answer, CopiedLog, Coverage, Event as FoundEvent, Events, Filter, Holdings, Page, Position,
     Question, Search, Term, TermKind, Use, Uses, unanswered_logs,
 };
-pub use store::full_file::{FullFile, MOST_FILE_BYTES, has_same_bytes};
+pub use store::full_file::{FullFile, MOST_FILE_BYTES};
 pub use store::gap::Gap;
 pub use store::record_tree::Growth;
 pub use store::scrub::Scrub;

@@ -78,6 +78,15 @@ impl KmsClient {
         Self { timeout, ..self }
     }
 
+    /// Sets the `User-Agent` header.
+    #[must_use]
+    pub fn with_user_agent(self, user_agent: &'static str) -> Self {
+        Self {
+            client: self.client.map(|client| client.with_user_agent(user_agent)),
+            ..self
+        }
+    }
+
     /// Calls an operation by its API name. A response without a body is an empty object.
     pub async fn call(&self, operation: &str, input: Value) -> Result<Value, CallFailure> {
         let client = self.client.as_ref().map_err(CallFailure::clone)?;

@@ -3,12 +3,14 @@
 //! Reading ignores byte order marks and the kind of line ending, and has a size limit. Writing is
 //! atomic and durable.
 
+mod compare;
 mod private;
 mod read;
 mod text;
 mod text_file;
 mod write;
 
+pub use compare::has_same_bytes;
 pub use private::{private_dir, replace_private, write_private};
 pub use read::{
     MAX_FILE_BYTES, PrivateFileError, check_secret, read, read_secret, read_secret_verbatim,

@@ -1,5 +1,6 @@
 //! `meridian drill list|show|run|trend|region-loss`.
 
+mod again;
 mod run;
 
 use clap::{Args, Subcommand};
@@ -47,6 +48,7 @@ const RUN_EXAMPLES: &str = "Examples:
   meridian drill run leader-loss --use-running         on the local cluster that runs now
   meridian drill run our-drill.toml --rto 5s --rpo 0   exit code 1 if a target is missed
   meridian drill run primary-failover --part first=eu-west-1 --part second=us-east-1
+  meridian drill run region-loss --setup ./make-keys --probe http://127.0.0.1:8080/check -- ./service
   meridian drill run rolling-restart --quick --seed 7 --json
   meridian drill run region-loss --on production.toml --dry-run   on a deployment; shows what would be done
 
@@ -57,6 +59,7 @@ const REGION_LOSS_EXAMPLES: &str = "Examples:
   meridian drill region-loss --use-running            on the local cluster that runs now
   meridian drill region-loss --lost eu-west-1 --seed 7 --rate 50 --duration 60
   meridian drill region-loss --rto 5s --json          exit code 1 if calls stood still for longer
+  meridian drill region-loss --use-running --probe http://127.0.0.1:8080/check      tests your application too
   meridian drill region-loss --quick --repeat 100     RTO p50 and p99 over the runs
 
 The same as `meridian drill run region-loss`. The reports are STORE/region-loss/TIME/report.html, report.json,

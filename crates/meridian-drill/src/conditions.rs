@@ -14,6 +14,8 @@ pub struct Run {
     pub pace: f64,
     /// What repeats the run.
     pub command: String,
+    /// `false` if an earlier run of a series has used the same cluster.
+    pub is_first_on_cluster: bool,
 }
 
 /// The program that ran the drill, and the nodes of a cluster of its own.

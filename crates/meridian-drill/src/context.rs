@@ -2,6 +2,7 @@
 //! findings.
 
 use kms_types::Region;
+use meridian_local::seen_calls::ClientTally;
 use rand::{SeedableRng, rngs::StdRng};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,10 +11,12 @@ use std::{
 use tokio::task::JoinSet;
 
 use crate::{
+    application::{Application, ApplicationReport},
     callers::Callers,
     catching_up::CatchingUp,
     changes::Changes,
     checks::Checks,
+    conditions::Run,
     definition::{Definition, Place, StopConditions},
     error::{Error, SetupError},
     figures::{Figures, Measure, Rpo, Stretches},
@@ -38,6 +41,10 @@ pub struct Context<'a> {
     pub callers: Callers,
     /// Probes.
     pub prober: Prober,
+    /// The user's application, until the drill has judged it.
+    pub application: Option<Application>,
+    /// The requests of other clients before the drill.
+    pub earlier_clients: Option<Vec<ClientTally>>,
     /// The drill's keys.
     pub keys: Keys,
     /// Its management changes.
@@ -97,6 +104,10 @@ pub struct Findings {
     pub checkpoints: Vec<Checkpoint>,
     /// The longest stretch without success of each Region's clients.
     pub outages: BTreeMap<String, Gap>,
+    /// How the user's application fared.
+    pub application: Option<ApplicationReport>,
+    /// Other clients whose requests failed during the drill.
+    pub failing_clients: Vec<ClientTally>,
     /// Steps that have ended.
     pub steps: Vec<StepRun>,
 }
@@ -116,8 +127,12 @@ impl<'a> Context<'a> {
         definition: &Definition,
         environment: &'a Ground,
         observer: &Arc<Observer>,
-        seed: u64,
-        pace: f64,
+        &Run {
+            seed,
+            pace,
+            is_first_on_cluster,
+            ..
+        }: &Run,
     ) -> Result<Self, Error> {
         let regions = environment.data_regions();
         let parts = parts::assign(definition, &regions)?;
@@ -140,6 +155,15 @@ impl<'a> Context<'a> {
             Some(place) => parts::find(&parts, environment, place)?,
             None => regions.first().cloned().ok_or(SetupError::NoDataRegion)?,
         };
+        // Before the keys, which would stay on a deployment if this failed.
+        let plan = &definition.application;
+        let application = match plan.exists() {
+            true => {
+                Some(Application::start(plan, environment, observer, is_first_on_cluster).await?)
+            }
+            false => None,
+        };
+        let earlier_clients = environment.other_clients().await?;
         let callers = environment.callers(&regions, observer.clone());
         let keys =
             keys::make_keys(&callers, &regions, &leader, definition.load.keys.max(1)).await?;
@@ -154,6 +178,8 @@ impl<'a> Context<'a> {
             changes: Changes::new(&callers, &keys, &regions),
             callers,
             prober: Prober::start(environment, observer),
+            application,
+            earlier_clients,
             keys,
             regions,
             parts,

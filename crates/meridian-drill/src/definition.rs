@@ -1,6 +1,7 @@
 //! What a drill is: a TOML file that teams keep beside their own code. Parsed and checked as a
 //! whole before anything starts; every error names its line. Knows no cluster.
 
+mod application;
 mod fault;
 mod limits;
 mod load;
@@ -15,6 +16,7 @@ use serde::Deserialize;
 use std::{collections::BTreeMap, ops::Range};
 use toml::Spanned;
 
+pub use application::{ApplicationPlan, probe_endpoint};
 pub use fault::{
     Call, Delay, FailCalls, JumpClocks, Latencies, Loss, Partition, Probe, Rate, Service,
     SkewClock, SlowReplication, Word,
@@ -49,6 +51,9 @@ pub struct Definition {
     /// What runs from before the first step until after the last.
     #[serde(default)]
     pub load: LoadPlan,
+    /// The user's application, which is probed throughout.
+    #[serde(default)]
+    pub application: ApplicationPlan,
     /// What must be reached; a missed one fails the drill.
     #[serde(default)]
     pub targets: Targets,

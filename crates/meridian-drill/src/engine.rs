@@ -50,7 +50,7 @@ async fn experiment(
 ) -> Result<Report, Error> {
     let machine = Machine::now();
     let mut context = tokio::select! {
-        context = Context::prepare(definition, environment, observer, run.seed, run.pace) => context?,
+        context = Context::prepare(definition, environment, observer, run) => context?,
         () = interrupt.cancelled() => return Err(Error::Interrupted),
     };
     // Before the first step and beside all of them (ADR 0017): no step can leave out what is
@@ -256,6 +256,8 @@ impl Context<'_> {
             faults: self.faults.windows().to_vec(),
             disturbances,
             outages: self.findings.outages,
+            application: self.findings.application,
+            failing_clients: self.findings.failing_clients,
             latency: latency::series(&self.observer.operations(), end_ms),
             end_ms,
             timeline,

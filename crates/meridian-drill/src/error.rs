@@ -53,6 +53,9 @@ pub enum Error {
 /// A definition and a cluster that do not go together.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
+    /// The user's application is not described well, or does not work before the first fault.
+    #[error("cannot test the application: {0}")]
+    Application(String),
     /// `--part` names one that the definition lacks.
     #[error("the drill has no part `{0}`")]
     NoPart(String),

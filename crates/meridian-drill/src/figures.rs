@@ -193,7 +193,7 @@ impl Measure {
         }
     }
 
-    fn with_target(mut self, target: Option<u64>) -> Self {
+    pub(crate) fn with_target(mut self, target: Option<u64>) -> Self {
         self.target = target;
         // A moment that never came misses every target.
         self.reached = target.map(|most| self.value.is_some_and(|value| value <= most));

@@ -50,6 +50,11 @@ pub const GLOSSARY: &[(&str, &str)] = &[
         "failed calls",
         "Calls under multi-Region keys that no Region served.",
     ),
+    (
+        "app errors, app RTO",
+        "The failed probes of your application, and its longest time from the start of a probe to \
+         the next success. All other figures are those of Meridian's own clients.",
+    ),
     ("RPO", "How many changes were acknowledged and are gone."),
     (
         "shared change",

@@ -5,17 +5,20 @@ use kms_admin::operator::Operator;
 use kms_types::Region;
 use meridian_local::{
     control,
+    credentials::root_credential,
     environment::Environment,
     layout::{Cluster, DataDir, RegionPlan},
     node_key::NodeKey,
     operator::LocalOperator,
     protocol::{Action, Request},
+    seen_calls::ClientTally,
+    user_command,
 };
 use std::{net::SocketAddr, sync::Arc};
 
 use crate::{
     callers::Callers,
-    error::{Error, StepError},
+    error::{Error, SetupError, StepError},
     observer::Observer,
     site::Site,
 };
@@ -94,6 +97,35 @@ impl Ground {
                 Callers::new(&environment.cluster().endpoint(), regions, observer)
             }
             Self::Site(site) => Callers::of_site(site.clients(), observer),
+        }
+    }
+
+    /// Returns the environment in which a user's command reaches these Regions.
+    pub async fn command_environment(&self) -> Result<user_command::Environment, Error> {
+        match self {
+            Self::Local(environment) => {
+                let cluster = environment.cluster();
+                let root = root_credential(&environment.dir, &cluster)?;
+                let first = cluster
+                    .data_regions()
+                    .next()
+                    .ok_or(SetupError::NoDataRegion)?;
+                let key = (root.access_key_id.as_str(), root.secret_access_key.as_str());
+                Ok(user_command::Environment::new(
+                    &cluster.endpoint(),
+                    first.name.as_str(),
+                    key,
+                ))
+            }
+            Self::Site(site) => site.command_environment().await,
+        }
+    }
+
+    /// Returns the KMS requests of other clients so far; `None` where the drill cannot see them.
+    pub async fn other_clients(&self) -> Result<Option<Vec<ClientTally>>, Error> {
+        match self {
+            Self::Local(environment) => Ok(Some(control::report(&environment.dir).await?.clients)),
+            Self::Site(_) => Ok(None),
         }
     }
 

@@ -26,6 +26,27 @@ const MOST_RUNS: usize = 12;
 
 /// The page, with the `runs` of the same drill until now, this one included.
 pub fn page(report: &Report, runs: &[Past]) -> String {
+    let body = html! {
+        (header(report))
+        (figures(report))
+        (timeline::section(report))
+        (application(report))
+        (chart::section(report))
+        (checks(report))
+        (counts(report))
+        (steps(report))
+        (trend(runs))
+        (glossary())
+        (events(report))
+    };
+    document(
+        &format!("Drill {}: {}", report.drill, report.verdict.word()),
+        body,
+    )
+}
+
+/// Wraps the body of a report into a page with its style.
+pub fn document(title: &str, body: Markup) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -33,26 +54,36 @@ pub fn page(report: &Report, runs: &[Past]) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
-                title { "Drill " (report.drill) ": " (report.verdict.word()) }
+                title { (title) }
                 style { (PreEscaped(STYLE)) }
             }
-            body { main {
-                (header(report))
-                (figures(report))
-                (timeline::section(report))
-                (chart::section(report))
-                (checks(report))
-                (counts(report))
-                (steps(report))
-                (trend(runs))
-                (glossary())
-                (events(report))
-            } }
+            body { main { (body) } }
         }
     };
     // HTML does not allow these characters, not even escaped.
     let is_forbidden = |c: char| c.is_control() && !c.is_ascii_whitespace();
     page.into_string().replace(is_forbidden, "\u{fffd}")
+}
+
+fn application(report: &Report) -> Markup {
+    let Some(application) = &report.application else {
+        return Markup::default();
+    };
+    let rows = html! {
+        tr { td.number { (application.probes) } td { "probes" } }
+        @for (reason, count) in &application.reasons {
+            tr { td.number { (count) } td { "× " (reason) } }
+        }
+    };
+    html! {
+        section {
+            h2 { "Application" }
+            (table(None, &[], rows))
+            @if let Some(output) = application.output.as_ref().filter(|it| !it.is_empty()) {
+                details { summary { "The end of its output" } pre.wide { (output) } }
+            }
+        }
+    }
 }
 
 /// Milliseconds as a person reads them.
@@ -153,7 +184,8 @@ fn card(measure: &Measure) -> Markup {
     }
 }
 
-fn table(class: Option<&str>, heads: &[&str], rows: Markup) -> Markup {
+/// Returns a table that scrolls if it is too wide.
+pub fn table(class: Option<&str>, heads: &[&str], rows: Markup) -> Markup {
     html! {
         div.wide { table class=[class] {
             @if !heads.is_empty() { thead { tr { @for head in heads { th { (head) } } } } }

@@ -88,7 +88,7 @@ fn suite(out: &mut String, report: &Report) {
 
 /// Text as XML may contain it. Unlike HTML it has no name for an apostrophe that all parsers know,
 /// and breaks of lines in attributes would become blanks.
-fn escaped(text: &str) -> String {
+pub fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
         match character {

@@ -1,5 +1,6 @@
 //! What a drill would do to a deployment, for its operator to read before anything is done.
 
+use kms_os::table::escape_text;
 use kms_types::Region;
 use std::fmt::{self, Display};
 
@@ -56,6 +57,9 @@ impl Display for Plan<'_> {
              times a second in each.",
             load.rate
         )?;
+        for (purpose, command) in self.definition.application.commands() {
+            writeln!(f, "The {purpose} command is: {}", escape_text(command))?;
+        }
         for written in self.definition.steps() {
             writeln!(f, "{:>3}. {}", written.number, written.text)?;
             for command in self.commands(&written) {

@@ -4,10 +4,12 @@
 mod headline;
 mod text;
 
+use meridian_local::seen_calls::ClientTally;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 use crate::{
+    application::ApplicationReport,
     checks::{Check, Checks},
     conditions::{Load, Machine, Program, Run},
     definition::Definition,
@@ -84,6 +86,10 @@ pub struct Report {
     pub disturbances: Vec<Disturbance>,
     /// The longest stretch without success of each Region's clients.
     pub outages: BTreeMap<String, Gap>,
+    /// How the user's application fared; absent if only Meridian's own clients were tested.
+    pub application: Option<ApplicationReport>,
+    /// The other clients of a local cluster whose KMS requests failed during the drill.
+    pub failing_clients: Vec<ClientTally>,
     /// How long the clients of each Region waited, over time.
     pub latency: Vec<Series>,
     /// When it ended, since its begin.
@@ -198,6 +204,8 @@ impl Report {
             faults: Vec::new(),
             disturbances: Vec::new(),
             outages: BTreeMap::new(),
+            application: None,
+            failing_clients: Vec::new(),
             latency: Vec::new(),
             end_ms: observer.now_ms(),
             timeline: observer.events(),

@@ -12,6 +12,7 @@ use meridian_local::{
     probe::Probe,
     protocol::Action,
     target::Selector,
+    user_command::Environment,
 };
 use serde::Deserialize;
 use std::{
@@ -127,6 +128,9 @@ pub struct Site {
     operator: OperatorFiles,
     commands: Commands,
     clients: BTreeMap<Region, Arc<Client>>,
+    /// The endpoints of the data Regions, in the order of the file.
+    endpoints: Vec<(Region, String)>,
+    credentials: Credentials,
     probe: Probe,
 }
 
@@ -158,6 +162,8 @@ impl Site {
                 clients.insert(region.name.clone(), Arc::new(client));
             }
         }
+        let endpoint = |region: &SiteRegion| Some((region.name.clone(), region.endpoint.clone()?));
+        let endpoints = regions.iter().filter_map(endpoint).collect();
         let home = path.parent().unwrap_or(Path::new(""));
         let OperatorFiles { ca, cert, key } = operator;
         Ok(Self {
@@ -170,6 +176,8 @@ impl Site {
             },
             commands,
             clients,
+            endpoints,
+            credentials,
             probe: Probe::new(),
         })
     }
@@ -187,6 +195,27 @@ impl Site {
     /// A client for each data Region.
     pub fn clients(&self) -> &BTreeMap<Region, Arc<Client>> {
         &self.clients
+    }
+
+    /// Returns the environment that points a user's command to the deployment, with the
+    /// credentials that the drill itself uses there.
+    pub async fn command_environment(&self) -> Result<Environment, Error> {
+        let keys = self.credentials.current(kms_os::system::now()).await;
+        let keys = keys.map_err(|error| SetupError::Application(error.to_string()))?;
+        let (region, endpoint) = self.endpoints.first().ok_or(SetupError::NoDataRegion)?;
+        let mut environment = Environment::new(
+            endpoint,
+            region.as_str(),
+            (&keys.access_key_id, &keys.secret),
+        );
+        if let Some(token) = &keys.session_token {
+            environment.set("AWS_SESSION_TOKEN", token);
+        }
+        for (region, endpoint) in &self.endpoints {
+            let name = region.as_str().to_uppercase().replace('-', "_");
+            environment.set(&format!("MERIDIAN_ENDPOINT_{name}"), endpoint);
+        }
+        Ok(environment)
     }
 
     /// Gives operators' commands.

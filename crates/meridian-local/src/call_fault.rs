@@ -24,6 +24,9 @@ pub struct CallFault {
     pub calls: Selection,
     /// Which share of them, in parts per million.
     pub share_ppm: u32,
+    /// How many matching calls pass before the fault begins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip: Option<u64>,
     /// How many more; without it no number ends the fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub times: Option<u64>,
@@ -83,6 +86,9 @@ impl fmt::Display for CallFault {
         if self.share_ppm < Share::ALL.ppm {
             let ppm = self.share_ppm;
             write!(f, ", {} of them", Share { ppm })?;
+        }
+        if let Some(skip) = self.skip {
+            write!(f, ", after {skip} calls")?;
         }
         match self.times {
             Some(times) => write!(f, ", {times} times more"),

@@ -8,10 +8,15 @@ use std::{sync::Arc, time::Duration};
 
 use crate::credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY};
 
+/// Tells these clients from the users' own.
+pub const USER_AGENT: &str = concat!("meridian-local/", env!("CARGO_PKG_VERSION"));
+
 /// A caller of `region` at `endpoint` with the development credentials.
 pub fn client(endpoint: &str, region: &Region, timeout: Duration) -> KmsClient {
     let credentials = (ACCESS_KEY_ID, SECRET_ACCESS_KEY);
-    KmsClient::new(endpoint, region, credentials, Arc::new(system::now)).with_timeout(timeout)
+    KmsClient::new(endpoint, region, credentials, Arc::new(system::now))
+        .with_timeout(timeout)
+        .with_user_agent(USER_AGENT)
 }
 
 /// True for what an SDK retries: no answer, faults of the service, throttling.

@@ -5,13 +5,16 @@ mod calls;
 mod clock;
 mod env;
 pub mod flags;
+mod interfaces;
 mod latency;
 mod logs;
 mod network;
 mod node_faults;
 mod processes;
 mod regions;
+mod seen_calls;
 mod serving;
+mod snapshot;
 mod status;
 mod status_text;
 mod up;
@@ -19,8 +22,10 @@ mod view;
 
 use clap::Subcommand;
 use futures::future::BoxFuture;
+use kms_os::{error::explain, stdin::stdin_ended};
+use std::path::PathBuf;
 
-use crate::{error::Error, node_fault::NodeFault, protocol::Action};
+use crate::{error::Error, node_fault::NodeFault, protocol::Action, user_command::clean_up};
 
 /// Commands of `meridian local`.
 #[derive(Debug, Subcommand)]
@@ -91,6 +96,15 @@ pub enum LocalCommand {
     /// End faults of the network and of calls, full disks and wrong clocks.
     #[command(after_help = network::HEAL_EXAMPLES)]
     Heal(network::HealArgs),
+    /// List the KMS requests that clients have sent, with their results.
+    #[command(after_help = seen_calls::EXAMPLES)]
+    Calls(seen_calls::CallsArgs),
+    /// Save the cluster's data for `reset`.
+    #[command(after_help = snapshot::EXAMPLES)]
+    Snapshot(snapshot::SnapshotArgs),
+    /// Return to the snapshot: later keys, faults and time are discarded.
+    #[command(after_help = snapshot::EXAMPLES)]
+    Reset(snapshot::ResetArgs),
     /// Show Region time, or move it forward: what falls due happens at once.
     #[command(subcommand)]
     Clock(clock::ClockCommand),
@@ -109,6 +123,12 @@ pub enum LocalCommand {
     /// The process behind `up --detach`.
     #[command(hide = true)]
     Supervise(up::SuperviseArgs),
+    /// The watchdog that cleans up after users' commands once its standard input ends.
+    #[command(hide = true)]
+    CleanUp {
+        /// The directory of a `Workspace`.
+        workspace: PathBuf,
+    },
 }
 
 const UP_EXAMPLES: &str = "Examples:
@@ -172,6 +192,13 @@ async fn dispatch(command: &LocalCommand) -> Result<(), Error> {
         LocalCommand::Faults(args) => network::list(args).await,
         LocalCommand::Hosts(args) => serving::hosts(args),
         LocalCommand::Heal(args) => network::heal(args).await,
+        LocalCommand::Calls(args) => seen_calls::run(args).await,
+        LocalCommand::Snapshot(args) => snapshot::save(args).await,
+        LocalCommand::Reset(args) => snapshot::reset(args).await,
+        LocalCommand::CleanUp { workspace } => {
+            stdin_ended().await;
+            clean_up(workspace).map_err(|error| Error::Cleanup(explain(&error)))
+        }
         LocalCommand::Clock(command) => clock::run(command).await,
         LocalCommand::AddRegion(args) => regions::add(args).await,
         LocalCommand::RemoveRegion(args) => regions::remove(args).await,

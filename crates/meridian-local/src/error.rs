@@ -39,9 +39,32 @@ pub enum Error {
     /// Keys that a new cluster was to have.
     #[error(transparent)]
     Seed(#[from] SeedError),
+    /// A snapshot that cannot be taken or restored.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The cleanup after a user's command failed; the text says why.
+    #[error("{0}")]
+    Cleanup(String),
     /// A signal ended it.
     #[error("interrupted")]
     Interrupted,
+}
+
+/// Why a cluster cannot be saved or reset.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    /// No snapshot was taken.
+    #[error("the cluster has no snapshot; take one first, with `meridian local snapshot`")]
+    Missing,
+    /// A Region was removed, or has other nodes.
+    #[error("`{0}` was removed or changed its nodes since the snapshot; take a new one")]
+    RegionChanged(Region),
+    /// A node is down or not ready.
+    #[error("not every node serves; run `meridian local heal --all` before a snapshot")]
+    NotServing,
+    /// A killed node has not ended.
+    #[error("the nodes have not ended; start them again with `meridian local heal --all`")]
+    NodesStay,
 }
 
 /// Keys of a file that are not there.
@@ -71,6 +94,9 @@ pub enum SeedError {
 /// A cluster that cannot be as it was asked for.
 #[derive(Debug, thiserror::Error)]
 pub enum SpecError {
+    /// The token in the environment is too short or not printable.
+    #[error("MERIDIAN_CONTROL_TOKEN must have 16 to 256 printable characters without spaces")]
+    ControlToken,
     /// Nothing was asked for.
     #[error("a cluster needs at least one Region of at least one node")]
     Empty,

@@ -2,6 +2,7 @@
 //! clocks. The commands and drills use the same functions.
 
 use kms_admin::operator::Operator;
+use std::time::{Duration, Instant};
 
 use crate::{
     control,
@@ -12,6 +13,7 @@ use crate::{
     node_key::NodeKey,
     operator::LocalOperator,
     protocol::{Action, Request},
+    readiness::readiness,
     target::{Selector, Side, Target},
 };
 
@@ -107,4 +109,24 @@ async fn target_nodes(
         Selector::All | Selector::Id(_) => None,
     };
     Ok(target.resolve(cluster, leader)?)
+}
+
+/// Starts or resumes every node, and returns when all serve.
+pub async fn start_all(dir: &DataDir, wait: Duration) -> Result<(), Error> {
+    let nodes = Cluster::open(dir)?.nodes().map(|(key, _)| key).collect();
+    control::request(
+        dir,
+        &Request::Fault {
+            action: Action::Start,
+            nodes,
+        },
+    )
+    .await?;
+    let until = Instant::now() + wait;
+    loop {
+        match readiness(dir, &control::report(dir).await?, until, wait) {
+            Some(result) => return result,
+            None => tokio::time::sleep(Duration::from_millis(10)).await,
+        }
+    }
 }

@@ -7,6 +7,8 @@
 
 mod call_faults;
 mod identity;
+mod kms_call;
+mod on_demand;
 mod pool;
 mod refusal;
 mod route;
@@ -17,6 +19,7 @@ mod upstream;
 #[cfg(test)]
 mod tests;
 
+use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, body::Incoming, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo},
@@ -29,7 +32,7 @@ use rustix::process::{Resource, getrlimit};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, OnceLock, PoisonError, RwLock},
     time::Duration,
 };
 use tokio::{
@@ -41,13 +44,16 @@ use crate::{
     call_fault::CallFault,
     error::SpecError,
     health::HealthTable,
-    layout::{Cluster, RegionPlan, Serving},
+    layout::{Cluster, DataDir, RegionPlan, Serving},
     ports,
+    seen_calls::SeenCalls,
 };
 use call_faults::{CallFaults, Disconnected};
 use identity::IdentityRoute;
+use on_demand::OnDemand;
 use pool::RegionPool;
 use refusal::{Body, Refusal, refuse};
+pub use route::signed_by;
 use strangers::Client;
 pub use tls::GatewayTls;
 
@@ -58,6 +64,8 @@ pub struct Gateway {
     health: Arc<HealthTable>,
     tls: Option<GatewayTls>,
     call_faults: CallFaults,
+    pub(crate) seen_calls: SeenCalls,
+    on_demand: OnceLock<Arc<OnDemand>>,
 }
 
 /// The data Regions by name.
@@ -87,7 +95,14 @@ impl Gateway {
             health: health.clone(),
             tls,
             call_faults: CallFaults::default(),
+            seen_calls: SeenCalls::default(),
+            on_demand: OnceLock::new(),
         })
+    }
+
+    /// From now on, a Region that a request names is added to the cluster in `dir`.
+    pub fn add_regions_on_demand(&self, dir: &DataDir) {
+        self.on_demand.get_or_init(|| OnDemand::new(dir.clone()));
     }
 
     /// From now on the Region consists of these nodes. A witness is not routed.
@@ -201,17 +216,31 @@ impl Gateway {
         client: Client,
         fixed: Option<Region>,
     ) -> Result<Response<Body>, Disconnected> {
-        if let Some(refusal) = strangers::refusal(client, &request) {
-            return Ok(refuse(&refusal));
-        }
         // A node would refuse it without reading it, and its answer could get lost while the body
         // is still on its way.
         if states_too_long(request.headers()) {
             return Ok(refuse(&Refusal::BodyTooLong));
         }
+        // Read before any response: a connection with an unread body is closed after it, and the
+        // client's next request would meet that.
+        let (head, body) = request.into_parts();
+        let Ok(body) = Limited::new(body, MAX_REQUEST_BYTES).collect().await else {
+            return Ok(refuse(&Refusal::BodyTooLong));
+        };
+        let request = Request::from_parts(head, body.to_bytes());
+        if let Some(refusal) = strangers::refusal(client, &request) {
+            return Ok(refuse(&refusal));
+        }
         // At a Region's own port that Region answers, wherever the home of the identities is.
         if fixed.is_none() && route::is_identity(&request) {
             return Ok(self.identity.send(request, &self.pools()).await);
+        }
+        // A web page can send a signed URL to this port, but not this header.
+        let may_add = client.is_near && request.headers().contains_key(http::header::AUTHORIZATION);
+        if let Some(on_demand) = self.on_demand.get().filter(|_| may_add)
+            && let Err(refusal) = on_demand.prepare(&request, &self.pools()).await
+        {
+            return Ok(refuse(&refusal));
         }
         let region = match fixed.map_or_else(|| route::region(&request), Ok) {
             Ok(region) => region,
@@ -219,10 +248,7 @@ impl Gateway {
         };
         let pools = self.pools();
         match pools.get(&region) {
-            Some(pool) => {
-                let send = |request| pool.send(request);
-                self.call_faults.pass(request, &region, send).await
-            }
+            Some(pool) => self.forward(request, &region, pool).await,
             None => Ok(refuse(
                 &route::Unroutable::UnknownRegion {
                     region,

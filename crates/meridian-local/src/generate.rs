@@ -246,11 +246,12 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
     let known = dir.cluster_file();
     let socket = dir.socket(&cluster.deployment);
     fs::remove_file(&known).map_err(io_error("remove", &known))?;
-    let trees = cluster
-        .regions
-        .iter()
-        .map(|r| dir.region(&r.name))
-        .chain([dir.pki(), dir.aws()]);
+    let trees = cluster.regions.iter().map(|r| dir.region(&r.name)).chain([
+        dir.pki(),
+        dir.aws(),
+        dir.snapshot(),
+        dir.unfinished_snapshot(),
+    ]);
     for tree in trees.chain(unfinished(dir)).filter(|tree| tree.exists()) {
         fs::remove_dir_all(&tree).map_err(io_error("remove", &tree))?;
     }
@@ -258,6 +259,7 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         dir.lock_file(),
         dir.supervisor_log(),
         dir.console_file(),
+        dir.control_file(),
         socket,
     ] {
         // Not every cluster has each of them: only one in the background has a log.

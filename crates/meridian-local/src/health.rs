@@ -9,13 +9,16 @@ use std::{
 };
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{layout::Cluster, node_key::NodeKey, probe::Probe};
 
 /// Between two probes of a node that is not ready.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// The same shortly after a node was started, when somebody is waiting for it.
+const STARTING_INTERVAL: Duration = Duration::from_millis(20);
+const STARTING_PERIOD: Duration = Duration::from_secs(2);
 /// Between two probes of one that is: what ends or refuses connections is noticed without them.
 const STEADY_INTERVAL: Duration = Duration::from_millis(500);
 /// The same while nobody asks how the nodes are: probes would be a tenth of what they do.
@@ -47,6 +50,8 @@ pub struct HealthTable {
     nodes: RwLock<BTreeMap<NodeKey, watch::Sender<Health>>>,
     /// Changes whenever somebody goes by the table.
     used: watch::Sender<()>,
+    /// When each node was last started.
+    started: watch::Sender<BTreeMap<NodeKey, Instant>>,
 }
 
 impl HealthTable {
@@ -83,6 +88,12 @@ impl HealthTable {
     /// Somebody goes by the table: probes rest no longer.
     pub fn note_use(&self) {
         self.used.send_replace(());
+    }
+
+    /// Makes the probes of a node frequent until it serves.
+    pub fn note_start(&self, node: &NodeKey) {
+        self.started
+            .send_modify(|started| _ = started.insert(node.clone(), Instant::now()));
     }
 
     /// Follows one node's health.
@@ -135,6 +146,7 @@ pub async fn watch_node(probe: Probe, node: NodeKey, address: SocketAddr, table:
         return;
     };
     let mut used = table.used.subscribe();
+    let mut started = table.started.subscribe();
     loop {
         table.answered(&node, probe.ready(address, TIMEOUT).await);
         let suspected = health.wait_for(|health| !health.ready);
@@ -143,7 +155,12 @@ pub async fn watch_node(probe: Probe, node: NodeKey, address: SocketAddr, table:
             _ = suspected => {}
             () = until_wanted(&mut used) => {}
         }
-        sleep(INTERVAL).await;
+        let start = started.borrow_and_update().get(&node).copied();
+        let is_starting = start.is_some_and(|start| start.elapsed() < STARTING_PERIOD);
+        match is_starting && !health.borrow().ready {
+            true => sleep(STARTING_INTERVAL).await,
+            false => drop(timeout(INTERVAL, started.changed()).await),
+        }
     }
 }
 
@@ -156,7 +173,6 @@ async fn until_wanted(used: &mut watch::Receiver<()>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
     async fn probes_are_seldom_while_nobody_goes_by_them() {

@@ -47,6 +47,9 @@ pub struct Serving {
     /// The identity providers whose tokens it takes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub oidc_issuers: Vec<OidcIssuer>,
+    /// Whether a Region is added when a request first names it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adds_regions: bool,
     /// The account at AWS that it is the twin of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin_of: Option<TwinOf>,
@@ -344,6 +347,21 @@ impl DataDir {
     /// Where the console is, and what opens it.
     pub fn console_file(&self) -> PathBuf {
         self.0.join("console.json")
+    }
+
+    /// The address and the token of the control API.
+    pub fn control_file(&self) -> PathBuf {
+        self.0.join("control.json")
+    }
+
+    /// The copy that `local reset` returns to.
+    pub fn snapshot(&self) -> PathBuf {
+        self.0.join("snapshot")
+    }
+
+    /// The next snapshot, while it is written.
+    pub fn unfinished_snapshot(&self) -> PathBuf {
+        self.0.join("snapshot.partial")
     }
 
     /// The log of a supervisor in the background.

@@ -10,6 +10,7 @@ use crate::{
     node_fault::NodeFault,
     node_key::NodeKey,
     report::Report,
+    seen_calls::SeenCall,
 };
 
 /// What a client asks the supervisor.
@@ -50,6 +51,13 @@ pub enum Request {
         #[serde(flatten)]
         fault: CallFault,
     },
+    /// List one page of the KMS requests that the gateway has seen.
+    Calls {
+        /// The id of the last request that the client knows.
+        after: u64,
+    },
+    /// Empty that list.
+    ClearCalls,
     /// End the faults of connections between these nodes; without sides, all those, the faults of
     /// nodes that run, and those of calls.
     Heal {
@@ -93,6 +101,11 @@ pub enum Action {
 pub enum Reply {
     /// The answer to [`Request::Status`].
     Status(Report),
+    /// The answer to [`Request::Calls`].
+    Calls {
+        /// Oldest first.
+        calls: Vec<SeenCall>,
+    },
     /// It is done.
     Done,
     /// It is not done.

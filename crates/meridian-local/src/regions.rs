@@ -30,7 +30,7 @@ use crate::{
     protocol::Request,
 };
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(25);
 /// Processes are killed, not asked.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
 const MOST_REGIONS: usize = 16;
@@ -319,4 +319,18 @@ pub async fn ended(dir: &DataDir, nodes: &[NodeKey]) -> Result<(), Error> {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
+}
+
+/// Adds a data Region of one node, unless the cluster has it.
+pub(crate) async fn add_if_missing(dir: &DataDir, region: &Region) -> Result<(), Error> {
+    if Cluster::open(dir)?.region(region).is_some() {
+        return Ok(());
+    }
+    let newcomer = Newcomer {
+        region: region.clone(),
+        role: Role::Data,
+        places: Places::free(Role::Data, 1, &mut OsEntropy)?,
+        wait: Duration::from_secs(60),
+    };
+    let_in(dir, newcomer).await.map(drop)
 }

@@ -6,7 +6,7 @@ use kms_types::{DeploymentId, NodeId, Region};
 use serde::{Deserialize, Serialize};
 use std::{net::SocketAddr, path::PathBuf};
 
-use crate::{call_fault::CallFault, links::LinkReport, node_fault::Skew};
+use crate::{call_fault::CallFault, links::LinkReport, node_fault::Skew, seen_calls::ClientTally};
 
 /// Everything the supervisor knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +26,12 @@ pub struct Report {
     /// Faults of calls.
     #[serde(default)]
     pub calls: Vec<CallFault>,
+    /// The KMS requests of the users' clients.
+    #[serde(default)]
+    pub clients: Vec<ClientTally>,
+    /// The node processes that exist, including killed ones that have not ended yet.
+    #[serde(default)]
+    pub processes: usize,
 }
 
 /// One Region's processes.

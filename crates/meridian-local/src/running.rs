@@ -29,15 +29,15 @@ use crate::{
     node_key::NodeKey,
     ports,
     probe::Probe,
-    process::{Launcher, end_leftover, last_words},
+    process::{Launcher, end_leftover},
     protocol::{Action, Reply, Request},
-    report::{ProcessState, Report},
+    readiness::readiness,
+    report::Report,
     spec::ClusterSpec,
     supervisor::{Parts, Restart, Supervisor},
 };
 
-const POLL: Duration = Duration::from_millis(100);
-const TAIL_LINES: usize = 20;
+const POLL: Duration = Duration::from_millis(25);
 
 /// A cluster whose nodes are children of this process. They end with it, whichever way it ends.
 pub struct Running {
@@ -102,6 +102,9 @@ async fn start_all(
     // What clients call: one port for all Regions, and one for each.
     let tls = GatewayTls::load(dir).await?;
     let gateway = Gateway::new(&cluster, &health, Some(tls));
+    if cluster.serving.adds_regions {
+        gateway.add_regions_on_demand(dir);
+    }
     tasks.spawn(gateway.clone().serve(gateway::main_door(&cluster)?));
     for region in cluster.data_regions() {
         if let Some(door) = gateway::region_door(&cluster.serving, region)? {
@@ -256,50 +259,4 @@ impl Running {
         let _ = std::fs::remove_file(self.dir.socket(&self.cluster.deployment));
         self.lock
     }
-}
-
-/// Whether waiting is over: all serve, one has died, or the time is up.
-pub fn readiness(
-    dir: &DataDir,
-    report: &Report,
-    until: Instant,
-    wait: Duration,
-) -> Option<Result<(), Error>> {
-    if report.serves() {
-        return Some(Ok(()));
-    }
-    let died = report
-        .nodes()
-        .find_map(|(region, node)| match &node.process {
-            ProcessState::Exited { how } => {
-                Some((NodeKey::new(&region.name, node.id), how.clone()))
-            }
-            _ => None,
-        });
-    // Nobody starts it again: waiting longer would only hide why.
-    if let Some((key, exit)) = died {
-        let log = dir.node_log(&key);
-        let tail = last_words(&log, TAIL_LINES);
-        let failed = ClusterError::NodeFailed {
-            region: key.region,
-            id: key.id,
-            exit,
-            log,
-            tail,
-        };
-        return Some(Err(failed.into()));
-    }
-    let waiting = report
-        .nodes()
-        .filter(|(_, node)| !node.ready)
-        .map(|(region, node)| format!("{}/{}", region.name, node.id));
-    let nodes = || waiting.collect::<Vec<_>>().join(", ");
-    (Instant::now() >= until).then(|| {
-        let late = ClusterError::NotServing {
-            seconds: wait.as_secs(),
-            nodes: nodes(),
-            dir: dir.root().to_owned(),
-        };
-        Err(late.into())
-    })
 }

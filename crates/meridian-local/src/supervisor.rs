@@ -172,6 +172,13 @@ impl Supervisor {
                 self.gateway.disturb(fault.clone());
                 Reply::Done
             }
+            Request::Calls { after } => Reply::Calls {
+                calls: self.gateway.seen_calls.page(*after),
+            },
+            Request::ClearCalls => {
+                self.gateway.seen_calls.clear();
+                Reply::Done
+            }
             Request::Node { fault, nodes } => {
                 done(nodes.iter().try_for_each(|node| self.disturb(*fault, node)))
             }
@@ -275,6 +282,7 @@ impl Supervisor {
         slot.start_when_ended = false;
         slot.met_full_disk = slot.disturbance.disk_full;
         self.generations = generation;
+        self.health.note_start(node);
         Ok(())
     }
 
@@ -396,6 +404,12 @@ impl Supervisor {
                 .collect(),
             links: self.links.report(),
             calls: self.gateway.faults(),
+            clients: self.gateway.seen_calls.clients(),
+            processes: self
+                .nodes
+                .values()
+                .filter(|slot| slot.process.is_some())
+                .count(),
         }
     }
 

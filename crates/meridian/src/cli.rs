@@ -30,6 +30,7 @@ use crate::{
   meridian local up                         three Regions of three nodes on this machine
   eval \"$(meridian local env)\"              point the AWS CLI and SDKs at them
   meridian drill region-loss                lose a Region and prove that nothing else is lost
+  meridian test -- python app.py            find out how your program handles KMS faults
   meridian server --config meridian.toml    one node")]
 pub struct Cli {
     #[command(subcommand)]
@@ -44,6 +45,9 @@ enum Command {
     /// Run one node.
     #[command(after_help = server::EXAMPLES)]
     Server(server::ServerArgs),
+    /// Run your own program under KMS faults, and report how it fails.
+    #[command(after_help = meridian_apptest::EXAMPLES)]
+    Test(meridian_apptest::TestArgs),
     /// Rehearse a failure and check that every promise held.
     #[command(subcommand)]
     Drill(meridian_drill::commands::DrillCommand),
@@ -129,16 +133,24 @@ pub fn main() -> ExitCode {
     let matches = Cli::command().get_matches();
     let cli = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
+    // This command has exit codes of its own, and the user's program must keep the user's umask.
+    if let Command::Test(args) = cli.command {
+        log_to_stderr();
+        let ran = runtime().map(|runtime| runtime.block_on(meridian_apptest::run(args)));
+        return ran.unwrap_or_else(|failure| report(&failure));
+    }
     // Whatever a command or a node writes is its owner's, also what libraries create: data, logs
     // and configuration hold or name secrets.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     match refuse_legacy_data(&matches).and_then(|()| execute(cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("meridian: {}", failure.explain());
-            ExitCode::FAILURE
-        }
+        Err(failure) => report(&failure),
     }
+}
+
+fn report(failure: &Failure) -> ExitCode {
+    eprintln!("meridian: {}", failure.explain());
+    ExitCode::FAILURE
 }
 
 /// Stops the commands that would write into a directory of release 843016f. A node checks its own
@@ -230,6 +242,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         Command::Audit(command) => Box::pin(async move { operate::audit::run(&command).await }),
         // `execute` has dealt with these: a node sets up its own log, the others need no runtime.
         Command::Server(_)
+        | Command::Test(_)
         | Command::Init(_)
         | Command::Migrate(_)
         | Command::Completions { .. }

@@ -172,6 +172,16 @@ const LAYERS: &[Layer] = &[
         ],
     ),
     layer(
+        "meridian-apptest",
+        &[
+            "kms-types",
+            "kms-os",
+            "kms-client",
+            "meridian-local",
+            "meridian-drill",
+        ],
+    ),
+    layer(
         "meridian-twin",
         &[
             "kms-types",
@@ -236,6 +246,7 @@ const LAYERS: &[Layer] = &[
             "meridian-console",
             "meridian-local",
             "meridian-drill",
+            "meridian-apptest",
             "meridian-twin",
             "meridian-bench",
             "meridian-files",

@@ -3,7 +3,7 @@
 //!
 //! Each is known by the path that it got when it was full, also once it is compressed.
 
-use kms_os::file::AtomicFile;
+use kms_os::file::{AtomicFile, has_same_bytes};
 use rustix::io::Errno;
 use std::{
     fs::{self, File},
@@ -278,21 +278,6 @@ fn check_same(plain: &Path, compressed: &Path) -> io::Result<()> {
             compressed.display(),
             name_of(plain)
         ))),
-    }
-}
-
-/// Whether two files, or whatever else is read, have the same bytes up to their ends.
-pub fn has_same_bytes(one: impl Read, other: impl Read) -> io::Result<bool> {
-    let mut one = buffered(one);
-    let mut other = buffered(other);
-    loop {
-        let ahead = (one.fill_buf()?, other.fill_buf()?);
-        let length = ahead.0.len().min(ahead.1.len());
-        if length == 0 || ahead.0.get(..length) != ahead.1.get(..length) {
-            return Ok(ahead.0.is_empty() && ahead.1.is_empty());
-        }
-        one.consume(length);
-        other.consume(length);
     }
 }
 

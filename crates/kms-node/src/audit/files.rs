@@ -5,9 +5,9 @@
 use kms_archive::{Archive, BoxError, Content};
 use kms_audit::{
     AuditError, AuditLog, Copies, DELETED, Event, FullFile, Record, Retention, UserIdentity,
-    has_same_bytes,
 };
 use kms_engine::{entropy::OsEntropy, group::Group, rounds::next_round};
+use kms_os::file::has_same_bytes;
 use kms_raft::{NodeIncarnation, blocking};
 use kms_state::Level;
 use kms_types::{Entropy, NodeId, Region, Timestamp};

@@ -20,9 +20,10 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::again::again;
 use crate::{
     conditions::Run,
-    definition::{Definition, Part, Targets, Time},
+    definition::{ApplicationPlan, Definition, Part, Targets, Time},
     engine,
     error::{Error, SetupError},
     ground::Ground,
@@ -105,6 +106,11 @@ pub(super) struct RunFlags {
     json: bool,
     #[command(flatten)]
     wanted: Wanted,
+    #[command(flatten)]
+    application: ApplicationPlan,
+    /// Start this application, with the environment pointing to the cluster, for the whole drill.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
 }
 
 /// What the environment says about colours, for a person and for a terminal.
@@ -158,6 +164,12 @@ struct TargetArgs {
     /// Fail if the 99th percentile of what clients waited is above this.
     #[arg(long, value_name = "TIME")]
     p99: Option<Time>,
+    /// Fail if more probes of your application failed [default: 0, unless --app-rto is set].
+    #[arg(long, value_name = "N")]
+    app_errors: Option<u64>,
+    /// Fail if your application went longer than this without a successful probe.
+    #[arg(long, value_name = "TIME")]
+    app_rto: Option<Time>,
 }
 
 /// `PART=REGION`.
@@ -203,6 +215,8 @@ impl RunFlags {
             detection,
             failed_calls,
             p99,
+            app_errors,
+            app_rto,
         } = self.targets;
         let flags = Targets {
             rto,
@@ -210,10 +224,37 @@ impl RunFlags {
             detection,
             failed_calls,
             p99,
+            app_errors,
+            app_rto,
             ..Targets::default()
         };
         definition.targets = definition.targets.or(flags);
+        self.apply_application(&mut definition)
+            .map_err(SetupError::Application)?;
         Ok(definition)
+    }
+
+    fn apply_application(&self, definition: &mut Definition) -> Result<(), String> {
+        let flags = ApplicationPlan {
+            command: (!self.command.is_empty()).then(|| shell_words::join(&self.command)),
+            ..self.application.clone()
+        };
+        definition.application = definition.application.clone().or(flags);
+        let plan = &definition.application;
+        let targets = &mut definition.targets;
+        plan.check()?;
+        let has_target = targets.app_errors.is_some() || targets.app_rto.is_some();
+        let has_probe = plan.probe.is_some() || plan.probe_command.is_some();
+        if has_target && !plan.exists() {
+            return Err("its targets need --probe, --probe-command or `-- COMMAND`".to_owned());
+        }
+        if plan.exists() && !has_probe && self.on.is_some() {
+            return Err("with --on, it needs --probe or --probe-command".to_owned());
+        }
+        if plan.exists() && !has_target {
+            targets.app_errors = Some(0);
+        }
+        Ok(())
     }
 
     fn pace(&self, definition: &Definition) -> f64 {
@@ -275,7 +316,9 @@ impl Runner<'_> {
         let seed = self.first_seed();
         let (report, ended) = match self.open(store, &observer).await {
             Ok(environment) => {
-                let ended = self.run(seed, &environment, &observer, store).await?;
+                let ended = self
+                    .run(self.described(seed), &environment, &observer, store)
+                    .await?;
                 // In any case, and only then a failure is passed on: no cluster is left running.
                 environment.close(self.keeps(&ended.0)).await?;
                 ended
@@ -306,13 +349,18 @@ impl Runner<'_> {
             let observer = Arc::new(self.observer());
             let begin = Instant::now();
             let seed = first_seed.wrapping_add(u64::from(number));
+            let is_first_on_cluster = environment.is_none();
+            let described = Run {
+                is_first_on_cluster,
+                ..self.described(seed)
+            };
             let opened = match environment.take() {
                 Some(open) => Ok(open),
                 None => self.open(&run, &observer).await,
             };
             let (report, outcome) = match opened {
                 Ok(open) => {
-                    let reported = self.run(seed, &open, &observer, &run).await?;
+                    let reported = self.run(described, &open, &observer, &run).await?;
                     match self.args.fresh || !reported.0.passed {
                         // The cluster of a run that failed is kept as it is: another run would blur
                         // what happened.
@@ -415,19 +463,18 @@ impl Runner<'_> {
     /// Runs the experiment once and writes everything down.
     async fn run(
         &self,
-        seed: u64,
+        run: Run,
         environment: &Ground,
         observer: &Arc<Observer>,
         store: &RunDir,
     ) -> Result<Ended, Error> {
-        let run = self.described(seed);
         match engine::run(self.definition, &run, environment, observer, self.interrupt).await {
             Ok(report) => {
                 self.write(store, &report)?;
                 let ended = verdict(&report);
                 Ok((report, ended))
             }
-            Err(failure) => self.not_begun(seed, observer, store, failure),
+            Err(failure) => self.not_begun(run.seed, observer, store, failure),
         }
     }
 
@@ -456,6 +503,7 @@ impl Runner<'_> {
             seed,
             pace: self.args.pace(self.definition),
             command: again(seed),
+            is_first_on_cluster: true,
         }
     }
 
@@ -488,66 +536,9 @@ fn verdict(report: &Report) -> Result<(), Error> {
     }
 }
 
-/// The command line of this process with this seed, and without what is about many runs or about
-/// printing.
-fn again(seed: u64) -> String {
-    again_from(std::env::args().skip(1), seed)
-}
-
-fn again_from(words: impl Iterator<Item = String>, seed: u64) -> String {
-    let mut command = "meridian".to_owned();
-    let mut skip = false;
-    for word in words {
-        let value_follows = matches!(word.as_str(), "--seed" | "--repeat");
-        let drop = value_follows || word.starts_with("--seed=") || word.starts_with("--repeat=");
-        // The word after `--seed` is its value and goes with it.
-        if !std::mem::replace(&mut skip, value_follows)
-            && !drop
-            && !matches!(word.as_str(), "--json" | "--fresh")
-        {
-            command.push(' ');
-            command.push_str(&quoted(&word));
-        }
-    }
-    format!("{command} --seed {seed}")
-}
-
-fn quoted(word: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_=./,:@+%".contains(&byte);
-    if !word.is_empty() && word.bytes().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', "'\\''"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn words(line: &str) -> impl Iterator<Item = String> {
-        line.split(' ').map(str::to_owned)
-    }
-
-    #[test]
-    fn command_to_repeat_a_run_names_its_seed_only() {
-        let line = "drill region-loss --seed 1 --quick --repeat 100 --fresh --json --rate 5";
-        assert_eq!(
-            again_from(words(line), 7),
-            "meridian drill region-loss --quick --rate 5 --seed 7"
-        );
-        assert_eq!(
-            again_from(words("drill run --seed=1 my.toml"), 7),
-            "meridian drill run my.toml --seed 7"
-        );
-    }
-
-    #[test]
-    fn words_that_a_shell_would_change_are_quoted() {
-        assert_eq!(quoted("a b"), "'a b'");
-        assert_eq!(quoted("it's"), "'it'\\''s'");
-        assert_eq!(quoted("lost=us-east-1"), "lost=us-east-1");
-    }
 
     #[test]
     fn part_is_a_name_and_a_region() {

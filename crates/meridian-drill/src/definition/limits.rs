@@ -22,6 +22,10 @@ pub struct Targets {
     pub failed_calls: Option<u64>,
     /// The 99th percentile of what clients wait for an answer, failover included.
     pub p99: Option<Time>,
+    /// The maximum number of failed probes of the application.
+    pub app_errors: Option<u64>,
+    /// The longest time that the application may go without a successful probe.
+    pub app_rto: Option<Time>,
 }
 
 impl Targets {
@@ -35,6 +39,8 @@ impl Targets {
             detection: other.detection.or(self.detection),
             failed_calls: other.failed_calls.or(self.failed_calls),
             p99: other.p99.or(self.p99),
+            app_errors: other.app_errors.or(self.app_errors),
+            app_rto: other.app_rto.or(self.app_rto),
         }
     }
 }

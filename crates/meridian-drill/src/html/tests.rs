@@ -48,6 +48,8 @@ pub(crate) fn report() -> Report {
         parts: BTreeMap::from([("lost".into(), "us-east-1".into())]),
         lost: Some("us-east-1".into()),
         promoted: None,
+        application: None,
+        failing_clients: Vec::new(),
         figures: Figures::default(),
         measures: vec![Measure {
             name: "crypto RTO",

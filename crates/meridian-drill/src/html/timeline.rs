@@ -151,6 +151,19 @@ fn rows(report: &Report) -> Vec<(String, Vec<Bar>)> {
     if !changes.is_empty() {
         rows.push(("shared changes".to_owned(), changes));
     }
+    if let Some(application) = &report.application {
+        let bars = application.outages.iter().map(|outage| {
+            let length = time(outage.to_ms.saturating_sub(outage.from_ms));
+            Bar {
+                from_ms: outage.from_ms,
+                to_ms: outage.to_ms,
+                class: "gap",
+                title: format!("{} probes failed in {length}", outage.errors),
+                label: vec![length],
+            }
+        });
+        rows.push(("application".to_owned(), bars.collect()));
+    }
     rows
 }
 

@@ -1,5 +1,7 @@
 //! What a drill says in one sentence.
 
+use kms_os::table::escape_text;
+
 use crate::{report::Report, targets::without_target, verdict::Verdict};
 
 impl Report {
@@ -8,14 +10,39 @@ impl Report {
         let all = self.checks.len();
         let held = all - self.failed().count();
         match self.verdict {
-            Verdict::Passed => format!("All {all} checks held. {}", self.targets()),
-            Verdict::Failed => format!("{held} of {all} checks held. {}", self.targets()),
+            Verdict::Passed => format!("All {all} checks held. {}{}", self.targets(), self.scope()),
+            Verdict::Failed => format!(
+                "{held} of {all} checks held. {}{}",
+                self.targets(),
+                self.scope()
+            ),
             Verdict::Interrupted => {
                 format!(
                     "A signal ended it. {held} checks had held by then; the others were not made."
                 )
             }
         }
+    }
+
+    /// Says that no application was tested, if so, and which clients might be affected.
+    fn scope(&self) -> String {
+        if self.application.is_some() || self.steps.is_empty() {
+            return String::new();
+        }
+        let clients = self.failing_clients.iter().map(|tally| {
+            let name = if tally.client.is_empty() {
+                "an unnamed client"
+            } else {
+                &tally.client
+            };
+            format!(
+                " {} requests of {} failed.",
+                tally.failed,
+                escape_text(name)
+            )
+        });
+        let scope = " Only Meridian's own clients were tested; --probe tests yours.";
+        clients.fold(scope.to_owned(), |all, client| all + &client)
     }
 
     /// Which targets there were: without any, a drill cannot miss one.

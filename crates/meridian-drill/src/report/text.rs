@@ -1,5 +1,6 @@
 //! The report as text: everything for a file, and what matters most for a terminal.
 
+use kms_os::table::escape_text;
 use std::fmt::Write;
 
 use crate::{
@@ -92,6 +93,13 @@ impl Report {
             ("Cluster", cluster),
             ("Parts", parts.join(", ")),
             ("Load", self.load.in_words()),
+            (
+                "Probe",
+                self.application
+                    .as_ref()
+                    .map(|it| escape_text(&it.probe))
+                    .unwrap_or_default(),
+            ),
             ("Seed", self.seed.to_string()),
             ("Again", self.command.clone()),
         ];

@@ -46,10 +46,14 @@ impl Context<'_> {
         if recovered.is_ok() {
             // `judge` names what has not happened by then.
             let _ = tokio::time::timeout(FIRST_OF_EACH, self.first_of_each()).await;
+            if let Some(application) = &mut self.application {
+                application.wait_for_recovery(self.observer.now_ms()).await;
+            }
         }
         // Before the last look at everything, so that nothing comes in behind it.
         let end_ms = self.observer.now_ms();
         traffic.stop().await;
+        self.observe_other_clients(end_ms).await;
         self.observe_outages(end_ms);
         self.rotations_answered().await;
         // The stream may have begun another rotation since `recover`. One that stays pending is
@@ -143,6 +147,33 @@ impl Context<'_> {
             .unwrap_or_else(|_| Err(StepError::NotMended(limit).into()))
     }
 
+    /// Stops the user's application, and notes which other clients had failing requests.
+    async fn observe_other_clients(&mut self, end_ms: u64) {
+        if let Some(application) = self.application.take() {
+            let since_ms = self
+                .findings
+                .steps
+                .first()
+                .map_or(end_ms, |step| step.from_ms);
+            self.findings.application =
+                Some(application.finish(self.environment, since_ms, end_ms).await);
+        }
+        // A supervisor that does not respond fails the other checks.
+        let now = self.environment.other_clients().await.ok().flatten();
+        let mut clients = now.unwrap_or_default();
+        for earlier in self.earlier_clients.iter().flatten() {
+            for tally in clients
+                .iter_mut()
+                .filter(|tally| tally.client == earlier.client)
+            {
+                tally.succeeded = tally.succeeded.saturating_sub(earlier.succeeded);
+                tally.failed = tally.failed.saturating_sub(earlier.failed);
+            }
+        }
+        clients.retain(|tally| tally.failed > 0);
+        self.findings.failing_clients = clients;
+    }
+
     /// What clients felt until `end_ms`, and how long they waited in general.
     fn observe_outages(&mut self, end_ms: u64) {
         let first_step_ms = self.findings.steps.first().map(|step| step.from_ms);
@@ -179,6 +210,10 @@ impl Context<'_> {
             counts: &self.observer.counts(),
         };
         self.findings.measures = figures::measures(&seen, targets);
+        let application = self.findings.application.iter();
+        self.findings
+            .measures
+            .extend(application.flat_map(|it| it.measures(targets)));
         let outages = self.findings.outages.iter();
         let longest_gap_ms = outages.map(|(region, gap)| (region.clone(), gap.ms()));
         self.findings.figures = Figures {
@@ -214,6 +249,7 @@ impl Context<'_> {
             let _ = tokio::time::timeout(STOP_TIMEOUT, traffic.stop()).await;
         }
         self.delete_keys().await;
+        self.observe_other_clients(end_ms).await;
         self.observe_outages(end_ms);
         self.count_changes();
         // Without the final checks nobody knows whether a target was reached.
@@ -246,6 +282,9 @@ impl Context<'_> {
             opened > 0,
             format!("{opened} decrypts"),
         );
+        if let Some(application) = &self.findings.application {
+            application.judge(&mut self.findings.checks);
+        }
         self.measure(targets);
         let judged = targets::judge(&self.findings.measures);
         self.findings.checks.extend(judged);

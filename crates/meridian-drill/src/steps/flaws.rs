@@ -72,6 +72,7 @@ impl Context<'_> {
                 ..Selection::default()
             },
             share_ppm: wanted.share.map_or(Share::ALL, |share| share.0).ppm,
+            skip: None,
             times: None,
             for_ms: None,
         };

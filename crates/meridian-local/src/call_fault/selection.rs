@@ -53,11 +53,6 @@ pub fn operation(text: &str) -> Result<String, String> {
 }
 
 impl Selection {
-    /// Whether a call has to be read whole before it is known to be one of them.
-    pub fn needs_body(&self) -> bool {
-        !self.keys.is_empty()
-    }
-
     /// Whether a call is one of them.
     pub fn has(&self, asked: &Asked<'_>) -> bool {
         let is_operation = |pattern: &String| match pattern.strip_suffix('*') {

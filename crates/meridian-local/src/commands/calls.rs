@@ -49,6 +49,9 @@ pub struct FailCallsArgs {
     /// Which share of the calls, drawn for each.
     #[arg(long, value_name = "SHARE", default_value = "100%")]
     share: Share,
+    /// Lets so many of these calls pass first.
+    #[arg(long, value_name = "NUMBER")]
+    skip: Option<u64>,
     /// Ends after so many calls.
     #[arg(long, value_name = "NUMBER")]
     times: Option<u64>,
@@ -64,6 +67,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian local fail-calls --error ThrottlingException --operation 'Generate*' --share 20%
   meridian local fail-calls --delay 3s --region eu-west-1 --for 30s
   meridian local fail-calls --disconnect --after --operation CreateKey --times 1      the key is made, and nobody told
+  meridian local fail-calls --error ThrottlingException --skip 4 --times 1            only the fifth call
   meridian local heal                                                                 ends them all
 Calls meet it at the endpoints that `meridian local env` prints, and not at a node's own port.";
 
@@ -88,6 +92,7 @@ impl FailCallsArgs {
                 callers: self.callers.clone(),
             },
             share_ppm: self.share.ppm,
+            skip: self.skip.filter(|skip| *skip > 0),
             times: self.times,
             for_ms: self.lasts.map(Span::as_ms),
         }

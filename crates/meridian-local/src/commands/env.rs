@@ -6,6 +6,7 @@ use kms_os::say;
 use crate::{
     commands::flags::DirArgs,
     console_address,
+    control_api::{Access, TOKEN_VARIABLE},
     credentials::root_credential,
     env_files,
     error::{Error, RequestError},
@@ -66,7 +67,11 @@ pub(super) fn run(args: &EnvArgs) -> Result<(), Error> {
         (None, true) => cluster.https_endpoint(),
         (None, false) => cluster.endpoint(),
     };
-    let pairs = pairs(&dir, &cluster, endpoint, args.region.as_ref())?;
+    let mut pairs = pairs(&dir, &cluster, endpoint, args.region.as_ref())?;
+    if let Some(access) = Access::load(&dir)? {
+        pairs.push(("MERIDIAN_CONTROL_URL", access.url(args.host.as_deref())));
+        pairs.push((TOKEN_VARIABLE, access.token));
+    }
     if args.json {
         let object: serde_json::Map<_, _> = pairs
             .into_iter()

@@ -3,12 +3,13 @@
 
 use clap::Args;
 use serde_json::json;
+use std::time::Duration;
 
 use crate::{
     commands::flags::OutputArgs,
     control,
     error::{Error, RequestError},
-    faults::{cut_off, disturb, mend, resolve},
+    faults::{cut_off, disturb, mend, resolve, start_all},
     links::{BitRate, Latency, LinkFault, LinkReport, Share, Way},
     target::Side,
 };
@@ -53,6 +54,9 @@ pub struct HealArgs {
     a: Option<Side>,
     /// The other side.
     b: Option<Side>,
+    /// Also start and resume every node, and wait until all serve.
+    #[arg(long, conflicts_with = "a")]
+    all: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -119,6 +123,7 @@ pub(super) const ISOLATE_EXAMPLES: &str = "Examples:
 /// See [`PARTITION_EXAMPLES`].
 pub(super) const HEAL_EXAMPLES: &str = "Examples:
   meridian local heal                          everything, everywhere
+  meridian local heal --all                    and nodes that are killed or paused serve again
   meridian local heal us-east-1 eu-west-1      every fault between the two, in both directions";
 /// See [`PARTITION_EXAMPLES`].
 pub(super) const DELAY_EXAMPLES: &str = "Examples:
@@ -256,6 +261,9 @@ pub(super) async fn heal(args: &HealArgs) -> Result<(), Error> {
         _ => ("healed: everything".to_owned(), None),
     };
     mend(&dir, sides).await?;
+    if args.all {
+        start_all(&dir, Duration::from_secs(120)).await?;
+    }
     args.output.print(
         &text,
         json!({ "healed": text.trim_start_matches("healed: ") }),

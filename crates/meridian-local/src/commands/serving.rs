@@ -33,6 +33,9 @@ pub(super) struct ServingArgs {
     /// as a JSON Web Key Set. Repeat for more.
     #[arg(long = "oidc-issuer", value_name = "URL=FILE", value_parser = issuer)]
     oidc_issuers: Vec<OidcIssuer>,
+    /// Add any Region when a request from this machine first names it.
+    #[arg(long)]
+    add_regions: bool,
 }
 
 fn host(text: &str) -> Result<String, String> {
@@ -69,8 +72,10 @@ impl ServingArgs {
             listen,
             names,
             oidc_issuers,
+            adds_regions,
             twin_of: _,
         } = &mut cluster.serving;
+        *adds_regions |= self.add_regions;
         *listen = self
             .listen
             .or(*listen)

@@ -17,11 +17,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::{
     commands::{
         flags::DirArgs,
+        interfaces::InterfaceArgs,
         latency::{self, LatencyArgs},
         serving::{self, ServingArgs},
         view::{self, Changes},
     },
-    console, console_address, control,
+    console_address, control,
+    control_api::Access,
     error::{ClusterError, Error, SpecError, io_error},
     generate::wipe,
     identities,
@@ -30,7 +32,8 @@ use crate::{
     ports,
     process::tail,
     protocol::Request,
-    running::{self, Running, is_supervised, own_program, readiness},
+    readiness::readiness,
+    running::{self, Running, is_supervised, own_program},
     seed::Seed,
     spec::ClusterSpec,
     supervisor::Restart,
@@ -50,7 +53,7 @@ pub struct UpArgs {
     #[command(flatten)]
     latency: LatencyArgs,
     #[command(flatten)]
-    console: ConsoleArgs,
+    interfaces: InterfaceArgs,
     /// Make the keys of this file, as far as they are not there: TOML with a [[key]] for each, see
     /// docs/test/local-cluster.md.
     #[arg(long, value_name = "FILE")]
@@ -77,27 +80,6 @@ pub struct UpArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-}
-
-/// Flags about the console.
-#[derive(Debug, Clone, Args)]
-struct ConsoleArgs {
-    /// The port of the console, a page in the browser [default: as before, or a free one].
-    #[arg(long, value_name = "PORT")]
-    console_port: Option<u16>,
-    /// Serve no console.
-    #[arg(long, conflicts_with = "console_port")]
-    no_console: bool,
-}
-
-impl ConsoleArgs {
-    fn place(&self) -> console::Place {
-        match (self.no_console, self.console_port) {
-            (true, _) => console::Place::None,
-            (false, Some(port)) => console::Place::Port(port),
-            (false, None) => console::Place::Any,
-        }
-    }
 }
 
 /// What a new cluster is to be; an existing one must agree with what is named.
@@ -237,6 +219,7 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
     };
     // A mistake in a file is to show now, and not after nine nodes have started.
     args.seed.as_deref().map(Seed::read).transpose()?;
+    args.interfaces.check()?;
     let cluster = open(&dir, &args.shape, &args.serving)?;
     args.latency.check(&cluster)?;
     if args.detach {
@@ -281,7 +264,7 @@ async fn foreground(dir: &DataDir, cluster: Cluster, age: Age, args: &UpArgs) ->
     // Before the first node starts, so that an early Ctrl-C stops nodes in order as well.
     let mut signals = Signals::new(Hangup::Stops)?;
     let running = running::start(dir, cluster, restart(args), carriage(args.direct)).await?;
-    let _console = console::start(dir, &running.cluster, args.console.place())?;
+    let _interfaces = args.interfaces.start(dir, &running.cluster)?;
     // Now, and not when all is well: the page shows how the nodes come up.
     if let Some(address) = console_address::address(dir).filter(|_| !args.json) {
         say!("console: {address}");
@@ -342,6 +325,7 @@ async fn settled(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> R
 }
 
 fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {
+    let control = Access::load(dir).ok().flatten();
     if as_json {
         say!(
             "{}",
@@ -349,6 +333,7 @@ fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {
                 "data_dir": dir.root(),
                 "endpoint": cluster.endpoint(),
                 "console": console_address::address(dir),
+                "control": control.map(|it| json!({ "url": it.url(None), "token": it.token })),
                 "cluster": cluster,
             })
         );
@@ -360,6 +345,12 @@ fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {
     say!("  meridian local status {flag}");
     if let Some(address) = console_address::address(dir) {
         say!("  {address}     shows it, and breaks it");
+    }
+    if let Some(control) = control {
+        say!(
+            "  {}     the control API; `local env` has its token",
+            control.url(None)
+        );
     }
     if !serving::hosts_lines(cluster).is_empty() {
         say!("  meridian local hosts {flag}     prints what brings AWS's names here");
@@ -391,11 +382,7 @@ async fn detach(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> Re
     if args.direct {
         command.arg("--direct");
     }
-    match args.console.place() {
-        console::Place::Any => {}
-        console::Place::Port(port) => drop(command.arg(format!("--console-port={port}"))),
-        console::Place::None => drop(command.arg("--no-console")),
-    }
+    command.args(args.interfaces.flags());
     command.stdin(Stdio::null()).stdout(log).stderr(errors);
     let mut supervisor = command.spawn().map_err(io_error("run", &program))?;
     let result = match served(dir, &mut supervisor, Duration::from_secs(args.wait)).await {
@@ -456,7 +443,7 @@ pub struct SuperviseArgs {
     #[arg(long)]
     direct: bool,
     #[command(flatten)]
-    console: ConsoleArgs,
+    interfaces: InterfaceArgs,
 }
 
 /// The supervisor process: its own session, deaf to the terminal, until `down` or SIGTERM.
@@ -472,7 +459,7 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
     };
     let cluster = Cluster::open(&dir)?;
     let running = running::start(&dir, cluster, restart, carriage(args.direct)).await?;
-    let _console = console::start(&dir, &running.cluster, args.console.place())?;
+    let _interfaces = args.interfaces.start(&dir, &running.cluster)?;
     let stopping = running.stopping();
     tokio::select! {
         () = signals.any() => {}

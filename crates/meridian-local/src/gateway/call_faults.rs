@@ -1,11 +1,9 @@
 //! Carries out faults of single calls. Only calls of KMS meet them: those of IAM and STS pass.
 
-use bytes::Bytes;
 use http::StatusCode;
-use http_body_util::{BodyExt, Either, Full, Limited};
-use hyper::{Request, Response, body::Incoming};
+use hyper::Response;
 use kms_os::system::OsEntropy;
-use kms_types::{Entropy, Region, limits::MAX_REQUEST_BYTES};
+use kms_types::Entropy;
 use std::{
     future::Future,
     sync::{
@@ -15,11 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    refusal::{Body, Refusal, answer_with, refuse},
-    route,
-    upstream::Outgoing,
-};
+use super::refusal::{Body, answer_with};
 use crate::{
     call_fault::{Asked, CallFault, Moment, Outcome},
     links::Share,
@@ -82,66 +76,30 @@ impl CallFaults {
     }
 
     /// The first fault that meets this call; it counts as met.
-    fn meet(&self, asked: &Asked<'_>) -> Option<CallFault> {
+    pub(super) fn meet(&self, asked: &Asked<'_>) -> Option<CallFault> {
+        if !self.has_any.load(Relaxed) {
+            return None;
+        }
         let mut entries = self.entries();
-        let entry = entries.iter_mut().find(|entry| {
-            let share = entry.fault.share_ppm;
+        let mut matching = entries
+            .iter_mut()
+            .filter(|entry| entry.fault.calls.has(asked));
+        let entry = matching.find_map(|entry| {
+            if let Some(skip) = entry.fault.skip {
+                entry.fault.skip = skip.checked_sub(1).filter(|left| *left > 0);
+                return None;
+            }
             let drawn = u32::from_le_bytes((&mut OsEntropy as &mut dyn Entropy).array());
-            entry.fault.calls.has(asked) && drawn % Share::ALL.ppm < share
+            (drawn % Share::ALL.ppm < entry.fault.share_ppm).then_some(entry)
         })?;
         let met = entry.fault.clone();
         entry.fault.times = met.times.map(|times| times.saturating_sub(1));
         Some(met)
     }
-
-    /// Sends a call on, or lets it meet what somebody has ordered.
-    pub(super) async fn pass<F: Future<Output = Response<Body>>>(
-        &self,
-        request: Request<Incoming>,
-        region: &Region,
-        send: impl FnOnce(Request<Outgoing>) -> F,
-    ) -> Result<Response<Body>, Disconnected> {
-        let operation = operation(request.headers()).map(str::to_owned);
-        let Some(operation) = operation.filter(|_| self.has_any.load(Relaxed)) else {
-            return Ok(send(request.map(Either::Left)).await);
-        };
-        let (head, body) = request.into_parts();
-        let mut bytes = Bytes::new();
-        let mut body: Outgoing = Either::Left(body);
-        // Read only where a fault is about some key, which the body names.
-        if self.selects_keys() {
-            match Limited::new(body, MAX_REQUEST_BYTES).collect().await {
-                Ok(read) => bytes = read.to_bytes(),
-                Err(_) => return Ok(refuse(&Refusal::BodyTooLong)),
-            }
-            body = Either::Right(Full::new(bytes.clone()));
-        }
-        let met = self.meet(&Asked {
-            operation: &operation,
-            region: Some(region),
-            caller: route::caller(&head.headers, &head.uri).as_deref(),
-            body: &bytes,
-        });
-        let call = send(Request::from_parts(head, body));
-        match met {
-            Some(fault) => befall(&fault, call).await,
-            None => Ok(call.await),
-        }
-    }
-
-    fn selects_keys(&self) -> bool {
-        let entries = self.entries();
-        entries.iter().any(|entry| entry.fault.calls.needs_body())
-    }
-}
-
-fn operation(headers: &http::HeaderMap) -> Option<&str> {
-    let target = headers.get("x-amz-target")?.to_str().ok()?;
-    target.strip_prefix("TrentService.")
 }
 
 /// The call and the fault, in the order that was asked for.
-async fn befall(
+pub(super) async fn befall(
     fault: &CallFault,
     call: impl Future<Output = Response<Body>>,
 ) -> Result<Response<Body>, Disconnected> {
@@ -205,6 +163,7 @@ mod tests {
                 ..Selection::default()
             },
             share_ppm: Share::ALL.ppm,
+            skip: None,
             times,
             for_ms,
         }
@@ -232,6 +191,18 @@ mod tests {
         assert!(meets(&faults, "Encrypt"));
         faults.clear();
         assert!(!meets(&faults, "Encrypt"));
+    }
+
+    #[test]
+    fn a_fault_can_meet_only_the_nth_call() {
+        let faults = CallFaults::default();
+        faults.add(CallFault {
+            skip: Some(2),
+            ..fault(Outcome::Disconnect, Some(1), None)
+        });
+        let met = ["Encrypt", "Decrypt", "Encrypt", "Encrypt", "Encrypt"]
+            .map(|name| meets(&faults, name));
+        assert_eq!(met, [false, false, false, true, false]);
     }
 
     #[test]

@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use http::{HeaderName, StatusCode, request::Parts};
-use http_body_util::{BodyExt, Either, Full, Limited};
-use hyper::{Request, Response, body::Incoming};
-use kms_types::{Region, limits::MAX_REQUEST_BYTES};
+use http_body_util::Full;
+use hyper::{Request, Response};
+use kms_types::Region;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
@@ -68,15 +68,10 @@ impl IdentityRoute {
     /// Sends the request to the home, or, if no node there takes it, to another Region.
     pub(super) async fn send(
         &self,
-        request: Request<Incoming>,
+        request: Request<Bytes>,
         pools: &BTreeMap<Region, Arc<RegionPool>>,
     ) -> Response<Body> {
         let (head, body) = request.into_parts();
-        // Read as a whole, because more than one Region may have to see it.
-        let body = match Limited::new(body, MAX_REQUEST_BYTES).collect().await {
-            Ok(body) => body.to_bytes(),
-            Err(_) => return refuse(&Refusal::BodyTooLong),
-        };
         let mut left = self.order();
         let mut last = None;
         while !left.is_empty() {
@@ -134,7 +129,7 @@ fn turn_to(left: &mut Vec<Region>, home: &Region) -> bool {
 }
 
 fn again(head: &Parts, body: &Bytes) -> Request<super::upstream::Outgoing> {
-    Request::from_parts(head.clone(), Either::Right(Full::new(body.clone())))
+    Request::from_parts(head.clone(), Full::new(body.clone()))
 }
 
 #[cfg(test)]

@@ -30,6 +30,9 @@ pub(super) enum Refusal {
          there prints one for others"
     )]
     PublicSecret(String),
+    /// A Region that a request names could not be added on demand.
+    #[error("cannot add `{region}` to the cluster: {reason}")]
+    RegionNotAdded { region: Region, reason: String },
     /// The cluster has no data Region.
     #[error("there is no Region to ask")]
     NoRegion,
@@ -49,7 +52,7 @@ impl Refusal {
             Self::Unroutable(Unroutable::NoScope) => {
                 (StatusCode::BAD_REQUEST, "IncompleteSignatureException")
             }
-            Self::Unroutable(Unroutable::UnknownRegion { .. }) => {
+            Self::Unroutable(Unroutable::UnknownRegion { .. }) | Self::RegionNotAdded { .. } => {
                 (StatusCode::BAD_REQUEST, "InvalidSignatureException")
             }
             Self::PublicSecret(_) => (StatusCode::BAD_REQUEST, "UnrecognizedClientException"),

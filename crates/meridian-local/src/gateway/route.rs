@@ -116,6 +116,17 @@ fn signed_query(query: &str) -> Option<String> {
     Some(value.replace("%2F", "/").replace("%2f", "/"))
 }
 
+/// Returns the operation of a KMS request.
+pub(super) fn operation(headers: &http::HeaderMap) -> Option<&str> {
+    let target = headers.get("x-amz-target")?.to_str().ok()?;
+    target.strip_prefix("TrentService.")
+}
+
+/// Returns the access key id and the Region that a request claims to be signed with.
+pub fn signed_by<B>(request: &Request<B>) -> Option<(String, Region)> {
+    caller(request.headers(), request.uri()).zip(region(request).ok())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -19,7 +19,7 @@ const DRAWN: [&str; 2] = ["AKIA", "ASIA"];
 pub(super) struct Client {
     address: IpAddr,
     /// On this machine: it calls from the address that it calls.
-    is_near: bool,
+    pub(super) is_near: bool,
 }
 
 impl Client {

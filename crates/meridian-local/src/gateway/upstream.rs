@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, header};
-use http_body_util::{Either, Full};
+use http_body_util::Full;
 use hyper::{
     Request, Response, Uri,
     body::Incoming,
@@ -35,8 +35,7 @@ const HOP_BY_HOP: [HeaderName; 5] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
-/// A request as it comes, or one that was read to be sent to more than one Region.
-pub(super) type Outgoing = Either<Incoming, Full<Bytes>>;
+pub(super) type Outgoing = Full<Bytes>;
 
 type Sender = http1::SendRequest<Outgoing>;
 

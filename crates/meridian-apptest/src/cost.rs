@@ -1,0 +1,68 @@
+//! The requests of one run, and what they would cost at AWS's list prices.
+
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+use crate::{
+    keys::Key,
+    trace::{Call, keys_used},
+};
+
+/// From so many equal requests on, caching is worth mentioning.
+const MANY_CALLS: usize = 20;
+/// For each key and each replica.
+const KEY_USD_PER_MONTH: f64 = 1.0;
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Cost {
+    /// The number of requests in one run, by operation.
+    pub(crate) calls: BTreeMap<String, usize>,
+    pub(crate) usd_per_million_runs: f64,
+    /// The keys that the program used, with their replicas.
+    pub(crate) keys: usize,
+    pub(crate) keys_usd_per_month: f64,
+    pub(crate) advice: Vec<String>,
+}
+
+impl Cost {
+    pub(crate) fn of(calls: &[Call], keys: &[Key]) -> Self {
+        let mut cost = Self::default();
+        let mut cents_per_10k_runs = 0;
+        for call in calls {
+            *cost.calls.entry(call.operation.clone()).or_default() += 1;
+            let key = keys.iter().find(|key| Some(&key.arn) == call.key.as_ref());
+            cents_per_10k_runs += cents_per_10k(call, key.map_or("", |key| key.member("KeySpec")));
+        }
+        // A hundred times the runs, and a hundred cents to the dollar.
+        cost.usd_per_million_runs = cents_per_10k_runs as f64;
+        let copies = keys.iter().flat_map(Key::copies);
+        let mut all: Vec<_> = copies
+            .chain(keys_used(calls).into_iter().cloned())
+            .collect();
+        all.sort();
+        all.dedup();
+        cost.keys = all.len();
+        cost.keys_usd_per_month = all.len() as f64 * KEY_USD_PER_MONTH;
+        let many = cost.calls.iter().filter(|(_, count)| **count >= MANY_CALLS);
+        let advice = many.map(|(operation, count)| {
+            format!(
+                "{operation} is called {count} times in one run. Unless that is \
+                 deliberate, cache or reuse its result."
+            )
+        });
+        cost.advice = advice.collect();
+        cost
+    }
+}
+
+fn cents_per_10k(call: &Call, key_spec: &str) -> u64 {
+    let is_asymmetric = ["RSA", "ECC", "SM2", "ML_"]
+        .iter()
+        .any(|start| key_spec.starts_with(start));
+    match call.key_pair_spec.as_deref() {
+        Some(spec) if spec.starts_with("RSA") => 1_200,
+        Some(_) => 10,
+        None if call.uses_key() && is_asymmetric && key_spec != "RSA_2048" => 15,
+        None => 3,
+    }
+}

@@ -1,0 +1,59 @@
+//! `meridian test`: runs an unchanged program against a local cluster, reruns it under KMS faults,
+//! and reports how it fails.
+//!
+//! The program's requests pass through `proxy`, which records them and injects faults. `scenario`
+//! chooses the runs from the requests of a fault-free baseline, `session` carries them out, and
+//! `judge` turns each run into a result.
+
+mod cluster;
+mod cost;
+mod error;
+mod judge;
+mod keys;
+mod options;
+mod proxy;
+mod replicas;
+mod report;
+mod scenario;
+mod session;
+mod trace;
+mod weakness;
+
+use futures::future::LocalBoxFuture;
+use kms_os::{error::explain, interrupt::Interrupt, say};
+use std::process::ExitCode;
+
+pub use options::{EXAMPLES, TestArgs};
+
+use crate::{error::Error, options::Options, report::Verdict};
+
+/// Runs the command. The exit code is 0 if the program passed, 1 if it failed, 2 for invalid
+/// options and 3 if there is no verdict.
+#[inline(never)]
+pub fn run(args: TestArgs) -> LocalBoxFuture<'static, ExitCode> {
+    Box::pin(run_to_exit_code(args))
+}
+
+async fn run_to_exit_code(args: TestArgs) -> ExitCode {
+    let (error, code) = match Options::read(args) {
+        Err(error) => (error, 2),
+        Ok(options) => match test(&options).await {
+            Ok(verdict) => return verdict.exit_code().into(),
+            Err(error) => (error, Verdict::Inconclusive.exit_code()),
+        },
+    };
+    eprintln!("meridian: {}", explain(&error));
+    code.into()
+}
+
+async fn test(options: &Options) -> Result<Verdict, Error> {
+    let interrupt = Interrupt::catch().map_err(Error::System)?;
+    let report = session::run(options, &interrupt).await?;
+    say::answer(options.json, &report, || {
+        say!("{}", report.text().trim_end())
+    });
+    if let Some(directory) = &options.report_dir {
+        report.write(directory)?;
+    }
+    Ok(report.verdict)
+}

@@ -1,0 +1,275 @@
+//! The endpoint that the program calls. It records KMS requests, injects the fault of the current
+//! run, and forwards everything else to the cluster's gateway unchanged.
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
+};
+use kms_client::Endpoint;
+use kms_types::{Region, limits::MAX_REQUEST_BYTES};
+use meridian_local::gateway::signed_by;
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::Ipv4Addr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+use tokio::{net::TcpListener, task::JoinSet};
+
+use crate::{
+    scenario::Scenario,
+    trace::{Call, Outcome, text},
+};
+
+/// The number of KMS requests at which a run is stopped.
+pub(crate) const MAX_CALLS: usize = 100_000;
+
+/// What a request meets instead of a normal response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Error(StatusCode, &'static str),
+    Delay(Duration),
+    Silence,
+    /// The request takes effect, and the connection is closed without a response.
+    LoseResponse,
+}
+
+/// Everything that the proxy has seen since [`Proxy::begin`].
+pub(crate) struct Recording {
+    scenario: Option<Scenario>,
+    started: Instant,
+    pub(crate) calls: Vec<Call>,
+    /// The number of requests so far, by operation.
+    counts: BTreeMap<String, usize>,
+    /// When the last response was sent.
+    pub(crate) last_response: Instant,
+    /// The Regions that any request, of any service, was signed for or replicated a key to.
+    pub(crate) regions: BTreeSet<Region>,
+    /// Whether a request may have changed the cluster.
+    pub(crate) has_written: bool,
+}
+
+/// The secret access key and the session token of an access key id.
+pub(crate) type Secrets = BTreeMap<String, (String, String)>;
+
+struct Shared {
+    gateway: Mutex<Option<Endpoint>>,
+    recording: Mutex<Arc<Mutex<Recording>>>,
+    secrets: Mutex<Secrets>,
+}
+
+/// Serves on a loopback port until it is dropped.
+pub(crate) struct Proxy {
+    pub(crate) url: String,
+    shared: Arc<Shared>,
+    _server: JoinSet<()>,
+}
+
+impl Recording {
+    fn new(scenario: Option<Scenario>) -> Self {
+        Self {
+            scenario,
+            started: Instant::now(),
+            calls: Vec::new(),
+            counts: BTreeMap::new(),
+            last_response: Instant::now(),
+            regions: BTreeSet::new(),
+            has_written: false,
+        }
+    }
+
+    /// Records the arrival of a request. Returns its index and its fault.
+    fn admit(&mut self, call: Call) -> (usize, Option<Fault>) {
+        let count = self.counts.entry(call.operation.clone()).or_default();
+        let scenario = self.scenario.as_ref();
+        let fault = scenario.and_then(|scenario| scenario.fault(&call, *count));
+        *count += 1;
+        self.has_written |= call.may_write();
+        let index = self.calls.len();
+        if index < MAX_CALLS {
+            self.calls.push(call);
+        }
+        (index, fault)
+    }
+}
+
+impl Proxy {
+    pub(crate) async fn start() -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let url = format!("http://{}", listener.local_addr()?);
+        let shared = Arc::new(Shared {
+            gateway: Mutex::default(),
+            recording: Mutex::new(Arc::new(Mutex::new(Recording::new(None)))),
+            secrets: Mutex::default(),
+        });
+        let mut server = JoinSet::new();
+        server.spawn(accept(listener, shared.clone()));
+        Ok(Self {
+            url,
+            shared,
+            _server: server,
+        })
+    }
+
+    pub(crate) fn forward_to(&self, gateway: Endpoint) {
+        *lock(&self.shared.gateway) = Some(gateway);
+    }
+
+    /// Starts a new recording, with the fault of `scenario`. Requests that are still under way
+    /// stay in the previous one.
+    pub(crate) fn begin(&self, scenario: Option<&Scenario>) -> Arc<Mutex<Recording>> {
+        let recording = Arc::new(Mutex::new(Recording::new(scenario.cloned())));
+        *lock(&self.shared.recording) = recording.clone();
+        recording
+    }
+
+    /// Returns the credentials that IAM and STS of the test's cluster have issued.
+    pub(crate) fn secrets(&self) -> Secrets {
+        lock(&self.shared.secrets).clone()
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn accept(listener: TcpListener, shared: Arc<Shared>) {
+    let mut connections = JoinSet::new();
+    loop {
+        while connections.try_join_next().is_some() {}
+        let Ok((stream, _)) = listener.accept().await else {
+            // Usually for lack of file descriptors, which ending connections will free.
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            continue;
+        };
+        let shared = shared.clone();
+        connections.spawn(async move {
+            let _ = stream.set_nodelay(true);
+            let service = service_fn(|request| shared.clone().handle(request));
+            let server = auto::Builder::new(TokioExecutor::new());
+            // The error of a lost response ends up here, and closes the connection.
+            let _ = server.serve_connection(TokioIo::new(stream), service).await;
+        });
+    }
+}
+
+impl Shared {
+    async fn handle(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> io::Result<Response<Full<Bytes>>> {
+        let recording = lock(&self.recording).clone();
+        let signer = signed_by(&request);
+        let (head, body) = request.into_parts();
+        let body = Limited::new(body, MAX_REQUEST_BYTES).collect().await;
+        let request = Request::from_parts(head, body.map_err(io::Error::other)?.to_bytes());
+        let target = request
+            .headers()
+            .get("x-amz-target")
+            .and_then(|value| value.to_str().ok());
+        let operation = target.and_then(|target| target.strip_prefix("TrentService."));
+        lock(&recording)
+            .regions
+            .extend(signer.iter().map(|(_, region)| region.clone()));
+        let Some((operation, (caller, region))) = operation.zip(signer) else {
+            let is_read = |pair: &[u8]| {
+                [&b"Action=Get"[..], b"Action=List", b"Action=AssumeRole"]
+                    .iter()
+                    .any(|start| pair.starts_with(start))
+            };
+            lock(&recording).has_written |=
+                !request.body().split(|byte| *byte == b'&').any(is_read);
+            let response = self.forward(request).await?;
+            lock(&self.secrets).extend(issued_credentials(response.body()));
+            return Ok(response.map(Full::new));
+        };
+        if operation == "ReplicateKey" {
+            let input: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+            let replica = text(&input, "/ReplicaRegion").and_then(|name| name.parse().ok());
+            lock(&recording).regions.extend::<Option<Region>>(replica);
+        }
+        let (index, fault) = {
+            let mut recording = lock(&recording);
+            let at = recording.started.elapsed();
+            recording.admit(Call::new(at, region, operation, &caller, request.body()))
+        };
+        let response = match fault {
+            Some(Fault::Error(status, code)) => error_response(status, code)?,
+            Some(Fault::Silence) => std::future::pending().await,
+            Some(Fault::Delay(delay)) => {
+                tokio::time::sleep(delay).await;
+                self.forward(request).await?
+            }
+            Some(Fault::LoseResponse) | None => self.forward(request).await?,
+        };
+        let output: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        let mut recording = lock(&recording);
+        recording.last_response = Instant::now();
+        if let Some(call) = recording.calls.get_mut(index) {
+            if response.status().is_success() {
+                call.note_result(&output);
+            }
+            call.outcome = match text(&output, "/__type") {
+                _ if fault == Some(Fault::LoseResponse) => Outcome::NoResponse,
+                _ if response.status().is_success() => Outcome::Success,
+                code => Outcome::Error(code.unwrap_or_else(|| response.status().to_string())),
+            };
+        }
+        match fault {
+            Some(Fault::LoseResponse) => Err(io::ErrorKind::ConnectionAborted.into()),
+            _ => Ok(response.map(Full::new)),
+        }
+    }
+
+    async fn forward(&self, mut request: Request<Bytes>) -> io::Result<Response<Bytes>> {
+        let gateway = lock(&self.gateway)
+            .clone()
+            .ok_or(io::ErrorKind::NotConnected)?;
+        // The signature covers the host, which HTTP/2 sends in the URI.
+        if let Some(host) = request
+            .uri()
+            .authority()
+            .and_then(|host| host.as_str().parse().ok())
+        {
+            request.headers_mut().insert(header::HOST, host);
+        }
+        request.headers_mut().remove(header::TRANSFER_ENCODING);
+        *request.version_mut() = http::Version::HTTP_11;
+        let (mut head, body) = gateway.exchange(request.map(Full::new)).await?.into_parts();
+        head.headers.remove(header::TRANSFER_ENCODING);
+        let body = body.collect().await.map_err(io::Error::other)?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    }
+}
+
+fn error_response(status: StatusCode, code: &str) -> io::Result<Response<Bytes>> {
+    let body = json!({ "__type": code, "message": "A fault of `meridian test`." });
+    let response = Response::builder()
+        .status(status)
+        .header(header::CONTENT_TYPE, "application/x-amz-json-1.1");
+    response
+        .body(body.to_string().into())
+        .map_err(io::Error::other)
+}
+
+/// Reads the access key from a response of CreateAccessKey, AssumeRole and the like.
+fn issued_credentials(response: &[u8]) -> Option<(String, (String, String))> {
+    let document = roxmltree::Document::parse(str::from_utf8(response).ok()?).ok()?;
+    let member = |name: &str| {
+        let node = document
+            .descendants()
+            .find(|node| node.has_tag_name(name))?;
+        node.text().map(str::to_owned)
+    };
+    let secrets = (
+        member("SecretAccessKey")?,
+        member("SessionToken").unwrap_or_default(),
+    );
+    Some((member("AccessKeyId")?, secrets))
+}

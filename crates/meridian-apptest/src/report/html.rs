@@ -1,0 +1,52 @@
+//! The report as one HTML file, in the style of a drill's.
+
+use maud::html;
+use meridian_drill::html::{document, table};
+
+use super::{Report, Severity, Verdict};
+
+impl Report {
+    pub(super) fn html(&self) -> String {
+        let runs = html! {
+            @for run in &self.runs {
+                tr {
+                    td.mark.(class(run.verdict)) { (run.verdict.word()) }
+                    td { code { (run.name) } }
+                    td { (run.fault) }
+                    td.detail { (run.detail) }
+                    td.number { (run.calls) }
+                    td.number { (format!("{:.1}", run.seconds)) }
+                }
+            }
+        };
+        let body = html! {
+            h1 { code { (self.command) } " " span.badge.(class(self.verdict)) { (self.verdict.word()) } }
+            div.verdict.(class(self.verdict)) {
+                (self.summary())
+                @if let Some(stopped) = &self.stopped { pre.wide { "Stopped: " (stopped) } }
+            }
+            @for finding in &self.findings {
+                h2.bad[finding.severity == Severity::Failure] { (finding.severity.word()) " " (finding.name) }
+                dl { @for (name, value) in finding.fields() { div { dt { (name) } dd { (value) } } } }
+                @if !finding.output.is_empty() {
+                    details { summary { "Output" } pre.wide { (finding.output) } }
+                }
+            }
+            h2 { "Runs" }
+            (table(None, &["", "Run", "Fault", "Result", "Requests", "Seconds"], runs))
+            @for line in self.cost_lines() { p { (line) } }
+        };
+        document(
+            &format!("Test of {}: {}", self.command, self.verdict.word()),
+            body,
+        )
+    }
+}
+
+fn class(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Passed => "ok",
+        Verdict::Failed => "bad",
+        Verdict::Inconclusive => "open",
+    }
+}

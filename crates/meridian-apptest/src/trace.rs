@@ -1,0 +1,160 @@
+//! The KMS requests of one run.
+
+use kms_types::{KeyArn, Region};
+use serde_json::Value;
+use std::{
+    collections::BTreeSet,
+    fmt,
+    hash::{DefaultHasher, Hash, Hasher},
+    time::Duration,
+};
+
+/// One KMS request. It holds no plaintext.
+#[derive(Debug, Clone)]
+pub(crate) struct Call {
+    /// The time of arrival, since the start of the run.
+    pub(crate) at: Duration,
+    pub(crate) region: Region,
+    pub(crate) operation: String,
+    /// The access key id.
+    pub(crate) caller: String,
+    /// The key as the request names it.
+    pub(crate) key_name: Option<String>,
+    /// Equal for the attempts of one request.
+    pub(crate) fingerprint: u64,
+    pub(crate) outcome: Outcome,
+    /// The key that the response names.
+    pub(crate) key: Option<KeyArn>,
+    /// The id of the key or grant that KMS created, even if the response was lost.
+    pub(crate) created: Option<String>,
+    /// The ciphertext that was returned or decrypted.
+    pub(crate) ciphertext: Option<String>,
+    pub(crate) context: Value,
+    pub(crate) key_pair_spec: Option<String>,
+    pub(crate) algorithm: Option<String>,
+    /// Equal for requests that encrypt the same data.
+    pub(crate) plaintext_hash: Option<u64>,
+}
+
+/// What the program received.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    NoResponse,
+    Success,
+    Error(String),
+}
+
+impl Call {
+    pub(crate) fn new(
+        at: Duration,
+        region: Region,
+        operation: &str,
+        caller: &str,
+        body: &[u8],
+    ) -> Self {
+        let input: Value = serde_json::from_slice(body).unwrap_or_default();
+        let context = ["DestinationEncryptionContext", "EncryptionContext"];
+        let context = context.into_iter().find_map(|name| input.get(name));
+        Self {
+            at,
+            fingerprint: hash((&region, operation, body)),
+            region,
+            operation: operation.to_owned(),
+            caller: caller.to_owned(),
+            key_name: text(&input, "/KeyId").or_else(|| text(&input, "/DestinationKeyId")),
+            outcome: Outcome::NoResponse,
+            key: None,
+            created: None,
+            ciphertext: text(&input, "/CiphertextBlob"),
+            context: context.cloned().unwrap_or_default(),
+            key_pair_spec: text(&input, "/KeyPairSpec"),
+            algorithm: text(&input, "/DestinationEncryptionAlgorithm")
+                .or_else(|| text(&input, "/EncryptionAlgorithm")),
+            plaintext_hash: text(&input, "/Plaintext").map(hash),
+        }
+    }
+
+    /// Takes what KMS has done from a successful response.
+    pub(crate) fn note_result(&mut self, output: &Value) {
+        let key = text(output, "/KeyId").or_else(|| text(output, "/KeyMetadata/Arn"));
+        self.key = key.and_then(|arn| arn.parse().ok());
+        self.created = match self.operation.as_str() {
+            "CreateKey" => text(output, "/KeyMetadata/KeyId"),
+            "CreateGrant" => text(output, "/GrantId"),
+            _ => None,
+        };
+        let ciphertext = text(output, "/CiphertextBlob");
+        let ciphertext = ciphertext.or_else(|| text(output, "/PrivateKeyCiphertextBlob"));
+        self.ciphertext = ciphertext.or(self.ciphertext.take());
+        self.plaintext_hash = text(output, "/Plaintext").map(hash).or(self.plaintext_hash);
+    }
+
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.outcome == Outcome::Success
+    }
+
+    pub(crate) fn has_error(&self, code: &str) -> bool {
+        matches!(&self.outcome, Outcome::Error(found) if found == code)
+    }
+
+    pub(crate) fn encrypts(&self) -> bool {
+        self.operation.ends_with("Encrypt") || self.operation.starts_with("GenerateDataKey")
+    }
+
+    /// Returns `true` for a cryptographic operation with a key.
+    pub(crate) fn uses_key(&self) -> bool {
+        const OTHERS: [&str; 6] = [
+            "Decrypt",
+            "Sign",
+            "Verify",
+            "GenerateMac",
+            "VerifyMac",
+            "DeriveSharedSecret",
+        ];
+        self.encrypts() || OTHERS.contains(&self.operation.as_str())
+    }
+
+    /// Returns `false` only for operations that are known to leave the cluster as it is.
+    pub(crate) fn may_write(&self) -> bool {
+        let reads = ["Describe", "Get", "List", "GenerateRandom"];
+        !self.uses_key() && !reads.iter().any(|start| self.operation.starts_with(start))
+    }
+
+    /// Returns `alias/NAME` if the request names its key by an alias or an alias ARN.
+    pub(crate) fn alias(&self) -> Option<&str> {
+        let name = self.key_name.as_deref()?;
+        name.get(name.find("alias/")?..)
+    }
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} in {}", self.operation, self.region)?;
+        match (&self.key_name, &self.key) {
+            (Some(name), _) => write!(f, " with {name}"),
+            (None, Some(arn)) => write!(f, " with {}", arn.key),
+            (None, None) => Ok(()),
+        }
+    }
+}
+
+/// Returns the operations of `calls`, in alphabetical order.
+pub(crate) fn operations(calls: &[Call]) -> BTreeSet<&str> {
+    calls.iter().map(|call| call.operation.as_str()).collect()
+}
+
+/// Returns the keys with which cryptographic operations have succeeded.
+pub(crate) fn keys_used(calls: &[Call]) -> BTreeSet<&KeyArn> {
+    let uses = calls.iter().filter(|call| call.uses_key());
+    uses.filter_map(|call| call.key.as_ref()).collect()
+}
+
+pub(crate) fn text(value: &Value, pointer: &str) -> Option<String> {
+    value.pointer(pointer)?.as_str().map(str::to_owned)
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

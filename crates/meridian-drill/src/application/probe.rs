@@ -1,0 +1,167 @@
+//! One check of whether the application works.
+
+use bytes::Bytes;
+use http::{Request, header};
+use http_body_util::{BodyExt, Full};
+use kms_client::Endpoint;
+use kms_os::{error::explain, table::escape_text};
+use meridian_local::{
+    control,
+    layout::DataDir,
+    user_command::{Environment, Process, Workspace, split},
+};
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::time::{sleep, timeout};
+
+use super::run_to_end;
+use crate::{
+    definition::{ApplicationPlan, Time, probe_endpoint},
+    error::{Error, SetupError},
+    ground::Ground,
+};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Without a probe, the application has this long to follow a failed request with a successful one.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct Probe {
+    kind: Kind,
+    timeout: Duration,
+}
+
+enum Kind {
+    Url(Box<Endpoint>),
+    Command {
+        words: Vec<String>,
+        environment: Environment,
+        workspace: Arc<Workspace>,
+    },
+    /// Watches the KMS requests of other clients at the gateway.
+    Calls {
+        dir: DataDir,
+        seen: CallCounts,
+    },
+}
+
+#[derive(Clone, Copy)]
+struct CallCounts {
+    succeeded: u64,
+    failed: u64,
+}
+
+impl Probe {
+    pub(super) async fn new(
+        plan: &ApplicationPlan,
+        ground: &Ground,
+        environment: &Environment,
+        workspace: &Arc<Workspace>,
+    ) -> Result<Self, Error> {
+        let invalid = SetupError::Application;
+        let (kind, default_timeout) = if let Some(url) = &plan.probe {
+            (
+                Kind::Url(Box::new(probe_endpoint(url).map_err(invalid)?)),
+                PROBE_TIMEOUT,
+            )
+        } else if let Some(command) = &plan.probe_command {
+            let words = split(command).map_err(|error| invalid(error.to_string()))?;
+            (
+                Kind::Command {
+                    words,
+                    environment: environment.clone(),
+                    workspace: workspace.clone(),
+                },
+                PROBE_TIMEOUT,
+            )
+        } else {
+            let dir = ground.dir()?.clone();
+            let seen = count_calls(&dir).await.map_err(invalid)?;
+            (Kind::Calls { dir, seen }, FAILOVER_TIMEOUT)
+        };
+        Ok(Self {
+            kind,
+            timeout: plan.probe_timeout.map_or(default_timeout, Time::duration),
+        })
+    }
+
+    /// Returns when the application was asked, and what went wrong.
+    pub(super) async fn check(&mut self) -> (Instant, Result<(), String>) {
+        let mut started = Instant::now();
+        let limit = self.timeout;
+        let result = match &mut self.kind {
+            Kind::Url(endpoint) => match timeout(limit, get(endpoint)).await {
+                Ok(Ok(status)) if status.is_success() => Ok(()),
+                Ok(Ok(status)) => Err(format!("HTTP {}", status.as_u16())),
+                Ok(Err(error)) => Err(escape_text(&explain(&error))),
+                Err(_) => Err(format!("no response within {limit:?}")),
+            },
+            Kind::Command {
+                words,
+                environment,
+                workspace,
+            } => match Process::start(words, environment, workspace) {
+                Ok(process) => run_to_end(process, limit)
+                    .await
+                    .map_err(|why| format!("the probe {why}")),
+                Err(error) => Err(explain(&error)),
+            },
+            Kind::Calls { dir, seen } => next_call(dir, seen, limit, &mut started).await,
+        };
+        (started, result)
+    }
+}
+
+async fn get(endpoint: &Endpoint) -> io::Result<http::StatusCode> {
+    // A new connection each time, so that the server's idle timeout cannot cause an error.
+    let request = Request::get(endpoint.path())
+        .header(header::CONNECTION, "close")
+        .header(header::USER_AGENT, "meridian-drill");
+    let request = request
+        .body(Full::new(Bytes::new()))
+        .map_err(io::Error::other)?;
+    let (head, mut body) = endpoint.exchange(request).await?.into_parts();
+    while let Some(frame) = body.frame().await {
+        frame.map_err(io::Error::other)?;
+    }
+    Ok(head.status)
+}
+
+/// Waits until a request succeeds, or until `limit` after one has failed. `started` follows the
+/// time for as long as the application is idle.
+async fn next_call(
+    dir: &DataDir,
+    seen: &mut CallCounts,
+    limit: Duration,
+    started: &mut Instant,
+) -> Result<(), String> {
+    let before = *seen;
+    loop {
+        *seen = count_calls(dir).await?;
+        if seen.succeeded > before.succeeded {
+            return Ok(());
+        }
+        if seen.failed == before.failed {
+            *started = Instant::now();
+        } else if started.elapsed() > limit {
+            return Err(format!(
+                "a KMS request failed, and none succeeded within {limit:?}"
+            ));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn count_calls(dir: &DataDir) -> Result<CallCounts, String> {
+    let clients = control::report(dir)
+        .await
+        .map_err(|error| error.explain())?
+        .clients;
+    Ok(CallCounts {
+        succeeded: clients.iter().map(|client| client.succeeded).sum(),
+        failed: clients.iter().map(|client| client.failed).sum(),
+    })
+}

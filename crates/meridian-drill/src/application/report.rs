@@ -1,0 +1,208 @@
+//! The figures and checks of the application, computed from its probes.
+
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+use crate::{
+    checks::Checks,
+    definition::{Targets, Time},
+    figures::{Measure, Phase, Unit},
+};
+
+/// Further kinds of errors are counted, but not listed.
+const MAX_ERROR_KINDS: usize = 20;
+
+/// One probe, with times since the start of the drill.
+#[derive(Debug, Clone)]
+pub(super) struct Sample {
+    pub(super) from_ms: u64,
+    pub(super) to_ms: u64,
+    pub(super) error: Option<String>,
+}
+
+/// How the application fared.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct ApplicationReport {
+    /// The URL or the command that was probed.
+    pub probe: String,
+    /// The probes since the first step.
+    pub probes: u64,
+    /// Those of them that failed.
+    pub errors: u64,
+    /// The failed probes by reason.
+    pub reasons: BTreeMap<String, u64>,
+    /// The longest time from the start of a probe to the next success; absent without recovery.
+    pub rto_ms: Option<u64>,
+    /// The periods with failed probes.
+    pub outages: Vec<Outage>,
+    /// The application's successful KMS requests; absent where the drill cannot see them.
+    pub kms_calls: Option<u64>,
+    /// How the application's process ended, if it did so by itself.
+    pub ended: Option<String>,
+    /// The end of its output, if the drill started it.
+    pub output: Option<String>,
+}
+
+/// The time from the start of a failed probe to the end of the next successful one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Outage {
+    /// Its start.
+    pub from_ms: u64,
+    /// Its end, or that of the drill.
+    pub to_ms: u64,
+    /// The failed probes in it.
+    pub errors: u64,
+}
+
+impl ApplicationReport {
+    pub(super) fn new(probe: &str, samples: &[Sample], since_ms: u64, end_ms: u64) -> Self {
+        let mut report = Self {
+            probe: probe.to_owned(),
+            ..Self::default()
+        };
+        let samples: Vec<&Sample> = samples
+            .iter()
+            .filter(|sample| sample.to_ms >= since_ms)
+            .collect();
+        report.probes = samples.len() as u64;
+        let mut longest_ms = 0;
+        for period in samples.split_inclusive(|sample| sample.error.is_none()) {
+            let (Some(first), Some(last)) = (period.first(), period.last()) else {
+                continue;
+            };
+            let to_ms = if last.error.is_none() {
+                last.to_ms
+            } else {
+                end_ms
+            };
+            longest_ms = longest_ms.max(to_ms.saturating_sub(first.from_ms));
+            report.rto_ms = last.error.is_none().then_some(longest_ms);
+            let errors = period
+                .iter()
+                .filter(|sample| sample.error.is_some())
+                .count() as u64;
+            report.errors += errors;
+            report.outages.extend((errors > 0).then_some(Outage {
+                from_ms: first.from_ms,
+                to_ms,
+                errors,
+            }));
+        }
+        for reason in samples.iter().filter_map(|sample| sample.error.as_ref()) {
+            if report.reasons.len() < MAX_ERROR_KINDS || report.reasons.contains_key(reason) {
+                *report.reasons.entry(reason.clone()).or_default() += 1;
+            }
+        }
+        report
+    }
+
+    /// Returns the application's two figures.
+    pub fn measures(&self, targets: &Targets) -> [Measure; 2] {
+        let measure = |name, unit, value, until| Measure {
+            name,
+            phase: Phase::Throughout,
+            value,
+            unit,
+            from: None,
+            from_ms: None,
+            until,
+            until_ms: None,
+            target: None,
+            reached: None,
+        };
+        [
+            measure(
+                "app errors",
+                Unit::Count,
+                Some(self.errors),
+                "failed probes of your application",
+            )
+            .with_target(targets.app_errors),
+            measure(
+                "app RTO",
+                Unit::Ms,
+                self.rto_ms,
+                "its longest time without a success",
+            )
+            .with_target(targets.app_rto.map(Time::as_ms)),
+        ]
+    }
+
+    /// Adds the checks that hold whatever the targets are.
+    pub fn judge(&self, checks: &mut Checks) {
+        let detail = match &self.ended {
+            Some(how) => format!("it ended with {how}"),
+            None => format!("{} of {} probes failed", self.errors, self.probes),
+        };
+        checks.add(
+            "the application works in the end",
+            self.rto_ms.is_some() && self.ended.is_none(),
+            detail,
+        );
+        // Otherwise an application that uses another endpoint would pass every drill.
+        if let Some(calls) = self.kms_calls {
+            let detail = match calls {
+                0 => "no request reached the endpoint of `meridian local env`".to_owned(),
+                _ => format!("{calls} KMS requests succeeded"),
+            };
+            checks.add("the application uses this cluster", calls > 0, detail);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(probes: &[(u64, u64, bool)]) -> ApplicationReport {
+        let sample = |&(from_ms, to_ms, is_ok): &(u64, u64, bool)| Sample {
+            from_ms,
+            to_ms,
+            error: (!is_ok).then(|| "HTTP 500".to_owned()),
+        };
+        ApplicationReport::new(
+            "",
+            &probes.iter().map(sample).collect::<Vec<_>>(),
+            100,
+            9_000,
+        )
+    }
+
+    #[test]
+    fn an_outage_lasts_from_the_first_failure_to_the_next_success() {
+        let report = report(&[
+            (0, 10, false),
+            (100, 110, true),
+            (200, 210, false),
+            (300, 310, false),
+            (400, 450, true),
+        ]);
+        assert_eq!(
+            (report.probes, report.errors, report.rto_ms),
+            (4, 2, Some(250))
+        );
+        assert_eq!(
+            report.outages,
+            [Outage {
+                from_ms: 200,
+                to_ms: 450,
+                errors: 2
+            }]
+        );
+    }
+
+    #[test]
+    fn a_slow_success_counts_as_recovery_time() {
+        let report = report(&[(100, 110, true), (200, 5_200, true)]);
+        assert_eq!((report.errors, report.rto_ms), (0, Some(5_000)));
+    }
+
+    #[test]
+    fn without_a_final_success_there_is_no_recovery() {
+        for probes in [&[][..], &[(100, 110, true), (200, 210, false)]] {
+            let mut checks = Checks::default();
+            report(probes).judge(&mut checks);
+            assert!(!checks.into_list()[0].held);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The user's application in a drill: how it is started and how it is probed.
+
+use clap::Args;
+use kms_client::{AwsEnvironment, Endpoint};
+use meridian_local::user_command::split;
+use serde::Deserialize;
+
+use crate::definition::Time;
+
+/// The `[application]` table of a drill file, and the flags that override it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Args)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[command(next_help_heading = "Your application")]
+pub struct ApplicationPlan {
+    /// Send GET requests to this URL throughout the drill. Any status but 2xx is an error.
+    #[arg(long, value_name = "URL", conflicts_with = "probe_command")]
+    pub probe: Option<String>,
+    /// Run this command again and again instead. Any exit code but 0 is an error.
+    #[arg(long, value_name = "COMMAND")]
+    pub probe_command: Option<String>,
+    /// The time limit of one probe [default: 10s; 2s without --probe and --probe-command].
+    #[arg(long, value_name = "TIME")]
+    pub probe_timeout: Option<Time>,
+    /// Run this command first, to create the application's keys.
+    #[arg(long, value_name = "COMMAND")]
+    pub setup: Option<String>,
+    /// The time limit of the setup, and of the wait for the first success [default: 60s].
+    #[arg(long, value_name = "TIME")]
+    pub start_within: Option<Time>,
+    /// The application, which runs until the end of the drill.
+    #[arg(skip)]
+    pub command: Option<String>,
+}
+
+impl ApplicationPlan {
+    /// Returns `true` if there is an application to judge.
+    pub fn exists(&self) -> bool {
+        self.probe.is_some() || self.probe_command.is_some() || self.command.is_some()
+    }
+
+    /// Returns this plan with the settings of `flags` in the place of its own.
+    pub fn or(self, flags: Self) -> Self {
+        let (probe, probe_command) = match flags.probe.is_some() || flags.probe_command.is_some() {
+            true => (flags.probe, flags.probe_command),
+            false => (self.probe, self.probe_command),
+        };
+        Self {
+            probe,
+            probe_command,
+            probe_timeout: flags.probe_timeout.or(self.probe_timeout),
+            setup: flags.setup.or(self.setup),
+            start_within: flags.start_within.or(self.start_within),
+            command: flags.command.or(self.command),
+        }
+    }
+
+    /// Returns the commands that the drill will run, each with its purpose.
+    pub fn commands(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let all = [
+            ("setup", &self.setup),
+            ("application", &self.command),
+            ("probe", &self.probe_command),
+        ];
+        all.into_iter()
+            .filter_map(|(purpose, command)| Some((purpose, command.as_ref()?)))
+    }
+
+    /// Checks what can be checked before anything starts.
+    pub fn check(&self) -> Result<(), String> {
+        if self.probe.is_some() && self.probe_command.is_some() {
+            return Err("set either `probe` or `probe-command`".to_owned());
+        }
+        if !self.exists() && *self != Self::default() {
+            return Err(
+                "the application needs --probe, --probe-command or `-- COMMAND`".to_owned(),
+            );
+        }
+        if let Some(url) = &self.probe {
+            probe_endpoint(url)?;
+        }
+        self.commands()
+            .try_for_each(|(_, text)| split(text).map(drop).map_err(|error| error.to_string()))
+    }
+}
+
+/// Parses the URL of a probe.
+pub fn probe_endpoint(url: &str) -> Result<Endpoint, String> {
+    let endpoint =
+        Endpoint::parse(url, &AwsEnvironment::default()).map_err(|error| error.to_string())?;
+    match endpoint.authority().contains('@') {
+        true => Err("a probe URL cannot have a user name; use --probe-command".to_owned()),
+        false => Ok(endpoint),
+    }
+}

@@ -1,0 +1,49 @@
+//! `meridian local snapshot|reset`.
+
+use clap::Args;
+use kms_admin::confirm::{ConfirmArgs, Cost};
+use serde_json::json;
+
+use crate::{commands::flags::OutputArgs, error::Error, snapshot};
+
+pub(super) const EXAMPLES: &str = "Examples:
+  meridian local snapshot                 after the keys that all tests share are created
+  meridian local reset --confirm local    between two tests
+
+The nodes restart both times, and the endpoint stays the same.
+MERIDIAN_LOCAL_ASSUME_YES=1 accepts the loss of keys without --confirm.";
+
+/// Flags of `local snapshot`.
+#[derive(Debug, Args)]
+pub struct SnapshotArgs {
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Flags of `local reset`.
+#[derive(Debug, Args)]
+pub struct ResetArgs {
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn save(args: &SnapshotArgs) -> Result<(), Error> {
+    snapshot::save(&args.output.data_dir()?).await?;
+    let text = "saved; `meridian local reset` returns to this state";
+    args.output.print(text, json!({ "saved": true }));
+    Ok(())
+}
+
+pub(super) async fn reset(args: &ResetArgs) -> Result<(), Error> {
+    let dir = args.output.data_dir()?;
+    args.confirm.of_or_assumed(&Cost {
+        losses: vec!["every key and every change since the snapshot is discarded".to_owned()],
+        name: dir.name(),
+    })?;
+    snapshot::reset(&dir).await?;
+    args.output
+        .print("reset to the snapshot", json!({ "reset": true }));
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Takes one KMS request through the faults in force and into the list of calls.
+
+use bytes::Bytes;
+use http::{Request, Response, header::USER_AGENT};
+use http_body_util::{BodyExt, Either, Full};
+use kms_types::Region;
+
+use super::{
+    Gateway,
+    call_faults::{Disconnected, befall},
+    pool::RegionPool,
+    refusal::Body,
+    route,
+};
+use crate::{call_fault::Asked, seen_calls::SeenCall};
+
+/// The `User-Agent` of drills, benchmarks and the console begins with one of these.
+const OWN_CLIENTS: [&str; 2] = [crate::client::USER_AGENT, "meridian-console/"];
+
+impl Gateway {
+    /// Sends a request to its Region. Requests of other services than KMS meet no fault.
+    pub(super) async fn forward(
+        &self,
+        request: Request<Bytes>,
+        region: &Region,
+        pool: &RegionPool,
+    ) -> Result<Response<Body>, Disconnected> {
+        let Some(operation) = route::operation(request.headers()) else {
+            return Ok(pool.send(request.map(Full::new)).await);
+        };
+        let caller = route::caller(request.headers(), request.uri());
+        let fault = self.call_faults.meet(&Asked {
+            operation,
+            region: Some(region),
+            caller: caller.as_deref(),
+            body: request.body(),
+        });
+        let user_agent = request.headers().get(USER_AGENT);
+        let user_agent = user_agent
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
+        let is_own = OWN_CLIENTS
+            .iter()
+            .any(|start| user_agent.starts_with(start));
+        let pending = (!is_own).then(|| {
+            let caller = caller.unwrap_or_default();
+            let mut call = SeenCall::new(region, operation, &caller, user_agent, request.body());
+            call.fault = fault.as_ref().map(|fault| fault.outcome.to_string());
+            self.seen_calls.begin(call)
+        });
+        let sent = pool.send(request.map(Full::new));
+        let response = match &fault {
+            Some(fault) => befall(fault, sent).await?,
+            None => sent.await,
+        };
+        let Some(mut pending) = pending else {
+            return Ok(response);
+        };
+        if response.status().is_success() {
+            pending.call.status = Some(response.status().as_u16());
+            return Ok(response);
+        }
+        let (head, body) = response.into_parts();
+        let body = body.collect().await.map_err(|_| Disconnected)?.to_bytes();
+        pending.call.status = Some(head.status.as_u16());
+        pending.call.error = error_code(&body);
+        Ok(Response::from_parts(head, Either::Right(Full::new(body))))
+    }
+}
+
+fn error_code(body: &[u8]) -> Option<String> {
+    let error: serde_json::Value = serde_json::from_slice(body).ok()?;
+    error.get("__type")?.as_str().map(str::to_owned)
+}

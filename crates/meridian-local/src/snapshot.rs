@@ -1,0 +1,172 @@
+//! Saves the data of a running local cluster, and returns the cluster to it.
+//!
+//! Both kill the nodes, copy their directories and start them again, while the gateway keeps its
+//! port. The server has no part in this, so a production node cannot be reset.
+
+use kms_os::file::{private_dir, rename};
+use kms_types::Region;
+use std::{
+    fs::{self, File, TryLockError},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+use tokio::time::sleep;
+
+use crate::{
+    control,
+    error::{Error, SnapshotError, io_error},
+    faults,
+    layout::{Cluster, DataDir},
+    mirror::mirror_except,
+    node_key::NodeKey,
+    protocol::{Action, Request},
+    regions,
+};
+
+/// Up to this size, Regions that were added on demand survive a reset. Each one slows it down.
+const MAX_KEPT_REGIONS: usize = 6;
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Replaces the snapshot with the cluster's present data.
+pub async fn save(dir: &DataDir) -> Result<(), Error> {
+    let _lock = lock_layout(dir).await?;
+    save_locked(dir).await
+}
+
+/// Returns the cluster to its snapshot, without faults and with an empty list of calls.
+pub async fn reset(dir: &DataDir) -> Result<(), Error> {
+    let _lock = lock_layout(dir).await?;
+    let saved_dir = DataDir::new(&dir.snapshot())?;
+    let saved = Cluster::load(&saved_dir)?.ok_or(SnapshotError::Missing)?;
+    let cluster = Cluster::open(dir)?;
+    if let Some(changed) = saved
+        .regions
+        .iter()
+        .find(|it| cluster.region(&it.name) != Some(it))
+    {
+        return Err(SnapshotError::RegionChanged(changed.name.clone()).into());
+    }
+    for region in &saved.regions {
+        // Mirroring a missing copy would delete the Region.
+        let copy = saved_dir.region(&region.name);
+        fs::metadata(&copy).map_err(io_error("read", &copy))?;
+    }
+    faults::mend(dir, None).await?;
+    kill_nodes(dir).await?;
+    let names = cluster.regions.iter().map(|region| &region.name);
+    let added: Vec<&Region> = names.filter(|name| saved.region(name).is_none()).collect();
+    for name in &added {
+        control::request(
+            dir,
+            &Request::DropRegion {
+                region: (*name).clone(),
+            },
+        )
+        .await?;
+    }
+    added
+        .iter()
+        .try_for_each(|name| remove(&dir.region(name)))?;
+    copy_regions(&saved, &saved_dir, dir)?;
+    control::request(dir, &Request::ClearCalls).await?;
+    faults::start_all(dir, TIMEOUT).await?;
+    if cluster.serving.adds_regions
+        && !added.is_empty()
+        && cluster.regions.len() <= MAX_KEPT_REGIONS
+    {
+        for name in added {
+            regions::add_if_missing(dir, name).await?;
+        }
+        save_locked(dir).await?;
+    }
+    Ok(())
+}
+
+/// Waits until no snapshot, reset or addition of a Region is under way, and excludes others until
+/// the file is dropped.
+pub(crate) async fn lock_layout(dir: &DataDir) -> Result<File, Error> {
+    Cluster::open(dir)?;
+    let file = File::open(dir.root()).map_err(io_error("open", dir.root()))?;
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                sleep(POLL_INTERVAL).await
+            }
+            Err(error) => return Err(io_error("lock", dir.root())(error.into())),
+        }
+    }
+}
+
+async fn save_locked(dir: &DataDir) -> Result<(), Error> {
+    if !control::report(dir).await?.serves() {
+        return Err(SnapshotError::NotServing.into());
+    }
+    // Every change that the nodes have acknowledged is on the disk.
+    kill_nodes(dir).await?;
+    let copied = replace_snapshot(dir);
+    faults::start_all(dir, TIMEOUT).await.and(copied)
+}
+
+fn replace_snapshot(dir: &DataDir) -> Result<(), Error> {
+    let cluster = Cluster::open(dir)?;
+    let next = DataDir::new(&dir.unfinished_snapshot())?;
+    remove(next.root())?;
+    private_dir(next.root())?;
+    copy_regions(&cluster, dir, &next)?;
+    cluster.save(&next)?;
+    // First, so that a partly removed snapshot is not taken for a whole one.
+    let _ = fs::remove_file(DataDir::new(&dir.snapshot())?.cluster_file());
+    remove(&dir.snapshot())?;
+    rename(next.root(), &dir.snapshot()).map_err(io_error("write", &dir.snapshot()))
+}
+
+fn copy_regions(cluster: &Cluster, from: &DataDir, to: &DataDir) -> Result<(), Error> {
+    // These belong to the running supervisor.
+    let skipped = cluster.nodes().flat_map(|(node, _)| {
+        let logs = to.node_log(&node).parent().map(Path::to_owned);
+        [to.node_config(&node), to.node_pid(&node)]
+            .into_iter()
+            .chain(logs)
+    });
+    let skipped: Vec<PathBuf> = skipped.collect();
+    for region in &cluster.regions {
+        mirror_except(
+            &from.region(&region.name),
+            &to.region(&region.name),
+            &skipped,
+        )?;
+    }
+    Ok(())
+}
+
+fn remove(tree: &Path) -> Result<(), Error> {
+    match tree.exists() {
+        true => fs::remove_dir_all(tree).map_err(io_error("remove", tree)),
+        false => Ok(()),
+    }
+}
+
+/// Returns once no node can write any more.
+async fn kill_nodes(dir: &DataDir) -> Result<(), Error> {
+    let cluster = Cluster::open(dir)?;
+    let nodes: Vec<NodeKey> = cluster.nodes().map(|(key, _)| key).collect();
+    control::request(
+        dir,
+        &Request::Fault {
+            action: Action::Kill,
+            nodes,
+        },
+    )
+    .await?;
+    let deadline = Instant::now() + TIMEOUT;
+    while control::report(dir).await?.processes > 0 {
+        if Instant::now() > deadline {
+            return Err(SnapshotError::NodesStay.into());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}

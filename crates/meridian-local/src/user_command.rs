@@ -1,0 +1,95 @@
+//! Runs the commands of users, for `meridian test` and drills.
+//!
+//! A command never passes through a shell, never has the user's AWS credentials, and leaves no
+//! process behind.
+
+mod environment;
+mod process;
+mod workspace;
+
+use kms_os::error::FileError;
+use std::{io, path::PathBuf};
+
+pub use environment::Environment;
+pub use process::Process;
+pub use workspace::{Workspace, clean_up};
+
+/// Why a command cannot be run, or cleaned up after.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    /// The text is not one command.
+    #[error("`{text}` is not a command: {reason}")]
+    Syntax {
+        /// The text as the user wrote it.
+        text: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The program cannot be started or waited for.
+    #[error("cannot run `{program}`")]
+    Run {
+        /// The first word of the command.
+        program: String,
+        /// The cause.
+        #[source]
+        source: io::Error,
+    },
+    /// A state directory is too large to be copied before every run.
+    #[error(
+        "`{}` has more than {} files or {} MiB; name a smaller --state",
+        .0.display(), workspace::MAX_STATE_FILES, workspace::MAX_STATE_MIB
+    )]
+    StateTooLarge(PathBuf),
+    /// A state directory is left changed.
+    #[error("cannot put `{}` back; its content is in `{}`", directory.display(), copy.display())]
+    StateNotRestored {
+        /// The user's directory.
+        directory: PathBuf,
+        /// The copy, which is kept.
+        copy: PathBuf,
+        /// The cause.
+        #[source]
+        source: FileError,
+    },
+    /// The workspace cannot be set up.
+    #[error(transparent)]
+    Workspace(Box<crate::error::Error>),
+    /// Another file operation failed.
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// Splits a command into words, with the quoting rules of a POSIX shell and without expansions.
+pub fn split(text: &str) -> Result<Vec<String>, CommandError> {
+    const OPERATORS: [&str; 7] = ["&&", "||", "|", ";", ">", ">>", "<"];
+    let invalid = |reason: String| CommandError::Syntax {
+        text: text.to_owned(),
+        reason,
+    };
+    let words = shell_words::split(text).map_err(|error| invalid(error.to_string()))?;
+    let is_unquoted = |word: &str| !text.contains(&format!("'{word}'"));
+    match words
+        .iter()
+        .find(|word| OPERATORS.contains(&word.as_str()) && is_unquoted(word))
+    {
+        Some(word) => Err(invalid(format!(
+            "`{word}` needs a shell; write sh -c '...'"
+        ))),
+        None if words.is_empty() => Err(invalid("it is empty".to_owned())),
+        None => Ok(words),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_are_split_and_never_expanded() {
+        let words = split(r#"echo "a b" $(id) '|'"#).unwrap();
+        assert_eq!(words, ["echo", "a b", "$(id)", "|"]);
+        for text in ["", "a && b", "a > b", "a 'b"] {
+            assert!(split(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The environment of a user's command: the user's own, with AWS's credentials and endpoints
+//! replaced.
+
+use std::env;
+use tokio::process::Command;
+
+/// Variables that begin like these supply credentials, or lead past the configured endpoints.
+const REMOVED_PREFIXES: [&str; 13] = [
+    "AWS_ACCESS_KEY",
+    "AWS_SECRET_",
+    "AWS_SESSION_TOKEN",
+    "AWS_SECURITY_TOKEN",
+    "AWS_PROFILE",
+    "AWS_DEFAULT_PROFILE",
+    "AWS_ROLE_",
+    "AWS_WEB_IDENTITY_",
+    "AWS_CONTAINER_",
+    "AWS_CREDENTIAL",
+    "AWS_IGNORE_CONFIGURED_",
+    "AWS_USE_",
+    "AMAZON_",
+];
+const ENDPOINT_VARIABLES: [&str; 5] = [
+    "AWS_ENDPOINT_URL_KMS",
+    "AWS_ENDPOINT_URL_IAM",
+    "AWS_ENDPOINT_URL_STS",
+    "AWS_ENDPOINT_URL_CLOUDTRAIL",
+    "AWS_KMS_ENDPOINT",
+];
+/// These name the files in which SDKs look for credentials.
+const FILE_VARIABLES: [&str; 4] = [
+    "AWS_CONFIG_FILE",
+    "AWS_SHARED_CREDENTIALS_FILE",
+    "AWS_CREDENTIAL_PROFILES_FILE",
+    "BOTO_CONFIG",
+];
+
+/// The variables that point a command to a cluster.
+#[derive(Clone)]
+pub struct Environment(Vec<(String, String)>);
+
+impl Environment {
+    /// Points AWS clients to `endpoint`, with this default Region and access key.
+    pub fn new(endpoint: &str, region: &str, (key_id, secret): (&str, &str)) -> Self {
+        let bypassed = env::var_os("no_proxy").or_else(|| env::var_os("NO_PROXY"));
+        let bypassed = bypassed.map(|hosts| format!("{},", hosts.to_string_lossy()));
+        let no_proxy = bypassed.unwrap_or_default() + "127.0.0.1";
+        let others = [
+            ("AWS_ACCESS_KEY_ID", key_id),
+            ("AWS_SECRET_ACCESS_KEY", secret),
+            ("AWS_REGION", region),
+            ("AWS_DEFAULT_REGION", region),
+            ("AWS_EC2_METADATA_DISABLED", "true"),
+            ("NO_PROXY", &no_proxy),
+            ("no_proxy", &no_proxy),
+        ];
+        let endpoints = ENDPOINT_VARIABLES.map(|name| (name, endpoint));
+        let files = FILE_VARIABLES.map(|name| (name, "/dev/null"));
+        let all = others.into_iter().chain(endpoints).chain(files);
+        Self(
+            all.map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        )
+    }
+
+    /// Sets one more variable.
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.0.push((name.to_owned(), value.to_owned()));
+    }
+
+    pub(super) fn apply(&self, command: &mut Command) {
+        let is_removed = |name: &str| REMOVED_PREFIXES.iter().any(|start| name.starts_with(start));
+        for (name, _) in env::vars_os().filter(|(name, _)| is_removed(&name.to_string_lossy())) {
+            command.env_remove(name);
+        }
+        command.envs(self.0.iter().cloned());
+    }
+}
