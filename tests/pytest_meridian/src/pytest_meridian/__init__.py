@@ -2,6 +2,7 @@
 
 from pytest_meridian.chaos import Chaos
 from pytest_meridian.cluster import Cluster, ClusterError
+from pytest_meridian.fresh import FreshKms, mock_kms
 from pytest_meridian.waiting import wait_until
 
-__all__ = ["Chaos", "Cluster", "ClusterError", "wait_until"]
+__all__ = ["Chaos", "Cluster", "ClusterError", "FreshKms", "mock_kms", "wait_until"]

@@ -42,19 +42,24 @@ class Cluster:
         env: dict[str, str] | None = None,
         keep: bool = False,
         start_timeout_s: int = 120,
+        add_regions: bool = False,
     ):
         """Starts `nodes` nodes in each Region and returns when all serve.
 
         `witness` adds a Region of one node that votes and holds no key material. `env` is for the nodes, for example
-        `MERIDIAN_QUOTAS`. `keep` leaves the directory behind, with every node's log.
+        `MERIDIAN_QUOTAS`. `keep` leaves the directory behind, with every node's log. With `add_regions`, any Region
+        is added when a request first names it.
         """
         self.regions = tuple(regions)
         self.meridian = binary.find(meridian)
         self.data_dir = tempfile.mkdtemp(prefix="meridian-")
         self._keep = keep
+        #: The credentials of clients that name none.
+        self.credentials: dict[str, str] = dict(CREDENTIALS)
         command = [self.meridian, "local", "up", "--json", "--stop-on-stdin-eof", "--data-dir", self.data_dir]
         command += ["--regions", ",".join(self.regions), "--nodes", str(nodes), "--wait", str(start_timeout_s)]
         command += ["--witness", witness] if witness else []
+        command += ["--add-regions"] if add_regions else []
         command += [] if keep else ["--wipe"]
         pipe = subprocess.PIPE
         self._up = subprocess.Popen(
@@ -101,7 +106,7 @@ class Cluster:
     def client(self, region: str | None = None, service: str = "kms", **options):
         """A boto3 client of `region`, or of the first. `options` go to boto3, for example `config` or credentials."""
         options.setdefault("config", Config(connect_timeout=5, read_timeout=30, retries={"mode": "standard"}))
-        options = {**CREDENTIALS, "endpoint_url": self.endpoint, **options}
+        options = {**self.credentials, "endpoint_url": self.endpoint, **options}
         return boto3.session.Session().client(service, region_name=region or self.regions[0], **options)
 
     def node_client(self, node: str, **options):
@@ -177,6 +182,14 @@ class Cluster:
         """
         self.command("local", "remove-region", region, *(["--confirm", region] if lose_keys else []))
         self.regions = tuple(known for known in self.regions if known != region)
+
+    def snapshot(self) -> None:
+        """Saves the cluster's data for `reset`."""
+        self.command("local", "snapshot")
+
+    def reset(self) -> None:
+        """Returns to the snapshot. Later keys, faults and time are discarded."""
+        self.command("local", "reset", "--confirm", os.path.basename(self.data_dir))
 
     def command(self, *arguments: str, timeout_s: float = 300) -> dict:
         """The JSON answer of a `meridian` command about this cluster."""

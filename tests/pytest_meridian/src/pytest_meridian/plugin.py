@@ -1,10 +1,13 @@
-"""The pytest side: options, and the fixtures `kms_cluster`, `kms_client`, `kms_chaos`, `kms_env`, `kms_new_cluster`."""
+"""The pytest options and fixtures."""
+
+from collections.abc import Iterator
 
 import pytest
 
 from pytest_meridian.binary import BinaryNotFound
 from pytest_meridian.chaos import Chaos
 from pytest_meridian.cluster import REGIONS, Cluster
+from pytest_meridian.fresh import DEFAULT_ACCOUNT, INITIAL_REGIONS, FreshKms, ResettableCluster
 
 
 def pytest_addoption(parser):
@@ -14,6 +17,7 @@ def pytest_addoption(parser):
         ("regions", f"data Regions of the cluster, with commas [{','.join(REGIONS)}]"),
         ("nodes", "nodes per Region [1]"),
         ("witness", "a Region that votes and holds no key material [none]"),
+        ("account", f"the account id of `kms_fresh` [{DEFAULT_ACCOUNT}]"),
     ]:
         group.addoption(f"--meridian-{flag}", metavar=flag.upper(), help=text)
         parser.addini(f"meridian_{flag}", text)
@@ -83,3 +87,22 @@ def kms_new_cluster(pytestconfig):
     yield start
     for cluster in started:
         cluster.close()
+
+
+@pytest.fixture(scope="session")
+def _kms_resettable(pytestconfig: pytest.Config) -> Iterator[ResettableCluster]:
+    regions = _asked_for(pytestconfig).get("regions", INITIAL_REGIONS)
+    with _start(pytestconfig, regions=regions, add_regions=True) as cluster:
+        yield ResettableCluster(cluster)
+
+
+@pytest.fixture
+def kms_account(pytestconfig: pytest.Config) -> str:
+    """The account id of `kms_fresh`. Override this fixture to use another one in some tests."""
+    return pytestconfig.getoption("--meridian-account") or pytestconfig.getini("meridian_account") or DEFAULT_ACCOUNT
+
+
+@pytest.fixture
+def kms_fresh(_kms_resettable: ResettableCluster, kms_account: str, monkeypatch: pytest.MonkeyPatch) -> FreshKms:
+    """An empty KMS in every Region. AWS clients that are created during the test use it."""
+    return FreshKms(_kms_resettable, kms_account, monkeypatch)
