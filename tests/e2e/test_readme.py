@@ -91,7 +91,7 @@ def paste(commands: str, folder, **environment) -> str:
 
 
 def test_every_readme_shows_the_same_examples():
-    assert blocks("python") == blocks("python", README) == blocks("python", PLUGIN)
+    assert blocks("python")[:1] == blocks("python", README) == blocks("python", PLUGIN)
     assert blocks("rust") == blocks("rust", TESTKIT)
 
 
@@ -99,8 +99,9 @@ def test_every_readme_shows_the_same_examples():
 def test_the_path_of_a_python_user(binary, tmp_path):
     """An empty folder, a fresh environment, the example, and the guide's commands as they stand there."""
     (tmp_path / "test_region_loss.py").write_text(blocks("python")[0])
+    (tmp_path / "test_like_moto.py").write_text(blocks("python")[1])
     commands = next(block for block in BLOCKS if "pip install -e" in block)
-    assert "1 passed" in paste(commands, tmp_path, PIP_COMPILE="0")
+    assert "2 passed" in paste(commands, tmp_path, PIP_COMPILE="0")
 
 
 @pytest.mark.skipif(not shutil.which("cargo"), reason="there is no cargo")
