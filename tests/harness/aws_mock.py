@@ -131,9 +131,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         signer = re.search(r"Credential=(\w+)/\d+/([\w-]+)/", self.headers.get("Authorization", ""))
         if "X-Amz-Target" in self.headers:
             is_direct = self.headers["Host"].startswith("127.")
-            self.mock.calls.append(
-                KmsCall(*signer.groups(), self.path.strip("/") if is_direct else self.headers["Host"])
-            )
+            assert signer, "a KMS request is not signed"
+            endpoint = self.path.strip("/") if is_direct else self.headers["Host"]
+            self.mock.calls.append(KmsCall(signer[1], signer[2], endpoint))
             return self.respond(200, {}) if self.mock.serves_kms else self.respond(400, {"__type": "Noted"})
         form = dict(urllib.parse.parse_qsl(body))
         # The key of a session says which role was assumed, and by whom.
