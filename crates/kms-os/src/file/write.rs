@@ -44,11 +44,10 @@ impl AtomicFile {
         let stem = name
             .get(..name.floor_char_boundary(MAX_STEM_BYTES))
             .unwrap_or_default();
-        let prefix = format!(".{stem}.partial-");
-        remove_abandoned(parent(path), &prefix)?;
+        remove_abandoned(parent(path), stem)?;
         let entropy: &mut dyn Entropy = &mut OsEntropy;
         let suffix = u64::from_le_bytes(entropy.array());
-        let temporary = parent(path).join(format!("{prefix}{suffix}"));
+        let temporary = parent(path).join(format!(".{stem}.partial-{suffix}"));
         let file = File::options()
             .write(true)
             .create_new(true)
@@ -72,6 +71,12 @@ impl AtomicFile {
     /// Returns the hidden name, under which the content can be checked before it is published.
     pub fn temporary_path(&self) -> &Path {
         &self.temporary
+    }
+
+    /// Returns the name that a temporary file would have got, or `None` for any other file name.
+    pub fn final_name(temporary: &str) -> Option<&str> {
+        let (stem, suffix) = temporary.strip_prefix('.')?.rsplit_once(".partial-")?;
+        suffix.parse::<u64>().is_ok().then_some(stem)
     }
 
     /// Publishes the file in place of whatever has its name.
@@ -192,13 +197,11 @@ fn parent(path: &Path) -> &Path {
 
 /// Removes the temporary files that killed processes have left, because they may hold keys. A
 /// writer that is still running holds a lock on its file.
-fn remove_abandoned(directory: &Path, prefix: &str) -> io::Result<()> {
+fn remove_abandoned(directory: &Path, stem: &str) -> io::Result<()> {
     let is_unlocked = |file: File| !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let name = entry.file_name();
-        let suffix = name.to_str().and_then(|name| name.strip_prefix(prefix));
-        if suffix.is_some_and(|suffix| suffix.parse::<u64>().is_ok())
+        if entry.file_name().to_str().and_then(AtomicFile::final_name) == Some(stem)
             && entry.file_type().is_ok_and(|kind| kind.is_file())
             && File::open(entry.path()).is_ok_and(is_unlocked)
         {

@@ -3,6 +3,7 @@
 //! A marker file is created before anything else and removed after everything else. A node refuses
 //! a directory with the marker, and a repeated restore may replace what is in it.
 
+use kms_os::file::AtomicFile;
 use std::{
     ffi::OsStr,
     fs::{self, File, OpenOptions, TryLockError},
@@ -16,14 +17,7 @@ use crate::host::data_dir::{self, RESTORE_MARKER};
 
 /// What a restore writes. Any other entry, such as the audit log of a node that has run, is data
 /// that may still be needed.
-const WRITTEN_BY_RESTORE: [&str; 6] = [
-    "level",
-    "level.part",
-    "lock",
-    "node.json",
-    "node.tmp",
-    "snapshots",
-];
+const WRITTEN_BY_RESTORE: [&str; 5] = ["level", "level.part", "lock", "node.json", "snapshots"];
 
 /// The exclusive right to restore into a data directory. Dropping it leaves the marker in place.
 #[derive(Debug)]
@@ -113,7 +107,8 @@ pub(super) fn check_available(dir: &Path) -> Result<(), RestoreError> {
     let is_expected = |name: &str| {
         // A file system of its own begins with `lost+found`.
         ["lost+found", RESTORE_MARKER].contains(&name)
-            || is_marked && WRITTEN_BY_RESTORE.contains(&name)
+            || is_marked
+                && WRITTEN_BY_RESTORE.contains(&AtomicFile::final_name(name).unwrap_or(name))
     };
     let mut names = names.iter();
     match names.all(|name| name.to_str().is_some_and(is_expected)) {
@@ -149,6 +144,7 @@ mod tests {
         let second = UnfinishedRestore::begin(dir);
         assert!(matches!(second, Err(RestoreError::InProgress(_))));
         fs::create_dir(dir.join("snapshots")).unwrap();
+        let _interrupted = AtomicFile::new(&dir.join("node.json")).unwrap();
         check_available(dir).unwrap();
         // A release that does not know the marker has run a node here.
         fs::create_dir(dir.join("audit")).unwrap();
