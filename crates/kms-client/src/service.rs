@@ -7,8 +7,10 @@ pub struct Service {
     pub title: &'static str,
     /// The name in signatures, host names and policies.
     pub name: &'static str,
-    /// The name in a `services` section, and in upper case in `AWS_ENDPOINT_URL_<ID>`.
+    /// The name in a `services` section.
     pub id: &'static str,
+    /// The environment variable that sets its endpoint.
+    pub endpoint_variable: &'static str,
     /// How requests are encoded.
     pub protocol: Protocol,
 }
@@ -31,6 +33,7 @@ macro_rules! services {
             title: $title,
             name: $name,
             id: $id,
+            endpoint_variable: concat!("AWS_ENDPOINT_URL_", stringify!($constant)),
             protocol: $protocol,
         };
     )+};
@@ -46,6 +49,6 @@ services! {
         Protocol::Json("AWSOrganizationsV20161128");
     CLOUDTRAIL = "CloudTrail", "cloudtrail", "cloudtrail",
         Protocol::Json("com.amazonaws.cloudtrail.v20131101.CloudTrail_20131101");
-    QUOTAS = "Service Quotas", "servicequotas", "service_quotas",
+    SERVICE_QUOTAS = "Service Quotas", "servicequotas", "service_quotas",
         Protocol::Json("ServiceQuotasV20190624");
 }

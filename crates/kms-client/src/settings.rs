@@ -21,10 +21,13 @@ impl AwsEnvironment {
         if self.flag("ignore_configured_endpoint_urls")? {
             return Ok(Vec::new());
         }
-        let specific = format!("AWS_ENDPOINT_URL_{}", service.id.to_uppercase());
         // Read by clients that predate AWS's variables.
         let older = (service.id == "kms").then_some("AWS_KMS_ENDPOINT");
-        let names = [Some(specific.as_str()), older, Some("AWS_ENDPOINT_URL")];
+        let names = [
+            Some(service.endpoint_variable),
+            older,
+            Some("AWS_ENDPOINT_URL"),
+        ];
         let urls = names.into_iter().filter_map(|name| self.get(name?));
         let of_profile = Profiles::read(self)?.endpoints(service.id);
         Ok(urls.map(str::to_owned).chain(of_profile).collect())

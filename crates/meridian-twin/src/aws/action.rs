@@ -3,7 +3,7 @@
 
 use kms_client::{
     Service,
-    service::{CLOUDTRAIL, EC2, IAM, KMS, ORGANIZATIONS, QUOTAS, STS},
+    service::{CLOUDTRAIL, EC2, IAM, KMS, ORGANIZATIONS, SERVICE_QUOTAS, STS},
 };
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -52,7 +52,7 @@ actions! {
     ORGANIZATIONS ListPoliciesForTarget            5.0;
     ORGANIZATIONS DescribePolicy                   2.0;
     EC2           DescribeVpcEndpoints            10.0;
-    QUOTAS        ListServiceQuotas               10.0;
+    SERVICE_QUOTAS        ListServiceQuotas               10.0;
     CLOUDTRAIL    DescribeTrails                  10.0;
     CLOUDTRAIL    GetEventSelectors               10.0;
     CLOUDTRAIL    LookupEvents                     2.0;
