@@ -130,4 +130,4 @@ class Handler(http.server.BaseHTTPRequestHandler):
         text = "".join(f"<Contents><Key>{key}</Key><Size>{len(self.s3.objects[key])}</Size></Contents>" for key in page)
         if rest:
             text += f"<NextContinuationToken>{page[-1]}</NextContinuationToken>"
-        return self.answer(200, f"<R>{text}</R>".encode())
+        return self.answer(200, f"<ListBucketResult>{text}</ListBucketResult>".encode())
