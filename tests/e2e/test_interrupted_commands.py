@@ -1,5 +1,6 @@
 """Commands that write keys are killed at each of their file operations and then repeated."""
 
+import itertools
 import json
 import pathlib
 import shutil
@@ -68,7 +69,8 @@ def test_rekey_ends_with_new_root_signing_and_domain_keys(cluster):
     sealed = kms.encrypt(KeyId=kms.create_key()["KeyMetadata"]["KeyId"], Plaintext=b"kept")["CiphertextBlob"]
     listed = names(files)
     # A round waits for the node to read its files. The test above covers each point of the first half.
-    points = kill_points.each() if settings.FULL else map(kill_points.KillPoint, [5, 10, *range(15, 30)])
+    some_points = itertools.chain(map(kill_points.KillPoint, [5, 10, 15]), kill_points.each(first=20))
+    points = kill_points.each() if settings.FULL else some_points
     for point in points:
         before, stolen = views(cluster)[REGION], keys(files / "root.key") + keys(files / "signing.key")
         done = interrupt(point, *rekey(cluster))

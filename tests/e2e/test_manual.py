@@ -31,7 +31,8 @@ def unknown_words(arguments: list[str]) -> list[str]:
             return [word]
         command.append(word)
     known = re.findall(r"--[a-z0-9-]+", help_text(*command))
-    return [word for word in arguments if word.startswith("--") and word.split("=")[0] not in known]
+    own = arguments[: arguments.index("--")] if "--" in arguments else arguments
+    return [word for word in own if word.startswith("--") and word.split("=")[0] not in known]
 
 
 def invocations(page: str) -> list[list[str]]:

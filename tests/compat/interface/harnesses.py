@@ -27,6 +27,8 @@ def plugin() -> Iterator[str]:
             yield from parameters(name, item)
             continue
         yield name
+        if not inspect.isclass(item):
+            continue
         yield from (f"{name} derives from {base.__name__}" for base in item.__mro__[1:-1])
         for member, value in inspect.getmembers(item):
             if member.startswith("_") and member not in ("__init__", "__enter__", "__exit__"):
