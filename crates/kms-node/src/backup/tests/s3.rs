@@ -88,7 +88,8 @@ impl FaultyS3 {
         } else {
             length
         };
-        let head = format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n");
+        let head =
+            format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
         let response = [head.as_bytes(), &content[..sent]].concat();
         stream.write_all(&response).await
     }
@@ -110,7 +111,9 @@ impl FaultyS3 {
                 let object = format!("<Contents><Key>{key}</Key><Size>{size}</Size></Contents>");
                 key.starts_with(prefix).then_some(object)
             });
-            return (200, objects.collect::<String>().into());
+            let objects: String = objects.collect();
+            let listing = format!("<ListBucketResult>{objects}</ListBucketResult>");
+            return (200, listing.into());
         }
         match (method, path.exists()) {
             ("GET", true) => return (200, fs::read(path).unwrap()),
