@@ -5,6 +5,7 @@ use clap::Subcommand;
 use crate::{
     failure::Failure,
     operate::{
+        key_list,
         region::{PromoteKeyArgs, promote_key},
         safe_to_delete::{self, SafeToDeleteArgs},
     },
@@ -13,6 +14,9 @@ use crate::{
 /// Commands of `meridian key`.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
+    /// List keys with their states and aliases.
+    #[command(after_help = key_list::EXAMPLES)]
+    List(key_list::ListArgs),
     /// Make a Region the primary of a key whose primary Region is lost.
     #[command(after_help = "Examples:
   meridian key promote mrk-0123... --in eu-west-1
@@ -32,6 +36,7 @@ records are damaged or missing.")]
 /// Runs the command.
 pub async fn run(command: KeyCommand) -> Result<(), Failure> {
     match command {
+        KeyCommand::List(args) => key_list::run(&args).await,
         KeyCommand::Promote(args) => promote_key(args).await,
         KeyCommand::SafeToDelete(args) => safe_to_delete::run(&args).await,
     }
