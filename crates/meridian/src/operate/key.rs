@@ -21,9 +21,9 @@ pub enum KeyCommand {
     #[command(after_help = "Examples:
   meridian key promote mrk-0123... --in eu-west-1
   meridian key promote mrk-0123... --in eu-west-1 --unsafe    only when no majority of Regions can be reached
-While the primary lives, `aws kms update-primary-region` moves it without an operator.")]
+If the primary Region is available, use `aws kms update-primary-region` instead.")]
     Promote(PromoteKeyArgs),
-    /// Who used a key last, and what points to it, before somebody deletes it.
+    /// Check a key's recent use, aliases and grants before deleting it.
     #[command(after_help = "Examples:
   meridian key safe-to-delete alias/payments
   meridian key safe-to-delete 1234abcd-... --unused-for 365d --json
