@@ -62,6 +62,7 @@ def previous_deployment(binary, previous, tmp_path):
         for node in machines.hosts:
             machines.start(node, previous)
         machines.wait_ready()
+        wait_until(lambda: machines.knows_root(OTHER_NODE), "the second Region has received the root credential")
         yield machines
     finally:
         machines.end()
