@@ -1,6 +1,7 @@
 """`meridian encrypt` and `decrypt`, and the AWS Encryption SDK on the other side."""
 
 import os
+import pathlib
 import signal
 import socket
 import stat
@@ -156,6 +157,8 @@ def test_an_interrupted_pipeline_leaves_no_file(key, variables, tmp_path):
         process.stdin.write(bytes(4 << 20))
         process.stdin.flush()
         wait_until(lambda: any(path.stat().st_size for path in tmp_path.iterdir()), "the first frames")
+        threads = pathlib.Path(f"/proc/{process.pid}/task")
+        wait_until(lambda: any("pipe" in path.read_text() for path in threads.glob("*/wchan")), "it waits for input")
         process.send_signal(signal.SIGINT)
         with pytest.raises(subprocess.TimeoutExpired):
             process.wait(1)  # It waits for its input, whose writer ends next.
