@@ -47,41 +47,41 @@ const PAGE: usize = 500;
 /// Commands of `meridian audit`.
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
-    /// Who used a key; or which keys somebody used.
+    /// Show who used a key, or which keys a principal used.
     #[command(after_help = "Examples:
-  meridian audit who alias/payments                      everybody who used it, newest use first
-  meridian audit who 1234abcd-... --since 30d --in eu-west-1
+  meridian audit who alias/payments                      all callers, most recent first
+  meridian audit who 1234abcd-... --since 30d --region eu-west-1
   meridian audit who arn:aws:iam::111122223333:role/checkout   which keys the role used
   meridian audit who ann --json")]
     Who(WhoArgs),
-    /// What was refused, newest first.
+    /// List the most recent requests that were denied or failed.
     #[command(after_help = "Examples:
-  meridian audit denied                                  the last 20 refusals of all Regions
+  meridian audit denied                                  the last 20, from all Regions
   meridian audit denied --key alias/payments --since 1h
   meridian audit denied --by checkout --error AccessDeniedException")]
     Denied(EventsArgs),
-    /// The newest records.
+    /// List the most recent audit records.
     #[command(after_help = "Examples:
-  meridian audit tail --follow                           every call, as it is answered
+  meridian audit tail --follow                           print requests as they happen
   meridian audit tail --key alias/payments --event Decrypt --context tenant=blue
   meridian audit tail -n 1000 --since 2h --json > records.json")]
     Tail(TailArgs),
-    /// Whether records were changed, dropped, moved or added, by what other Regions remember.
+    /// Check audit logs for tampering, using the hashes that other Regions store.
     #[command(after_help = "Examples:
   meridian audit verify                                  every node of the local cluster
   meridian audit verify --lost us-east-1-3-9f2c41d07be35a68      after node 3 has lost its disk
   meridian audit verify --log copies/node-1/audit --remembered copies/witness/remembered")]
     Verify(verify::VerifyArgs),
-    /// Writes a record and the proof that the log has it, for somebody who sees nothing else.
+    /// Export one record with a proof that it is in the log.
     #[command(after_help = "Examples:
   meridian audit prove 4c1b9d5e-1f0a-4f0e-9c4e-0b9f3a2d7c11     by the record's eventID")]
     Prove(prove::ProveArgs),
-    /// Checks such a proof. Needs neither the log nor the deployment.
+    /// Verify a proof from `audit prove`, offline.
     #[command(after_help = "Examples:
   meridian audit keys > keys                             once, from the deployment
   meridian audit check 4c1b9d5e-....json 4c1b9d5e-....tlog-proof --keys keys")]
     Check(prove::CheckArgs),
-    /// The public key of each Region, for `verify` and `check`.
+    /// Print each Region's public key, for `audit verify` and `audit check`.
     #[command(after_help = "Examples:
   meridian audit keys > keys")]
     Keys(KeysArgs),
@@ -100,14 +100,19 @@ pub struct KeysArgs {
 /// Where and when to look.
 #[derive(Debug, Clone, Args)]
 pub struct Place {
-    /// How far back, for example 30d or 12h [default: everything that is kept].
+    /// Only records newer than this, such as 30d or 12h [default: all records].
     #[arg(long, value_name = "SPAN")]
     since: Option<Span>,
-    /// Nothing newer than so long ago.
+    /// Only records older than this, such as 1h.
     #[arg(long, value_name = "SPAN")]
     until: Option<Span>,
-    /// The Regions, or `all` [default: all].
-    #[arg(long = "in", value_name = "REGION,...", value_delimiter = ',')]
+    /// Query only these Regions [default: all].
+    #[arg(
+        long = "in",
+        visible_alias = "region",
+        value_name = "REGION,...",
+        value_delimiter = ','
+    )]
     regions: Vec<String>,
     #[command(flatten)]
     access: AccessArgs,
@@ -129,25 +134,25 @@ pub struct WhoArgs {
 /// Which records.
 #[derive(Debug, Clone, Args)]
 pub struct EventsArgs {
-    /// About this key: id, ARN or alias.
+    /// Only requests for this key (id, ARN or alias).
     #[arg(long)]
     key: Option<String>,
-    /// By this user, role, session or service: name or ARN.
+    /// Only requests by this user, role, session or service (name or ARN).
     #[arg(long, value_name = "PRINCIPAL")]
     by: Option<String>,
-    /// Of this operation, for example Decrypt.
+    /// Only this operation, such as Decrypt.
     #[arg(long, value_name = "NAME")]
     event: Option<String>,
-    /// With this pair, or this name, in their encryption context; repeat for more.
+    /// Only requests whose encryption context has this name or pair; may be repeated.
     #[arg(long, value_name = "NAME[=VALUE]")]
     context: Vec<String>,
-    /// Refused with this error code.
+    /// Only requests that failed with this error code.
     #[arg(long, value_name = "CODE")]
     error: Option<String>,
-    /// From this address.
+    /// Only requests from this IP address.
     #[arg(long, value_name = "ADDRESS")]
     source_ip: Option<String>,
-    /// How many at most.
+    /// The maximum number of records to show.
     #[arg(short = 'n', long, default_value_t = 20, value_name = "N")]
     limit: usize,
     #[command(flatten)]
@@ -159,7 +164,7 @@ pub struct EventsArgs {
 pub struct TailArgs {
     #[command(flatten)]
     events: EventsArgs,
-    /// Go on with new ones until interrupted.
+    /// Keep printing new records until interrupted.
     #[arg(short, long)]
     follow: bool,
 }

@@ -15,14 +15,15 @@ use crate::failure::Failure;
 /// Which files are read.
 #[derive(Debug, Args)]
 pub(super) struct Logs {
-    /// The `audit` directory of a node, or one below `audit-copies`; repeat for more [default:
-    /// those of the local cluster].
+    /// A node's `audit` directory, or a directory in `audit-copies`; may be repeated [default: all
+    /// logs of the local cluster].
     #[arg(long, value_name = "DIR", requires = "remembered")]
     log: Vec<PathBuf>,
-    /// The `remembered` directory of a node of another Region, or a copy; repeat for more.
+    /// The `remembered` directory in which a node of another Region stores the log's hashes; may be
+    /// repeated.
     #[arg(long, value_name = "DIR", requires = "log")]
     remembered: Vec<PathBuf>,
-    /// The cluster's directory.
+    /// The data directory of the local cluster.
     #[arg(
         long,
         env = "MERIDIAN_DATA_DIR",

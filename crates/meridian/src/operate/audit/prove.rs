@@ -24,7 +24,7 @@ pub struct ProveArgs {
     event: String,
     #[command(flatten)]
     logs: Logs,
-    /// Where the two files go.
+    /// The directory to write the record and its proof to.
     #[arg(long, default_value = ".", value_name = "DIR")]
     out: PathBuf,
     /// Print JSON.
@@ -35,9 +35,9 @@ pub struct ProveArgs {
 /// Flags of `audit check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// The record, byte for byte as the log has it.
+    /// The unmodified record file (.json) from `audit prove`.
     record: PathBuf,
-    /// What `audit prove` has written beside it.
+    /// The proof file (.tlog-proof) from `audit prove`.
     proof: PathBuf,
     /// The Regions' public keys, as `meridian audit keys` prints them.
     #[arg(long, value_name = "FILE")]

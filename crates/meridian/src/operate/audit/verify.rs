@@ -23,11 +23,10 @@ const UNTIL_REMEMBERED: Duration = Duration::from_secs(3);
 pub struct VerifyArgs {
     #[command(flatten)]
     logs: Logs,
-    /// The Regions' public keys, as `meridian audit keys` prints them: what is remembered must be
-    /// signed with them.
+    /// Also verify the signatures on the hashes, with the public keys from `meridian audit keys`.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
-    /// A log that is known to be gone, as with the disk of its node; repeat for more.
+    /// Accept that this log is missing, for example after a disk failure; may be repeated.
     #[arg(long, value_name = "REGION-NODE-ID")]
     lost: Vec<LogName>,
     /// Print JSON.
