@@ -3,9 +3,11 @@
 //!
 //! Does not decide what is recorded and for whom: `kms-node` builds one record per call.
 //!
-//! Each module uses only those before it: `record`, `store`, `search`, `log`, `witness`.
+//! Each module uses only those before it: `record`, `store`, `search`, `log`, `witness`, `feed`.
 
 mod error;
+mod escape;
+mod feed;
 #[doc(hidden)]
 pub mod fuzzing;
 mod log;
@@ -15,6 +17,10 @@ mod store;
 mod witness;
 
 pub use error::AuditError;
+pub use escape::escape_json;
+pub use feed::{
+    Cursor, FeedBatch, FeedEntry, FeedGap, FeedQuery, FeedRequest, TagLookup, TaggedKey,
+};
 pub use log::active_file::ActiveTail;
 pub use log::{AuditLog, AuditOptions, AuditStats};
 pub use record::deletion::DELETED;

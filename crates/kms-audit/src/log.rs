@@ -28,6 +28,7 @@ use crate::{
     store::{
         full_file::full_files,
         record_tree::{RecordTree, growth_of_files},
+        watermark::losses,
     },
 };
 
@@ -240,6 +241,11 @@ impl AuditLog {
     /// The number of durable records, including those that were deleted since.
     pub fn record_count(&self) -> u64 {
         self.lock_tree().now().size()
+    }
+
+    /// How often the node has started with fewer records than it had written.
+    pub(crate) fn loss_count(&self) -> io::Result<usize> {
+        Ok(losses(&self.0.directory, &self.0.stem)?.len())
     }
 
     /// What a search has to find in the files of this log.

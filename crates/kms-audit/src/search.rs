@@ -18,7 +18,9 @@ mod uses;
 
 pub use coverage::Coverage;
 pub(crate) use coverage::Extent;
+pub(crate) use facts::Facts;
 pub use holdings::{CopiedLog, Holdings, unanswered_logs};
+pub(crate) use query::DISORDER_S;
 pub use query::{Answer, Event, Events, Filter, Page, Position, Question, Term, TermKind};
 pub use uses::{Use, Uses};
 

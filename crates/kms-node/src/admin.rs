@@ -31,7 +31,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    audit::scrub::AuditScrub,
+    audit::{feed::AuditFeed, scrub::AuditScrub},
     backup::BackupPlan,
     config::NodeConfig,
     host::space::Space,
@@ -52,6 +52,7 @@ pub(crate) struct Admin {
     pub(crate) peer_histories: Arc<PeerHistories>,
     pub(crate) region: RegionHandle,
     pub(crate) audit: AuditLog,
+    pub(crate) audit_feed: AuditFeed,
     pub(crate) audit_scrub: Arc<AuditScrub>,
     pub(crate) space: Arc<Space>,
     pub(crate) certificates: Arc<Certificates>,
@@ -162,7 +163,7 @@ impl AdminHandler for Admin {
     }
 
     async fn search_audit(&self, request: pb::SearchAuditRequest) -> Reply<pb::SearchAuditReply> {
-        records::search(&self.group, request).await
+        records::search(&self.group, &self.audit_feed, request).await
     }
 
     async fn found(&self, _: pb::FoundRequest) -> Reply<pb::ChangeReply> {

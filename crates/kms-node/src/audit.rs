@@ -3,6 +3,7 @@
 pub(crate) mod change;
 pub(crate) mod copies;
 pub(crate) mod countersigned;
+pub(crate) mod feed;
 pub(crate) mod files;
 pub(crate) mod forwarded;
 pub(crate) mod iam;

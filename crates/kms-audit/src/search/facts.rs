@@ -12,7 +12,7 @@ use crate::record::shared_event::owner_event_id;
 /// The members of a record that are looked for.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Facts<'a> {
+pub(crate) struct Facts<'a> {
     #[serde(borrow)]
     event_time: Cow<'a, str>,
     #[serde(borrow, rename = "eventID")]
@@ -94,13 +94,13 @@ const UNIDENTIFIED: &str = "unidentified";
 
 impl<'a> Facts<'a> {
     /// None for a line that is no record.
-    pub(super) fn of(line: &'a [u8]) -> Option<Self> {
+    pub(crate) fn of(line: &'a [u8]) -> Option<Self> {
         let facts: Self = serde_json::from_slice(line).ok()?;
         (!facts.event_id.is_empty()).then_some(facts)
     }
 
     /// Seconds since 1970: records have no finer time.
-    pub(super) fn time_s(&self) -> Option<u32> {
+    pub(crate) fn time_s(&self) -> Option<u32> {
         let time = Timestamp::parse_iso(&self.event_time)?;
         u32::try_from(time.as_millis() / 1000).ok()
     }
@@ -166,7 +166,7 @@ impl<'a> Facts<'a> {
     }
 
     /// The caller as it is shown.
-    pub(super) fn caller(&self) -> &str {
+    pub(crate) fn caller(&self) -> &str {
         self.callers().next().unwrap_or(UNIDENTIFIED)
     }
 
@@ -205,7 +205,7 @@ impl<'a> Facts<'a> {
     }
 
     /// The keys that the record is about.
-    fn keys(&self) -> Vec<&str> {
+    pub(crate) fn keys(&self) -> Vec<&str> {
         let named = self.resources.iter().map(|resource| &*resource.arn);
         let mut keys: Vec<&str> = named.filter(|arn| key_id(arn).is_some()).collect();
         let refused = self.error_message.as_deref();

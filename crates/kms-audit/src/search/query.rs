@@ -12,7 +12,7 @@ use super::{
 use crate::store::full_file::Lines;
 
 /// Records are written in about the order of their times: a later one may be older by so much.
-pub(super) const DISORDER_S: u32 = 60;
+pub(crate) const DISORDER_S: u32 = 60;
 /// Most uses in one answer.
 const MOST_USES: usize = 10_000;
 /// One answer has about so many bytes at most, so that it fits into a message.

@@ -37,7 +37,7 @@ pub struct Copies {
     directory: PathBuf,
     retention: Retention,
     /// Free space that copies never take.
-    reserve_bytes: u64,
+    pub(crate) reserve_bytes: u64,
     /// One part at a time.
     taking: Mutex<()>,
 }
@@ -200,12 +200,17 @@ impl Copies {
 
     /// What the copies of a log say; none for a log that is not known here.
     pub fn answer(&self, log: &CopiedLog, question: &Question) -> io::Result<Option<Answer>> {
-        let mut folders = self.folders()?.into_iter();
-        let Some(folder) = folders.find(|folder| folder.log() == *log) else {
+        let Some(directory) = self.directory_of(log)? else {
             return Ok(None);
         };
-        let search = Search::new(folder.path).with_reserve(self.reserve_bytes);
+        let search = Search::new(directory).with_reserve(self.reserve_bytes);
         search.of_copies().answer(question).map(Some)
+    }
+
+    pub(crate) fn directory_of(&self, log: &CopiedLog) -> io::Result<Option<PathBuf>> {
+        let mut folders = self.folders()?.into_iter();
+        let folder = folders.find(|folder| folder.log() == *log);
+        Ok(folder.map(|folder| folder.path))
     }
 
     /// The whole copies of all nodes' files.

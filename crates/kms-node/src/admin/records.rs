@@ -1,18 +1,25 @@
 //! `meridian audit`: what this node has recorded. Whoever asks adds up what all nodes say.
 
 use kms_admin::{AdminError, admin_messages as pb};
-use kms_audit::{Filter, Question, Term, TermKind};
+use kms_audit::{FeedQuery, Filter, Question, Term, TermKind};
 use kms_engine::group::Group;
 use kms_state::{Alias, State};
 use kms_types::{KeyId, KeyRef};
 use std::sync::Arc;
 
-use crate::audit::search::{search_copies, search_own};
+use crate::audit::{
+    feed::AuditFeed,
+    search::{search_copies, search_own},
+};
 
 pub(super) async fn search(
     group: &Group,
+    feed: &AuditFeed,
     request: pb::SearchAuditRequest,
 ) -> Result<pb::SearchAuditReply, AdminError> {
+    if let Ok(FeedQuery::Feed(request)) = serde_json::from_slice(&request.question) {
+        return feed.read(group, request).await;
+    }
     let invalid = |error: serde_json::Error| AdminError::Invalid(error.to_string());
     let mut question: Question = serde_json::from_slice(&request.question).map_err(invalid)?;
     let mut reply = pb::SearchAuditReply::default();

@@ -32,8 +32,8 @@ use crate::{
         unidentified::UnidentifiedRefusals, web_identity::OidcIssuers, xks_proxy::XksProxy,
     },
     audit::{
-        countersigned::Countersigning, files::AuditFiles, mirror::AuditMirror, outbox::AuditOutbox,
-        service_events::AuditWriter,
+        countersigned::Countersigning, feed::AuditFeed, files::AuditFiles, mirror::AuditMirror,
+        outbox::AuditOutbox, service_events::AuditWriter,
     },
     backup::ScheduledBackups,
     keys::{access_keys::AccessKeys, domain_keys::Rewrapping},
@@ -361,6 +361,11 @@ impl Node {
             group: self.group.clone(),
             region,
             audit: self.audit.clone(),
+            audit_feed: AuditFeed::new(
+                self.audit.clone(),
+                self.audit_copies.clone(),
+                self.config.region.clone(),
+            ),
             audit_scrub: self.audit_scrub.clone(),
             space: self.space.clone(),
             certificates: self.certificates.clone(),
