@@ -1,0 +1,206 @@
+//! The rules file: one event pattern, or a list in the format of `aws events list-rules`.
+
+use kms_os::{error::io_error, file::read_text_file, table::escape_text};
+use serde_json::Value;
+use std::{collections::BTreeSet, path::Path};
+
+use crate::{
+    Error,
+    envelope::check_field,
+    json_path::{InvalidValue, JsonNode},
+    pattern::Pattern,
+    threshold::Threshold,
+};
+
+pub(crate) const BUILT_IN: &str = include_str!("../rules.json");
+const MAX_RULES: usize = 300;
+/// The fields from `Description` on have no effect. They are accepted because AWS exports them.
+const RULE_FIELDS: [&str; 10] = [
+    "Name",
+    "EventPattern",
+    "Threshold",
+    "State",
+    "Description",
+    "Arn",
+    "EventBusName",
+    "RoleArn",
+    "ManagedBy",
+    "CreatedBy",
+];
+
+pub(crate) struct Rule {
+    pub(crate) name: String,
+    pub(crate) pattern: Pattern,
+    pub(crate) threshold: Option<Threshold>,
+}
+
+/// Returns the enabled rules of a file, or the built-in rules.
+pub(crate) fn load(path: Option<&Path>) -> Result<Vec<Rule>, Error> {
+    match path {
+        Some(path) => parse(path, &read_text_file(path).map_err(io_error("read", path))?),
+        None => parse(Path::new("rules.json"), BUILT_IN),
+    }
+}
+
+fn parse(path: &Path, text: &str) -> Result<Vec<Rule>, Error> {
+    let error = |(line, column), message: String| Error::InvalidRules {
+        path: path.to_owned(),
+        line,
+        column,
+        message: escape_text(&message),
+    };
+    let document: Value = serde_json::from_str(text).map_err(|cause| {
+        error(
+            (cause.line(), cause.column()),
+            format!("invalid JSON: {cause}"),
+        )
+    })?;
+    parse_document(&JsonNode::root(&document), path).map_err(|invalid| {
+        let message = format!("/{}: {}", invalid.path.join("/"), invalid.reason);
+        error(invalid.position(text), message)
+    })
+}
+
+fn parse_document(root: &JsonNode<'_>, path: &Path) -> Result<Vec<Rule>, InvalidValue> {
+    let nodes = if let Some(list) = root.get("Rules") {
+        root.check_members(&["Rules"])?;
+        list.items()?
+    } else if root.value.is_array() {
+        root.items()?
+    } else if root.get("EventPattern").is_some() {
+        vec![root.clone()]
+    } else {
+        return Ok(vec![Rule {
+            name: path
+                .file_stem()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned(),
+            pattern: parse_pattern(root)?,
+            threshold: None,
+        }]);
+    };
+    if let Some(excess) = nodes.get(MAX_RULES) {
+        return Err(excess.invalid(format!("a file can have at most {MAX_RULES} rules")));
+    }
+    let mut names = BTreeSet::new();
+    let mut rules = Vec::new();
+    for node in &nodes {
+        node.check_members(&RULE_FIELDS)?;
+        let name = node.require("Name")?;
+        if !names.insert(name.text()?) {
+            return Err(name.invalid("another rule has this name"));
+        }
+        let rule = Rule {
+            name: name.text()?.to_owned(),
+            pattern: parse_pattern(&node.require("EventPattern")?)?,
+            threshold: node
+                .get("Threshold")
+                .as_ref()
+                .map(Threshold::parse)
+                .transpose()?,
+        };
+        if node.get("State").as_ref().map_or(Ok(true), is_enabled)? {
+            rules.push(rule);
+        }
+    }
+    match rules.is_empty() {
+        true => Err(root.invalid("every rule is disabled")),
+        false => Ok(rules),
+    }
+}
+
+fn is_enabled(state: &JsonNode<'_>) -> Result<bool, InvalidValue> {
+    match state.text()?.to_ascii_uppercase().as_str() {
+        "ENABLED" | "ENABLED_WITH_ALL_CLOUDTRAIL_MANAGEMENT_EVENTS" => Ok(true),
+        "DISABLED" => Ok(false),
+        _ => Err(state.invalid("expected ENABLED or DISABLED")),
+    }
+}
+
+fn parse_pattern(node: &JsonNode<'_>) -> Result<Pattern, InvalidValue> {
+    // The EventBridge API returns a pattern as a string that contains JSON.
+    if let Value::String(text) = node.value {
+        let pattern = serde_json::from_str(text)
+            .map_err(|error| node.invalid(format!("invalid JSON in this string: {error}")))?;
+        return parse_pattern(&node.with_value(&pattern));
+    }
+    check_top_level(node)?;
+    Pattern::parse(node)
+}
+
+fn check_top_level(pattern: &JsonNode<'_>) -> Result<(), InvalidValue> {
+    pattern
+        .members()?
+        .iter()
+        .try_for_each(|(name, node)| match *name {
+            "$or" => node.items()?.iter().try_for_each(check_top_level),
+            _ => check_field(name, node),
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_points_at_the_invalid_value() {
+        // `^` marks the expected position.
+        for (marked, reason) in [
+            (r#"^{}"#, "non-empty object"),
+            (r#"{"id": ["a",^]}"#, "invalid JSON"),
+            (r#"{"id": ^"a"}"#, "in an array"),
+            (r#"{"id": ["a"], "id": ^[]}"#, "non-empty array"),
+            (r#"{"id": [^["a"]]}"#, "expected a string"),
+            (r#"{"eventName": ^["a"]}"#, "under `detail`"),
+            (r#"{"id": ["ä]", 1, ^{"prefx": "a"}]}"#, "unknown operator"),
+            (
+                r#"{"id": [^{"prefix": "a", "suffix": "b"}]}"#,
+                "one operator",
+            ),
+            (r#"{"id": [{"prefix": ^1}]}"#, "expected a string"),
+            (r#"{"id": [{"wildcard": ^"a**"}]}"#, "`**`"),
+            (r#"{"id": [{"wildcard": ^"a\\b"}]}"#, "backslash"),
+            (r#"{"id": [{"cidr": ^"10.0.0.0/33"}]}"#, "address range"),
+            (r#"{"id": [{"exists": ^"true"}]}"#, "true or false"),
+            (r#"{"id": [{"numeric": [">", 1, ^">", 2]}]}"#, "each bound"),
+            (r#"{"id": [{"numeric": ^[">", 2, "<=", 2]}]}"#, "no number"),
+            (r#"{"id": [{"numeric": ^[">"]}]}"#, "comparisons"),
+            (
+                r#"{"id": [{"anything-but": {"cidr": ^"::/0"}}]}"#,
+                "unknown",
+            ),
+            (r#"{"id": [{"anything-but": {"prefix": ^""}}]}"#, "empty"),
+            (r#"{"$or": ^[{"id": [1]}]}"#, "at least two"),
+            (
+                r#"{"Rules": [^{"Name": "a"}]}"#,
+                "`EventPattern` is missing",
+            ),
+            (r#"[{"Name": "a", "Treshold": ^{}}]"#, "unknown field"),
+            (
+                r#"{"Name": "a", "EventPattern": ^"{\"id\": 1}"}"#,
+                "/EventPattern/id:",
+            ),
+        ] {
+            let column = marked.chars().position(|c| c == '^').unwrap() + 1;
+            let text = format!("\n{}", marked.replace('^', ""));
+            let error = parse(Path::new("f"), &text).err().unwrap().to_string();
+            assert!(
+                error.starts_with(&format!("f:2:{column}: ")),
+                "{marked}: {error}"
+            );
+            assert!(error.contains(reason), "{marked}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_export_from_aws_loads_without_its_disabled_rules() {
+        let text = r#"{"Rules": [
+            {"Name": "a", "Arn": "x", "State": "DISABLED", "EventPattern": "{\"id\": [1]}"},
+            {"Name": "b", "Arn": "y", "State": "ENABLED", "EventPattern": "{\"id\": [2]}"}
+        ]}"#;
+        let rules = parse(Path::new("f"), text).unwrap();
+        assert_eq!(rules.len(), 1);
+        assert!(rules[0].pattern.matches(&serde_json::json!({"id": 2})));
+    }
+}
