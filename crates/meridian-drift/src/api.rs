@@ -1,0 +1,130 @@
+//! KMS clients for all Regions of a key.
+
+use clap::Args;
+use kms_client::{
+    AwsEnvironment, CallError, Client, Credentials, read_endpoint,
+    retry::{PAUSES, with_retries},
+    service::KMS,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use std::{cell::RefCell, collections::BTreeMap, convert::Infallible, time::Duration};
+
+use crate::Error;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_PAGES: usize = 100_000;
+
+#[derive(Debug, Args)]
+pub(crate) struct ApiArgs {
+    /// The KMS endpoint of one Region, or of all; may be repeated [default: from the AWS
+    /// configuration].
+    #[arg(long, value_name = "[REGION=]URL", value_parser = read_endpoint)]
+    endpoint: Vec<(Option<String>, String)>,
+    /// Use this profile of the AWS configuration.
+    #[arg(long, value_name = "NAME")]
+    profile: Option<String>,
+}
+
+pub(crate) fn parse_region(text: &str) -> Result<String, Infallible> {
+    Ok(text.to_lowercase())
+}
+
+pub(crate) struct KmsApi {
+    environment: AwsEnvironment,
+    credentials: Credentials,
+    endpoints: BTreeMap<Option<String>, String>,
+    clients: RefCell<BTreeMap<String, Client>>,
+}
+
+impl KmsApi {
+    pub(crate) fn new(args: &ApiArgs, environment: AwsEnvironment) -> Self {
+        let environment = match &args.profile {
+            Some(profile) => environment.with_profile(profile),
+            None => environment,
+        };
+        let endpoints = args.endpoint.iter();
+        Self {
+            credentials: Credentials::new(environment.clone()),
+            environment,
+            endpoints: endpoints
+                .map(|(region, url)| (region.as_deref().map(str::to_lowercase), url.clone()))
+                .collect(),
+            clients: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn region_or_default(&self, region: Option<&str>) -> Result<String, Error> {
+        match region {
+            Some(region) => Ok(region.to_owned()),
+            None => self.environment.region()?.ok_or(Error::NoRegion),
+        }
+    }
+
+    pub(crate) fn regions_with_endpoint(&self) -> impl Iterator<Item = &String> {
+        self.endpoints.keys().flatten()
+    }
+
+    pub(crate) async fn read<T: DeserializeOwned>(
+        &self,
+        region: &str,
+        operation: &str,
+        input: &Value,
+    ) -> Result<T, Error> {
+        let client = self.client(region)?;
+        let attempt = || client.call_once(operation, input, REQUEST_TIMEOUT);
+        Ok(with_retries(&PAUSES, CallError::is_retryable, attempt).await?)
+    }
+
+    /// Returns the elements of the array `member` from all pages.
+    pub(crate) async fn list<T: DeserializeOwned>(
+        &self,
+        region: &str,
+        operation: &'static str,
+        key: Option<&str>,
+        member: &str,
+    ) -> Result<Vec<T>, Error> {
+        let mut input = Map::from_iter(key.map(|key| ("KeyId".to_owned(), key.into())));
+        let mut items = Vec::new();
+        for _ in 0..MAX_PAGES {
+            let mut page: Map<_, _> = self.read(region, operation, &input.clone().into()).await?;
+            items.extend(serde_json::from_value::<Vec<T>>(
+                page.remove(member).unwrap_or_default(),
+            )?);
+            match page.remove("NextMarker").filter(Value::is_string) {
+                Some(marker) => input.insert("Marker".to_owned(), marker),
+                None => return Ok(items),
+            };
+        }
+        Err(Error::TooManyPages(operation))
+    }
+
+    /// Retries only after throttling. After a timeout, a second CreateGrant could add a duplicate.
+    pub(crate) async fn write(
+        &self,
+        region: &str,
+        operation: &str,
+        input: &Value,
+    ) -> Result<(), Error> {
+        fn is_throttled(error: &CallError) -> bool {
+            matches!(error, CallError::Refused { code, .. } if code == "ThrottlingException")
+        }
+        let client = self.client(region)?;
+        let attempt = || client.call_once::<Value>(operation, input, REQUEST_TIMEOUT);
+        with_retries(&PAUSES, is_throttled, attempt).await?;
+        Ok(())
+    }
+
+    fn client(&self, region: &str) -> Result<Client, Error> {
+        let mut clients = self.clients.borrow_mut();
+        if let Some(client) = clients.get(region) {
+            return Ok(client.clone());
+        }
+        let endpoint = self.endpoints.get(&Some(region.to_owned()));
+        let endpoint = endpoint.or(self.endpoints.get(&None)).map(String::as_str);
+        let credentials = self.credentials.clone();
+        let client = Client::open(&KMS, region, endpoint, &self.environment, credentials)?;
+        let client = client.with_user_agent("meridian-key");
+        Ok(clients.entry(region.to_owned()).or_insert(client).clone())
+    }
+}

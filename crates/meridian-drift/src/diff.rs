@@ -1,0 +1,160 @@
+//! `meridian key diff`.
+
+use clap::Args;
+use kms_client::AwsEnvironment;
+use kms_os::{error::explain, say, table::escape_text};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    Error,
+    api::{ApiArgs, KmsApi, parse_region},
+    comparison::{KeyComparison, RegionVerdict, compare},
+    settings::SettingsReader,
+};
+
+const KEYS_PER_PROGRESS_LINE: usize = 100;
+
+/// The examples in `key diff --help`.
+pub const DIFF_EXAMPLES: &str = "Examples:
+  meridian key diff alias/payments
+  meridian key diff mrk-0123... --from eu-west-1
+  meridian key diff --all --json
+Finds credentials and endpoints as the AWS CLI does. For a local cluster, first run
+`eval \"$(meridian local env)\"`. Exits with 1 if a Region differs or could not be checked.";
+
+/// The flags of `key diff`.
+#[derive(Debug, Args)]
+pub struct DiffArgs {
+    /// The id, ARN or alias of a multi-Region key.
+    #[arg(required_unless_present = "all")]
+    key: Option<String>,
+    /// Compare all multi-Region keys of the account.
+    #[arg(long, conflicts_with = "key")]
+    all: bool,
+    /// Look up keys in this Region, and compare the others with it [default: look up in the
+    /// configured Region, and compare with the primary].
+    #[arg(long, visible_alias = "region", value_name = "REGION", value_parser = parse_region)]
+    from: Option<String>,
+    #[command(flatten)]
+    api: ApiArgs,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Default)]
+struct DiffReport {
+    keys: Vec<KeyComparison>,
+    /// The Regions in which `--all` looked for keys.
+    searched: BTreeSet<String>,
+    /// The reason for each Region that could not be listed, and each key that could not be read.
+    unchecked: BTreeMap<String, String>,
+}
+
+/// Runs `key diff`.
+pub async fn diff(args: &DiffArgs, environment: AwsEnvironment) -> Result<(), Error> {
+    let api = KmsApi::new(&args.api, environment);
+    let from = args.from.as_deref();
+    let report = match &args.key {
+        Some(name) => {
+            let reader = SettingsReader::new(&api);
+            let key = reader.find(name, from).await?;
+            DiffReport {
+                keys: vec![compare(&reader, &key, from).await?],
+                ..DiffReport::default()
+            }
+        }
+        None => compare_all(&api, from).await?,
+    };
+    let verdicts = || report.keys.iter().flat_map(|key| key.regions.values());
+    let differs = verdicts().any(|verdict| matches!(verdict, RegionVerdict::Different { .. }));
+    let is_complete = report.unchecked.is_empty()
+        && !verdicts().any(|verdict| matches!(verdict, RegionVerdict::Unknown { .. }));
+    let (verdict, result) = match (differs, is_complete) {
+        (true, _) => ("different", Err(Error::Different)),
+        (false, false) => ("unknown", Err(Error::Unchecked)),
+        (false, true) => ("same", Ok(())),
+    };
+    let output = json!({
+        "verdict": verdict,
+        "complete": is_complete,
+        "keys": report.keys,
+        "searched": report.searched,
+        "unchecked": report.unchecked,
+    });
+    say::answer(args.json, &output, || report.print());
+    result
+}
+
+/// KMS cannot list Regions, so the search continues in every Region that a key leads to.
+async fn compare_all(api: &KmsApi, from: Option<&str>) -> Result<DiffReport, Error> {
+    let reader = SettingsReader::new(api);
+    let mut report = DiffReport::default();
+    let mut seen = BTreeSet::new();
+    let mut pending: Vec<String> = api.regions_with_endpoint().cloned().collect();
+    pending.push(api.region_or_default(from)?);
+    while let Some(region) = pending.pop() {
+        if from.is_some_and(|from| from != region) || !report.searched.insert(region.clone()) {
+            continue;
+        }
+        let mut ids = match reader.multi_region_key_ids(&region).await {
+            Ok(ids) => ids,
+            Err(error) => {
+                report.unchecked.insert(region, explain(&error));
+                continue;
+            }
+        };
+        ids.retain(|id| seen.insert(id.clone()));
+        for (id, count) in ids.iter().zip(1_usize..) {
+            let compared = async {
+                let key = reader.find(id, Some(&region)).await?;
+                pending.extend(key.members.iter().map(|member| member.region.clone()));
+                compare(&reader, &key, from).await
+            };
+            match compared.await {
+                Ok(comparison) => report.keys.push(comparison),
+                Err(error) => _ = report.unchecked.insert(id.clone(), explain(&error)),
+            }
+            if count.is_multiple_of(KEYS_PER_PROGRESS_LINE) {
+                eprintln!("Compared {count} of {} keys in {region}.", ids.len());
+            }
+        }
+    }
+    Ok(report)
+}
+
+impl DiffReport {
+    fn print(&self) {
+        for KeyComparison { key, from, regions } in &self.keys {
+            match regions.is_empty() {
+                true => say!("{key} is only in {from}; it has no replicas."),
+                false => say!("{key}, compared with {from}:"),
+            }
+            for (region, verdict) in regions {
+                match verdict {
+                    RegionVerdict::Same => say!("  {region}: same"),
+                    RegionVerdict::Unknown { reason } => {
+                        say!("  {region}: could not check: {}", escape_text(reason));
+                    }
+                    RegionVerdict::Different { differences } => {
+                        say!("  {region}: different");
+                        differences
+                            .iter()
+                            .for_each(|difference| say!("    {difference}"));
+                    }
+                }
+            }
+        }
+        for (subject, reason) in &self.unchecked {
+            say!("{subject}: could not check: {}", escape_text(reason));
+        }
+        if !self.searched.is_empty() {
+            let regions = Vec::from_iter(self.searched.iter().cloned()).join(", ");
+            say!(
+                "Searched {regions}. Multi-Region keys compared: {}.",
+                self.keys.len()
+            );
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! `meridian key diff` and `meridian key sync`: compare and align the settings that each Region of
+//! a multi-Region key has for itself. Both use only the KMS API, with the caller's permissions.
+
+mod api;
+mod comparison;
+mod diff;
+mod difference;
+mod error;
+mod plan;
+mod policy;
+mod settings;
+mod substitution;
+mod sync;
+
+pub use diff::{DIFF_EXAMPLES, DiffArgs, diff};
+pub use error::Error;
+pub use sync::{SYNC_EXAMPLES, SyncArgs, sync};

@@ -1,0 +1,207 @@
+//! Reads the settings that a key has in each of its Regions.
+
+use kms_os::error::explain;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use std::{cell::RefCell, collections::BTreeMap, iter, rc::Rc};
+
+use crate::{Error, api::KmsApi};
+
+/// The members of a grant that determine what it allows.
+const GRANT_TERMS: [&str; 6] = [
+    "GranteePrincipal",
+    "GranteeServicePrincipal",
+    "RetiringPrincipal",
+    "RetiringServicePrincipal",
+    "Operations",
+    "Constraints",
+];
+
+pub(crate) struct MultiRegionKey {
+    pub(crate) id: String,
+    /// The primary key comes first.
+    pub(crate) members: Vec<RegionalKey>,
+}
+
+#[derive(Clone, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RegionalKey {
+    pub(crate) arn: String,
+    pub(crate) region: String,
+}
+
+/// The id of the key that each alias of a Region points to.
+type AliasTargets = Rc<BTreeMap<String, String>>;
+
+pub(crate) struct KeySettings {
+    pub(crate) key: RegionalKey,
+    pub(crate) state: String,
+    pub(crate) policy: Value,
+    pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) grants: Vec<Grant>,
+    /// Includes the aliases of other keys, which may have taken a name.
+    pub(crate) aliases: AliasTargets,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Grant {
+    pub(crate) grant_id: String,
+    #[serde(default)]
+    pub(crate) name: String,
+    #[serde(flatten)]
+    members: Map<String, Value>,
+}
+
+impl Grant {
+    /// Returns what the grant allows, as parameters of CreateGrant.
+    pub(crate) fn terms(&self) -> Value {
+        let mut terms = self.members.clone();
+        terms.retain(|name, _| GRANT_TERMS.contains(&name.as_str()));
+        if let Some(Value::Array(operations)) = terms.get_mut("Operations") {
+            operations.sort_by_cached_key(Value::to_string);
+            operations.dedup();
+        }
+        terms.into()
+    }
+}
+
+pub(crate) struct SettingsReader<'a> {
+    api: &'a KmsApi,
+    /// Failures are cached too, so that a Region that is down delays only the first key.
+    aliases: RefCell<BTreeMap<String, Result<AliasTargets, String>>>,
+}
+
+impl<'a> SettingsReader<'a> {
+    pub(crate) fn new(api: &'a KmsApi) -> Self {
+        Self {
+            api,
+            aliases: RefCell::default(),
+        }
+    }
+
+    /// Resolves a key id or an alias in `region`, or an ARN in its own Region.
+    pub(crate) async fn find(
+        &self,
+        key: &str,
+        region: Option<&str>,
+    ) -> Result<MultiRegionKey, Error> {
+        let of_arn = key
+            .strip_prefix("arn:")
+            .and_then(|rest| rest.split(':').nth(2));
+        let metadata = self
+            .describe(&self.api.region_or_default(of_arn.or(region))?, key)
+            .await?;
+        let regions = metadata.multi_region_configuration;
+        let regions = regions.ok_or_else(|| Error::SingleRegion(key.to_owned()))?;
+        Ok(MultiRegionKey {
+            id: metadata.key_id,
+            members: iter::once(regions.primary_key)
+                .chain(regions.replica_keys)
+                .collect(),
+        })
+    }
+
+    pub(crate) async fn multi_region_key_ids(&self, region: &str) -> Result<Vec<String>, Error> {
+        let keys: Vec<KeyEntry> = self.api.list(region, "ListKeys", None, "Keys").await?;
+        let ids = keys.into_iter().map(|key| key.key_id);
+        Ok(ids.filter(|id| id.starts_with("mrk-")).collect())
+    }
+
+    /// Returns the settings, or the reason why they cannot be read.
+    pub(crate) async fn read(&self, key: &RegionalKey) -> Result<KeySettings, String> {
+        let RegionalKey { arn, region } = key;
+        let aliases = self.aliases(region).await?;
+        let input = json!({"KeyId": arn, "PolicyName": "default"});
+        let (metadata, policy, tags, grants) = futures::try_join!(
+            self.describe(region, arn),
+            self.api
+                .read::<PolicyResponse>(region, "GetKeyPolicy", &input),
+            self.api
+                .list::<Tag>(region, "ListResourceTags", Some(arn), "Tags"),
+            self.api.list(region, "ListGrants", Some(arn), "Grants"),
+        )
+        .map_err(|error| explain(&error))?;
+        Ok(KeySettings {
+            key: key.clone(),
+            state: metadata.key_state,
+            policy: serde_json::from_str(&policy.policy)
+                .map_err(|error| format!("the key policy is not valid JSON: {error}"))?,
+            tags: tags
+                .into_iter()
+                .map(|tag| (tag.tag_key, tag.tag_value))
+                .collect(),
+            grants,
+            aliases,
+        })
+    }
+
+    async fn describe(&self, region: &str, key: &str) -> Result<KeyMetadata, Error> {
+        let input = json!({ "KeyId": key });
+        let response: DescribeResponse = self.api.read(region, "DescribeKey", &input).await?;
+        Ok(response.key_metadata)
+    }
+
+    async fn aliases(&self, region: &str) -> Result<AliasTargets, String> {
+        if let Some(cached) = self.aliases.borrow().get(region) {
+            return cached.clone();
+        }
+        let listed = self.api.list(region, "ListAliases", None, "Aliases").await;
+        let target = |alias: AliasEntry| Some((alias.alias_name, alias.target_key_id?));
+        let result = listed
+            .map(|aliases| Rc::new(aliases.into_iter().filter_map(target).collect()))
+            .map_err(|error| explain(&error));
+        self.aliases
+            .borrow_mut()
+            .insert(region.to_owned(), result.clone());
+        result
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct DescribeResponse {
+    key_metadata: KeyMetadata,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct KeyMetadata {
+    key_id: String,
+    key_state: String,
+    multi_region_configuration: Option<MultiRegionConfiguration>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct MultiRegionConfiguration {
+    primary_key: RegionalKey,
+    #[serde(default)]
+    replica_keys: Vec<RegionalKey>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct PolicyResponse {
+    policy: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct KeyEntry {
+    key_id: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct AliasEntry {
+    alias_name: String,
+    target_key_id: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Tag {
+    tag_key: String,
+    tag_value: String,
+}
