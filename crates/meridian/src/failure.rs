@@ -33,12 +33,18 @@ pub enum Failure {
     /// A file that is not encrypted or decrypted.
     #[error(transparent)]
     Files(#[from] meridian_files::Error),
+    /// `key diff` and `key sync`.
+    #[error(transparent)]
+    Drift(#[from] meridian_drift::Error),
     /// Data of release 843016f.
     #[error(transparent)]
     Migrate(#[from] meridian_migrate::Error),
     /// The agent.
     #[error(transparent)]
     Agent(#[from] meridian_agent::Error),
+    /// `audit watch`.
+    #[error(transparent)]
+    Watch(#[from] meridian_watch::Error),
     /// The plugin of a Kubernetes API server.
     #[error(transparent)]
     Kubernetes(#[from] meridian_kubernetes::Error),

@@ -205,6 +205,17 @@ const LAYERS: &[Layer] = &[
         ],
     ),
     layer("meridian-files", &["kms-types", "kms-os", "kms-client"]),
+    layer(
+        "meridian-watch",
+        &[
+            "kms-types",
+            "kms-os",
+            "kms-client",
+            "kms-admin",
+            "kms-audit",
+        ],
+    ),
+    layer("meridian-drift", &["kms-os", "kms-client", "kms-admin"]),
     layer("meridian-kubernetes", &["kms-os", "kms-client"]),
     layer(
         "meridian-agent",
@@ -250,6 +261,8 @@ const LAYERS: &[Layer] = &[
             "meridian-twin",
             "meridian-bench",
             "meridian-files",
+            "meridian-watch",
+            "meridian-drift",
             "meridian-kubernetes",
             "meridian-agent",
             "meridian-migrate",
@@ -302,13 +315,15 @@ const HOMES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that run on clients' and operators' machines.
-const CLIENTS: [&str; 7] = [
+const CLIENTS: [&str; 9] = [
     "kms-client",
     "kms-admin",
     "kms-archive",
     "meridian-agent",
     "meridian-console",
     "meridian-files",
+    "meridian-watch",
+    "meridian-drift",
     "meridian-kubernetes",
 ];
 

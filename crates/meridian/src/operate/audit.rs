@@ -9,6 +9,7 @@ mod prove;
 mod signers;
 mod table;
 mod verify;
+mod watch;
 
 pub(super) use escape::answer;
 pub(super) use kms_os::table::escape_text;
@@ -66,6 +67,9 @@ pub enum AuditCommand {
   meridian audit tail --key alias/payments --event Decrypt --context tenant=blue
   meridian audit tail -n 1000 --since 2h --json > records.json")]
     Tail(TailArgs),
+    /// Send an alert for each record that matches an EventBridge event pattern.
+    #[command(after_help = meridian_watch::EXAMPLES)]
+    Watch(watch::WatchCommand),
     /// Check audit logs for tampering, using the hashes that other Regions store.
     #[command(after_help = "Examples:
   meridian audit verify                                  every node of the local cluster
@@ -181,6 +185,7 @@ pub async fn run(command: &AuditCommand) -> Result<(), Failure> {
         AuditCommand::Prove(args) => prove::prove(args),
         AuditCommand::Check(args) => prove::check(args),
         AuditCommand::Keys(args) => keys(args).await,
+        AuditCommand::Watch(args) => watch::run(args).await,
         AuditCommand::Tail(args) => events(&args.events, Vec::new(), args.follow).await,
     }
 }
@@ -283,7 +288,7 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
         return Ok(());
     }
     let print = |event: &FoundEvent| match json {
-        true => say!("{}", escape::escape_json(&event.record)),
+        true => say!("{}", kms_audit::escape_json(&event.record)),
         false => table::event(event),
     };
     found.events.events.iter().rev().for_each(print);

@@ -1,6 +1,7 @@
 //! `meridian key`: one key's primary, moved by an operator; and who would miss the key.
 
 use clap::Subcommand;
+use kms_client::AwsEnvironment;
 
 use crate::{
     failure::Failure,
@@ -19,6 +20,12 @@ pub enum KeyCommand {
   meridian key promote mrk-0123... --in eu-west-1 --unsafe    only when no majority of Regions can be reached
 While the primary lives, `aws kms update-primary-region` moves it without an operator.")]
     Promote(PromoteKeyArgs),
+    /// Compare a key's policy, aliases, tags, grants and state between its Regions.
+    #[command(after_help = meridian_drift::DIFF_EXAMPLES)]
+    Diff(meridian_drift::DiffArgs),
+    /// Copy a key's policy, aliases, tags and grants from one Region to the others.
+    #[command(after_help = meridian_drift::SYNC_EXAMPLES)]
+    Sync(meridian_drift::SyncArgs),
     /// Who used a key last, and what points to it, before somebody deletes it.
     #[command(after_help = "Examples:
   meridian key safe-to-delete alias/payments
@@ -33,6 +40,12 @@ records are damaged or missing.")]
 pub async fn run(command: KeyCommand) -> Result<(), Failure> {
     match command {
         KeyCommand::Promote(args) => promote_key(args).await,
+        KeyCommand::Diff(args) => {
+            Ok(meridian_drift::diff(&args, AwsEnvironment::of_process()).await?)
+        }
+        KeyCommand::Sync(args) => {
+            Ok(meridian_drift::sync(&args, AwsEnvironment::of_process()).await?)
+        }
         KeyCommand::SafeToDelete(args) => safe_to_delete::run(&args).await,
     }
 }
