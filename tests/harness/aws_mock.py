@@ -58,7 +58,7 @@ def expiry(seconds: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + seconds))
 
 
-def make_tls(ca_file: pathlib.Path, server_file: pathlib.Path) -> ssl.SSLContext:
+def make_tls(ca_file: pathlib.Path, server_file: pathlib.Path, *more_hosts: str) -> ssl.SSLContext:
     ca_key, key = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
     now = datetime.datetime.now(datetime.UTC)
 
@@ -75,7 +75,7 @@ def make_tls(ca_file: pathlib.Path, server_file: pathlib.Path) -> ssl.SSLContext
 
     pem = serialization.Encoding.PEM
     ca_file.write_bytes(issue("ca", ca_key, x509.BasicConstraints(True, None)))
-    names = x509.SubjectAlternativeName([x509.DNSName(host) for host in PROXIED_HOSTS])
+    names = x509.SubjectAlternativeName([x509.DNSName(host) for host in [*PROXIED_HOSTS, *more_hosts]])
     private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     server_file.write_bytes(issue("server", key, names) + private)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

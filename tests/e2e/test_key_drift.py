@@ -1,0 +1,157 @@
+"""`meridian key diff` and `meridian key sync`."""
+
+import json
+import os
+import pty
+import subprocess
+
+import pytest
+
+from harness import identities, settings
+from harness.clients import gateway, key_state, multi_region_key
+from harness.cluster import meridian
+
+HOME, OTHER, THIRD = settings.REGIONS
+ROOT = f"arn:aws:iam::{settings.ACCOUNT}:root"
+ADMIN = {"Effect": "Allow", "Principal": {"AWS": ROOT}, "Action": "kms:*", "Resource": "*"}
+
+
+@pytest.fixture(scope="module")
+def env(cluster):
+    return cluster.env() | {"AWS_EC2_METADATA_DISABLED": "true"}
+
+
+@pytest.fixture
+def key(cluster):
+    return multi_region_key(cluster, HOME, OTHER)
+
+
+def run(env, *words, code=0):
+    result = meridian("key", *words, env=env, check=False)
+    assert result.returncode == code, result.stdout + result.stderr
+    return json.loads(result.stdout) if "--json" in words else result.stdout + result.stderr
+
+
+def sync(env, key, *flags, code=0):
+    return run(env, "sync", key, "--from", HOME, "--confirm", key, "--json", *flags, code=code)
+
+
+def kinds(env, key) -> list[str]:
+    [compared] = run(env, "diff", key, "--json", code=1)["keys"]
+    return [difference["kind"] for difference in compared["regions"][OTHER]["differences"]]
+
+
+def tag(kms, key, **tags):
+    kms.tag_resource(KeyId=key, Tags=[{"TagKey": name, "TagValue": value} for name, value in tags.items()])
+
+
+def via_s3(region) -> dict:
+    condition = {"StringEquals": {"kms:ViaService": f"s3.{region}.amazonaws.com"}}
+    return {**ADMIN, "Action": "kms:Decrypt", "Condition": condition}
+
+
+def queue(region) -> dict:
+    return {"EncryptionContextSubset": {"queue": f"arn:aws:sqs:{region}:{settings.ACCOUNT}:jobs"}}
+
+
+def test_sync_copies_settings_with_the_region_substituted(cluster, env, key):
+    home, other = gateway(cluster, HOME), gateway(cluster, OTHER)
+    assert f"{OTHER}: same" in run(env, "diff", key)
+    # A verbatim copy of the policy does not let S3 use the replica.
+    for kms in (home, other):
+        kms.put_key_policy(KeyId=key, Policy=identities.document([ADMIN, via_s3(HOME)]))
+    alias = f"alias/{key}"
+    home.create_alias(AliasName=alias, TargetKeyId=key)
+    home.create_grant(KeyId=key, Name="jobs", GranteePrincipal=ROOT, Operations=["Decrypt"], Constraints=queue(HOME))
+    tag(home, key, team="a", tier="1")
+    tag(other, key, team="b")
+
+    assert f"{OTHER}: CreateAlias: missing {alias}" in run(env, "sync", alias, "--from", HOME.upper(), "--plan")
+    assert f"--confirm {alias}" in run(env, "sync", alias, "--from", HOME, code=1)
+    run(env, "sync", alias, "--from", HOME, "--json", code=1)
+    run(env, "sync", alias, "--from", HOME, "--confirm", "yes", code=1)
+    assert kinds(env, alias) == ["tag", "tag", "missing_alias", "missing_grant", "policy"]
+
+    assert [change["status"] for change in sync(env, alias)["changes"]] == ["applied"] * 5
+    assert json.loads(other.get_key_policy(KeyId=key)["Policy"])["Statement"] == [ADMIN, via_s3(OTHER)]
+    [grant] = other.list_grants(KeyId=key)["Grants"]
+    assert (grant["Name"], grant["Constraints"]) == ("jobs", queue(OTHER))
+    other.put_key_policy(KeyId=key, Policy=identities.document([via_s3(OTHER), {**ADMIN, "Sid": "Admin"}]))
+    run(env, "diff", other.describe_key(KeyId=alias)["KeyMetadata"]["Arn"])
+    assert sync(env, alias)["changes"] == []
+
+
+def test_only_prune_removes_anything_and_the_state_never_changes(cluster, env, key):
+    home, other = gateway(cluster, HOME), gateway(cluster, OTHER)
+    home.create_alias(AliasName=f"alias/{key}", TargetKeyId=key)
+    other.create_alias(AliasName=f"alias/{key}", TargetKeyId=other.create_key()["KeyMetadata"]["KeyId"])
+    other.create_alias(AliasName=f"alias/{key}-extra", TargetKeyId=key)
+    tag(other, key, extra="1")
+    # More than one page of ListGrants.
+    for _ in range(51):
+        other.create_grant(KeyId=key, GranteePrincipal=ROOT, Operations=["Encrypt"])
+    other.disable_key(KeyId=key)
+
+    assert sync(env, key)["changes"] == []
+    assert kinds(env, key) == ["state", "extra_tag", "alias_target", "extra_alias"] + ["extra_grant"] * 51
+    sync(env, key, "--prune")
+    assert kinds(env, key) == ["state"]
+    assert key_state(other, f"alias/{key}") == "Disabled"
+
+
+def test_a_grant_is_not_revoked_if_its_replacement_fails(cluster, env, key):
+    other = gateway(cluster, OTHER)
+    gateway(cluster, HOME).create_grant(KeyId=key, GranteePrincipal=ROOT, Operations=["Encrypt", "Decrypt"])
+    other.create_grant(KeyId=key, GranteePrincipal=ROOT, Operations=["Decrypt"])
+    other.disable_key(KeyId=key)
+    sync(env, key, "--prune", code=1)
+    assert kinds(env, key) == ["state", "missing_grant", "extra_grant"]
+
+
+def test_sync_does_not_lock_the_caller_out(cluster, env, key):
+    only_at_home = {**ADMIN, "Condition": {"StringEquals": {"aws:RequestedRegion": HOME}}}
+    gateway(cluster, HOME).put_key_policy(KeyId=key, Policy=identities.document([only_at_home]))
+    [change] = sync(env, key, code=1)["changes"]
+    assert change["status"] == "failed" and "MalformedPolicyDocumentException" in change["error"]
+    assert kinds(env, key) == ["policy"]
+
+
+def test_a_region_that_cannot_be_read_is_never_reported_as_the_same(cluster, env):
+    key = multi_region_key(cluster, HOME, OTHER, THIRD)
+    # This node refuses requests that are signed for another Region.
+    broken = ["--endpoint", f"{THIRD}={cluster.api(OTHER, 1)}"]
+    report = run(env, "diff", key, *broken, "--json", code=1)
+    assert (report["verdict"], report["complete"]) == ("unknown", False)
+    tag(gateway(cluster, HOME), key, team="a")
+    plan = sync(env, key, *broken, code=1)
+    assert [(change["region"], change["status"]) for change in plan["changes"]] == [(OTHER, "applied")]
+    assert list(plan["unchecked"]) == [THIRD]
+    assert sync(env, key, "--to", OTHER)["changes"] == []
+
+
+def test_all_finds_keys_that_the_default_region_does_not_have(cluster, env, key):
+    remote = multi_region_key(cluster, OTHER, THIRD)
+    tag(gateway(cluster, THIRD), remote, team="a")
+    report = {found["key"]: found["regions"] for found in run(env, "diff", "--all", "--json", code=1)["keys"]}
+    assert (report[key][OTHER]["verdict"], report[remote][THIRD]["verdict"]) == ("same", "different")
+
+
+def test_a_wrong_key_or_region_is_explained(cluster, env, key):
+    single = gateway(cluster, HOME).create_key()["KeyMetadata"]["KeyId"]
+    assert "single-Region key" in run(env, "diff", single, code=1)
+    assert f"not in {THIRD}" in run(env, "sync", key, "--from", HOME, "--to", THIRD, code=1)
+
+
+@pytest.mark.parametrize(("meanwhile", "code", "tags"), [("a", 0, ["a"]), ("b", 1, [])])
+def test_a_plan_confirmed_at_a_terminal_is_applied_only_if_still_current(cluster, env, key, meanwhile, code, tags):
+    tag(gateway(cluster, HOME), key, team="a")
+    keyboard, terminal = pty.openpty()
+    command = [settings.BINARY, "key", "sync", key, "--from", HOME]
+    with subprocess.Popen(command, env=env, stdin=terminal, stdout=subprocess.PIPE) as process:
+        os.close(terminal)
+        with os.fdopen(keyboard, "w") as typing:
+            assert process.stdout.readline().startswith(b"Plan for")
+            tag(gateway(cluster, HOME), key, team=meanwhile)
+            print(key, file=typing, flush=True)
+            assert process.wait(60) == code
+    assert [found["TagValue"] for found in gateway(cluster, OTHER).list_resource_tags(KeyId=key)["Tags"]] == tags
