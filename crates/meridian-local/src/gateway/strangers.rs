@@ -4,6 +4,7 @@
 //! machine reaches nodes; what comes from another one needs a secret that was drawn.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header::AUTHORIZATION};
+use kms_types::percent;
 use std::net::{IpAddr, SocketAddr};
 use tokio::net::TcpStream;
 
@@ -46,22 +47,33 @@ pub(super) fn refusal<B>(client: Client, request: &Request<B>) -> Option<Refusal
         return None;
     }
     let claimed = route::caller(request.headers(), request.uri());
-    let is_drawn = |id: &String| DRAWN.iter().any(|beginning| id.starts_with(beginning));
+    // Nodes accept the public secret for any id that looks like the name of a service.
+    let is_drawn = |id: &String| {
+        id.bytes().all(|byte| byte.is_ascii_alphanumeric())
+            && DRAWN.iter().any(|beginning| id.starts_with(beginning))
+    };
     match claimed {
-        Some(id) if is_drawn(&id) && is_plain(request) => None,
+        Some(id) if is_drawn(&id) && credential_count(request) == 1 => None,
         Some(id) => Some(Refusal::PublicSecret(id.chars().take(128).collect())),
         // Without a signature there is nothing that a secret could open.
-        None if !request.headers().contains_key(AUTHORIZATION) => None,
+        None if !request.headers().contains_key(AUTHORIZATION)
+            && credential_count(request) == 0 =>
+        {
+            None
+        }
         None => Some(Refusal::PublicSecret(String::new())),
     }
 }
 
 /// A node must not read another credential out of the request than was looked at here.
-fn is_plain<B>(request: &Request<B>) -> bool {
-    let count = |text: &str| text.to_ascii_lowercase().matches("credential").count();
+fn credential_count<B>(request: &Request<B>) -> usize {
+    let count = |text: &str| text.to_ascii_lowercase().matches("credential=").count();
     let headers = request.headers().get_all(AUTHORIZATION).iter();
     let headers: usize = headers.map(|value| value.to_str().map_or(2, count)).sum();
-    headers + count(request.uri().query().unwrap_or_default()) == 1
+    headers
+        + count(&percent::decode_lossy(
+            request.uri().query().unwrap_or_default(),
+        ))
 }
 
 #[cfg(test)]
@@ -110,6 +122,9 @@ mod tests {
         let both = "/?X-Amz-Credential=test%2F20260203%2Feu-west-1%2Fkms%2Faws4_request";
         let header = "AWS4-HMAC-SHA256 Credential=AKIA1/20260203/eu-west-1/kms/aws4_request";
         assert!(!passes(&request(Some(header), both)));
+        assert!(!passes(&with("AKIA.amazonaws.com")));
+        assert!(!passes(&request(None, &both.replace("Cred", "%43red"))));
+        assert!(passes(&request(Some(header), "/bucket?prefix=credentials")));
         assert!(!passes(&request(Some("Bearer x"), "/")));
     }
 
