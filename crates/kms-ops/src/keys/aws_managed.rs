@@ -110,6 +110,8 @@ fn sealing_key_of_service<'a>(
 
 /// The policy of the service's key, in AWS's own words [KMS:aws-managed-keys].
 fn policy(account: AccountId, region: &Region, service: &str) -> String {
+    // EBS is part of the EC2 API.
+    let host = if service == "ebs" { "ec2" } else { service };
     let through = serde_json::json!({
         "Version": "2012-10-17",
         "Id": format!("auto-{service}-1"),
@@ -129,7 +131,7 @@ fn policy(account: AccountId, region: &Region, service: &str) -> String {
                 "Condition": {
                     "StringEquals": {
                         "kms:CallerAccount": account.to_string(),
-                        "kms:ViaService": format!("{service}.{region}.amazonaws.com"),
+                        "kms:ViaService": format!("{host}.{region}.amazonaws.com"),
                     }
                 }
             },

@@ -52,7 +52,7 @@ fn the_key_of_a_service_is_made_when_a_caller_first_needs_it() {
     let ann = f.state.caller(&ann).unwrap();
     let sealed = |f: &mut Fixture| f.call_by(ann.clone(), encrypt(&alias, b"a"));
     assert!(matches!(sealed(&mut f), Err(Error::AliasNotFound { .. })));
-    f.via = through("ebs");
+    f.via = through("ec2");
     assert!(matches!(sealed(&mut f), Ok(Response::Encrypt(_))));
     f.via = None;
     assert!(matches!(sealed(&mut f), Err(Error::AccessDenied { .. })));
