@@ -11,7 +11,10 @@ use kms_types::{
 use zeroize::Zeroizing;
 
 use crate::{
-    Algorithms, decision::DecisionContext, grants::principal, key_stores::facts::KeyStoreFacts,
+    Algorithms,
+    decision::DecisionContext,
+    grants::{principal, terms::is_self_granted},
+    key_stores::facts::KeyStoreFacts,
 };
 
 /// A tag.
@@ -195,9 +198,12 @@ pub enum ShownPrincipal {
 }
 
 impl ShownPrincipal {
-    fn of(context: &DecisionContext<'_>, principal: &GrantPrincipal) -> Self {
+    fn of(context: &DecisionContext<'_>, grant: &Grant, principal: &GrantPrincipal) -> Self {
         match principal {
             GrantPrincipal::Identity { .. } => Self::Identity(principal::shown(context, principal)),
+            GrantPrincipal::Service(name) if is_self_granted(&grant.terms) => {
+                Self::Identity(name.to_string())
+            }
             GrantPrincipal::Service(name) => Self::Service(name.to_string()),
         }
     }
@@ -215,11 +221,11 @@ pub(crate) fn grant_entry(
         grant_id: grant.id,
         name: terms.name.clone().unwrap_or_default(),
         creation_date: grant.created_at,
-        grantee: ShownPrincipal::of(context, &terms.grantee),
+        grantee: ShownPrincipal::of(context, grant, &terms.grantee),
         retiring: terms
             .retiring
             .as_ref()
-            .map(|retiring| ShownPrincipal::of(context, retiring)),
+            .map(|retiring| ShownPrincipal::of(context, grant, retiring)),
         issuing_account: terms.issuing_account.root_arn(),
         operations: terms.operations.iter().copied().collect(),
         constraints: terms.constraints.clone(),

@@ -9,7 +9,7 @@ use kms_types::{
     Timestamp,
 };
 
-use crate::{Circumstances, Transport, decision::DecisionContext};
+use crate::{Circumstances, Transport, decision::DecisionContext, grants::terms::is_self_granted};
 
 /// What conditions see of a key, also of one that is only about to exist.
 #[derive(Debug, Clone, Copy)]
@@ -204,6 +204,7 @@ pub(crate) fn add_grant(
     conditions.add(
         match terms.grantee {
             GrantPrincipal::Identity { .. } => "kms:GranteePrincipal",
+            GrantPrincipal::Service(_) if is_self_granted(terms) => "kms:GranteePrincipal",
             GrantPrincipal::Service(_) => "kms:GranteeServicePrincipal",
         },
         terms.grantee.as_str(),
@@ -211,6 +212,7 @@ pub(crate) fn add_grant(
     if let Some(retiring) = &terms.retiring {
         let name = match retiring {
             GrantPrincipal::Identity { .. } => "kms:RetiringPrincipal",
+            GrantPrincipal::Service(_) if is_self_granted(terms) => "kms:RetiringPrincipal",
             GrantPrincipal::Service(_) => "kms:RetiringServicePrincipal",
         };
         conditions.add(name, retiring.as_str());

@@ -38,11 +38,15 @@ fn principals(
     )?;
     // Before the grantee: a service may be one only if somebody can retire the grant (section 8.3).
     let retiring = match retiring {
+        Named::Identity(name) if is_calling_service(context, name) => {
+            Some(principal::service(name)?)
+        }
         Named::Identity(arn) => Some(principal::identity(context, arn)?),
         Named::Service(name) => Some(principal::service(name)?),
         Named::Nobody => None,
     };
     let grantee = match grantee {
+        Named::Identity(name) if is_calling_service(context, name) => principal::service(name)?,
         Named::Identity(arn) => principal::identity(context, arn)?,
         Named::Service(name) => {
             let source_arn = request
@@ -62,6 +66,23 @@ fn principals(
         }
     };
     Ok((grantee, retiring))
+}
+
+/// Returns whether `name` is the service that makes this request for its caller. AWS's services
+/// name themselves in `GranteePrincipal` and `RetiringPrincipal`, and need no `SourceArn`.
+fn is_calling_service(context: &DecisionContext<'_>, name: &str) -> bool {
+    let via = context.call.circumstances.via.as_ref();
+    via.is_some_and(|service| {
+        let regional = format!(".{}.amazonaws.com", context.region);
+        name == service.name || name == service.name.replace(".amazonaws.com", &regional)
+    })
+}
+
+/// Returns whether a service has granted itself these terms. No other grant to a service lacks a
+/// `SourceArn`. Lists and conditions treat its principals as `GranteePrincipal` and
+/// `RetiringPrincipal`.
+pub(crate) fn is_self_granted(terms: &GrantTerms) -> bool {
+    matches!(terms.grantee, GrantPrincipal::Service(_)) && terms.constraints.source_arn.is_none()
 }
 
 fn constraints(members: Option<&GrantConstraintMembers>) -> Result<GrantConstraints, Error> {
