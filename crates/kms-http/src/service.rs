@@ -66,6 +66,11 @@ pub trait Admission: Send + Sync {
     /// virtual clock, which no client knows of.
     fn now(&self) -> Timestamp;
 
+    /// Like [`Self::now`], but with the offset of a virtual clock.
+    fn calendar_time(&self) -> Timestamp {
+        self.now()
+    }
+
     /// The credentials that are valid in this version.
     fn credentials(&self) -> &dyn Credentials;
 

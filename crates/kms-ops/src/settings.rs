@@ -37,4 +37,12 @@ impl Settings {
         }
         supplied
     }
+
+    /// Returns whether `region` is us-east-1 in a local cluster with AWS services. It then verifies
+    /// requests to any service, even if it is not the identity home (docs/adr/0080).
+    pub(crate) fn needs_all_signing_keys(&self, region: &kms_types::Region) -> bool {
+        self.is_local
+            && !self.managed_services.is_empty()
+            && region.as_str() == kms_crypto::sigv4::GLOBAL_REGION
+    }
 }

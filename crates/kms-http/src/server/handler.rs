@@ -1,6 +1,7 @@
 //! One request from its head to its answer: body, view, signature, request rate, shapes, and then
 //! the service that decides it. The order is that of docs/spec/semantics.md, section 1.8.
 
+mod delegated;
 mod parse;
 mod responses;
 
@@ -135,6 +136,9 @@ pub(super) async fn handle<B: Body<Data = Bytes> + Unpin>(
         (&Method::POST, "/", Some(calls)) => {
             let origin = origin(&request, client, &calls.proxies, id);
             api(context, calls, &client.slot, origin, request).await?
+        }
+        (&Method::POST, sigv4::delegated::PATH, Some(calls)) if calls.auth.is_local() => {
+            Box::pin(delegated::handle(context, calls, &client.slot, request)).await?
         }
         _ => failure(&ApiError::from(&TransportError::NoSuchResource)),
     };

@@ -90,7 +90,7 @@ fn of_header(value: &str) -> Result<Claim<'_>, SignatureError> {
 
 /// The names that make a query a presigned one. Their case matters when they are read, but not
 /// here: a request that has them in another case is not let through as one without.
-const NAMES: [&str; 7] = [
+pub(super) const NAMES: [&str; 7] = [
     "X-Amz-Algorithm",
     "X-Amz-Credential",
     "X-Amz-Date",

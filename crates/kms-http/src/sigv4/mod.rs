@@ -1,7 +1,7 @@
 //! Verifies AWS Signature Version 4, in the header and presigned [SIGV4]. The canonical request is
 //! that of the signer, `kms-sigv4`.
 //!
-//! Deliberately absent: SigV4A, streaming and unsigned payloads.
+//! SigV4A is not supported. Streaming and unsigned payloads are accepted only by [`delegated`].
 
 use kms_sigv4::SERVICE;
 
@@ -25,7 +25,7 @@ pub(crate) use authorization::{claimed_access_key_id, claimed_api};
 pub(crate) use claim::is_signed;
 pub use credential::{Credential, Credentials, Validity};
 pub use error::SignatureError;
-pub use verify::{Authenticator, IamScopes, verify_for_service};
+pub use verify::{Authenticator, IamScopes, delegated, verify_for_service};
 
 /// The APIs on one port, told apart by the service name in the credential scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,3 +1,5 @@
+pub mod delegated;
+
 use http::{HeaderMap, header, request::Parts};
 use kms_crypto::sigv4::SigningSecret;
 use kms_sigv4::{

@@ -283,6 +283,10 @@ impl Admission for Admitted {
         self.credentials.view.outside_time()
     }
 
+    fn calendar_time(&self) -> Timestamp {
+        self.credentials.view.calendar_time()
+    }
+
     fn credentials(&self) -> &dyn Credentials {
         &self.credentials
     }

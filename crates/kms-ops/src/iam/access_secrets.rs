@@ -68,7 +68,7 @@ pub(super) fn sealed(
     let last_day = today.saturating_add(DAYS_AHEAD);
     let mut regions = BTreeMap::new();
     for (region, voter) in data_regions(view) {
-        let iam = if region == keeper {
+        let iam = if region == keeper || env.settings.needs_all_signing_keys(region) {
             IamRequests::Taken
         } else {
             IamRequests::LeftToTheHome

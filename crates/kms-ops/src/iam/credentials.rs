@@ -108,7 +108,7 @@ pub fn seal_session_token(
     let parts: Vec<_> = voters
         .filter(|(region, _)| directory.is_data(region))
         .map(|(region, voter)| {
-            let iam = if region == own {
+            let iam = if region == own || env.settings.needs_all_signing_keys(region) {
                 IamRequests::Taken
             } else {
                 IamRequests::LeftToTheHome
