@@ -156,6 +156,11 @@ impl<'a> Facts<'a> {
                 Some(code) => found.refused(code),
                 None => found.done(&self.event_name),
             }
+            if let Some(service) = &self.user_identity.invoked_by
+                && service != self.caller()
+            {
+                found.came_from(service);
+            }
             if let Some(source) = &self.source_ip {
                 found.came_from(source);
             }

@@ -25,7 +25,7 @@ pub struct Use {
     pub last_s: u32,
     /// Some pairs of encryption contexts, as `name=value`.
     pub contexts: BTreeSet<String>,
-    /// Some addresses that the calls came from.
+    /// Some addresses and services that the calls came from.
     pub sources: BTreeSet<String>,
 }
 

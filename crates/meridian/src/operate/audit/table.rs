@@ -41,6 +41,11 @@ pub(super) fn uses(uses: &[Use], is_about_key: bool, now_s: u32) {
         if is_about_key && has_several_keys {
             table.note(&format!("of {}", found.key));
         }
+        for source in &found.sources {
+            if source.ends_with(".amazonaws.com") && *source != found.caller {
+                table.note(&format!("through {source}"));
+            }
+        }
         if !found.contexts.is_empty() {
             let contexts: Vec<&str> = found.contexts.iter().map(String::as_str).collect();
             table.note(&format!("with {}", contexts.join(", ")));
