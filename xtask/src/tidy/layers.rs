@@ -150,6 +150,10 @@ const LAYERS: &[Layer] = &[
     ),
     layer("meridian-console", &["kms-types", "kms-os", "kms-client"]),
     layer(
+        "meridian-services",
+        &["kms-types", "kms-crypto", "kms-os", "kms-sigv4", "kms-http"],
+    ),
+    layer(
         "meridian-local",
         &[
             "kms-types",
@@ -159,6 +163,7 @@ const LAYERS: &[Layer] = &[
             "kms-client",
             "kms-admin",
             "meridian-console",
+            "meridian-services",
         ],
     ),
     layer(
@@ -177,6 +182,7 @@ const LAYERS: &[Layer] = &[
             "kms-types",
             "kms-os",
             "kms-client",
+            "meridian-services",
             "meridian-local",
             "meridian-drill",
         ],

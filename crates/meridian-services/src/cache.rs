@@ -1,0 +1,35 @@
+//! Values that expire by the cluster's virtual clock.
+
+use kms_types::Timestamp;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use std::{collections::HashMap, sync::Mutex};
+
+use crate::lock;
+
+pub(crate) const MINUTE_MS: u64 = 60_000;
+/// A full cache is emptied, which only causes more KMS calls.
+const MAX_ENTRIES: usize = 50_000;
+
+#[derive(Default)]
+pub(crate) struct Cache(Mutex<HashMap<String, (Timestamp, Value)>>);
+
+impl Cache {
+    pub(crate) fn get<T: DeserializeOwned>(&self, name: &str, now: Timestamp) -> Option<T> {
+        let entries = lock(&self.0);
+        let (_, value) = entries.get(name).filter(|(expiry, _)| now < *expiry)?;
+        T::deserialize(value).ok()
+    }
+
+    pub(crate) fn insert(&self, name: String, value: &impl Serialize, expiry: Timestamp) {
+        let mut entries = lock(&self.0);
+        if entries.len() >= MAX_ENTRIES {
+            entries.clear();
+        }
+        entries.insert(name, (expiry, json!(value)));
+    }
+
+    pub(crate) fn clear(&self) {
+        lock(&self.0).clear();
+    }
+}

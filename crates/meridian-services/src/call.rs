@@ -1,0 +1,357 @@
+//! One request to a service: its authentication, and the ways to forward it.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{Request, Response, request::Parts};
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Incoming};
+use kms_http::sigv4::{
+    SignatureError,
+    delegated::{SignatureClaim, is_signature_parameter},
+};
+use kms_os::system::now;
+use kms_types::{AccountId, Region};
+use serde_json::Value;
+use std::{
+    fmt::Display,
+    mem,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use crate::{
+    Body, Front,
+    context::{Caller, Context, parse_json, parse_region},
+    emulator::{VIA, read_success},
+    error::{Error, Result},
+    form::Form,
+    full,
+    headers::HeadersExt,
+    lock, payload,
+    protocol::{self, FORM_TYPE, JSON_SERVICES, Protocol, closing},
+    services,
+    xml::Element,
+};
+
+/// Bodies up to this size are verified before anything else happens.
+const SMALL_BODY_BYTES: u64 = 64 << 10;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) type Reply = Result<Response<Body>>;
+
+/// A request with a verified signature, or an anonymous one from this machine.
+pub struct Call {
+    pub(crate) context: Context,
+    pub(crate) head: Parts,
+    pub(crate) operation: String,
+    /// The parameters of the URL and of a form body.
+    pub(crate) form: Form,
+    pub(crate) protocol: Protocol,
+    /// Empty if the body is streamed.
+    pub(crate) body: Bytes,
+    stream: Mutex<Option<Body>>,
+}
+
+impl Front {
+    /// Authenticates a request. The error is the response for the client.
+    pub fn accept(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        allows_anonymous: bool,
+    ) -> BoxFuture<'static, Result<Call, Response<Body>>> {
+        let (head, body) = request.into_parts();
+        let body = body.map_err(|error| Error::client("IncompleteBody", error.to_string()));
+        let mut call = Call {
+            context: Context {
+                region: self.default_region.clone(),
+                front: self,
+                service: "unsigned".to_owned(),
+                account: AccountId::LOCAL,
+                caller: None,
+                now: now(),
+            },
+            protocol: Protocol::of(&head),
+            head,
+            operation: String::new(),
+            form: Form::default(),
+            body: Bytes::new(),
+            stream: Mutex::new(Some(body.boxed_unsync())),
+        };
+        Box::pin(async move {
+            match call.prepare(allows_anonymous).await {
+                Ok(()) => Ok(call),
+                Err(error) => Err(call.fail(error).await),
+            }
+        })
+    }
+}
+
+impl Call {
+    /// Returns the signing name of the service.
+    pub fn service(&self) -> &str {
+        &self.context.service
+    }
+
+    /// Returns the name of the operation, or the HTTP method if the name is unknown.
+    pub fn operation(&self) -> &str {
+        &self.operation
+    }
+
+    /// Returns the Region that serves the request.
+    pub fn region(&self) -> &Region {
+        &self.context.region
+    }
+
+    /// Returns the signer's access key id.
+    pub fn caller(&self) -> Option<&str> {
+        Some(&self.context.caller.as_ref()?.access_key_id)
+    }
+
+    /// Returns the body, or nothing if it is streamed.
+    pub fn buffered_body(&self) -> &[u8] {
+        &self.body
+    }
+
+    /// Serves the request.
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, Response<Body>> {
+        Box::pin(async move {
+            // A separate task, so that a client that hangs up leaves no resource without its key.
+            let call = self.clone();
+            let served = tokio::spawn(async move { services::handle(&call).await }).await;
+            match served.map_err(Error::internal).flatten() {
+                Ok(response) => self.finish(response).await,
+                Err(error) => self.fail(error).await,
+            }
+        })
+    }
+
+    /// Responds with an error in the service's protocol.
+    pub async fn fail(&self, error: Error) -> Response<Body> {
+        self.finish(self.protocol.error_response(error)).await
+    }
+
+    async fn finish(&self, response: Response<Body>) -> Response<Body> {
+        let headers = &self.head.headers;
+        match (self.take_stream(), headers.contains_key("expect")) {
+            // The client is still sending, and would miss the response if the connection closed.
+            (Some(mut body), false) => {
+                let drain = async { while let Some(Ok(_)) = body.frame().await {} };
+                match tokio::time::timeout(DRAIN_TIMEOUT, drain).await {
+                    Ok(()) => response,
+                    Err(_) => closing(response),
+                }
+            }
+            // botocore cannot reuse a connection on which it has waited for "100 Continue" in vain.
+            (unread, true) if unread.is_some() || headers.text("content-length") == Some("0") => {
+                closing(response)
+            }
+            _ => response,
+        }
+    }
+
+    async fn prepare(&mut self, allows_anonymous: bool) -> Result<()> {
+        if self.head.headers.text("via") == Some(VIA) {
+            return Err(Error::client(
+                "InvalidRequest",
+                "--services names Meridian instead of an emulator.",
+            ));
+        }
+        let target = protocol::target(&self.head).to_owned();
+        let is_small = lock(&self.stream)
+            .as_ref()
+            .and_then(|body| body.size_hint().exact())
+            .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
+        // An emulator may route by the target or the path, whatever the request is signed for.
+        let addressed = JSON_SERVICES
+            .iter()
+            .find(|(_, prefix, _)| target.starts_with(prefix));
+        let addressed = addressed.map(|(service, ..)| *service);
+        let addressed = addressed.or(self
+            .head
+            .uri
+            .path()
+            .starts_with(services::LAMBDA_PATH)
+            .then_some("lambda"));
+        match protocol::signing_name(&self.head) {
+            Some(service) if addressed.is_some_and(|it| it != service) => {
+                return Err(SignatureError::Service.into());
+            }
+            Some(service) => self.authenticate(service).await?,
+            None if allows_anonymous && addressed.is_none() => {}
+            None => return Err(SignatureError::MissingToken.into()),
+        }
+        if let Some(authority) = self.head.uri.authority() {
+            self.head.headers.set("host", authority.as_str())?;
+        }
+        self.form
+            .add_encoded(self.head.uri.query().unwrap_or_default().as_bytes());
+        if is_small || services::reads_bodies(self.service()) {
+            self.buffer().await?;
+        }
+        if matches!(self.protocol, Protocol::Ec2 | Protocol::Query) {
+            self.form.add_encoded(&self.body);
+        }
+        let named = target
+            .rsplit_once('.')
+            .map(|(_, operation)| operation)
+            .or(self.form.non_empty("Action"));
+        self.operation = named.unwrap_or(self.head.method.as_str()).to_owned();
+        services::route(self).await
+    }
+
+    async fn authenticate(&mut self, service: String) -> Result<()> {
+        let is_presigned = !self.head.headers.contains_key("authorization");
+        let declared = match self.head.headers.text("x-amz-content-sha256") {
+            _ if is_presigned && service == "s3" => payload::UNSIGNED.to_owned(),
+            Some(declared) => declared.to_owned(),
+            None => {
+                self.buffer().await?;
+                kms_sigv4::sha256_hex(&self.body)
+            }
+        };
+        let claim = SignatureClaim::read(&self.head, &declared, now())?;
+        let context = &mut self.context;
+        (context.account, context.now) = context.front.verify(&claim).await?;
+        context.service = service;
+        context.region = parse_region(&claim.region)?;
+        context.caller = Some(Caller {
+            access_key_id: claim.access_key_id.clone(),
+            session_token: claim.session_token.clone(),
+        });
+        let stream = self
+            .take_stream()
+            .map(|body| payload::verified(body, &declared, &self.context.front, claim));
+        self.stream = Mutex::new(stream);
+        if is_presigned {
+            // The emulator would try to verify the signature, with a secret that it lacks.
+            let pairs = self.head.uri.query().unwrap_or_default().split('&');
+            let query: Vec<&str> = pairs.filter(|pair| !is_signature_parameter(pair)).collect();
+            self.head.uri = format!("{}?{}", self.head.uri.path(), query.join("&"))
+                .parse()
+                .map_err(Error::internal)?;
+        }
+        Ok(())
+    }
+
+    fn take_stream(&self) -> Option<Body> {
+        mem::take(&mut lock(&self.stream))
+    }
+
+    /// Reads the body into `self.body`.
+    pub(crate) async fn buffer(&mut self) -> Result<()> {
+        if let Some(stream) = self.take_stream() {
+            self.body = payload::read(stream).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn input(&self) -> Result<Value> {
+        parse_json(&self.body)
+            .map_err(|_| Error::client("SerializationException", "The body is not valid JSON."))
+    }
+
+    pub(crate) async fn forward(&self) -> Reply {
+        self.forward_with_head(self.head.clone()).await
+    }
+
+    pub(crate) async fn forward_with_head(&self, head: Parts) -> Reply {
+        let body = self
+            .take_stream()
+            .unwrap_or_else(|| full(self.body.clone()));
+        let request = Request::from_parts(head, body);
+        match self.context.caller {
+            Some(_) => self.context.send(request).await,
+            None => self.context.front.emulator.send(request).await,
+        }
+    }
+
+    /// Forwards a request that has no handler. It counts as unchecked unless it only concerns
+    /// metadata, or is one of the `keyless` operations, which use no key on AWS.
+    pub(crate) async fn forward_other(&self, keyless: &[&str]) -> Reply {
+        let is_metadata = ["Describe", "List"]
+            .iter()
+            .any(|verb| self.operation.starts_with(verb))
+            || ["Tag", "Untag"]
+                .iter()
+                .any(|word| self.operation.contains(word));
+        if !is_metadata && !keyless.contains(&self.operation()) {
+            self.count_unchecked();
+        }
+        self.forward().await
+    }
+
+    pub(crate) fn count_unchecked(&self) {
+        self.context
+            .front
+            .count_unchecked(&format!("{}:{}", self.service(), self.operation));
+    }
+
+    /// Forwards the request, and reads the successful response.
+    pub(crate) async fn exchange(&self) -> Result<Response<Bytes>> {
+        let mut head = self.head.clone();
+        head.headers.remove("accept-encoding");
+        read_success(self.forward_with_head(head).await?).await
+    }
+
+    /// Like [`Self::exchange`], with `input` as the body.
+    pub(crate) async fn exchange_json(&self, input: &Value) -> Result<Response<Value>> {
+        let body = if self.body.is_empty() {
+            String::new()
+        } else {
+            input.to_string()
+        };
+        let (head, body) = self
+            .exchange_edited(self.head.clone(), body)
+            .await?
+            .into_parts();
+        Ok(Response::from_parts(head, parse_json(&body)?))
+    }
+
+    /// Like [`Self::exchange`], with `form` as the parameters.
+    pub(crate) async fn exchange_xml(&self, form: &Form) -> Result<Response<Element>> {
+        let mut head = self.head.clone();
+        (head.method, head.uri) = (http::Method::POST, http::Uri::from_static("/"));
+        head.headers.set("content-type", FORM_TYPE)?;
+        let (head, body) = self
+            .exchange_edited(head, form.to_string())
+            .await?
+            .into_parts();
+        Ok(Response::from_parts(head, Element::parse(&body)?))
+    }
+
+    async fn exchange_edited(&self, mut head: Parts, body: String) -> Result<Response<Bytes>> {
+        head.headers
+            .extract(|name| describes_body(name) || name == "accept-encoding");
+        read_success(
+            self.context
+                .send(Request::from_parts(head, full(body)))
+                .await?,
+        )
+        .await
+    }
+
+    /// Responds without the emulator.
+    pub(crate) fn respond(&self, document: impl Display) -> Reply {
+        let content_type = match self.protocol {
+            Protocol::Json | Protocol::SqsJson => "application/x-amz-json-1.1",
+            Protocol::S3 | Protocol::Ec2 | Protocol::Query => "text/xml",
+        };
+        let response = Response::builder().header("content-type", content_type);
+        response
+            .body(full(document.to_string()))
+            .map_err(Error::internal)
+    }
+}
+
+/// Serializes a response whose document may have been edited.
+pub(crate) fn reply(mut response: Response<impl Display>) -> Reply {
+    response.headers_mut().extract(describes_body);
+    Ok(response.map(|document| full(document.to_string())))
+}
+
+fn describes_body(header: &str) -> bool {
+    matches!(
+        header,
+        "content-length" | "content-md5" | "x-amz-content-sha256" | "x-amz-crc32"
+    )
+}

@@ -1,0 +1,213 @@
+//! The service, Region and caller on whose behalf KMS and the emulator are called.
+
+use bytes::Bytes;
+use http::{Request, Response, request::Builder};
+use kms_types::{AccountId, Region, Timestamp};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use std::sync::Arc;
+
+use crate::{
+    Body, Front,
+    emulator::read_success,
+    error::{Error, Result},
+    form::Form,
+    full,
+    headers::HeadersExt,
+    protocol::{FORM_TYPE, JSON_SERVICES},
+    store::Store,
+    xml::Element,
+};
+
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub(crate) front: Arc<Front>,
+    /// The signing name, such as `ec2`.
+    pub(crate) service: String,
+    pub(crate) region: Region,
+    pub(crate) account: AccountId,
+    /// `None` for an anonymous request and for background work.
+    pub(crate) caller: Option<Caller>,
+    /// The Region's virtual time.
+    pub(crate) now: Timestamp,
+}
+
+/// Credentials whose signature has been verified, or that STS has issued to a service.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) access_key_id: String,
+    pub(crate) session_token: Option<String>,
+}
+
+impl Context {
+    /// Returns a context without a caller. Fails if the Region is down.
+    pub(crate) async fn background(
+        front: &Arc<Front>,
+        service: &str,
+        region: &Region,
+        account: AccountId,
+    ) -> Result<Self> {
+        Ok(Self {
+            now: front.time(region).await?,
+            front: front.clone(),
+            service: service.to_owned(),
+            region: region.clone(),
+            account,
+            caller: None,
+        })
+    }
+
+    /// Fails if `region` is down.
+    pub(crate) async fn in_region(&self, region: &str) -> Result<Self> {
+        let mut moved = self.clone();
+        if region != self.region.as_str() {
+            moved.region = parse_region(region)?;
+            moved.now = self.front.time(&moved.region).await?;
+        }
+        Ok(moved)
+    }
+
+    pub(crate) fn in_account(&self, account: AccountId) -> Self {
+        Self {
+            account,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn for_service(&self, service: &str) -> Self {
+        Self {
+            service: service.to_owned(),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.front.store
+    }
+
+    /// Returns the ARN of a resource. `name` may already be one.
+    pub(crate) fn arn(&self, prefix: &str, name: &str) -> String {
+        match name.starts_with("arn:") {
+            true => name.to_owned(),
+            false => format!(
+                "arn:aws:{}:{}:{}:{prefix}{name}",
+                self.service, self.region, self.account
+            ),
+        }
+    }
+
+    /// Returns the value of `kms:ViaService`.
+    pub(crate) fn host(&self) -> String {
+        format!("{}.{}.amazonaws.com", self.service, self.region)
+    }
+
+    /// Awaits `compute` unless it has succeeded under this name in the last `ttl_ms`.
+    pub(crate) async fn cached<T: Serialize + DeserializeOwned>(
+        &self,
+        name: String,
+        ttl_ms: u64,
+        compute: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        if let Some(value) = self.front.cache.get(&name, self.now) {
+            return Ok(value);
+        }
+        let value = compute.await?;
+        if ttl_ms > 0 {
+            self.front
+                .cache
+                .insert(name, &value, self.now.plus_millis(ttl_ms));
+        }
+        Ok(value)
+    }
+
+    /// Sends a request to the emulator, in this account and Region.
+    pub(crate) async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>> {
+        // The emulator does not know Meridian's credentials. moto takes the account from a header
+        // and MiniStack from the access key id; neither checks the signature.
+        let Self {
+            account,
+            region,
+            service,
+            ..
+        } = self;
+        let now = kms_os::system::now();
+        let authorization = format!(
+            "AWS4-HMAC-SHA256 Credential={account}/{}/{region}/{service}/aws4_request, \
+             SignedHeaders=host;x-amz-date, Signature={:064}",
+            now.format("%Y%m%d"),
+            0
+        );
+        let headers = request.headers_mut();
+        headers.set("authorization", &authorization)?;
+        headers.set("x-amz-date", &now.to_iso_basic())?;
+        headers.set("x-moto-account-id", &account.to_string())?;
+        headers.remove("x-amz-security-token");
+        self.front.emulator.send(request).await
+    }
+
+    /// Makes a request of the front's own, and reads the successful response.
+    pub(crate) async fn fetch(&self, request: Builder, body: String) -> Result<Response<Bytes>> {
+        read_success(self.send(own_request(request, full(body))?).await?).await
+    }
+
+    /// Calls an operation of a JSON service in the emulator.
+    pub(crate) async fn fetch_json(&self, operation: &str, input: Value) -> Result<Value> {
+        let known = JSON_SERVICES
+            .iter()
+            .find(|(name, ..)| *name == self.service);
+        let (_, prefix, version) =
+            known.ok_or_else(|| Error::Internal(format!("{} has no JSON API", self.service)))?;
+        let request = Request::post("/")
+            .header("x-amz-target", format!("{prefix}{operation}"))
+            .header("content-type", format!("application/x-amz-json-{version}"));
+        parse_json(self.fetch(request, input.to_string()).await?.body())
+    }
+
+    /// Calls an action of EC2, RDS or IAM in the emulator.
+    pub(crate) async fn fetch_xml(
+        &self,
+        action: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<Element> {
+        let version = match self.service.as_str() {
+            "ec2" => "2016-11-15",
+            "rds" => "2014-10-31",
+            _ => "2010-05-08",
+        };
+        let mut form = Form::new(parameters);
+        form.set("Action", action);
+        form.set("Version", version);
+        let request = Request::post("/").header("content-type", FORM_TYPE);
+        Element::parse(self.fetch(request, form.to_string()).await?.body())
+    }
+}
+
+/// Completes a request with a host that no emulator mistakes for the name of a bucket.
+pub(crate) fn own_request(request: Builder, body: Body) -> Result<Request<Body>> {
+    request
+        .header("host", "localhost")
+        .body(body)
+        .map_err(Error::internal)
+}
+
+/// Parses a response. Operations without output may return no body.
+pub(crate) fn parse_json(body: &[u8]) -> Result<Value> {
+    serde_json::from_slice(if body.is_empty() { b"{}" } else { body }).map_err(Error::internal)
+}
+
+pub(crate) fn parse_region(text: &str) -> Result<Region> {
+    text.parse().map_err(|_| {
+        Error::client(
+            "InvalidParameterValue",
+            format!("`{text}` is not a Region."),
+        )
+    })
+}
+
+pub(crate) fn arn_region(arn: &str) -> &str {
+    arn.split(':').nth(3).unwrap_or_default()
+}
+
+pub(crate) fn arn_account(arn: &str) -> Option<AccountId> {
+    arn.split(':').nth(4)?.parse().ok()
+}

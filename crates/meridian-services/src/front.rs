@@ -1,0 +1,233 @@
+//! The state that all services share, and their connection to the cluster.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{Request, Response, request::Builder};
+use kms_http::sigv4::delegated::{self, SignatureClaim, Verification};
+use kms_os::error::FileError;
+use kms_sigv4::{PathForm, SigningContext, sign_request};
+use kms_types::{AccountId, Region, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::Path,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    EmulatorUrl,
+    cache::Cache,
+    context::parse_region,
+    emulator::Emulator,
+    error::{Error, Result},
+    json::JsonExt,
+    key_access, lock,
+    services::s3::replication,
+    store::Store,
+};
+
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
+const REPLICATION_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Further names are counted as `other`.
+const MAX_COUNTERS: usize = 200;
+const MAX_COUNTER_CHARS: usize = 160;
+
+/// The way to the nodes of a local cluster.
+pub trait Cluster: Send + Sync {
+    /// Sends a signed request to a Region.
+    fn send<'a>(
+        &'a self,
+        region: &'a Region,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, io::Result<Response<Bytes>>>;
+}
+
+/// The proxy in front of one emulator.
+pub struct Front {
+    cluster: Box<dyn Cluster>,
+    service_secret: &'static str,
+    pub(crate) default_region: Region,
+    pub(crate) emulator: Emulator,
+    pub(crate) store: Store,
+    pub(crate) cache: Cache,
+    /// Held while objects are replicated, which keeps them in order.
+    pub(crate) replicating: tokio::sync::Mutex<()>,
+    /// Shared by SQS senders until they have stored the data keys of their messages.
+    pub(crate) sending_messages: tokio::sync::RwLock<()>,
+    report: Mutex<ServicesReport>,
+}
+
+/// Counters since the start of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServicesReport {
+    /// The emulator's address.
+    pub emulator: EmulatorUrl,
+    /// Requests that were forwarded without checking any key, by `service:Operation`.
+    pub unchecked: BTreeMap<String, u64>,
+    /// Objects that S3 could not replicate, by destination bucket and reason.
+    pub replication_failures: BTreeMap<String, u64>,
+}
+
+impl Front {
+    /// Opens the records in `directory`. Services sign their requests with `service_secret`, and
+    /// unsigned requests belong to `default_region`.
+    pub fn open(
+        url: EmulatorUrl,
+        directory: &Path,
+        cluster: Box<dyn Cluster>,
+        service_secret: &'static str,
+        default_region: Region,
+    ) -> Result<Arc<Self>, FileError> {
+        Ok(Arc::new(Self {
+            cluster,
+            service_secret,
+            default_region,
+            emulator: Emulator::new(url.clone()),
+            store: Store::open(directory)?,
+            cache: Cache::default(),
+            replicating: Default::default(),
+            sending_messages: Default::default(),
+            report: Mutex::new(ServicesReport {
+                emulator: url,
+                unchecked: BTreeMap::new(),
+                replication_failures: BTreeMap::new(),
+            }),
+        }))
+    }
+
+    /// Retries pending S3 replication until the future is dropped.
+    pub fn run_background(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                sleep(REPLICATION_RETRY_INTERVAL).await;
+                replication::run_pending(self.clone()).await;
+            }
+        })
+    }
+
+    /// Lets RDS and DynamoDB notice that a KMS request has changed one of their keys. Their delays
+    /// then count from this moment, even if the clock is advanced next.
+    pub fn observe_kms_request<'a>(
+        self: &'a Arc<Self>,
+        region: &'a Region,
+        operation: &'a str,
+        body: &'a [u8],
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Err(error) = key_access::observe_kms_request(self, region, operation, body).await
+            {
+                tracing::warn!(%error, "cannot check the keys of tables and databases");
+            }
+        })
+    }
+
+    /// Makes every service call KMS again on its next request.
+    pub fn clear_caches(&self) {
+        self.cache.clear();
+    }
+
+    /// Returns the counters.
+    pub fn report(&self) -> ServicesReport {
+        lock(&self.report).clone()
+    }
+
+    pub(crate) fn count_unchecked(&self, name: &str) {
+        increment(&mut lock(&self.report).unchecked, name);
+    }
+
+    pub(crate) fn count_replication_failure(&self, name: &str) {
+        increment(&mut lock(&self.report).replication_failures, name);
+    }
+
+    /// Returns the signer's account and the Region's time.
+    pub(crate) async fn verify(&self, claim: &SignatureClaim) -> Result<(AccountId, Timestamp)> {
+        let Verification { signer, time } = self
+            .query_region(&parse_region(&claim.region)?, Some(claim))
+            .await?;
+        let signer =
+            signer.ok_or_else(|| Error::Internal("the node ignored the signature".into()))?;
+        Ok((signer.map_err(Error::Rejected)?, time))
+    }
+
+    pub(crate) async fn time(&self, region: &Region) -> Result<Timestamp> {
+        Ok(self.query_region(region, None).await?.time)
+    }
+
+    async fn query_region(
+        &self,
+        region: &Region,
+        claim: Option<&SignatureClaim>,
+    ) -> Result<Verification> {
+        let request = Request::post(delegated::PATH);
+        let response = self
+            .call_cluster(
+                region,
+                "kms",
+                "iam.amazonaws.com",
+                request,
+                json!(claim).to_string(),
+            )
+            .await?;
+        match response.status().is_success() {
+            true => serde_json::from_slice(response.body()).map_err(Error::internal),
+            false => Err(Error::client("InvalidRequest", error_message(&response))),
+        }
+    }
+
+    /// Calls `api` as the service principal `signer`. A server error means that the Region is down.
+    pub(crate) async fn call_cluster(
+        &self,
+        region: &Region,
+        api: &str,
+        signer: &str,
+        request: Builder,
+        body: String,
+    ) -> Result<Response<Bytes>> {
+        // AWS's services always use TLS, so `aws:SecureTransport` must be true.
+        let request = request
+            .header("host", "localhost")
+            .header("user-agent", signer)
+            .header("x-forwarded-proto", "https");
+        let mut request = request.body(body.into()).map_err(Error::internal)?;
+        let scope = SigningContext {
+            region: region.to_string(),
+            service: api.to_owned(),
+            time: kms_os::system::now(),
+            path_form: PathForm::Normalized,
+        };
+        sign_request(&mut request, signer, self.service_secret, &scope).map_err(Error::internal)?;
+        let reason = match timeout(CLUSTER_TIMEOUT, self.cluster.send(region, request)).await {
+            Ok(Ok(response)) if !response.status().is_server_error() => return Ok(response),
+            Ok(Ok(response)) => error_message(&response),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "KMS does not respond".to_owned(),
+        };
+        Err(Error::RegionDown {
+            region: region.clone(),
+            reason,
+        })
+    }
+}
+
+/// Returns whether a request to the [`Cluster`] is made for a client that is not yet authenticated.
+pub fn is_signature_check(request: &Request<Bytes>) -> bool {
+    request.uri().path() == delegated::PATH && request.body() != "null"
+}
+
+pub(crate) fn error_message(response: &Response<Bytes>) -> String {
+    let error: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    let message = error.non_empty("message").or(error.non_empty("Message"));
+    message.map_or_else(|| response.status().to_string(), str::to_owned)
+}
+
+fn increment(counters: &mut BTreeMap<String, u64>, name: &str) {
+    let name: String = name.escape_debug().take(MAX_COUNTER_CHARS).collect();
+    let has_room = counters.len() < MAX_COUNTERS || counters.contains_key(&name);
+    *counters
+        .entry(if has_room { name } else { "other".into() })
+        .or_default() += 1;
+}

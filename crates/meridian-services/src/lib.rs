@@ -1,0 +1,42 @@
+//! A proxy that makes the services of an AWS emulator obey their KMS keys. For local clusters only.
+//!
+//! ```text
+//!   client ──► Front::accept ──► Call::run ──► services/* ──► emulator
+//!                   │ verifies the signature       │ calls KMS as the caller
+//!                   └───────────► Cluster ◄────────┘
+//! ```
+//!
+//! The emulator stores the data, and this crate adds an encrypted data key to each resource. See
+//! docs/adr/0080.
+
+mod cache;
+mod call;
+mod context;
+mod emulator;
+mod emulator_url;
+mod error;
+mod form;
+mod front;
+mod headers;
+mod json;
+mod key_access;
+mod kms;
+mod payload;
+mod protocol;
+mod services;
+mod store;
+mod xml;
+
+pub use call::Call;
+pub use emulator_url::EmulatorUrl;
+pub use error::Error;
+pub use front::{Cluster, Front, ServicesReport, is_signature_check};
+pub use payload::{Body, full};
+pub use protocol::{is_for_emulator, reject};
+pub use services::{ENDPOINT_VARIABLES, MANAGED_KEYS, service_name};
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,99 @@
+//! The services whose use of KMS is modeled, one module each.
+
+mod dynamodb;
+mod ebs;
+mod lambda;
+mod logs;
+mod rds;
+pub(crate) mod s3;
+mod secrets_manager;
+mod sqs;
+mod ssm;
+
+use futures::FutureExt;
+
+use crate::{Call, call::Reply, error::Result};
+
+/// The names in `alias/aws/NAME` of the AWS managed keys that the services use.
+pub const MANAGED_KEYS: [&str; 8] = [
+    "dynamodb",
+    "ebs",
+    "lambda",
+    "rds",
+    "s3",
+    "secretsmanager",
+    "sqs",
+    "ssm",
+];
+/// The variables that lead AWS clients to the front. The specific ones override those that a user
+/// has pointed at the emulator.
+pub const ENDPOINT_VARIABLES: [&str; 10] = [
+    "AWS_ENDPOINT_URL",
+    "AWS_ENDPOINT_URL_CLOUDWATCH_LOGS",
+    "AWS_ENDPOINT_URL_DYNAMODB",
+    "AWS_ENDPOINT_URL_EC2",
+    "AWS_ENDPOINT_URL_LAMBDA",
+    "AWS_ENDPOINT_URL_RDS",
+    "AWS_ENDPOINT_URL_S3",
+    "AWS_ENDPOINT_URL_SECRETS_MANAGER",
+    "AWS_ENDPOINT_URL_SQS",
+    "AWS_ENDPOINT_URL_SSM",
+];
+pub(crate) const LAMBDA_PATH: &str = "/2015-03-31/functions";
+const SIGNING_NAMES: [&str; 9] = [
+    "dynamodb",
+    "ec2",
+    "lambda",
+    "logs",
+    "rds",
+    "s3",
+    "secretsmanager",
+    "sqs",
+    "ssm",
+];
+
+/// Returns the signing name of a modeled service, or of KMS.
+pub fn service_name(text: &str) -> Result<String, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "ebs" => Ok("ec2".to_owned()),
+        name if name == "kms" || SIGNING_NAMES.contains(&name) => Ok(name.to_owned()),
+        _ => Err(format!(
+            "`{text}` is not one of kms, {}",
+            SIGNING_NAMES.join(", ")
+        )),
+    }
+}
+
+/// Returns whether every request to `service` must be read into memory.
+pub(crate) fn reads_bodies(service: &str) -> bool {
+    service != "s3" && SIGNING_NAMES.contains(&service)
+}
+
+/// Identifies the operation of a request to a REST API.
+pub(crate) async fn route(call: &mut Call) -> Result<()> {
+    match call.service() {
+        "s3" | "unsigned" => s3::route(call).await?,
+        "lambda" => lambda::route(call),
+        _ => {}
+    }
+    Ok(())
+}
+
+pub(crate) async fn handle(call: &Call) -> Reply {
+    let reply = match call.service() {
+        "dynamodb" => dynamodb::handle(call).boxed(),
+        "ec2" => ebs::handle(call).boxed(),
+        "lambda" => lambda::handle(call).boxed(),
+        "logs" => logs::handle(call).boxed(),
+        "rds" => rds::handle(call).boxed(),
+        "s3" => s3::handle(call).boxed(),
+        "secretsmanager" => secrets_manager::handle(call).boxed(),
+        "sqs" => sqs::handle(call).boxed(),
+        "ssm" => ssm::handle(call).boxed(),
+        _ => {
+            call.count_unchecked();
+            call.forward().boxed()
+        }
+    };
+    s3::withhold_unchecked_object(reply.await?)
+}

@@ -1,0 +1,262 @@
+//! DynamoDB: a table key under a grant, which each caller must also be able to decrypt.
+
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+use crate::{
+    Call,
+    cache::MINUTE_MS,
+    call::{Reply, reply},
+    context::Context,
+    error::{Error, KeyProblem, KmsError, Result, ResultExt},
+    json::JsonExt,
+    key_access::{self, Availability, GrantedResource, KeyAccess},
+};
+
+const TABLE_KEY_TTL_MS: u64 = 5 * MINUTE_MS;
+/// AWS takes 13 to 75 minutes to mark a table inaccessible, and 18 to 57 to make it active again.
+const ACCESS: KeyAccess = KeyAccess::new(30 * MINUTE_MS, Some(30 * MINUTE_MS));
+const ARCHIVING_MS: u64 = 10 * MINUTE_MS;
+const INACCESSIBLE: &str = "INACCESSIBLE_ENCRYPTION_CREDENTIALS";
+const GRANTED: [&str; 7] = [
+    "DescribeKey",
+    "GenerateDataKey",
+    "Encrypt",
+    "Decrypt",
+    "ReEncryptFrom",
+    "ReEncryptTo",
+    "RetireGrant",
+];
+const DATA_OPERATIONS: [&str; 13] = [
+    "BatchExecuteStatement",
+    "BatchGetItem",
+    "BatchWriteItem",
+    "DeleteItem",
+    "ExecuteStatement",
+    "ExecuteTransaction",
+    "GetItem",
+    "PutItem",
+    "Query",
+    "Scan",
+    "TransactGetItems",
+    "TransactWriteItems",
+    "UpdateItem",
+];
+
+pub(super) async fn handle(call: &Call) -> Reply {
+    let reply = match call.operation() {
+        "CreateTable" | "UpdateTable" | "DescribeTable" | "DeleteTable" => manage_table(call).await,
+        operation if DATA_OPERATIONS.contains(&operation) => access_items(call).await,
+        _ => {
+            call.forward_other(&["UpdateContinuousBackups", "UpdateTimeToLive"])
+                .await
+        }
+    };
+    reply.map_kms(translate)
+}
+
+fn translate(error: &KmsError) -> Error {
+    let (status, code, prefix) = match error.problem() {
+        KeyProblem::Denied => (400, "AccessDeniedException", "KMS key access denied error"),
+        KeyProblem::Disabled => (400, "ValidationException", "KMS key disabled error"),
+        KeyProblem::NotFound | KeyProblem::InvalidState => {
+            (400, "ValidationException", "KMS validation error")
+        }
+        KeyProblem::WrongType => (500, "InternalServerError", "KMS internal error"),
+    };
+    // The Java SDK has no class for AccessDeniedException.
+    let class = if error.problem() == KeyProblem::Denied {
+        "AWSKMSException"
+    } else {
+        &error.code
+    };
+    Error::api(
+        status,
+        code,
+        format!(
+            "{prefix}: com.amazonaws.services.kms.model.{class}: {}",
+            error.relayed()
+        ),
+    )
+}
+
+async fn manage_table(call: &Call) -> Reply {
+    let context = &call.context;
+    let mut input = call.input()?;
+    let arn = context.arn("table/", input.text("TableName"));
+    let specification = input.member("SSESpecification").clone();
+    let changes_key = call.operation == "UpdateTable" && !specification.is_null();
+    if changes_key && let Some(table) = context.store().get::<GrantedResource>(&arn)? {
+        context.kms_as_grantee().decrypt(&table.data_key).await?;
+    }
+    if input.get("ReplicaUpdates").is_some() {
+        call.count_unchecked();
+    }
+    let mut table = None;
+    if specification.is_true("Enabled") {
+        let key = specification
+            .non_empty("KMSMasterKeyId")
+            .unwrap_or("alias/aws/dynamodb");
+        table = Some(create_table_key(context, &arn, key).await?);
+    }
+    // The emulator is told of no key, so that it cannot report an outdated one later.
+    if !specification.is_null() {
+        input.set("SSESpecification", json!({ "Enabled": false }));
+    }
+    let response = call.exchange_json(&input).await;
+    let mut response = context
+        .retire_on_error(table.as_ref().map(|it| &it.grant), response)
+        .await?;
+    if changes_key || matches!(call.operation(), "CreateTable" | "DeleteTable") {
+        key_access::replace(context, &arn, table).await?;
+    }
+    let member = if call.operation == "DescribeTable" {
+        "Table"
+    } else {
+        "TableDescription"
+    };
+    if let Some(description) = response.body_mut().get_mut(member) {
+        match key_access::load(context, &arn).await? {
+            Some(table) => show(context, &table, description),
+            None if description.member("SSEDescription").text("Status") == "ENABLED" => {
+                call.count_unchecked()
+            }
+            None => drop(description.remove("SSEDescription")),
+        }
+    }
+    reply(response)
+}
+
+async fn create_table_key(context: &Context, arn: &str, key: &str) -> Result<GrantedResource> {
+    let pairs = json!({
+        "aws:dynamodb:tableName": arn.rsplit('/').next(),
+        "aws:dynamodb:subscriberId": context.account.to_string(),
+    });
+    let key_arn = context.kms().resolve(key).await?;
+    let grant = context
+        .kms()
+        .create_grant(&key_arn, &pairs, &GRANTED)
+        .await?;
+    let data_key = context.kms_as_grantee().generate(&key_arn, pairs).await;
+    let data_key = context.retire_on_error(Some(&grant), data_key).await?;
+    Ok(GrantedResource {
+        data_key,
+        grant,
+        access: ACCESS,
+    })
+}
+
+fn show(context: &Context, table: &GrantedResource, description: &mut Value) {
+    let mut encryption =
+        json!({ "Status": "ENABLED", "SSEType": "KMS", "KMSMasterKeyArn": table.data_key.key_arn });
+    match table.access.availability(context.now) {
+        Availability::Available => {}
+        Availability::Inaccessible { since } => {
+            encryption.set("InaccessibleEncryptionDateTime", since.as_secs_f64());
+            description.set("TableStatus", INACCESSIBLE);
+        }
+        Availability::Lost { since } => {
+            let is_archived = context.now.millis_since(since) >= ARCHIVING_MS;
+            description.set(
+                "TableStatus",
+                if is_archived { "ARCHIVED" } else { "ARCHIVING" },
+            );
+            description.set(
+                "ArchivalSummary",
+                json!({ "ArchivalDateTime": since.as_secs_f64(), "ArchivalReason": INACCESSIBLE }),
+            );
+        }
+    }
+    description.set("SSEDescription", encryption);
+}
+
+async fn access_items(call: &Call) -> Reply {
+    let context = &call.context;
+    let input = call.input()?;
+    let names = table_names(&input);
+    if names.is_empty() {
+        call.count_unchecked();
+    }
+    for name in names {
+        let arn = context.arn("table/", name);
+        let Some(table) = context.store().get::<GrantedResource>(&arn)? else {
+            continue;
+        };
+        context
+            .kms()
+            .decrypt_cached(&table.data_key, TABLE_KEY_TTL_MS)
+            .await?;
+        match table.access.availability(context.now) {
+            Availability::Available => {}
+            // The caller may still use a key whose grant has been revoked.
+            Availability::Inaccessible { .. } => {
+                drop(context.kms_as_grantee().decrypt(&table.data_key).await?)
+            }
+            Availability::Lost { .. } => {
+                return Err(Error::client(
+                    "ResourceNotFoundException",
+                    format!("Table {name} is archived: {INACCESSIBLE}"),
+                ));
+            }
+        }
+    }
+    call.forward().await
+}
+
+fn table_names(input: &Value) -> BTreeSet<&str> {
+    let actions = input
+        .items("TransactItems")
+        .iter()
+        .filter_map(Value::as_object)
+        .flat_map(|it| it.values());
+    let requests = actions
+        .chain(input.items("Statements"))
+        .chain(input.items("TransactStatements"))
+        .chain([input]);
+    let named = requests.filter_map(|it| {
+        it.non_empty("TableName")
+            .or(statement_table(it.text("Statement")))
+    });
+    let batched = input
+        .member("RequestItems")
+        .as_object()
+        .into_iter()
+        .flatten();
+    named
+        .chain(batched.map(|(name, _)| name.as_str()))
+        .collect()
+}
+
+/// Returns the table of a PartiQL statement.
+fn statement_table(statement: &str) -> Option<&str> {
+    let mut words = statement
+        .split(|c: char| c.is_whitespace() || "*();".contains(c))
+        .filter(|word| !word.is_empty());
+    words.find(|word| {
+        ["FROM", "INTO", "UPDATE"]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(word))
+    })?;
+    let word = words.next()?;
+    match word.strip_prefix('"') {
+        Some(quoted) => quoted.split('"').next(),
+        None => word.split('.').next(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_of_a_statement_is_found() {
+        for (statement, table) in [
+            (r#"select "from" from "a.b"."index" where x = 1"#, "a.b"),
+            ("INSERT INTO orders VALUE {'note': ' from me'}", "orders"),
+            ("UPDATE\n\"orders\" SET a = 1", "orders"),
+            ("EXISTS(SELECT * FROM orders.by_day)", "orders"),
+        ] {
+            assert_eq!(statement_table(statement), Some(table));
+        }
+    }
+}

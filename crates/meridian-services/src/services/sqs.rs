@@ -1,0 +1,230 @@
+//! SQS, in its JSON and Query protocols. Each message keeps the data key that it was sent under.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{
+    Call,
+    cache::MINUTE_MS,
+    call::Reply,
+    context::{Context, parse_json},
+    error::{Error, KeyProblem, KmsError, Result, ResultExt},
+    full,
+    json::JsonExt,
+    kms::DataKey,
+    protocol::Protocol,
+    xml::Element,
+};
+
+const MESSAGES: &str = "sqs-message/";
+const DEFAULT_REUSE_S: u64 = 300;
+const MAX_VISIBILITY_MS: u64 = 12 * 60 * MINUTE_MS;
+const KEYLESS: [&str; 7] = [
+    "AddPermission",
+    "ChangeMessageVisibility",
+    "ChangeMessageVisibilityBatch",
+    "GetQueueAttributes",
+    "GetQueueUrl",
+    "PurgeQueue",
+    "RemovePermission",
+];
+
+/// A copy of the emulator's attributes, which is dropped when they may have changed.
+#[derive(Serialize, Deserialize)]
+struct Queue {
+    key: Option<String>,
+    reuse_ms: u64,
+}
+
+pub(super) async fn handle(call: &Call) -> Reply {
+    let context = &call.context;
+    let url = parameters(call, "QueueUrl")?
+        .pop()
+        .or(parameters(call, "QueueName")?.pop());
+    let url = url.unwrap_or_else(|| format!("http://localhost{}", call.head.uri.path()));
+    let arn = queue_arn(context, &url);
+    let reply = match call.operation() {
+        "SendMessage" | "SendMessageBatch" => send(call, &url, &arn).await,
+        "ReceiveMessage" => receive(call, &url, &arn).await,
+        "DeleteMessage" | "DeleteMessageBatch" => delete(call).await,
+        "CreateQueue" | "SetQueueAttributes" | "DeleteQueue" => {
+            let response = call.exchange().await?;
+            context.store().remove(&arn).await?;
+            Ok(response.map(full))
+        }
+        _ => call.forward_other(&KEYLESS).await,
+    };
+    reply.map_kms(translate)
+}
+
+fn translate(error: &KmsError) -> Error {
+    let code = match error.problem() {
+        KeyProblem::Denied => "KMS.AccessDeniedException",
+        KeyProblem::Disabled => "KMS.DisabledException",
+        KeyProblem::NotFound => "KMS.NotFoundException",
+        KeyProblem::WrongType => "KMS.InvalidKeyUsageException",
+        KeyProblem::InvalidState => "KMS.InvalidStateException",
+    };
+    Error::client(code, error.relayed())
+}
+
+async fn send(call: &Call, url: &str, arn: &str) -> Reply {
+    let context = &call.context;
+    let Some(Queue {
+        key: Some(key),
+        reuse_ms,
+    }) = load(context, url, arn).await?
+    else {
+        return call.forward().await;
+    };
+    let data_key = context
+        .kms()
+        .generate_cached(&key, json!({ "aws:sqs:arn": arn }), reuse_ms)
+        .await?;
+    context.kms().decrypt_cached(&data_key, reuse_ms).await?;
+    let _sending = context.front.sending_messages.read().await;
+    let response = call.exchange().await?;
+    for id in results(call, response.body(), "MessageId")? {
+        context
+            .store()
+            .put(&format!("{MESSAGES}{id}"), &data_key)
+            .await?;
+    }
+    Ok(response.map(full))
+}
+
+async fn receive(call: &Call, url: &str, arn: &str) -> Reply {
+    let context = &call.context;
+    let Some(queue) = load(context, url, arn).await? else {
+        return call.forward().await;
+    };
+    let response = call.exchange().await?;
+    // A long poll can return a message before its sender has stored the data key.
+    drop(context.front.sending_messages.write().await);
+    let handles = results(call, response.body(), "ReceiptHandle")?;
+    for (id, handle) in results(call, response.body(), "MessageId")?
+        .iter()
+        .zip(&handles)
+    {
+        let name = format!("{MESSAGES}{id}");
+        let Some(data_key) = context.store().get::<DataKey>(&name)? else {
+            if queue.key.is_some() {
+                call.count_unchecked();
+            }
+            continue;
+        };
+        if let Err(error) = context
+            .kms()
+            .decrypt_cached(&data_key, queue.reuse_ms)
+            .await
+        {
+            // A refused request must not hide messages from other consumers.
+            for handle in &handles {
+                let input =
+                    json!({ "QueueUrl": url, "ReceiptHandle": handle, "VisibilityTimeout": 0 });
+                context
+                    .fetch_json("ChangeMessageVisibility", input)
+                    .await
+                    .optional()?;
+            }
+            return Err(error);
+        }
+        context.front.cache.insert(
+            format!("receipt {handle}"),
+            &name,
+            context.now.plus_millis(MAX_VISIBILITY_MS),
+        );
+    }
+    Ok(response.map(full))
+}
+
+async fn delete(call: &Call) -> Reply {
+    let context = &call.context;
+    let response = call.exchange().await?;
+    // After a partial failure, some of the messages still need their data keys.
+    if results(call, response.body(), "Code")?.is_empty() {
+        for handle in parameters(call, "ReceiptHandle")? {
+            if let Some(name) = context
+                .front
+                .cache
+                .get::<String>(&format!("receipt {handle}"), context.now)
+            {
+                context.store().remove(&name).await?;
+            }
+        }
+    }
+    Ok(response.map(full))
+}
+
+/// Returns `None` if the queue does not exist.
+async fn load(context: &Context, url: &str, arn: &str) -> Result<Option<Queue>> {
+    if let Some(queue) = context.store().get(arn)? {
+        return Ok(Some(queue));
+    }
+    let output = context
+        .fetch_json(
+            "GetQueueAttributes",
+            json!({ "QueueUrl": url, "AttributeNames": ["All"] }),
+        )
+        .await;
+    let Some(output) = output.optional()? else {
+        return Ok(None);
+    };
+    let attributes = output.member("Attributes");
+    let reuse_s = attributes
+        .text("KmsDataKeyReusePeriodSeconds")
+        .parse()
+        .unwrap_or(DEFAULT_REUSE_S);
+    let queue = Queue {
+        key: attributes.non_empty("KmsMasterKeyId").map(str::to_owned),
+        reuse_ms: reuse_s.saturating_mul(1000),
+    };
+    context.store().put(arn, &queue).await?;
+    Ok(Some(queue))
+}
+
+/// `url` ends in `ACCOUNT/NAME`, or is only a name.
+fn queue_arn(context: &Context, url: &str) -> String {
+    let mut segments = url.trim_end_matches('/').rsplit('/');
+    let name = segments.next().unwrap_or_default();
+    let account = segments.next().and_then(|it| it.parse().ok());
+    context
+        .in_account(account.unwrap_or(context.account))
+        .arn("", name)
+}
+
+/// Returns the values of `name` in the request and in its batch entries.
+fn parameters(call: &Call, name: &str) -> Result<Vec<String>> {
+    if call.protocol == Protocol::SqsJson {
+        return Ok(json_values(&call.input()?, name));
+    }
+    let matching = call
+        .form
+        .pairs("")
+        .into_iter()
+        .filter(|(it, _)| it.rsplit('.').next() == Some(name));
+    Ok(matching.map(|(_, value)| value.to_owned()).collect())
+}
+
+/// Like [`parameters`], for a response.
+fn results(call: &Call, body: &[u8], name: &str) -> Result<Vec<String>> {
+    match call.protocol {
+        Protocol::SqsJson => Ok(json_values(&parse_json(body)?, name)),
+        _ => Ok(Element::parse(body)?
+            .find_all(name)
+            .iter()
+            .map(|it| it.content.clone())
+            .collect()),
+    }
+}
+
+fn json_values(document: &Value, name: &str) -> Vec<String> {
+    let entries = ["Entries", "Failed", "Messages", "Successful"]
+        .into_iter()
+        .flat_map(|list| document.items(list));
+    entries
+        .chain([document])
+        .filter_map(|it| it.non_empty(name))
+        .map(str::to_owned)
+        .collect()
+}
