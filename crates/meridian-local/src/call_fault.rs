@@ -4,7 +4,7 @@
 
 mod selection;
 
-pub use selection::{Asked, Selection, operation};
+pub use selection::{Asked, Selection, check_operations, operation};
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -41,7 +41,7 @@ fn config(cluster: &Cluster) -> String {
             "meridian",
             first.name.as_str(),
             &cluster.endpoint(),
-            &cluster.endpoint(),
+            cluster,
         );
     }
     for region in cluster.data_regions() {
@@ -56,7 +56,7 @@ fn config(cluster: &Cluster) -> String {
             &name,
             region.name.as_str(),
             &endpoint,
-            &cluster.endpoint(),
+            cluster,
         );
     }
     text
@@ -70,12 +70,18 @@ fn section(
     services: &str,
     region: &str,
     endpoint: &str,
-    gateway: &str,
+    cluster: &Cluster,
 ) {
+    let gateway = cluster.endpoint();
+    let other_services = match cluster.serving.services {
+        Some(_) => format!("endpoint_url = {gateway}\n"),
+        None => String::new(),
+    };
     let _ = write!(
         text,
         "[{head}]\n\
          region = {region}\n\
+         {other_services}\
          services = {services}\n\n\
          [services {services}]\n\
          kms =\n  endpoint_url = {endpoint}\n\

@@ -12,6 +12,7 @@ mod on_demand;
 mod pool;
 mod refusal;
 mod route;
+mod services;
 mod strangers;
 mod tls;
 mod upstream;
@@ -19,7 +20,8 @@ mod upstream;
 #[cfg(test)]
 mod tests;
 
-use http_body_util::{BodyExt, Limited};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Either, Limited};
 use hyper::{Request, Response, body::Incoming, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo},
@@ -28,6 +30,7 @@ use hyper_util::{
 use kms_admin::node_file::Role;
 use kms_os::slots::{Slot, Slots};
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
+use meridian_services::{Front, is_for_emulator};
 use rustix::process::{Resource, getrlimit};
 use std::{
     collections::BTreeMap,
@@ -66,6 +69,7 @@ pub struct Gateway {
     call_faults: CallFaults,
     pub(crate) seen_calls: SeenCalls,
     on_demand: OnceLock<Arc<OnDemand>>,
+    pub(crate) services: OnceLock<Arc<Front>>,
 }
 
 /// The data Regions by name.
@@ -97,6 +101,7 @@ impl Gateway {
             call_faults: CallFaults::default(),
             seen_calls: SeenCalls::default(),
             on_demand: OnceLock::new(),
+            services: OnceLock::new(),
         })
     }
 
@@ -195,19 +200,37 @@ impl Gateway {
         let Ok((stream, way)) = tls::open(self.tls.as_ref(), stream).await else {
             return;
         };
+        let has_services = self.services.get().is_some();
         let service = service_fn(move |mut request: Request<Incoming>| {
             slot.verified();
             let gateway = self.clone();
             let region = region.clone();
             request.extensions_mut().insert(way.clone());
             strangers::name(client, request.headers_mut());
-            async move { gateway.handle(request, client, region).await }
+            async move { gateway.dispatch(request, client, region).await }
         });
         let mut server = auto::Builder::new(TokioExecutor::new());
-        // As nodes write them.
-        server.http1().title_case_headers(true);
+        // As nodes write them. With services it would change the names of S3 metadata.
+        server.http1().title_case_headers(!has_services);
         // A client that goes away mid-request is its own business.
         let _ = server.serve_connection(TokioIo::new(stream), service).await;
+    }
+
+    async fn dispatch(
+        &self,
+        request: Request<Incoming>,
+        client: Client,
+        fixed: Option<Region>,
+    ) -> Result<Response<Either<Body, meridian_services::Body>>, Disconnected> {
+        let (head, body) = request.into_parts();
+        let front = self.services.get().filter(|_| is_for_emulator(&head));
+        let request = Request::from_parts(head, body);
+        Ok(match front {
+            Some(front) => Box::pin(self.handle_service(front, request, client))
+                .await?
+                .map(Either::Right),
+            None => self.handle(request, client, fixed).await?.map(Either::Left),
+        })
     }
 
     async fn handle(
@@ -237,15 +260,39 @@ impl Gateway {
         }
         // A web page can send a signed URL to this port, but not this header.
         let may_add = client.is_near && request.headers().contains_key(http::header::AUTHORIZATION);
-        if let Some(on_demand) = self.on_demand.get().filter(|_| may_add)
-            && let Err(refusal) = on_demand.prepare(&request, &self.pools()).await
-        {
+        if let Err(refusal) = self.add_regions(&request, may_add).await {
             return Ok(refuse(&refusal));
         }
         let region = match fixed.map_or_else(|| route::region(&request), Ok) {
             Ok(region) => region,
             Err(unroutable) => return Ok(refuse(&unroutable.into())),
         };
+        let Some((front, operation)) = self.services.get().zip(route::operation(request.headers()))
+        else {
+            return self.send_to(region, request).await;
+        };
+        let operation = operation.to_owned();
+        let body = request.body().clone();
+        let response = self.send_to(region.clone(), request).await?;
+        if response.status().is_success() {
+            front.observe_kms_request(&region, &operation, &body).await;
+        }
+        Ok(response)
+    }
+
+    /// Adds the Regions that a request names, if the cluster adds Regions on demand.
+    async fn add_regions(&self, request: &Request<Bytes>, may_add: bool) -> Result<(), Refusal> {
+        match self.on_demand.get().filter(|_| may_add) {
+            Some(on_demand) => on_demand.prepare(request, &self.pools()).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn send_to(
+        &self,
+        region: Region,
+        request: Request<Bytes>,
+    ) -> Result<Response<Body>, Disconnected> {
         let pools = self.pools();
         match pools.get(&region) {
             Some(pool) => self.forward(request, &region, pool).await,

@@ -102,7 +102,10 @@ fn plan(
         version: VERSION,
         deployment,
         gateway: spec.gateway.unwrap_or(first),
-        serving: Serving::default(),
+        serving: Serving {
+            services: spec.services.clone(),
+            ..Serving::default()
+        },
         regions,
     })
 }
@@ -249,6 +252,7 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
     let trees = cluster.regions.iter().map(|r| dir.region(&r.name)).chain([
         dir.pki(),
         dir.aws(),
+        dir.services(),
         dir.snapshot(),
         dir.unfinished_snapshot(),
     ]);

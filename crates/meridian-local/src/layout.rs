@@ -12,6 +12,7 @@ use std::{
 };
 
 use crate::{
+    EmulatorUrl,
     error::{ClusterError, Error, io_error},
     node_key::NodeKey,
 };
@@ -50,6 +51,9 @@ pub struct Serving {
     /// Whether a Region is added when a request first names it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adds_regions: bool,
+    /// The emulator that serves the other AWS services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<EmulatorUrl>,
     /// The account at AWS that it is the twin of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin_of: Option<TwinOf>,
@@ -383,6 +387,11 @@ impl DataDir {
         } else {
             Path::new("/tmp").join(format!("meridian-{deployment}.sock"))
         }
+    }
+
+    /// The encrypted data keys of the emulator's resources.
+    pub fn services(&self) -> PathBuf {
+        self.0.join("services")
     }
 
     /// AWS configuration files.

@@ -54,3 +54,5 @@ pub mod status;
 pub mod supervisor;
 pub mod target;
 pub mod user_command;
+
+pub use meridian_services::{EmulatorUrl, service_name};

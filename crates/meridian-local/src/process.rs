@@ -50,6 +50,8 @@ pub struct Launcher {
     pub program: PathBuf,
     /// Whose nodes.
     pub dir: DataDir,
+    /// Whether the nodes need the AWS managed keys of `--services`.
+    pub has_services: bool,
 }
 
 impl Launcher {
@@ -111,6 +113,12 @@ impl Launcher {
             // stops nodes in order.
             .process_group(0)
             .kill_on_drop(true);
+        if self.has_services {
+            let variable = "MERIDIAN_AWS_MANAGED_SERVICES";
+            let mut names = std::env::var_os(variable).unwrap_or_default();
+            names.push(format!(",{}", meridian_services::MANAGED_KEYS.join(",")));
+            command.env(variable, names);
+        }
         Ok(command)
     }
 }

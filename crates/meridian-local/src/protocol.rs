@@ -58,6 +58,8 @@ pub enum Request {
     },
     /// Empty that list.
     ClearCalls,
+    /// Makes AWS services forget the data keys that they have cached.
+    ClearServiceCaches,
     /// End the faults of connections between these nodes; without sides, all those, the faults of
     /// nodes that run, and those of calls.
     Heal {

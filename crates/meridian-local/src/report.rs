@@ -3,6 +3,7 @@
 
 use kms_admin::node_file::Role;
 use kms_types::{DeploymentId, NodeId, Region};
+use meridian_services::ServicesReport;
 use serde::{Deserialize, Serialize};
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -32,6 +33,9 @@ pub struct Report {
     /// The node processes that exist, including killed ones that have not ended yet.
     #[serde(default)]
     pub processes: usize,
+    /// The emulator of `--services`, and what was not checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<Box<ServicesReport>>,
 }
 
 /// One Region's processes.

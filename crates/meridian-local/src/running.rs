@@ -105,6 +105,9 @@ async fn start_all(
     if cluster.serving.adds_regions {
         gateway.add_regions_on_demand(dir);
     }
+    if let Some(front) = gateway.open_services(dir, &cluster)? {
+        tasks.spawn(front.run_background());
+    }
     tasks.spawn(gateway.clone().serve(gateway::main_door(&cluster)?));
     for region in cluster.data_regions() {
         if let Some(door) = gateway::region_door(&cluster.serving, region)? {
@@ -122,6 +125,7 @@ async fn start_all(
     let (events, inbox) = mpsc::unbounded_channel();
     let stop = CancellationToken::new();
     let launcher = Launcher {
+        has_services: cluster.serving.services.is_some(),
         program: own_program()?,
         dir: dir.clone(),
     };

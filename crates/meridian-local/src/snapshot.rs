@@ -70,6 +70,9 @@ pub async fn reset(dir: &DataDir) -> Result<(), Error> {
         .try_for_each(|name| remove(&dir.region(name)))?;
     copy_regions(&saved, &saved_dir, dir)?;
     control::request(dir, &Request::ClearCalls).await?;
+    if cluster.serving.services.is_some() {
+        control::request(dir, &Request::ClearServiceCaches).await?;
+    }
     faults::start_all(dir, TIMEOUT).await?;
     if cluster.serving.adds_regions
         && !added.is_empty()

@@ -3,7 +3,7 @@
 
 use kms_types::{NodeId, Region};
 
-use crate::error::SpecError;
+use crate::{EmulatorUrl, error::SpecError};
 
 /// One machine should not be asked for more.
 const MOST_REGIONS: usize = 16;
@@ -27,6 +27,8 @@ pub struct ClusterSpec {
     pub port: Option<u16>,
     /// The gateway's port, if it is not to be the first of the block.
     pub gateway: Option<u16>,
+    /// The emulator that serves the other AWS services.
+    pub services: Option<EmulatorUrl>,
 }
 
 impl Default for ClusterSpec {
@@ -39,6 +41,7 @@ impl Default for ClusterSpec {
             nodes: vec![NODES],
             port: None,
             gateway: None,
+            services: None,
         }
     }
 }

@@ -6,6 +6,7 @@ use kms_admin::{
     node_file::Role,
     operator::{NodeView, Operator, PeerView},
 };
+use meridian_services::ServicesReport;
 use serde::Serialize;
 
 use crate::{
@@ -36,6 +37,9 @@ pub struct ClusterStatus {
     pub links: Vec<LinkReport>,
     /// Everything that is wrong on purpose, a line each.
     pub faults: Vec<String>,
+    /// The emulator of `--services`, and what was not checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<Box<ServicesReport>>,
 }
 
 /// One Region, as its leader sees it, or else the node that knows most.
@@ -106,6 +110,7 @@ pub async fn collect(dir: &DataDir, report: &Report) -> Result<ClusterStatus, Er
         regions,
         links: report.links.clone(),
         faults: report.faults(),
+        services: report.services.clone(),
     })
 }
 

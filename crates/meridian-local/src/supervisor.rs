@@ -168,6 +168,21 @@ impl Supervisor {
                 done(disturbed)
             }
             Request::Heal { sides } => done(self.heal(sides.as_ref())),
+            Request::FailCalls { fault }
+                if self.gateway.services.get().is_none()
+                    && fault.calls.services.iter().any(|name| name != "kms") =>
+            {
+                Reply::Refused {
+                    message: "this cluster serves only KMS; start it with --services URL"
+                        .to_owned(),
+                }
+            }
+            Request::ClearServiceCaches => {
+                if let Some(front) = self.gateway.services.get() {
+                    front.clear_caches();
+                }
+                Reply::Done
+            }
             Request::FailCalls { fault } => {
                 self.gateway.disturb(fault.clone());
                 Reply::Done
@@ -403,6 +418,11 @@ impl Supervisor {
                 .map(|r| self.region_report(r))
                 .collect(),
             links: self.links.report(),
+            services: self
+                .gateway
+                .services
+                .get()
+                .map(|front| Box::new(front.report())),
             calls: self.gateway.faults(),
             clients: self.gateway.seen_calls.clients(),
             processes: self

@@ -8,7 +8,10 @@ use std::fmt;
 /// Which calls a fault is about: every list that is empty means all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
-    /// Operations of the KMS API; a `*` at the end stands for the rest of a name.
+    /// Signing names of services. Unlike the other lists, an empty one means only KMS.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<String>,
+    /// Operations; a `*` at the end stands for the rest of a name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub operations: Vec<String>,
     /// The Regions that are called.
@@ -26,6 +29,8 @@ pub struct Selection {
 /// What a call asks, as far as anybody can read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Asked<'a> {
+    /// The signing name of the service; `None` for KMS.
+    pub service: Option<&'a str>,
     /// The operation.
     pub operation: &'a str,
     /// The Region that it is signed for.
@@ -52,6 +57,16 @@ pub fn operation(text: &str) -> Result<String, String> {
     }
 }
 
+/// Checks the operations of a fault. Only those of KMS are known.
+pub fn check_operations(services: &[String], operations: &[String]) -> Result<(), String> {
+    match services.iter().all(|service| service == "kms") {
+        true => operations
+            .iter()
+            .try_for_each(|name| operation(name).map(drop)),
+        false => Ok(()),
+    }
+}
+
 impl Selection {
     /// Whether a call is one of them.
     pub fn has(&self, asked: &Asked<'_>) -> bool {
@@ -59,10 +74,23 @@ impl Selection {
             Some(beginning) => asked.operation.starts_with(beginning),
             None => pattern == asked.operation,
         };
-        is_in(&self.operations, is_operation)
+        self.has_service(asked)
+            && is_in(&self.operations, is_operation)
             && is_in(&self.regions, |region| asked.region == Some(region))
             && is_in(&self.callers, |caller| asked.caller == Some(caller))
             && (self.keys.is_empty() || self.has_key(asked.body))
+    }
+
+    fn has_service(&self, asked: &Asked<'_>) -> bool {
+        let is_named = |name: &str| self.services.iter().any(|service| service == name);
+        if let Some(service) = asked.service {
+            return is_named(service);
+        }
+        // Together with a KMS operation or a key, a service selects the KMS calls that it makes.
+        let signer = asked.caller.and_then(|id| id.split_once('.'));
+        let is_narrowed = !self.operations.is_empty() || !self.keys.is_empty();
+        is_in(&self.services, |name| name == "kms")
+            || is_narrowed && signer.is_some_and(|(service, _)| is_named(service))
     }
 
     fn has_key(&self, body: &[u8]) -> bool {
@@ -108,6 +136,7 @@ impl fmt::Display for Selection {
         f.write_str(&operations)?;
         let regions: Vec<&str> = self.regions.iter().map(Region::as_str).collect();
         let lists = [
+            ("of", self.services.iter().map(String::as_str).collect()),
             ("in", regions),
             ("with", self.keys.iter().map(String::as_str).collect()),
             ("by", self.callers.iter().map(String::as_str).collect()),

@@ -1,13 +1,13 @@
 //! `meridian local fail-calls`: faults of single calls, for tests of what a program does when KMS
 //! fails it.
 
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, error::ErrorKind};
 use kms_os::span::Span;
 use kms_types::Region;
 use serde_json::json;
 
 use crate::{
-    call_fault::{CallFault, Moment, Outcome, Selection, operation},
+    call_fault::{CallFault, Moment, Outcome, Selection, check_operations},
     commands::flags::OutputArgs,
     control,
     error::Error,
@@ -34,8 +34,12 @@ pub struct FailCallsArgs {
     /// Only once the call has had its effect: a lost answer. Otherwise nothing has happened.
     #[arg(long)]
     after: bool,
-    /// Operations of the KMS API; `Generate*` stands for all that begin so.
-    #[arg(long = "operation", value_name = "NAME,...", value_delimiter = ',', value_parser = operation)]
+    /// Calls to these services of `local up --services`, such as `s3` [default: kms]. With a KMS
+    /// operation or a key, the KMS calls that they make.
+    #[arg(long = "service", value_name = "NAME,...", value_delimiter = ',', value_parser = crate::service_name)]
+    services: Vec<String>,
+    /// Operations of KMS or of those services; `Generate*` stands for all that begin so.
+    #[arg(long = "operation", value_name = "NAME,...", value_delimiter = ',')]
     operations: Vec<String>,
     /// Calls to these Regions.
     #[arg(long = "region", value_name = "REGION,...", value_delimiter = ',')]
@@ -68,6 +72,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian local fail-calls --delay 3s --region eu-west-1 --for 30s
   meridian local fail-calls --disconnect --after --operation CreateKey --times 1      the key is made, and nobody told
   meridian local fail-calls --error ThrottlingException --skip 4 --times 1            only the fifth call
+  meridian local fail-calls --error SlowDown --service s3 --operation PutObject
   meridian local heal                                                                 ends them all
 Calls meet it at the endpoints that `meridian local env` prints, and not at a node's own port.";
 
@@ -86,6 +91,7 @@ impl FailCallsArgs {
                 false => Moment::Before,
             },
             calls: Selection {
+                services: self.services.clone(),
                 operations: self.operations.clone(),
                 regions: self.regions.clone(),
                 keys: self.keys.clone(),
@@ -101,6 +107,9 @@ impl FailCallsArgs {
 
 /// Runs the command.
 pub(super) async fn run(args: &FailCallsArgs) -> Result<(), Error> {
+    if let Err(reason) = check_operations(&args.services, &args.operations) {
+        clap::Error::raw(ErrorKind::InvalidValue, format!("--operation: {reason}\n")).exit();
+    }
     let fault = args.fault();
     let request = Request::FailCalls {
         fault: fault.clone(),

@@ -117,6 +117,10 @@ fn pairs(
     let root = root_credential(dir, cluster)?;
     let [region_name, default_region_name] = REGION_NAMES;
     let console = console_address::address(dir).map(|address| ("MERIDIAN_CONSOLE", address));
+    let services = meridian_services::ENDPOINT_VARIABLES.map(|name| (name, endpoint.clone()));
+    let services = services
+        .into_iter()
+        .filter(|_| cluster.serving.services.is_some());
     let pairs = vec![
         ("AWS_ENDPOINT_URL_KMS", endpoint.clone()),
         // What OpenBao and Vault read.
@@ -138,7 +142,7 @@ fn pairs(
         // in vain.
         ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
     ];
-    Ok(pairs.into_iter().chain(console).collect())
+    Ok(pairs.into_iter().chain(services).chain(console).collect())
 }
 
 /// Ends what is exported and not the cluster's.

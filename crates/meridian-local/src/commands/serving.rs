@@ -6,6 +6,7 @@ use serde_json::json;
 use std::{net::IpAddr, path::PathBuf};
 
 use crate::{
+    EmulatorUrl,
     commands::flags::OutputArgs,
     error::Error,
     layout::{Cluster, Serving},
@@ -36,6 +37,13 @@ pub(super) struct ServingArgs {
     /// Add any Region when a request from this machine first names it.
     #[arg(long)]
     add_regions: bool,
+    /// Forward the other AWS services to this emulator, such as moto at `http://127.0.0.1:5000`,
+    /// and make them obey their KMS keys. See docs/test/services.md.
+    #[arg(long, value_name = "URL")]
+    services: Option<EmulatorUrl>,
+    /// Stop forwarding to the emulator of an earlier --services.
+    #[arg(long, conflicts_with = "services")]
+    no_services: bool,
 }
 
 fn host(text: &str) -> Result<String, String> {
@@ -73,8 +81,14 @@ impl ServingArgs {
             names,
             oidc_issuers,
             adds_regions,
+            services,
             twin_of: _,
         } = &mut cluster.serving;
+        *services = self
+            .services
+            .clone()
+            .or(services.take())
+            .filter(|_| !self.no_services);
         *adds_regions |= self.add_regions;
         *listen = self
             .listen

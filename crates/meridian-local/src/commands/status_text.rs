@@ -2,6 +2,7 @@
 
 use kms_admin::operator::{IdentityView, NodeView, PeerView};
 use kms_os::table::{Align::Left, Table};
+use meridian_services::ServicesReport;
 use std::fmt::Write;
 
 use crate::status::{ClusterStatus, NodeStatus, RegionStatus};
@@ -21,6 +22,9 @@ pub(super) fn render(status: &ClusterStatus) -> String {
         .regions
         .iter()
         .for_each(|region| render_region(&mut text, region));
+    if let Some(services) = &status.services {
+        render_services(&mut text, services);
+    }
     if !status.faults.is_empty() {
         text.push_str("\nfaults in force\n");
         for fault in &status.faults {
@@ -28,6 +32,21 @@ pub(super) fn render(status: &ClusterStatus) -> String {
         }
     }
     text
+}
+
+fn render_services(text: &mut String, services: &ServicesReport) {
+    let _ = writeln!(text, "\nother AWS services  {}", services.emulator);
+    for (title, counters) in [
+        ("forwarded without checking a key", &services.unchecked),
+        ("failed S3 replication", &services.replication_failures),
+    ] {
+        if !counters.is_empty() {
+            let _ = writeln!(text, "  {title}");
+        }
+        for (name, count) in counters {
+            let _ = writeln!(text, "  {count:>8}  {name}");
+        }
+    }
 }
 
 fn render_region(text: &mut String, region: &RegionStatus) {

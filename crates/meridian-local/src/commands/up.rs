@@ -124,6 +124,7 @@ impl ShapeArgs {
             },
             port: self.port,
             gateway: self.gateway_port,
+            services: None,
         }
     }
 
@@ -351,6 +352,9 @@ fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {
             "  {}     the control API; `local env` has its token",
             control.url(None)
         );
+    }
+    if let Some(url) = &cluster.serving.services {
+        say!("  {url}     serves the other AWS services, behind the same port");
     }
     if !serving::hosts_lines(cluster).is_empty() {
         say!("  meridian local hosts {flag}     prints what brings AWS's names here");

@@ -89,6 +89,7 @@ const CALL_FLAGS: &[&str] = &[
     "disconnect",
     "silence",
     "after",
+    "service",
     "operation",
     "region",
     "key",

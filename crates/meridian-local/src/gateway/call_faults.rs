@@ -1,7 +1,6 @@
-//! Carries out faults of single calls. Only calls of KMS meet them: those of IAM and STS pass.
+//! Carries out faults of single calls. Calls of IAM and STS never meet them.
 
 use http::StatusCode;
-use hyper::Response;
 use kms_os::system::OsEntropy;
 use kms_types::Entropy;
 use std::{
@@ -13,7 +12,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::refusal::{Body, answer_with};
 use crate::{
     call_fault::{Asked, CallFault, Moment, Outcome},
     links::Share,
@@ -36,6 +34,13 @@ struct Entry {
 #[derive(Debug, thiserror::Error)]
 #[error("a fault closes the connection")]
 pub(super) struct Disconnected;
+
+/// The error that a fault puts in the place of a response.
+pub(super) struct InjectedError<'a> {
+    pub(super) status: StatusCode,
+    pub(super) code: &'a str,
+    pub(super) message: &'static str,
+}
 
 impl Entry {
     fn is_over(&self) -> bool {
@@ -99,13 +104,13 @@ impl CallFaults {
 }
 
 /// The call and the fault, in the order that was asked for.
-pub(super) async fn befall(
+pub(super) async fn befall<R>(
     fault: &CallFault,
-    call: impl Future<Output = Response<Body>>,
-) -> Result<Response<Body>, Disconnected> {
+    call: impl Future<Output = R>,
+) -> Result<Result<R, InjectedError<'_>>, Disconnected> {
     if let Outcome::Delay { delay_us } = fault.outcome {
         let delay = Duration::from_micros(delay_us);
-        return Ok(match fault.moment {
+        return Ok(Ok(match fault.moment {
             Moment::Before => {
                 tokio::time::sleep(delay).await;
                 call.await
@@ -115,22 +120,22 @@ pub(super) async fn befall(
                 tokio::time::sleep(delay).await;
                 answer
             }
-        });
+        }));
     }
     if fault.moment == Moment::After {
         // Its answer says that it has had its effect; nobody hears it.
         drop(call.await);
     }
     match &fault.outcome {
-        Outcome::Error { code } => Ok(error(code)),
+        Outcome::Error { code } => Ok(Err(error(code))),
         Outcome::Disconnect => Err(Disconnected),
         // Ends when the client gives up and closes the connection.
         Outcome::Silence | Outcome::Delay { .. } => std::future::pending().await,
     }
 }
 
-/// Status and message as AWS KMS has them for the codes that pass, and 400 for all others.
-fn error(code: &str) -> Response<Body> {
+/// Status and message as AWS has them for the codes that pass, and 400 for all others.
+fn error(code: &str) -> InjectedError<'_> {
     let (status, message) = match code {
         "ThrottlingException" => (400, "Rate exceeded"),
         "KMSInternalException" => (
@@ -142,11 +147,21 @@ fn error(code: &str) -> Response<Body> {
             "The system timed out while trying to fulfill the request.",
         ),
         "KeyUnavailableException" => (500, "The key is not available. Retry the request."),
-        "ServiceUnavailableException" => (503, "The service is unavailable."),
+        "SlowDown" => (503, "Please reduce your request rate."),
+        "InternalError" | "InternalFailure" | "InternalServerError" | "InternalServiceError" => {
+            (500, "An internal error occurred.")
+        }
+        "ServiceUnavailableException" | "ServiceUnavailable" => {
+            (503, "The service is unavailable.")
+        }
         _ => (400, "A fault of `meridian local fail-calls`."),
     };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
-    answer_with(status, code, message)
+    InjectedError {
+        status,
+        code,
+        message,
+    }
 }
 
 #[cfg(test)]

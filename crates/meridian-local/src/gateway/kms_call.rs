@@ -9,7 +9,7 @@ use super::{
     Gateway,
     call_faults::{Disconnected, befall},
     pool::RegionPool,
-    refusal::Body,
+    refusal::{Body, answer_with},
     route,
 };
 use crate::{call_fault::Asked, seen_calls::SeenCall};
@@ -30,6 +30,7 @@ impl Gateway {
         };
         let caller = route::caller(request.headers(), request.uri());
         let fault = self.call_faults.meet(&Asked {
+            service: None,
             operation,
             region: Some(region),
             caller: caller.as_deref(),
@@ -50,7 +51,9 @@ impl Gateway {
         });
         let sent = pool.send(request.map(Full::new));
         let response = match &fault {
-            Some(fault) => befall(fault, sent).await?,
+            Some(fault) => befall(fault, sent)
+                .await?
+                .unwrap_or_else(|error| answer_with(error.status, error.code, error.message)),
             None => sent.await,
         };
         let Some(mut pending) = pending else {

@@ -37,6 +37,7 @@ pub(crate) fn cluster() -> Arc<Cluster> {
         nodes: vec![2],
         port: None,
         gateway: None,
+        services: None,
     };
     Arc::new(generate::create(&dir, &spec, &mut OsEntropy).unwrap())
 }

@@ -26,6 +26,7 @@ fn rig(script: &str, restart: Restart) -> Rig {
         nodes: vec![1],
         port: None,
         gateway: None,
+        services: None,
     };
     let cluster = Arc::new(generate::create(&dir, &spec, &mut OsEntropy).unwrap());
     node_config::write_all(&dir, &cluster, &Default::default()).unwrap();
@@ -36,6 +37,7 @@ fn rig(script: &str, restart: Restart) -> Rig {
     let stop = CancellationToken::new();
     let health = Arc::new(HealthTable::new(&cluster));
     let launcher = Launcher {
+        has_services: false,
         program,
         dir: dir.clone(),
     };

@@ -63,6 +63,13 @@ impl Environment {
         )
     }
 
+    /// Points the clients of all other AWS services to `endpoint`.
+    pub fn add_services(&mut self, endpoint: &str) {
+        for name in meridian_services::ENDPOINT_VARIABLES {
+            self.set(name, endpoint);
+        }
+    }
+
     /// Sets one more variable.
     pub fn set(&mut self, name: &str, value: &str) {
         self.0.push((name.to_owned(), value.to_owned()));
