@@ -4,7 +4,7 @@ use kms_client::{AwsEnvironment, Endpoint};
 use kms_os::system::OsEntropy;
 use kms_types::Region;
 use meridian_local::{
-    generate, identities,
+    EmulatorUrl, generate, identities,
     layout::{Cluster, DataDir},
     links::Carriage,
     running::{self, Running},
@@ -26,11 +26,16 @@ pub(crate) struct TestCluster {
 
 impl TestCluster {
     /// Creates a cluster with one node in each Region. It does not run yet.
-    pub(crate) fn create(directory: &Path, regions: &[Region]) -> Result<Self, Error> {
+    pub(crate) fn create(
+        directory: &Path,
+        regions: &[Region],
+        services: Option<EmulatorUrl>,
+    ) -> Result<Self, Error> {
         let dir = DataDir::new(directory)?;
         let spec = ClusterSpec {
             regions: regions.to_vec(),
             nodes: vec![1],
+            services,
             ..ClusterSpec::default()
         };
         Ok(Self {

@@ -15,6 +15,7 @@ mod proxy;
 mod replicas;
 mod report;
 mod scenario;
+mod services;
 mod session;
 mod trace;
 mod weakness;

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use kms_os::{file::read_text_file, span::Span};
 use kms_types::{AccountId, Region};
-use meridian_local::user_command::split;
+use meridian_local::{EmulatorUrl, user_command::split};
 use serde::Deserialize;
 use std::{
     env, fs, io,
@@ -19,6 +19,7 @@ pub const EXAMPLES: &str = "Examples:
   meridian test --setup 'python make_keys.py' --check 'python verify.py' --state data \\
       --must-survive region-loss -- python app.py
   meridian test --config meridian-test.toml --report-dir reports -- node app.js
+  meridian test --services http://127.0.0.1:5000 -- python upload_to_s3.py
 Commands are split into words and never run by a shell; for one, write sh -c '...'.
 Exit codes: 0 passed, 1 failed, 2 invalid options, 3 inconclusive.";
 
@@ -40,6 +41,10 @@ pub struct TestArgs {
     /// Report this weakness without failing the test. May be repeated.
     #[arg(long, value_name = "NAME", value_delimiter = ',', ignore_case = true)]
     waive: Vec<Weakness>,
+    /// Forward the other AWS services to this emulator, and test the KMS calls that they make.
+    /// The emulator is not reset between runs.
+    #[arg(long, value_name = "URL")]
+    services: Option<EmulatorUrl>,
     /// The account id of the program's credentials [default: 000000000000].
     #[arg(long, value_name = "ID")]
     account: Option<AccountId>,
@@ -52,7 +57,8 @@ pub struct TestArgs {
     /// Carry out only this run, as named in a report. May be repeated.
     #[arg(long, value_name = "RUN")]
     only: Vec<String>,
-    /// Read setup, check, must_survive, state and waive from a TOML file. Flags take precedence.
+    /// Read setup, check, must_survive, services, state and waive from a TOML file. Flags take
+    /// precedence.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Also write report.html, report.json and junit.xml to this directory.
@@ -79,6 +85,7 @@ struct ConfigFile {
     check: Option<String>,
     #[serde(alias = "must-survive")]
     must_survive: Option<String>,
+    services: Option<EmulatorUrl>,
     state: Vec<PathBuf>,
     waive: Vec<String>,
 }
@@ -92,6 +99,7 @@ pub(crate) struct Options {
     pub(crate) state: Vec<PathBuf>,
     pub(crate) waived: Vec<Weakness>,
     pub(crate) account: AccountId,
+    pub(crate) services: Option<EmulatorUrl>,
     /// The Region of the user's environment, which stays the program's default.
     pub(crate) region: Option<Region>,
     pub(crate) hang_after: Duration,
@@ -128,6 +136,7 @@ impl Options {
             command: args.command,
             waived: args.waive,
             only: args.only,
+            services: args.services,
             report_dir: args.report_dir,
             json: args.json,
         })
@@ -150,6 +159,7 @@ fn merge_file(args: &mut TestArgs, path: &Path) -> Result<(), String> {
     args.must_survive = args.must_survive.or(event.transpose()?);
     args.setup = args.setup.take().or(file.setup);
     args.check = args.check.take().or(file.check);
+    args.services = args.services.take().or(file.services);
     args.state.extend(file.state);
     for name in file.waive {
         args.waive.push(Weakness::from_str(&name, true)?);
@@ -164,6 +174,10 @@ fn flags(args: &TestArgs) -> Vec<String> {
         (
             "--must-survive",
             args.must_survive.map(|_| "region-loss".to_owned()),
+        ),
+        (
+            "--services",
+            args.services.as_ref().map(ToString::to_string),
         ),
         ("--account", args.account.map(|account| account.to_string())),
         (

@@ -10,13 +10,16 @@ use hyper_util::{
     server::conn::auto,
 };
 use kms_client::Endpoint;
+use kms_os::error::FileError;
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
-use meridian_local::gateway::signed_by;
+use meridian_local::{credentials::SECRET_ACCESS_KEY, gateway::signed_by};
+use meridian_services::{Body, EmulatorUrl, Front, full, is_for_emulator};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::Ipv4Addr,
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -24,11 +27,13 @@ use tokio::{net::TcpListener, task::JoinSet};
 
 use crate::{
     scenario::Scenario,
+    services::{self, ProxyLink},
     trace::{Call, Outcome, text},
 };
 
 /// The number of KMS requests at which a run is stopped.
 pub(crate) const MAX_CALLS: usize = 100_000;
+pub(crate) const FAULT_MESSAGE: &str = "A fault of `meridian test`.";
 
 /// What a request meets instead of a normal response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,8 +47,8 @@ pub(crate) enum Fault {
 
 /// Everything that the proxy has seen since [`Proxy::begin`].
 pub(crate) struct Recording {
-    scenario: Option<Scenario>,
-    started: Instant,
+    pub(crate) scenario: Option<Scenario>,
+    pub(crate) started: Instant,
     pub(crate) calls: Vec<Call>,
     /// The number of requests so far, by operation.
     counts: BTreeMap<String, usize>,
@@ -58,17 +63,18 @@ pub(crate) struct Recording {
 /// The secret access key and the session token of an access key id.
 pub(crate) type Secrets = BTreeMap<String, (String, String)>;
 
-struct Shared {
+pub(crate) struct Shared {
     gateway: Mutex<Option<Endpoint>>,
     recording: Mutex<Arc<Mutex<Recording>>>,
     secrets: Mutex<Secrets>,
+    front: Mutex<Option<Arc<Front>>>,
 }
 
 /// Serves on a loopback port until it is dropped.
 pub(crate) struct Proxy {
     pub(crate) url: String,
     shared: Arc<Shared>,
-    _server: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 impl Recording {
@@ -85,7 +91,7 @@ impl Recording {
     }
 
     /// Records the arrival of a request. Returns its index and its fault.
-    fn admit(&mut self, call: Call) -> (usize, Option<Fault>) {
+    pub(crate) fn admit(&mut self, call: Call) -> (usize, Option<Fault>) {
         let count = self.counts.entry(call.operation.clone()).or_default();
         let scenario = self.scenario.as_ref();
         let fault = scenario.and_then(|scenario| scenario.fault(&call, *count));
@@ -107,13 +113,14 @@ impl Proxy {
             gateway: Mutex::default(),
             recording: Mutex::new(Arc::new(Mutex::new(Recording::new(None)))),
             secrets: Mutex::default(),
+            front: Mutex::default(),
         });
         let mut server = JoinSet::new();
         server.spawn(accept(listener, shared.clone()));
         Ok(Self {
             url,
             shared,
-            _server: server,
+            tasks: server,
         })
     }
 
@@ -121,9 +128,35 @@ impl Proxy {
         *lock(&self.shared.gateway) = Some(gateway);
     }
 
+    /// Starts forwarding the other AWS services to an emulator.
+    pub(crate) fn open_services(
+        &mut self,
+        url: EmulatorUrl,
+        directory: &Path,
+        default_region: Region,
+    ) -> Result<(), FileError> {
+        let link = Box::new(ProxyLink(Arc::downgrade(&self.shared)));
+        let front = Front::open(url, directory, link, SECRET_ACCESS_KEY, default_region)?;
+        self.tasks.spawn(front.clone().run_background());
+        *lock(&self.shared.front) = Some(front);
+        Ok(())
+    }
+
+    /// Counts the requests that reached the emulator without a check, by operation.
+    pub(crate) fn unchecked_requests(&self) -> BTreeMap<String, u64> {
+        lock(&self.shared.front)
+            .as_ref()
+            .map(|front| front.report().unchecked)
+            .unwrap_or_default()
+    }
+
     /// Starts a new recording, with the fault of `scenario`. Requests that are still under way
     /// stay in the previous one.
     pub(crate) fn begin(&self, scenario: Option<&Scenario>) -> Arc<Mutex<Recording>> {
+        // A data key cached in an earlier run would hide the fault of this one.
+        if let Some(front) = &*lock(&self.shared.front) {
+            front.clear_caches();
+        }
         let recording = Arc::new(Mutex::new(Recording::new(scenario.cloned())));
         *lock(&self.shared.recording) = recording.clone();
         recording
@@ -160,15 +193,24 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 }
 
 impl Shared {
-    async fn handle(
-        self: Arc<Self>,
-        request: Request<Incoming>,
-    ) -> io::Result<Response<Full<Bytes>>> {
-        let recording = lock(&self.recording).clone();
-        let signer = signed_by(&request);
+    async fn handle(self: Arc<Self>, request: Request<Incoming>) -> io::Result<Response<Body>> {
         let (head, body) = request.into_parts();
+        let front = lock(&self.front).clone();
+        if let Some(front) = front.filter(|_| is_for_emulator(&head)) {
+            let recording = lock(&self.recording).clone();
+            return Ok(services::handle(front, &recording, Request::from_parts(head, body)).await);
+        }
         let body = Limited::new(body, MAX_REQUEST_BYTES).collect().await;
         let request = Request::from_parts(head, body.map_err(io::Error::other)?.to_bytes());
+        Ok(self.record_and_forward(request).await?.map(full))
+    }
+
+    pub(crate) async fn record_and_forward(
+        &self,
+        request: Request<Bytes>,
+    ) -> io::Result<Response<Bytes>> {
+        let recording = lock(&self.recording).clone();
+        let signer = signed_by(&request);
         let target = request
             .headers()
             .get("x-amz-target")
@@ -183,11 +225,12 @@ impl Shared {
                     .iter()
                     .any(|start| pair.starts_with(start))
             };
-            lock(&recording).has_written |=
-                !request.body().split(|byte| *byte == b'&').any(is_read);
+            // Other paths only verify signatures.
+            lock(&recording).has_written |= request.uri().path() == "/"
+                && !request.body().split(|byte| *byte == b'&').any(is_read);
             let response = self.forward(request).await?;
             lock(&self.secrets).extend(issued_credentials(response.body()));
-            return Ok(response.map(Full::new));
+            return Ok(response);
         };
         if operation == "ReplicateKey" {
             let input: Value = serde_json::from_slice(request.body()).unwrap_or_default();
@@ -223,7 +266,7 @@ impl Shared {
         }
         match fault {
             Some(Fault::LoseResponse) => Err(io::ErrorKind::ConnectionAborted.into()),
-            _ => Ok(response.map(Full::new)),
+            _ => Ok(response),
         }
     }
 
@@ -249,7 +292,7 @@ impl Shared {
 }
 
 fn error_response(status: StatusCode, code: &str) -> io::Result<Response<Bytes>> {
-    let body = json!({ "__type": code, "message": "A fault of `meridian test`." });
+    let body = json!({ "__type": code, "message": FAULT_MESSAGE });
     let response = Response::builder()
         .status(status)
         .header(header::CONTENT_TYPE, "application/x-amz-json-1.1");

@@ -67,6 +67,9 @@ pub(crate) async fn run(options: &Options, interrupt: &Interrupt) -> Result<Repo
     if let Some(cluster) = &mut session.cluster {
         cluster.stop().await;
     }
+    for (name, count) in session.proxy.unchecked_requests() {
+        eprintln!("Forwarded without checking a key: {name} ({count})");
+    }
     workspace.close()?;
     report.conclude(stopped);
     Ok(report)
@@ -170,7 +173,8 @@ impl Session<'_> {
         let encrypting: Vec<&Call> = baseline
             .calls
             .iter()
-            .filter(|call| call.encrypts())
+            // Services treat every key as a single-Region key, and replicate by re-encrypting.
+            .filter(|call| call.encrypts() && !call.is_by_service())
             .collect();
         if is_chosen(REPLICAS) && !encrypting.is_empty() {
             let judgement = match replicas::check(&keys, &secrets, &encrypting).await {
@@ -182,7 +186,11 @@ impl Session<'_> {
             progress(&report.add(options, REPLICAS, fault, judgement, None));
         }
         // These only name the cause of a failed failover, which is reported with or without them.
-        let all: Vec<&Call> = baseline.calls.iter().collect();
+        let all: Vec<&Call> = baseline
+            .calls
+            .iter()
+            .filter(|call| !call.is_by_service())
+            .collect();
         let causes = replicas::check(&keys, &secrets, &all)
             .await
             .unwrap_or_default();
@@ -257,12 +265,18 @@ impl Session<'_> {
             .workspace
             .path()
             .join(format!("cluster-{}", self.regions.len()));
-        let cluster = self
-            .cluster
-            .insert(TestCluster::create(&directory, &self.regions)?);
+        let cluster = self.cluster.insert(TestCluster::create(
+            &directory,
+            &self.regions,
+            self.options.services.clone(),
+        )?);
         cluster.start().await?;
         let gateway = cluster.gateway()?;
         self.proxy.forward_to(gateway.clone());
+        if let Some((url, first)) = self.options.services.clone().zip(self.regions.first()) {
+            self.proxy
+                .open_services(url, &directory.join("proxy-services"), first.clone())?;
+        }
         Ok(Keys(gateway))
     }
 
@@ -297,11 +311,14 @@ impl Session<'_> {
         faulty: Option<(&Scenario, &Run)>,
     ) -> Result<Run, Error> {
         let region = self.options.region.as_ref().or(self.regions.first());
-        let environment = Environment::new(
+        let mut environment = Environment::new(
             &self.proxy.url,
             region.map_or("", Region::as_str),
             (&self.options.account.to_string(), SECRET_ACCESS_KEY),
         );
+        if self.options.services.is_some() {
+            environment.add_services(&self.proxy.url);
+        }
         let recording = self.proxy.begin(faulty.map(|(scenario, _)| scenario));
         let started = Instant::now();
         let mut process = Process::start(command, &environment, self.workspace)?;

@@ -80,13 +80,18 @@ impl Call {
         self.key = key.and_then(|arn| arn.parse().ok());
         self.created = match self.operation.as_str() {
             "CreateKey" => text(output, "/KeyMetadata/KeyId"),
-            "CreateGrant" => text(output, "/GrantId"),
+            "CreateGrant" if !self.is_by_service() => text(output, "/GrantId"),
             _ => None,
         };
         let ciphertext = text(output, "/CiphertextBlob");
         let ciphertext = ciphertext.or_else(|| text(output, "/PrivateKeyCiphertextBlob"));
         self.ciphertext = ciphertext.or(self.ciphertext.take());
         self.plaintext_hash = text(output, "/Plaintext").map(hash).or(self.plaintext_hash);
+    }
+
+    /// Returns `true` if an AWS service has made the request for the program.
+    pub(crate) fn is_by_service(&self) -> bool {
+        self.caller.ends_with(".amazonaws.com")
     }
 
     pub(crate) fn has_succeeded(&self) -> bool {

@@ -111,11 +111,12 @@ impl Ground {
                     .next()
                     .ok_or(SetupError::NoDataRegion)?;
                 let key = (root.access_key_id.as_str(), root.secret_access_key.as_str());
-                Ok(user_command::Environment::new(
-                    &cluster.endpoint(),
-                    first.name.as_str(),
-                    key,
-                ))
+                let mut variables =
+                    user_command::Environment::new(&cluster.endpoint(), first.name.as_str(), key);
+                if cluster.serving.services.is_some() {
+                    variables.add_services(&cluster.endpoint());
+                }
+                Ok(variables)
             }
             Self::Site(site) => site.command_environment().await,
         }

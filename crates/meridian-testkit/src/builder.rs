@@ -17,6 +17,7 @@ pub struct Builder {
     regions: Vec<String>,
     nodes: u8,
     witness: Option<String>,
+    services: Option<String>,
     binary: Option<PathBuf>,
     environment: Vec<(OsString, OsString)>,
     start_limit: Duration,
@@ -28,6 +29,7 @@ impl Default for Builder {
             regions: REGIONS.map(str::to_owned).to_vec(),
             nodes: 1,
             witness: None,
+            services: None,
             binary: None,
             environment: Vec::new(),
             start_limit: Duration::from_secs(120),
@@ -55,6 +57,13 @@ impl Builder {
     #[must_use]
     pub fn witness(mut self, region: impl Into<String>) -> Self {
         self.witness = Some(region.into());
+        self
+    }
+
+    /// Forwards the other AWS services to the emulator at `url`, and makes them obey their keys.
+    #[must_use]
+    pub fn services(mut self, url: impl Into<String>) -> Self {
+        self.services = Some(url.into());
         self
     }
 
@@ -112,6 +121,9 @@ impl Builder {
                 .iter()
                 .flat_map(|region| ["--witness".to_owned(), region.clone()]),
         );
+        if let Some(url) = &self.services {
+            arguments.extend(["--services".to_owned(), url.clone()]);
+        }
         arguments
     }
 }
@@ -125,7 +137,8 @@ mod tests {
         let builder = Builder::default()
             .regions(["a-b-1", "c-d-2"])
             .nodes(3)
-            .witness("e-f-3");
+            .witness("e-f-3")
+            .services("http://moto");
         let expected = [
             "--regions",
             "a-b-1,c-d-2",
@@ -135,6 +148,8 @@ mod tests {
             "120",
             "--witness",
             "e-f-3",
+            "--services",
+            "http://moto",
         ];
         assert_eq!(builder.arguments(), expected);
     }

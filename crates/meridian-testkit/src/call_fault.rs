@@ -55,6 +55,11 @@ impl CallFault {
         self.with("--operation", name)
     }
 
+    /// Calls to this service instead of KMS, such as `s3`; may be repeated.
+    pub fn service(self, name: &str) -> Self {
+        self.with("--service", name)
+    }
+
     /// Calls to this Region; may be said again.
     pub fn region(self, name: &str) -> Self {
         self.with("--region", name)

@@ -55,6 +55,10 @@ pub(super) struct RunFlags {
     /// may do there. See docs/test/drills.md.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "data_dir", "fresh"])]
     on: Option<PathBuf>,
+    /// Forward the application's other AWS services to this emulator, and make them obey their KMS
+    /// keys. See docs/test/services.md.
+    #[arg(long, value_name = "URL", conflicts_with_all = ["use_running", "on"])]
+    services: Option<meridian_local::EmulatorUrl>,
     /// With --on: show every step and command, and do nothing.
     #[arg(long, requires = "on")]
     dry_run: bool,
@@ -448,6 +452,7 @@ impl Runner<'_> {
             regions: regions.cloned().unwrap_or(default.regions),
             nodes: vec![nodes],
             witness: flags.witness.clone().or_else(|| topology.witness.clone()),
+            services: self.args.services.clone(),
             ..ClusterSpec::default()
         };
         observer.event(format!(

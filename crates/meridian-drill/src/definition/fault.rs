@@ -2,10 +2,11 @@
 //! commands take.
 
 use meridian_local::{
-    call_fault::operation,
+    call_fault::check_operations,
     links::{BitRate, Latency, LinkFault, Share},
     node_fault::Skew,
     round_trips::Preset,
+    service_name,
 };
 use serde::Deserialize;
 use std::{fmt::Display, str::FromStr};
@@ -112,6 +113,9 @@ pub struct FailCalls {
     /// Only once they have had their effect.
     #[serde(default)]
     pub after: bool,
+    /// Which services of `--services`; KMS without it.
+    #[serde(default)]
+    services: Vec<String>,
     /// Which operations; all without it. `Generate*` stands for those that begin so.
     #[serde(default)]
     pub operations: Vec<String>,
@@ -127,9 +131,18 @@ impl FailCalls {
         if outcomes.iter().filter(|given| **given).count() != 1 {
             return Err("`fail-calls` takes one of `error`, `delay` and `disconnect`".into());
         }
-        self.operations
+        self.services
             .iter()
-            .try_for_each(|name| operation(name).map(drop))
+            .try_for_each(|name| service_name(name).map(drop))?;
+        check_operations(&self.services(), &self.operations)
+    }
+
+    /// Returns the signing names of the services, which `check` has validated.
+    pub fn services(&self) -> Vec<String> {
+        self.services
+            .iter()
+            .flat_map(|name| service_name(name))
+            .collect()
     }
 }
 

@@ -67,6 +67,7 @@ impl Context<'_> {
                 false => Moment::Before,
             },
             calls: Selection {
+                services: wanted.services(),
                 operations: wanted.operations.clone(),
                 regions: region.transpose()?.into_iter().collect(),
                 ..Selection::default()

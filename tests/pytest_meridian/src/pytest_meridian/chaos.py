@@ -97,11 +97,14 @@ class Chaos:
         key: str | None = None,
         share_percent: float = 100,
         times: int | None = None,
+        service: str | None = None,
     ):
         """Calls of these operations (all, if none is named) fail with an error of the API, are answered later, or are
-        closed without an answer; with `after` only once they have had their effect. Ends with `heal`."""
+        closed without an answer; with `after` only once they have had their effect. Ends with `heal`.
+        `service`, such as `s3`, selects calls to that service instead of KMS."""
         flags = {
             "--operation": ",".join(operations) or None,
+            "--service": service,
             "--error": error,
             "--delay": delay_ms and f"{delay_ms}ms",
             "--region": region,

@@ -43,14 +43,17 @@ class Cluster:
         keep: bool = False,
         start_timeout_s: int = 120,
         add_regions: bool = False,
+        services: str | None = None,
     ):
         """Starts `nodes` nodes in each Region and returns when all serve.
 
         `witness` adds a Region of one node that votes and holds no key material. `env` is for the nodes, for example
         `MERIDIAN_QUOTAS`. `keep` leaves the directory behind, with every node's log. With `add_regions`, any Region
-        is added when a request first names it.
+        is added when a request first names it. `services` is the URL of an emulator, whose services the cluster then
+        serves too.
         """
         self.regions = tuple(regions)
+        self.services = services
         self.meridian = binary.find(meridian)
         self.data_dir = tempfile.mkdtemp(prefix="meridian-")
         self._keep = keep
@@ -60,6 +63,7 @@ class Cluster:
         command += ["--regions", ",".join(self.regions), "--nodes", str(nodes), "--wait", str(start_timeout_s)]
         command += ["--witness", witness] if witness else []
         command += ["--add-regions"] if add_regions else []
+        command += ["--services", services] if services else []
         command += [] if keep else ["--wipe"]
         pipe = subprocess.PIPE
         self._up = subprocess.Popen(

@@ -67,7 +67,7 @@ class FreshKms:
         """Also covers clients with placeholder credentials, and sessions from before the test."""
 
         def create(session: botocore.session.Session, service_name: str, *arguments: Any, **options: Any) -> Any:
-            if service_name in SERVICES:
+            if service_name in SERVICES or self.cluster.services:
                 options["endpoint_url"] = options.get("endpoint_url") or self.cluster.endpoint
                 key = options.get("aws_access_key_id") or getattr(session.get_credentials(), "access_key", "")
                 if not KNOWN_KEY.fullmatch(key):

@@ -17,6 +17,7 @@ def pytest_addoption(parser):
         ("regions", f"data Regions of the cluster, with commas [{','.join(REGIONS)}]"),
         ("nodes", "nodes per Region [1]"),
         ("witness", "a Region that votes and holds no key material [none]"),
+        ("services", "URL of an emulator whose services are to obey their KMS keys [none]"),
         ("account", f"the account id of `kms_fresh` [{DEFAULT_ACCOUNT}]"),
     ]:
         group.addoption(f"--meridian-{flag}", metavar=flag.upper(), help=text)
@@ -33,6 +34,8 @@ def _asked_for(config) -> dict:
         asked["regions"] = tuple(region.strip() for region in regions.split(","))
     if nodes := wanted("nodes"):
         asked["nodes"] = int(nodes)
+    if services := wanted("services"):
+        asked["services"] = services
     return asked
 
 

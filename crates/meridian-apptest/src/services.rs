@@ -1,0 +1,92 @@
+//! Serves the program's requests to other AWS services (`--services`).
+//!
+//! The KMS calls of those services pass through the proxy like the program's own, so they are
+//! recorded and meet the fault of the run.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use kms_types::Region;
+use meridian_services::{Body, Front};
+use std::{
+    io,
+    sync::{Arc, Mutex, Weak},
+    time::Instant,
+};
+
+use crate::{
+    proxy::{FAULT_MESSAGE, Fault, Recording, Shared, lock},
+    scenario::Scenario,
+    trace::{Call, Outcome},
+};
+
+pub(crate) struct ProxyLink(pub(crate) Weak<Shared>);
+
+impl meridian_services::Cluster for ProxyLink {
+    fn send<'a>(
+        &'a self,
+        _: &'a Region,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, io::Result<Response<Bytes>>> {
+        Box::pin(async move {
+            let shared = self.0.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+            shared.record_and_forward(request).await
+        })
+    }
+}
+
+pub(crate) async fn handle(
+    front: Arc<Front>,
+    recording: &Mutex<Recording>,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let uri = request.uri().to_string();
+    let call = match front.accept(request, true).await {
+        Ok(call) => Arc::new(call),
+        Err(response) => return response,
+    };
+    let response = match record_if_region_is_lost(recording, &call, &uri) {
+        Some(Fault::Error(status, code)) => {
+            call.fail(meridian_services::Error::api(
+                status.as_u16(),
+                code,
+                FAULT_MESSAGE,
+            ))
+            .await
+        }
+        Some(_) => std::future::pending().await,
+        None => call.run().await,
+    };
+    lock(recording).last_response = Instant::now();
+    response
+}
+
+/// A lost Region fails every request to its services, whether or not it needs a key.
+fn record_if_region_is_lost(
+    recording: &Mutex<Recording>,
+    request: &meridian_services::Call,
+    uri: &str,
+) -> Option<Fault> {
+    let mut recording = lock(recording);
+    let region = match &recording.scenario {
+        Some(Scenario::RegionDown(it) | Scenario::RegionSilent(it)) if it == request.region() => {
+            it.clone()
+        }
+        _ => return None,
+    };
+    let operation = format!("{}:{}", request.service(), request.operation());
+    let content = [uri.as_bytes(), request.buffered_body()].concat();
+    let call = Call::new(
+        recording.started.elapsed(),
+        region,
+        &operation,
+        request.caller().unwrap_or_default(),
+        &content,
+    );
+    let (index, fault) = recording.admit(call);
+    if let (Some(call), Some(Fault::Error(_, code))) = (recording.calls.get_mut(index), fault) {
+        call.outcome = Outcome::Error(code.to_owned());
+    }
+    fault
+}
