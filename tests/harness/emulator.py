@@ -3,6 +3,7 @@ call, and plays what MiniStack lacks: the event history, quotas, custom key stor
 organization, and more than one page of keys."""
 
 import collections
+import fcntl
 import http.client
 import http.server
 import json
@@ -33,12 +34,22 @@ KEYS_A_PAGE = 20
 Seen = collections.namedtuple("Seen", "account region action at")
 
 
-def install():
-    made_from = INSTALLED / "made_from"
-    if not made_from.exists() or made_from.read_text() != PACKAGES:
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--upgrade"]
-        subprocess.run([*pip, "--target", INSTALLED, *PACKAGES.split()], check=True, timeout=300)
-        made_from.write_text(PACKAGES)
+def install(packages: str = PACKAGES, target: pathlib.Path = INSTALLED):
+    made_from = target / "made_from"
+    with open(__file__) as lock:  # Test files run in parallel.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not made_from.exists() or made_from.read_text() != packages:
+            pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--upgrade"]
+            subprocess.run([*pip, "--target", target, *packages.split()], check=True, timeout=300)
+            made_from.write_text(packages)
+
+
+def environment(home: pathlib.Path, port: int) -> dict[str, str]:
+    env = {"PYTHONPATH": str(INSTALLED), "TMPDIR": str(home), "LOG_LEVEL": "WARNING"}
+    env |= {"BIND_HOST": "127.0.0.1", "GATEWAY_PORT": str(port), "SFTP_ENABLED": "0", "IOT_MTLS_ENABLED": "0"}
+    # It would clear away containers that it takes for its own.
+    env["DOCKER_HOST"] = f"unix://{home}/no-docker"
+    return env | {"AWS_EC2_METADATA_DISABLED": "true"}
 
 
 class Emulator:
@@ -54,10 +65,7 @@ class Emulator:
         self.expires_after: dict[str, int] = {}
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
-        env = {"PYTHONPATH": str(INSTALLED), "TMPDIR": str(home), "LOG_LEVEL": "WARNING"}
-        env |= {"BIND_HOST": "127.0.0.1", "GATEWAY_PORT": str(self.port), "SFTP_ENABLED": "0", "IOT_MTLS_ENABLED": "0"}
-        # It would clear away containers that it takes for its own.
-        env["DOCKER_HOST"] = f"unix://{home}/no-docker"
+        env = environment(home, self.port)
         self.process = subprocess.Popen([sys.executable, "-m", "ministack"], env=env, cwd=home)
         self.proxy = Proxy(("127.0.0.1", 0), Handler)
         self.proxy.emulator = self

@@ -17,10 +17,10 @@ def binary():
     return settings.BINARY
 
 
-def serve(cluster: Cluster):
+def serve(cluster: Cluster, *flags):
     """Brings `cluster` up for a fixture; takes it down whatever happens, and fails on any panic in a log."""
     try:
-        cluster.up()
+        cluster.up(*flags)
         yield cluster
         panics = cluster.panics()
         assert not panics, "\n".join(panics)

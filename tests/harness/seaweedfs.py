@@ -33,12 +33,12 @@ def find() -> pathlib.Path:
 
 
 @contextlib.contextmanager
-def serve(folder: pathlib.Path) -> Iterator[tuple[Any, dict[str, str]]]:
+def serve(folder: pathlib.Path, configuration: dict | None = None) -> Iterator[tuple[Any, dict[str, str]]]:
     """Yields a boto3 client, and the variables that point other clients to the server."""
     program = find()
     folder.mkdir()
     identity = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
-    (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    (folder / "s3.json").write_text(json.dumps({"identities": [identity], **(configuration or {})}))
     names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
     with contextlib.ExitStack() as held:
         ports = {name: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for name in names}
