@@ -259,6 +259,7 @@ components:
         region: { $ref: "#/components/schemas/Names" }
         key: { $ref: "#/components/schemas/Names" }
         caller: { $ref: "#/components/schemas/Names" }
+        service: { $ref: "#/components/schemas/Names" }
         share: { type: string, examples: [20%] }
         skip: { type: integer, description: Let so many matching requests pass first. }
         times: { type: integer, description: End after so many requests. }
