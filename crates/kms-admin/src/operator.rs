@@ -238,6 +238,10 @@ impl Operator {
             .map_err(|error| OperatorError::Identity(error.into()))
     }
 
+    pub(crate) fn identity(&self) -> &TlsIdentity {
+        &self.0
+    }
+
     /// True for who has this key.
     pub fn is(&self, key: &[u8; 32]) -> bool {
         self.0.key().bytes() == *key

@@ -27,16 +27,22 @@ pub trait OrderedRequest {
                     .to_owned(),
             )
         })?;
+        Ok(order.clone().into())
+    }
+}
+
+impl From<pb::Order> for SignedOrder {
+    fn from(signed: pb::Order) -> Self {
         let pb::Order {
             order,
             certificate,
             signature,
-        } = order.clone();
-        Ok(SignedOrder {
+        } = signed;
+        Self {
             order,
             certificate,
             signature,
-        })
+        }
     }
 }
 

@@ -127,6 +127,10 @@ pub trait AdminHandler: Send + Sync + 'static {
     async fn retire_root_keys(&self, request: pb::RetireRootKeysRequest) -> Reply<pb::ChangeReply>;
     /// Has all Regions know this one by another signing key.
     async fn region_rekey(&self, request: pb::RegionRekeyRequest) -> Reply<pb::ChangeReply>;
+    /// Applies orders about a key's stops and bounds, and reports them.
+    async fn restrict_key(&self, request: pb::RestrictKeyRequest) -> Reply<pb::RestrictKeyReply>;
+    /// Finds the last successful use of a key in the Region.
+    async fn key_last_use(&self, request: pb::KeyLastUseRequest) -> Reply<pb::KeyLastUseReply>;
     /// What lay under the domain key before the present one.
     async fn keys_to_rotate(
         &self,
@@ -177,6 +181,9 @@ impl From<Status> for AdminError {
             };
         }
         match status.code() {
+            Code::Unimplemented => Self::Refused(
+                "the node's release does not support this command: upgrade it".to_owned(),
+            ),
             Code::InvalidArgument => Self::Invalid(text),
             Code::FailedPrecondition => Self::Refused(text),
             Code::PermissionDenied | Code::Unauthenticated => Self::NotOperator(text),
@@ -372,6 +379,10 @@ calls! {
         search_audit(SearchAuditRequest) -> SearchAuditReply;
         /// What lay under the domain key before the present one.
         keys_to_rotate(KeysToRotateRequest) -> KeysToRotateReply;
+        /// Applies orders about a key's stops and bounds, and reports them.
+        restrict_key(RestrictKeyRequest) -> RestrictKeyReply;
+        /// Finds the last successful use of a key in the Region.
+        key_last_use(KeyLastUseRequest) -> KeyLastUseReply;
     }
     signed {
         /// Makes the node's Region primary of keys.

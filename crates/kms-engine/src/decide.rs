@@ -195,9 +195,10 @@ impl Decider {
             tracing::warn!(%error, "no linearizable view");
             Error::Internal("the Region has no leader that a majority confirms; retry")
         })?;
+        let state = self.group.with_stop_lease(view.state);
         // What is decided in this view may need a domain key that came with it.
-        self.keyring.follow(&view.state);
-        Ok(view.state)
+        self.keyring.follow(&state);
+        Ok(state)
     }
 
     /// Decides on the view that the call was admitted in, or on a new one. What computes for long
@@ -248,6 +249,7 @@ impl Decider {
         let permit = stores.permit(store, backend).await?;
         // No older than the view that this call was admitted in (B1).
         let view = self.group.applied().state.clone();
+        let view = self.group.with_stop_lease(view);
         self.keyring.follow(&view);
         let call = call.clone();
         let settings = self.settings.clone();

@@ -21,6 +21,7 @@ pub mod seeded;
 pub mod signing_keys;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+pub mod stop_orders;
 pub mod timers;
 pub mod usage;
 

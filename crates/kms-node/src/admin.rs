@@ -8,13 +8,15 @@ mod cost;
 mod domain_keys;
 mod explain;
 pub(crate) mod invitation;
+mod key_stop;
+mod last_use;
 mod promotion;
 mod records;
 mod regions;
 mod status;
 mod upgrade;
 
-use kms_admin::{AdminError, AdminHandler, BackupParts, admin_messages as pb};
+use kms_admin::{AdminError, AdminHandler, BackupParts, OperatorOrders, admin_messages as pb};
 use kms_audit::AuditLog;
 use kms_crypto::RecoveryPublic;
 use kms_engine::{
@@ -51,6 +53,7 @@ pub(crate) struct Admin {
     pub(crate) founding: Arc<Founding>,
     pub(crate) peer_histories: Arc<PeerHistories>,
     pub(crate) region: RegionHandle,
+    pub(crate) operators: Arc<OperatorOrders>,
     pub(crate) audit: AuditLog,
     pub(crate) audit_feed: AuditFeed,
     pub(crate) audit_scrub: Arc<AuditScrub>,
@@ -440,6 +443,14 @@ impl AdminHandler for Admin {
             "confirmation": request.confirmation });
         self.audited("RegionRekey", parameters, self.rekey_region(&request))
             .await
+    }
+
+    async fn restrict_key(&self, request: pb::RestrictKeyRequest) -> Reply<pb::RestrictKeyReply> {
+        self.restrict(request).await
+    }
+
+    async fn key_last_use(&self, request: pb::KeyLastUseRequest) -> Reply<pb::KeyLastUseReply> {
+        Ok(last_use::find(&self.group, parse(&request.key)?).await)
     }
 
     async fn keys_to_rotate(

@@ -3,7 +3,7 @@
 //! key policies, grants and key states hold here as well.
 
 use kms_crypto::xks::{XksCiphertext, XksKey};
-use kms_state::{MaterialStatus, State};
+use kms_state::{KeyAccess, MaterialStatus, State};
 use kms_types::{EncryptionAlgorithm, EncryptionContext, KeySpec, KeyState, MaterialId};
 use zeroize::Zeroizing;
 
@@ -104,7 +104,7 @@ impl ProxyRequest {
                 let is_enabled = matches!(
                     key.state(context.region),
                     KeyState::Enabled | KeyState::Updating
-                );
+                ) && view.key_access(key.id) != KeyAccess::Stopped;
                 Ok(ProxyAnswer::Metadata {
                     spec: key.spec,
                     is_enabled,

@@ -18,6 +18,7 @@
 //! | how a record is agreed on | rounds.rs asks, voter.rs answers, learn.rs lets it take effect |
 //! | one condition that everything hangs on | [`kms_state::LeaderRules`] |
 //! | what is lost with a Region that is removed | holdings.rs |
+//! | how a key is stopped in every Region | stop.rs |
 //! | why a hostile Region cannot do more than its own duties | notary.rs |
 
 mod acks;
@@ -51,6 +52,7 @@ mod requests;
 mod rotate;
 mod rounds;
 mod sender;
+pub mod stop;
 mod stranded;
 mod survey;
 mod unfinished;

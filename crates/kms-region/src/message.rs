@@ -12,7 +12,10 @@ use kms_types::{Epoch, KeyId, KeyState, MaterialId, RecordVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-use crate::Holdings;
+use crate::{
+    Holdings,
+    stop::{StopPoll, StopReply},
+};
 
 /// Most items in one message.
 pub const MAX_ITEMS: usize = 256;
@@ -171,6 +174,10 @@ pub enum Message {
         /// Its state at the sender.
         state: KeyState,
     },
+    /// Requests stop orders and a lease (rules 15 and 16). Needs feature level 5 on both sides.
+    StopPoll(StopPoll),
+    /// The reply to [`Message::StopPoll`].
+    StopReply(StopReply),
 }
 
 /// What a member has durably installed for one key, under one committed record. It counts for that
@@ -318,6 +325,8 @@ impl Message {
             Self::Holdings(_) => "holdings",
             Self::AskKeyState { .. } => "ask-key-state",
             Self::KeyStateIs { .. } => "key-state-is",
+            Self::StopPoll(_) => "stop-poll",
+            Self::StopReply(_) => "stop-reply",
         }
     }
 
@@ -363,7 +372,9 @@ impl Message {
             | Self::Greeting
             | Self::AskHoldings
             | Self::AskKeyState { .. }
-            | Self::KeyStateIs { .. } => 0,
+            | Self::KeyStateIs { .. }
+            | Self::StopPoll(_) => 0,
+            Self::StopReply(reply) => reply.orders.len(),
             Self::Holdings(holdings) => holdings.examples.len(),
         }
     }

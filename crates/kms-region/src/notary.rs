@@ -106,6 +106,9 @@ pub enum Unproven {
         /// Its generation.
         generation: u64,
     },
+    /// An invalid order about a stop or bound.
+    #[error("an order to stop, resume or bound a key: {0}")]
+    StopOrder(OrderError),
 }
 
 /// Why a command is not carried out.
@@ -122,6 +125,9 @@ pub enum OrderError {
         "the command is dated more than a day ago, or in the future: check the operator's clock"
     )]
     Untimely,
+    /// The order is too large to store and pass on.
+    #[error("the command and the operator's certificate exceed {0} bytes")]
+    TooLarge(usize),
 }
 
 /// What a message leaves, and what was taken out of it.
@@ -265,11 +271,7 @@ impl Notary {
     fn read_order(&mut self, state: &State, signed: &SignedOrder) -> Option<Order> {
         let order = self.verify_order(state, signed)?;
         let signer = self.authority.signer(signed);
-        // What was commanded before a revocation stays valid: Regions may not have heard of it yet.
-        let revoked = signer.and_then(|key| state.revoked_since(&key));
-        revoked
-            .is_none_or(|since| order.issued_at < since)
-            .then_some(order)
+        (!order.is_revoked(state, signer)).then_some(order)
     }
 
     fn verify_order(&mut self, state: &State, signed: &SignedOrder) -> Option<Order> {

@@ -6,7 +6,8 @@
 //! from it (invariant K1).
 
 use kms_state::{
-    ControlRecord, Directory, DirectoryChange, OperatorKey, SignedOrder, State, decode, encode,
+    ControlRecord, Directory, DirectoryChange, OperatorKey, Restriction, RestrictionStage,
+    SignedOrder, State, decode, encode,
 };
 use kms_types::{DeploymentId, KeyId, Region, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -60,6 +61,13 @@ pub enum OrderedAction {
         /// What the operator has confirmed to lose.
         losses: Losses,
     },
+    /// Imposes, confirms or lifts a stop or bound, in every Region and under any directory.
+    Restrict {
+        /// The stop or bound.
+        restriction: Restriction,
+        /// Its new stage.
+        stage: RestrictionStage,
+    },
 }
 
 /// Tells operators' signatures from others; nothing in here knows certificates.
@@ -79,6 +87,13 @@ impl Order {
     /// Reads the bytes of any known version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         decode(bytes).ok()
+    }
+
+    /// Returns `true` if the order was issued after its signer was revoked. Earlier orders stay
+    /// valid, because some Regions may not have received them yet.
+    pub(crate) fn is_revoked(&self, state: &State, signer: Option<OperatorKey>) -> bool {
+        let revoked = signer.and_then(|key| state.revoked_since(&key));
+        revoked.is_some_and(|since| self.issued_at >= since)
     }
 
     /// True for a command that may still be shown for the first time.
@@ -128,7 +143,7 @@ impl Order {
             OrderedAction::Evict { region, .. } => {
                 !record.members.contains_key(region) && self.evicts(region, &record.key)
             }
-            OrderedAction::ChangeDirectory { .. } => false,
+            OrderedAction::ChangeDirectory { .. } | OrderedAction::Restrict { .. } => false,
         }
     }
 

@@ -14,8 +14,8 @@ use crate::{
     AuditDraft, AuditEventId, Automatic, ControlRecord, Directory, Enablement, GrantTerms, History,
     IdentityChange, IdentityCopy, IdentityEntry, IdentityRecord, ImportDetails, KeyPolicy,
     KeyStoreChange, LeadershipId, Level, MaterialInfo, MaterialStatus, OperatorKey, PeerPositions,
-    Proof, ProposedDirectory, RegionClock, RegionPosition, Register, ServiceEventId, UsedAccessKey,
-    UsedKey,
+    Proof, ProposedDirectory, RegionClock, RegionPosition, Register, Restriction, ServiceEventId,
+    StopOrder, UsedAccessKey, UsedKey,
 };
 
 /// One entry of the Region's log: a complete decision, with no plaintext key in it (invariant F1).
@@ -586,6 +586,17 @@ pub enum Command {
         /// The records.
         events: Vec<AuditEventId>,
     },
+    /// Applies operators' orders about stops and bounds (rule 15). Needs [`Level::KEY_STOPS`].
+    ApplyStopOrders {
+        /// The orders, verified by the proposer.
+        orders: Vec<StopOrder>,
+    },
+    /// Ends bounds that a majority of Regions knows to be lifted (rule 16). Needs
+    /// [`Level::KEY_STOPS`].
+    ReleaseBounds {
+        /// The bounds.
+        bounds: Vec<Restriction>,
+    },
 }
 
 thread_local! {
@@ -686,6 +697,8 @@ impl Command {
             Self::RecordHistory { .. } => "RecordHistory",
             Self::Audited { command, .. } => command.name(),
             Self::AcknowledgeAuditRecords { .. } => "AcknowledgeAuditRecords",
+            Self::ApplyStopOrders { .. } => "ApplyStopOrders",
+            Self::ReleaseBounds { .. } => "ReleaseBounds",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

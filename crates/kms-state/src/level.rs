@@ -27,6 +27,9 @@ impl Level {
     pub const AUDIT_OUTBOX: Self = Self(5);
     /// A Region that is listed as the last holder of a key and has no copy may give the key up.
     pub const HOLDER_GIVES_UP: Self = Self(5);
+
+    /// Stops and bounds of keys, and the messages that carry them between Regions.
+    pub const KEY_STOPS: Self = Self(5);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

@@ -32,6 +32,7 @@ mod seeded;
 mod service_event;
 mod small_map;
 mod state;
+mod stop;
 mod usage;
 
 pub use codec::{Change, DecodeError, decode, encode};
@@ -71,11 +72,12 @@ pub use record::{ControlRecord, Deletion, Membership, Phase, RecordError, Replic
 pub use region_clock::RegionClock;
 pub use register::Register;
 pub use resource_policy::{KeyPolicy, OnKey, OnRole, PolicyHolder, ResourcePolicy, TrustPolicy};
-pub use rules::{Applying, LeaderRules, Rules, Sound, VoterRules};
+pub use rules::{Applying, LeaderRules, Rules, Sound, StopRules, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use small_map::SmallMap;
 pub use state::{
     AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, InStore, OutboxEntry, Restoration,
     RestoredKeys, RestoredPlace, State, named_grant_id,
 };
+pub use stop::{KeyAccess, Restriction, RestrictionKind, RestrictionStage, StopOrder};
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};

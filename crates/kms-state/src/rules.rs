@@ -1,14 +1,16 @@
 //! The rules of docs/spec/region-protocol.md and the invariants that hang on one condition, each as
 //! that condition.
 //!
-//! They are the provided methods of two traits, and all that ships follows them as they stand. The
+//! They are the provided methods of three traits, and all that ships follows them as they stand. The
 //! checkers give their states others, with one rule bent, to see that they notice
 //! (docs/adr/0058-known-bugs-live-with-the-checkers.md).
 
 mod leader;
+mod stop;
 mod voter;
 
 pub use leader::LeaderRules;
+pub use stop::StopRules;
 pub use voter::VoterRules;
 
 use kms_types::KeyId;
@@ -17,7 +19,7 @@ use std::fmt;
 use crate::{ControlRecord, Register, State};
 
 /// All rules of the agreement between Regions.
-pub trait Rules: VoterRules + LeaderRules + fmt::Debug + Sync {}
+pub trait Rules: VoterRules + LeaderRules + StopRules + fmt::Debug + Sync {}
 
 /// The rules as they stand.
 #[derive(Debug)]
@@ -25,6 +27,7 @@ pub struct Sound;
 
 impl VoterRules for Sound {}
 impl LeaderRules for Sound {}
+impl StopRules for Sound {}
 impl Rules for Sound {}
 
 /// A state while an entry is applied to it, for the rules that say what is written. Only `apply`

@@ -11,6 +11,8 @@ use kms_types::{
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::{Restriction, RestrictionStage};
+
 /// Which event: the log index of its entry, and its number in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ServiceEventId {
@@ -65,6 +67,13 @@ pub enum ServiceAct {
     BecamePrimary {
         /// The call.
         requested: Requested,
+    },
+    /// An operator's order about a stop or bound was applied here.
+    RestrictionChanged {
+        /// The stop or bound.
+        restriction: Restriction,
+        /// Its new stage.
+        stage: RestrictionStage,
     },
 }
 

@@ -20,6 +20,7 @@ mod proposals;
 mod registers;
 mod restoration;
 mod service_events;
+mod stop_orders;
 mod table;
 mod usage;
 
@@ -65,6 +66,8 @@ pub struct State {
     applying: u64,
     /// No part of what is stored or hashed.
     rules: &'static dyn Rules,
+    /// Set on a node's views only; neither stored nor hashed. See [`Self::with_lease_age`].
+    lease_age_ms: Option<u64>,
 }
 
 impl Default for State {
@@ -73,6 +76,7 @@ impl Default for State {
             tables: Version::default(),
             applying: 0,
             rules: &Sound,
+            lease_age_ms: None,
         }
     }
 }
@@ -103,6 +107,7 @@ table::tables! {
         audit_outbox: audit_outbox::AuditOutbox,
         successions: domain_keys::Successions,
         histories: histories::Histories,
+        stop_orders: stop_orders::StopOrders,
     }
 }
 

@@ -12,10 +12,11 @@ use kms_crypto::{
 use kms_state::{
     AccessKeyUsage, AuditDraft, AuditEventId, Backend, BackingKey, Command, ControlRecord,
     CreateGrant, CreateKey, Directory, GrantConstraints, GrantTerms, History, HistoryOrigin,
-    IdentityChange, IdentityCopy, IdentityRecord, KeyStore, KeyStoreChange, LastUsage,
+    IdentityChange, IdentityCopy, IdentityRecord, KeyAccess, KeyStore, KeyStoreChange, LastUsage,
     LeadershipId, Level, NewMaterial, Origin, Outcome, PeerPosition, Position, Proposal, Refusal,
-    RegionPosition, RegionRole, ReplicaSeed, Requested, State, UsedAccessKey, UsedKey, UsedService,
-    Voter, VpcService, XksProxy, decode, encode,
+    RegionPosition, RegionRole, ReplicaSeed, Requested, Restriction, RestrictionKind,
+    RestrictionStage, State, StopOrder, UsedAccessKey, UsedKey, UsedService, Voter, VpcService,
+    XksProxy, decode, encode,
     iam::{
         AccessKey, AccessKeyOwner, AccessKeySecret, AccessKeyStatus, RecoverableSecret, RegionKeys,
         Stored, User, identity_key_id,
@@ -524,4 +525,59 @@ fn the_commands_and_tables_of_level_5_are_golden() {
     let restored = State::restore(state.records()).unwrap();
     assert_eq!(restored.own_history(), Some(history));
     assert!(restored.is_in_audit_outbox(&event));
+}
+
+#[test]
+fn stops_and_bounds_are_golden() {
+    let earlier = every_table();
+    let mut state = earlier.clone();
+    let key = state.keys().next().unwrap().id;
+    let order = |number, kind, stage| StopOrder {
+        restriction: Restriction {
+            key,
+            number,
+            nonce: 7,
+            kind,
+        },
+        stage,
+        signed: kms_state::SignedOrder {
+            order: vec![1],
+            certificate: vec![2],
+            signature: vec![3],
+        },
+    };
+    let bound = |bound_ms| RestrictionKind::Bound { bound_ms };
+    let orders = vec![
+        order(1, bound(2_000), RestrictionStage::Lifted),
+        order(2, bound(4_000), RestrictionStage::Imposed),
+        order(2, bound(4_000), RestrictionStage::Confirmed),
+        order(3, RestrictionKind::Stop, RestrictionStage::Imposed),
+    ];
+    let bounds = vec![orders[0].restriction, orders[1].restriction];
+    let commands = [
+        Command::RaiseLevel {
+            to: Level::KEY_STOPS,
+        },
+        Command::ApplyStopOrders { orders },
+        Command::ReleaseBounds { bounds },
+    ];
+    let mut text = String::new();
+    for (index, command) in (200..).zip(commands) {
+        writeln!(text, "{}", hex::encode(encode(&command))).unwrap();
+        let proposal = Proposal {
+            id: ProposalId::from_random([index; 16]),
+            origin: Origin::Service { node: 1 },
+            expect: None,
+            command,
+        };
+        assert_eq!(state.apply(index.into(), &proposal), Outcome::Applied);
+    }
+    for (key, value) in state.records().filter(|(key, _)| b"Vs".contains(&key[0])) {
+        writeln!(text, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
+    }
+    insta::assert_snapshot!(text);
+    let restored = earlier.with_changes(state.changes_since(&earlier)).unwrap();
+    assert_eq!(restored.key_access(key), KeyAccess::Stopped);
+    assert_eq!(restored.shortest_bound_ms(), Some(4_000));
+    assert_eq!(restored.last_restriction_number(key), 3);
 }

@@ -45,7 +45,7 @@ pub use limits::{
 pub use node_client::{NodeCalls, NodeClient};
 pub use node_service::{
     DeliverAnswer, ForwardAnswer, Found, MemberKeys, MembersOpinion, NodeHandler, Opinion,
-    ReadIndexAnswer, ReadIndexQuestion, Release, StateHashes, TokenHandler,
+    ReadIndexAnswer, ReadIndexQuestion, Release, StateHashes, StopLease, TokenHandler,
 };
 pub use peer_links::PeerLinks;
 pub use proto::{raft::KeepAuditRequest, region as region_messages};

@@ -6,7 +6,7 @@ use crate::{
     limits::MAX_RAFT_MESSAGE_BYTES,
     node_service::{
         DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion, Release,
-        StateHashes,
+        StateHashes, StopLease,
     },
     peer_links::{Lane, Link, PeerLinks},
     proto::raft::{self as pb, node_client::NodeClient as Rpc},
@@ -160,6 +160,14 @@ pub trait NodeCalls: Send + Sync + 'static {
 
     /// A node that could not be reached is back: the next call to it is not held back.
     fn came_back(&self, node: NodeId);
+
+    /// Fetches a node's lease for keys that have a bound.
+    async fn stop_lease(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        timeout: Duration,
+    ) -> Result<Option<StopLease>, CallError>;
 }
 
 /// Calls to the other nodes of the Region over gRPC.
@@ -424,6 +432,18 @@ impl NodeCalls for NodeClient {
 
     fn came_back(&self, node: NodeId) {
         self.links.came_back(node);
+    }
+
+    async fn stop_lease(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        timeout: Duration,
+    ) -> Result<Option<StopLease>, CallError> {
+        let call = async |channel| rpc(channel).stop_lease(pb::StopLeaseRequest {}).await;
+        let pb::StopLeaseReply { age_ms, index } =
+            self.link(node, peer).call(timeout, call).await?;
+        Ok(age_ms.map(|age_ms| StopLease { age_ms, index }))
     }
 }
 

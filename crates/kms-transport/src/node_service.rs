@@ -92,6 +92,15 @@ pub struct MembersOpinion {
     pub keys: MemberKeys,
 }
 
+/// A lease for keys that have a bound, as one node hands it to another (rule 16).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StopLease {
+    /// The time since the lease started.
+    pub age_ms: u64,
+    /// The lease is valid only on a node that has applied this log index.
+    pub index: u64,
+}
+
 /// What a node runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release {
@@ -175,6 +184,9 @@ pub trait NodeHandler: Send + Sync + 'static {
     fn boot(&self) -> Boot;
     /// What this node runs.
     fn release(&self) -> Release;
+
+    /// Returns this node's lease for keys that have a bound.
+    fn stop_lease(&self) -> Option<StopLease>;
 }
 
 /// The node's tokens, for other nodes that cannot reach theirs.
@@ -342,6 +354,17 @@ impl Node for NodeService {
         Ok(Response::new(pb::StateHashesReply {
             hashes: hashes.collect(),
         }))
+    }
+
+    async fn stop_lease(
+        &self,
+        _: Request<pb::StopLeaseRequest>,
+    ) -> Result<Response<pb::StopLeaseReply>, Status> {
+        let reply = self.handler.stop_lease().map(|lease| pb::StopLeaseReply {
+            age_ms: Some(lease.age_ms),
+            index: lease.index,
+        });
+        Ok(Response::new(reply.unwrap_or_default()))
     }
 }
 

@@ -15,7 +15,7 @@ use kms_transport::region_messages::{
 use kms_transport::{
     DeliverAnswer, ForwardAnswer, KeepAuditRequest, MembersOpinion, NodeHandler, Opinion,
     Participation, ReadIndexAnswer, ReadIndexQuestion, RegionHandler, RegionRefusal, Release,
-    StateHashes, async_trait,
+    StateHashes, StopLease, async_trait,
 };
 use kms_types::{Incarnation, KeyId, KeyState, NodeId, Region, Timestamp};
 
@@ -118,6 +118,10 @@ impl NodeHandler for Group {
 
     fn release(&self) -> Release {
         self.core.release.clone()
+    }
+
+    fn stop_lease(&self) -> Option<StopLease> {
+        self.stop_lease_for_follower()
     }
 }
 

@@ -25,6 +25,7 @@ mod rest;
 mod rules;
 mod state_check;
 mod status;
+mod stop_lease;
 mod wait;
 
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub use read::{ReadError, View};
 pub use rest::Rest;
 pub use rest::rested_ms;
 pub use state_check::run_state_check;
+pub use stop_lease::run_stop_lease;
 pub use wait::WaitTimedOut;
 
 use crate::clock::Clock;
@@ -150,6 +152,7 @@ pub struct Group {
     /// Held for writing while something is done for the members as they were read.
     changes: Arc<RwLock<()>>,
     confirmed_time: Arc<clock::ConfirmedTime>,
+    stop_lease: Arc<stop_lease::LeaseStart>,
 }
 
 impl fmt::Debug for Group {
@@ -171,6 +174,7 @@ impl Group {
             state_check: Arc::default(),
             changes: Arc::default(),
             confirmed_time: Arc::default(),
+            stop_lease: Arc::default(),
         }
     }
 

@@ -9,7 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-use super::replay::Leadership;
+use super::{replay::Leadership, signed_message::View};
 use crate::group::Group;
 
 /// The own Region's group.
@@ -29,6 +29,15 @@ pub(super) trait OwnRegion: Send + Sync + 'static {
 
     /// Other Regions have shown this time: the own clocks may be followed as far.
     fn confirm_time(&self, outside: Timestamp);
+
+    /// Returns a linearizable view, or `None` without a quorum.
+    async fn linearizable_view(&self) -> Option<View>;
+
+    /// Reads the clock that leases are measured by.
+    fn lease_time_ms(&self) -> u64;
+
+    /// Extends this node's lease for keys that have a bound (rule 16).
+    fn hold_stop_lease(&self, start_ms: u64);
 }
 
 #[async_trait]
@@ -77,5 +86,21 @@ impl OwnRegion for Group {
 
     fn confirm_time(&self, outside: Timestamp) {
         Group::confirm_time(self, outside);
+    }
+
+    async fn linearizable_view(&self) -> Option<View> {
+        let view = self.read_view().await.ok()?;
+        Some(View {
+            state: view.state,
+            index: view.index,
+        })
+    }
+
+    fn lease_time_ms(&self) -> u64 {
+        Group::lease_time_ms(self)
+    }
+
+    fn hold_stop_lease(&self, start_ms: u64) {
+        Group::hold_stop_lease(self, start_ms);
     }
 }

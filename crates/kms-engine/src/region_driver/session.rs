@@ -4,6 +4,7 @@ mod commands;
 mod effects;
 mod incoming;
 mod queries;
+mod stops;
 
 use kms_raft::Applied;
 use kms_region::{DirectoryResult, Holdings, Input, MAX_ITEMS, Machine, Message, Notary};
@@ -56,6 +57,7 @@ pub(super) struct Session {
     machine: Machine,
     /// Judges what the machine is told, and proves what it says.
     notary: Notary,
+    stops: stops::StopDriver,
     signing: Arc<SigningKeys>,
     own: Arc<dyn OwnRegion>,
     keyring: Arc<dyn kms_ops::KeyRing + Send + Sync>,
@@ -130,6 +132,7 @@ impl Session {
             id,
             machine: Machine::new(driver.region.clone(), started_at, driver.config),
             notary: Notary::new(driver.operators.clone()).with_key_ids(driver.key_ids),
+            stops: stops::StopDriver::new(id, driver.operators.clone()),
             signing: driver.signing.clone(),
             own: driver.own.clone(),
             keyring: driver.keyring.clone(),
@@ -175,7 +178,10 @@ impl Session {
         self.greet_all();
         self.carry_out_all();
         loop {
-            let wake = self.wake_at();
+            let mut wake = self.wake_at();
+            if let Some(timeout) = self.exchange_stops() {
+                wake = wake.min(Instant::now() + timeout);
+            }
             // In this order: a session that is over does nothing more, and a flood of messages
             // holds up neither operators nor the own log. The machine learns the time with every
             // event, so the time-out can come last.

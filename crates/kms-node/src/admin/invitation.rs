@@ -2,7 +2,7 @@
 //! the others are.
 
 use kms_crypto::VerifyingKey;
-use kms_state::{Directory, Voter};
+use kms_state::{Directory, StopOrder, Voter, decode, encode};
 use kms_types::{DeploymentId, Region};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -24,6 +24,28 @@ pub(crate) struct Invitation {
     pub directory: Directory,
     /// Where the nodes of the Regions are reached.
     pub nodes: BTreeMap<Region, Vec<String>>,
+    /// The stops and bounds in force, which a restored Region applies before it serves (rule 15).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stop_orders: Vec<HexOrder>,
+}
+
+/// An order that is written as one hexadecimal string.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct HexOrder(pub StopOrder);
+
+impl From<HexOrder> for String {
+    fn from(order: HexOrder) -> Self {
+        hex::encode(encode(&order.0))
+    }
+}
+
+impl TryFrom<String> for HexOrder {
+    type Error = Box<dyn std::error::Error>;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Ok(Self(decode(&hex::decode(text)?)?))
+    }
 }
 
 /// An invitation that a node cannot be started with.

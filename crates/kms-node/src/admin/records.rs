@@ -56,7 +56,7 @@ fn narrow(filter: &mut Filter, key: &str) {
 }
 
 /// An alias may be in several accounts; an operator names none.
-fn find_key(state: &State, text: &str) -> Result<KeyId, AdminError> {
+pub(super) fn find_key(state: &State, text: &str) -> Result<KeyId, AdminError> {
     let (name, account) = match text.parse() {
         // Also one that is gone: its records are not.
         Ok(KeyRef::Id(id)) => return Ok(id),

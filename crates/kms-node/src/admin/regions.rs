@@ -12,7 +12,10 @@ use kms_types::{KeyId, Region};
 use std::collections::BTreeMap;
 
 use super::{Admin, Reply, done, driver, other_action, parse};
-use crate::{admin::invitation::Invitation, node::regions::addresses};
+use crate::{
+    admin::invitation::{HexOrder, Invitation},
+    node::regions::addresses,
+};
 
 /// Registers in one answer.
 const MOST_REGISTERS: usize = 500;
@@ -118,12 +121,17 @@ impl Admin {
             deployment,
             directory,
             nodes,
+            stop_orders: state
+                .stop_orders_in_force()
+                .cloned()
+                .map(HexOrder)
+                .collect(),
         };
         serde_json::to_string_pretty(&invitation)
             .map_err(|error| AdminError::Internal(error.to_string()))
     }
 
-    fn own_addresses(&self) -> Vec<String> {
+    pub(super) fn own_addresses(&self) -> Vec<String> {
         self.group
             .status()
             .members

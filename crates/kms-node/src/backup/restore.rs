@@ -12,7 +12,7 @@ use kms_engine::entropy::OsEntropy;
 use kms_raft::{Applied, SnapshotError, StorageError};
 use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{
-    DirectoryError, RegionClock, RegionRole, Restoration, RestoredPlace, State, Voter,
+    DirectoryError, RegionClock, RegionRole, Restoration, RestoredPlace, State, StopOrder, Voter,
 };
 use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, KeyId, Region, Timestamp};
 use sha2::{Digest, Sha256};
@@ -405,6 +405,7 @@ impl Recovered {
         let root = roots.newest();
         let signing = signing_key(config, entropy, &mut target)?;
         let wrapped = self.domain_keys.values();
+        let (place, stop_orders) = place(config, signing.verifying())?;
         let with = Restoration {
             history: HistoryId::from_random(entropy.array()),
             voter: Voter {
@@ -412,14 +413,18 @@ impl Recovered {
                 verifying_key: signing.verifying(),
                 role: RegionRole::Data,
             },
-            place: place(config, signing.verifying())?,
+            place,
             domain_keys: wrapped
                 .map(|domain| root.wrap_domain_key(domain, entropy))
                 .collect(),
             clocks,
             keys,
         };
-        let restored = self.applied.state.restored(&with);
+        let restored = self
+            .applied
+            .state
+            .with_stop_orders(&stop_orders)
+            .restored(&with);
         let state = restored.ok_or_else(|| RestoreError::NoRegion(config.data_dir.clone()))??;
         let scheduled = state
             .keys()
@@ -484,14 +489,21 @@ fn open_domain_keys(
     }
 }
 
-/// Among the Regions that have invited it, or alone.
-fn place(config: &NodeConfig, signing: VerifyingKey) -> Result<RestoredPlace, RestoreError> {
+/// Among the Regions that have invited it, with their stops and bounds, or alone.
+fn place(
+    config: &NodeConfig,
+    signing: VerifyingKey,
+) -> Result<(RestoredPlace, Vec<StopOrder>), RestoreError> {
     let Some(path) = &config.invitation else {
-        return Ok(RestoredPlace::Alone);
+        return Ok((RestoredPlace::Alone, Vec::new()));
     };
     let invitation = Invitation::read(path)?;
     invitation.check(config, signing)?;
-    Ok(RestoredPlace::Among(Box::new(invitation.directory)))
+    let orders = invitation.stop_orders.into_iter().map(|order| order.0);
+    Ok((
+        RestoredPlace::Among(Box::new(invitation.directory)),
+        orders.collect(),
+    ))
 }
 
 /// The Region's root key. One that was lost with the Region is made anew: nothing lies under it.

@@ -6,7 +6,7 @@ use kms_engine::{
     entropy::OsEntropy,
     group::{
         Group, run_admission, run_group_news, run_history_watch, run_majority_watch, run_pinning,
-        run_pulse, run_region_clock, run_state_check, until_time_begins,
+        run_pulse, run_region_clock, run_state_check, run_stop_lease, until_time_begins,
     },
     region_driver::{self, RegionHandle},
     timers, usage,
@@ -270,6 +270,7 @@ impl Node {
         });
         tasks.add_endless(run_pinning(self.group.clone()));
         tasks.add_endless(run_pulse(self.group.clone()));
+        tasks.add_endless(run_stop_lease(self.group.clone()));
         tasks.add_endless(run_majority_watch(self.group.clone()));
         tasks.add_endless(run_group_news(self.group.clone()));
         tasks.add_endless(self.certificates.clone().follow());
@@ -351,6 +352,7 @@ impl Node {
         access_keys: Arc<AccessKeys>,
     ) -> Admin {
         Admin {
+            operators: self.operators.clone(),
             founding: self.founding.clone(),
             peer_histories: self.peer_histories.clone(),
             access_keys,

@@ -1,6 +1,7 @@
 //! Key states as one table (section 3): which of them let an operation through, and in which words
 //! the others refuse it. Which state a key is in is derived in `kms-state/src/key_state.rs`.
 
+use kms_state::{KeyAccess, State};
 use kms_types::{KeyArn, KeyOrigin, KeyState, KeyStates, Operation};
 use std::fmt;
 
@@ -87,6 +88,23 @@ pub(crate) fn check(operation: Operation, state: KeyState, arn: &KeyArn) -> Resu
         Verdict::Unsupported => Err(Error::Unsupported(format!(
             "{arn} is unavailable, which {operation} does not support."
         ))),
+    }
+}
+
+/// Refuses cryptography with a key that is stopped, or whose lease has expired (rules 15 and 16).
+pub(crate) fn check_restrictions(
+    operation: Operation,
+    view: &State,
+    arn: &KeyArn,
+) -> Result<(), Error> {
+    // The public key stays available, as it does for a disabled key.
+    if operation.key_states() != KeyStates::Cryptography || operation == Operation::GetPublicKey {
+        return Ok(());
+    }
+    match view.key_access(arn.key) {
+        KeyAccess::Allowed => Ok(()),
+        KeyAccess::Stopped => Err(Error::Disabled { arn: arn.clone() }),
+        KeyAccess::LeaseExpired => Err(Error::KeyUnavailable { arn: arn.clone() }),
     }
 }
 

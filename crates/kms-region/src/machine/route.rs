@@ -118,7 +118,9 @@ impl Machine {
             | Message::AskHoldings
             | Message::Holdings(_)
             | Message::AskKeyState { .. }
-            | Message::KeyStateIs { .. } => {}
+            | Message::KeyStateIs { .. }
+            | Message::StopPoll(_)
+            | Message::StopReply(_) => {}
             Message::Unfinished { epochs } => {
                 self.unfinished
                     .on_unfinished(cx, &mut self.promotions, &from, epochs);

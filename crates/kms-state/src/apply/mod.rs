@@ -231,6 +231,14 @@ impl State {
             Command::CommitDirectory(directory) => directory::commit(self, directory),
             Command::ConcludeDirectory(proposed) => directory::conclude(self, proposed),
             Command::RevokeOperator { key } => operators::revoke(self, *key),
+            Command::ApplyStopOrders { orders } => {
+                orders.iter().for_each(|order| self.apply_stop_order(order));
+                Ok(Outcome::Applied)
+            }
+            Command::ReleaseBounds { bounds } => {
+                bounds.iter().for_each(|bound| self.release_bound(bound));
+                Ok(Outcome::Applied)
+            }
             Command::RaiseLevel { to } => level::raise(self, *to),
             Command::RecordHistory {
                 region,

@@ -475,6 +475,18 @@ fn changed(
 
 #[async_trait]
 impl AdminHandler for TestAdmin {
+    async fn restrict_key(
+        &self,
+        _: admin::RestrictKeyRequest,
+    ) -> Result<admin::RestrictKeyReply, AdminError> {
+        Err(no_regions())
+    }
+    async fn key_last_use(
+        &self,
+        _: admin::KeyLastUseRequest,
+    ) -> Result<admin::KeyLastUseReply, AdminError> {
+        Err(no_regions())
+    }
     async fn status(&self, _: admin::StatusRequest) -> Result<admin::NodeStatus, AdminError> {
         Ok(self.0.status())
     }

@@ -67,7 +67,13 @@ impl Session {
                     self.own.confirm_time(time);
                 }
                 self.answer_memory(&view, &from);
+                self.stops.exchange.observe(&view.state);
+                if self.stops.exchange.must_wait(&view.state, &from, &message) {
+                    return;
+                }
                 match message {
+                    Message::StopPoll(poll) => return self.take_stop_poll(from, poll),
+                    Message::StopReply(reply) => return self.take_stop_reply(&view, &from, reply),
                     Message::AskHoldings => return self.tell_holdings(view, from),
                     Message::Holdings(holdings) => return self.take_holdings(&from, &holdings),
                     Message::AskKeyState { key } => return self.tell_key_state(&view, &from, key),

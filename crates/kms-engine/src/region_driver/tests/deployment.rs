@@ -197,6 +197,21 @@ impl OwnRegion for Log {
     fn confirm_time(&self, outside: Timestamp) {
         self.confirmed.lock().unwrap().push(outside);
     }
+
+    async fn linearizable_view(&self) -> Option<View> {
+        let applied = self.applied.borrow();
+        Some(View {
+            state: applied.state.clone(),
+            index: applied.index,
+        })
+    }
+
+    // No key has a bound in these tests.
+    fn lease_time_ms(&self) -> u64 {
+        0
+    }
+
+    fn hold_stop_lease(&self, _: u64) {}
 }
 
 /// Every message that was sent, and where each Region's messages go.

@@ -2,7 +2,9 @@
 //! [KMS:logging-using-cloudtrail].
 
 use kms_audit::{Event, Record, RecordBuilder, ServiceEvent as Named, Source, UserIdentity};
-use kms_state::{Key, Requested, ServiceAct, ServiceEvent, ServiceEventId, State};
+use kms_state::{
+    Key, Requested, RestrictionStage, ServiceAct, ServiceEvent, ServiceEventId, State,
+};
 use kms_types::{KeyArn, Operation, RequestId};
 use serde_json::{Value, json};
 
@@ -44,6 +46,14 @@ fn subject<'a>(event: &'a ServiceEvent) -> (Event, UserIdentity<'a>) {
     };
     match &event.act {
         ServiceAct::Rotated { .. } => internal(Named::RotateKey),
+        ServiceAct::RestrictionChanged { restriction, stage } => {
+            let name = match (restriction.is_stop(), stage) {
+                (true, RestrictionStage::Lifted) => "KeyResumed",
+                (true, _) => "KeyStopped",
+                (false, _) => "KeyBoundChanged",
+            };
+            (Event::Operator(name), UserIdentity::internal(event.account))
+        }
         ServiceAct::Deleted => internal(Named::DeleteKey),
         ServiceAct::ExpiredMaterialDeleted { .. } => internal(Named::DeleteExpiredKeyMaterial),
         ServiceAct::Synchronized => internal(Named::SynchronizeMultiRegionKey),
@@ -75,6 +85,14 @@ fn detailed<'a>(
             "currentKeyMaterialId": current.to_string(),
             "keyId": key_id,
         }))),
+        ServiceAct::RestrictionChanged { restriction, stage } => {
+            record.service_event_details(without_nulls(json!({
+                "keyId": key_id,
+                "number": restriction.number,
+                "boundMs": restriction.bound_ms(),
+                "stage": stage,
+            })))
+        }
         ServiceAct::Deleted => record.service_event_details(json!({ "keyId": key_id })),
         ServiceAct::ExpiredMaterialDeleted { material } => record.service_event_details(
             json!({ "keyId": key_id, "keyMaterialId": material.to_string() }),
