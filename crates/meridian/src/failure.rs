@@ -15,6 +15,9 @@ pub enum Failure {
     /// A node refused an operator's command, or did not respond.
     #[error(transparent)]
     Operator(#[from] OperatorError),
+    /// A key was not stopped, resumed or bounded in every Region.
+    #[error(transparent)]
+    KeyStop(#[from] kms_admin::key_stop::KeyStopError),
     /// A loss was not confirmed.
     #[error(transparent)]
     Confirm(#[from] ConfirmError),

@@ -5,6 +5,7 @@ use clap::{ArgMatches, Args, FromArgMatches, error::ErrorKind, parser::ValueSour
 use futures::future::join_all;
 use kms_admin::{
     AdminClient, OperatorError,
+    key_stop::RegionContact,
     node_file::Role,
     operator::{NodeView, Operator},
 };
@@ -275,6 +276,21 @@ impl Access {
     /// The operators' folder.
     pub fn folder(&self) -> Option<&Path> {
         self.folder.as_deref()
+    }
+
+    /// Returns all known addresses, grouped by Region.
+    pub fn region_contacts(&self) -> Vec<RegionContact> {
+        let contact = |region: Option<&Region>, nodes: &[String]| RegionContact {
+            region: region.cloned(),
+            nodes: nodes.to_vec(),
+        };
+        match &self.way {
+            Way::Node(address) => vec![contact(None, std::slice::from_ref(address))],
+            Way::Regions(known) => known
+                .iter()
+                .map(|known| contact(Some(&known.region), &known.nodes))
+                .collect(),
+        }
     }
 
     /// How many nodes of a Region are known by address.

@@ -6,6 +6,7 @@ use kms_client::AwsEnvironment;
 use crate::{
     failure::Failure,
     operate::{
+        key_stop::{self, KeyStopCommand},
         region::{PromoteKeyArgs, promote_key},
         safe_to_delete::{self, SafeToDeleteArgs},
     },
@@ -14,6 +15,9 @@ use crate::{
 /// Commands of `meridian key`.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
+    /// Stops and bounds.
+    #[command(flatten)]
+    Restrict(KeyStopCommand),
     /// Make a Region the primary of a key whose primary Region is lost.
     #[command(after_help = "Examples:
   meridian key promote mrk-0123... --in eu-west-1
@@ -39,6 +43,7 @@ records are damaged or missing.")]
 /// Runs the command.
 pub async fn run(command: KeyCommand) -> Result<(), Failure> {
     match command {
+        KeyCommand::Restrict(command) => key_stop::run(&command).await,
         KeyCommand::Promote(args) => promote_key(args).await,
         KeyCommand::Diff(args) => {
             Ok(meridian_drift::diff(&args, AwsEnvironment::of_process()).await?)
