@@ -38,6 +38,7 @@ pub const ALL: &[BuiltIn] = built_in![
     "backup-restore",
     "majority-lost",
     "clock-jump",
+    "key-stop",
 ];
 
 /// The built-in drill of this name, or the definition in the file of this name.

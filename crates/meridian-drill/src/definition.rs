@@ -25,7 +25,7 @@ pub use limits::{StopConditions, Targets};
 pub use load::LoadPlan;
 pub use step::{
     BeginRotations, Condition, Evict, Expect, Left, LoseAndRestore, Promote, Rebuild, Replicate,
-    RotateStep, RotateUnderFaults, Step, Try, UpdatePrimary, WaitUntil,
+    RotateStep, RotateUnderFaults, Step, StopKey, Try, UpdatePrimary, WaitUntil,
 };
 pub use values::{Aim, Place, Time};
 

@@ -408,6 +408,25 @@ pub enum StepError {
     /// The supervisor did not mend everything in time.
     #[error("mending took longer than {0:?}")]
     NotMended(Duration),
+    /// A key could not be stopped, resumed or bounded.
+    #[error(transparent)]
+    KeyStop(kms_admin::key_stop::KeyStopError),
+    /// A reachable Region did not confirm a stop, resume or bound.
+    #[error("{0} did not confirm the order: {1}")]
+    OrderUnconfirmed(Region, kms_admin::AdminError),
+    /// The stop of a bounded key has no deadline.
+    #[error("the bound gives no deadline, because no majority of Regions confirmed the stop")]
+    NoStopDeadline,
+    /// A stop or resume did not have its effect in time.
+    #[error("using the key in {region} gave {found} instead of {expected}")]
+    UnexpectedKeyResponse {
+        /// The Region.
+        region: Region,
+        /// `success` or an error code.
+        expected: &'static str,
+        /// The last result.
+        found: String,
+    },
 }
 
 impl From<StepError> for Error {

@@ -7,6 +7,7 @@ mod clock_jump;
 mod disks;
 mod final_checks;
 mod flaws;
+mod key_stop;
 mod links;
 mod processes;
 mod promotion;
@@ -64,6 +65,7 @@ impl Context<'_> {
             Step::Evict(evict) => self.evict(evict).await,
             Step::Rebuild(rebuild) => self.rebuild(rebuild).await,
             Step::LoseAndRestore(lose) => self.lose_and_restore(lose).await,
+            Step::StopKey(stop) => self.stop_key(stop).await,
             Step::Replicate(replicate) => self.replicate(replicate).await,
         }
     }

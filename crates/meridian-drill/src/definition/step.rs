@@ -1,6 +1,7 @@
 //! The verbs of a drill. Each has typed arguments; what can be judged without a cluster is judged
 //! here.
 
+use kms_admin::key_stop::checked_bound_ms;
 use kms_os::span::Span;
 use meridian_local::{links::LinkFault, target::Selector};
 use serde::Deserialize;
@@ -94,6 +95,21 @@ pub enum Step {
     LoseAndRestore(LoseAndRestore),
     /// Replicate every key to a Region that holds none.
     Replicate(Replicate),
+    /// Stop a new key in every Region, check that it is refused, and resume it.
+    StopKey(StopKey),
+}
+
+/// The conditions under which a key is stopped.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct StopKey {
+    /// A Region that neither the operator nor other Regions can reach during the stop.
+    pub cut_off: Option<Place>,
+    /// The bound to give the key first.
+    pub bound: Option<Time>,
+    /// How long each part of the step may take.
+    #[serde(default = "half_a_minute")]
+    pub within: Time,
 }
 
 /// Many rotations under random partitions.
@@ -338,6 +354,7 @@ impl Step {
             | Self::LoseAndRestore(LoseAndRestore { region, .. }) => {
                 vec![region]
             }
+            Self::StopKey(stop) => stop.cut_off.iter().collect(),
             Self::FailCalls(fail) => fail.region.iter().collect(),
             Self::JumpClocks(JumpClocks { of, .. }) => vec![of],
             Self::Replicate(Replicate { to, .. }) => vec![to],
@@ -391,6 +408,11 @@ impl Step {
             Self::Rate(rate) => check_link(&rate.between, rate.fault()),
             Self::SlowReplication(slow) => check_link(&slow.between, slow.fault()),
             Self::Latency(latencies) => latencies.check(),
+            Self::StopKey(StopKey {
+                bound: Some(bound), ..
+            }) => checked_bound_ms(bound.duration())
+                .map(drop)
+                .map_err(|error| error.to_string()),
             Self::FailCalls(fail) => fail.check(),
             Self::JumpClocks(jump) => jump.check(),
             Self::RotateUnderFaults(RotateUnderFaults { rotations: 0, .. }) => {
