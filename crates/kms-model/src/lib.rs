@@ -41,6 +41,7 @@ mod scenario;
 pub mod seeded;
 mod sent_message;
 mod site;
+pub mod stop;
 mod trace;
 mod view;
 mod world;

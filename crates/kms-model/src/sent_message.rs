@@ -149,6 +149,8 @@ impl fmt::Display for SentMessage {
             | Message::Holdings(_)
             | Message::AskKeyState { .. }
             | Message::KeyStateIs { .. } => Ok(()),
+            // These have their own model.
+            Message::StopPoll(_) | Message::StopReply(_) => Ok(()),
             Message::DirectoryAsk | Message::Survey { .. } | Message::Greeting => Ok(()),
             Message::Leave { keys } => keys
                 .iter()

@@ -93,6 +93,7 @@ pub(crate) async fn answer(node: SimulatedNode, from: Address, request: Request)
             let opinion = NodeHandler::announced(group, from.node, seen).await;
             Reply::Opinion(opinion.ok_or_else(|| stopped("the log is closed"))?)
         }
+        Request::StopLease => Reply::StopLease(NodeHandler::stop_lease(group)),
         Request::History => Reply::History(NodeHandler::history(group)),
         Request::Boot => Reply::Boot(NodeHandler::boot(group), group.key()),
         Request::DeliverRegion(bytes) => {

@@ -19,6 +19,9 @@ pub enum Bug {
     /// Of reads and proposals.
     #[cfg(feature = "seeded-bugs")]
     Node(kms_engine::seeded::Bug),
+    /// Of stops and bounds.
+    #[cfg(feature = "seeded-bugs")]
+    Stop(kms_model::stop::seeded::Bug),
 }
 
 impl fmt::Debug for Bug {
@@ -30,6 +33,8 @@ impl fmt::Debug for Bug {
             Self::Storage(bug) => bug.fmt(_f),
             #[cfg(feature = "seeded-bugs")]
             Self::Node(bug) => bug.fmt(_f),
+            #[cfg(feature = "seeded-bugs")]
+            Self::Stop(bug) => bug.fmt(_f),
         }
     }
 }
@@ -43,6 +48,7 @@ impl Bug {
             .copied()
             .map(Self::Storage);
         let node = kms_engine::seeded::Bug::ALL.iter().copied().map(Self::Node);
+        let stop = kms_model::stop::seeded::Bug::ALL.iter().copied();
         storage
             .chain(node)
             .chain(
@@ -51,6 +57,7 @@ impl Bug {
                     .copied()
                     .map(Self::Region),
             )
+            .chain(stop.map(Self::Stop))
             .collect()
     }
 
@@ -60,6 +67,7 @@ impl Bug {
             Some(Self::Region(bug)) => kms_model::seeded::with(Some(bug), work),
             Some(Self::Storage(bug)) => kms_raft::seeded::with(Some(bug), work),
             Some(Self::Node(bug)) => kms_engine::seeded::with(Some(bug), work),
+            Some(Self::Stop(bug)) => kms_model::stop::seeded::with(Some(bug), work),
             None => work(),
         }
     }

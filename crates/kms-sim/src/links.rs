@@ -13,7 +13,7 @@ use kms_raft::{
 use kms_state::Proposal;
 use kms_transport::{
     Acknowledged, CallError, DeliverAnswer, ForwardAnswer, LinkError, NodeCalls, Opinion, Purpose,
-    ReadIndexAnswer, ReadIndexQuestion, Release, async_trait,
+    ReadIndexAnswer, ReadIndexQuestion, Release, StopLease, async_trait,
 };
 use kms_types::{KeyId, KeyState, NodeId, Region, Timestamp};
 use openraft::RPCTypes;
@@ -415,6 +415,21 @@ impl NodeCalls for Exit {
     }
 
     fn came_back(&self, _: NodeId) {}
+
+    async fn stop_lease(
+        &self,
+        node: NodeId,
+        _: &Peer,
+        timeout: Duration,
+    ) -> Result<Option<StopLease>, CallError> {
+        match self
+            .ask(self.neighbour(node), Request::StopLease, timeout)
+            .await?
+        {
+            Reply::StopLease(lease) => Ok(lease),
+            _ => nonsense(),
+        }
+    }
 }
 
 /// The way to other Regions: to any of their nodes, first the one that took the last message.

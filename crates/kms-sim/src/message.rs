@@ -7,7 +7,9 @@ use kms_raft::{
     SnapshotMeta, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_state::Proposal;
-use kms_transport::{DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion};
+use kms_transport::{
+    DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion, StopLease,
+};
 use kms_types::{KeyId, KeyState, Region, Timestamp};
 use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};
 use std::fmt;
@@ -32,6 +34,7 @@ pub(crate) enum Request {
     Announce(PeerNodePosition),
     Boot,
     History,
+    StopLease,
     /// Of another Region, handed to the leader.
     DeliverRegion(Bytes),
     /// The state of a key in another Region, from the leader.
@@ -67,6 +70,7 @@ pub(crate) enum Reply {
     Opinion(Opinion),
     Boot(Boot, KeyPin),
     History(NodeHistory),
+    StopLease(Option<StopLease>),
     DeliverRegion(DeliverAnswer),
     KeyState(Option<KeyState>),
     RegionMessage,
@@ -99,6 +103,7 @@ impl fmt::Display for Request {
                     place(seen.boot.map_or(0, |boot| boot.number), seen.last)
                 )
             }
+            Self::StopLease => f.write_str("stop lease?"),
             Self::History => f.write_str("history?"),
             Self::Boot => f.write_str("who is there?"),
             Self::DeliverRegion(bytes) => write!(f, "Region message inside, {} bytes", bytes.len()),
@@ -132,6 +137,7 @@ impl fmt::Display for Reply {
                     place(boot, seen.and_then(|seen| seen.last))
                 )
             }
+            Self::StopLease(lease) => write!(f, "{lease:?}"),
             Self::History(history) => write!(f, "history {history}"),
             Self::Boot(boot, _) => write!(f, "start {}", boot.number),
             Self::DeliverRegion(answer) => write!(f, "{answer:?}"),

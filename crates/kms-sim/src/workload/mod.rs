@@ -3,7 +3,7 @@
 
 mod answers;
 mod choice;
-mod requests;
+pub(crate) mod requests;
 
 use crate::address::{Address, RegionNumber};
 use crate::call_history::{Answered, Asked, Call as Recorded, CallHistory};

@@ -8,14 +8,14 @@ use kms_types::{AccountId, Entropy, GrantOperation, Principal, Region, RequestId
 use zeroize::Zeroizing;
 
 /// The account that creates all keys.
-pub(super) const OWNER: &str = "111122223333";
+pub(crate) const OWNER: &str = "111122223333";
 /// The account that may use them while a grant says so.
 pub(super) const GRANTEE: &str = "222233334444";
 /// The shortest window that the API allows, so that days that pass are often enough.
 const PENDING_WINDOW_DAYS: u32 = 7;
 
 /// A request by the root of an account, as the API's port hands it to a node.
-pub(super) fn signed(
+pub(crate) fn signed(
     request: Request,
     account: &str,
     at: Address,
@@ -33,7 +33,7 @@ pub(super) fn signed(
     })
 }
 
-pub(super) fn create_key(multi_region: bool) -> Request {
+pub(crate) fn create_key(multi_region: bool) -> Request {
     ops::create_key::Request {
         multi_region,
         ..Default::default()
@@ -41,7 +41,7 @@ pub(super) fn create_key(multi_region: bool) -> Request {
     .into()
 }
 
-pub(super) fn encrypt(key_id: String, plaintext: &[u8]) -> Request {
+pub(crate) fn encrypt(key_id: String, plaintext: &[u8]) -> Request {
     ops::encrypt::Request {
         key_id,
         plaintext: Zeroizing::new(plaintext.to_vec()),
@@ -86,7 +86,7 @@ pub(super) fn create_grant(key_id: String) -> Request {
     .into()
 }
 
-pub(super) fn replicate_key(key_id: String, replica_region: Region) -> Request {
+pub(crate) fn replicate_key(key_id: String, replica_region: Region) -> Request {
     ops::replicate_key::Request {
         key_id,
         replica_region,
