@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+
 from harness import settings
 from harness.clients import NONE, kms, multi_region_key
 from harness.cluster import Cluster, wait_until

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
+
 from harness import audit, settings
 from harness.clients import gateway, key_state, multi_region_key, node, refused, wait_state
 from harness.cluster import Cluster, meridian, wait_until
