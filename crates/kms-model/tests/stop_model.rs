@@ -106,7 +106,8 @@ fn rule_15_a_replayed_stop_stays_lifted_after_a_restart() {
 fn k8_foreign_oversized_and_revoked_orders_are_refused() {
     let [mut a, ..] = StopSite::deployment(Level::NEWEST);
     let valid = signed_order(restriction(1, Stop), Imposed);
-    let (mut foreign, mut oversized) = (valid.clone(), valid.clone());
+    let mut foreign = valid.clone();
+    let mut oversized = valid.clone();
     let deployment = DeploymentId::from_random([9; 16]);
     foreign.order = Order {
         deployment,

@@ -182,7 +182,8 @@ impl Scenario<'_> {
 
     /// Repeats a request to the first Region, which may still be starting.
     fn until_success(&mut self, request: &Request) -> Result<Response, Violation> {
-        let (mut running, mut response) = (None, None);
+        let mut running = None;
+        let mut response = None;
         self.until("H2", "a key is created and replicated", |scenario| {
             match running.take().map(Running::poll) {
                 Some(Progress::Answered(Ok(done))) => response = Some(done),

@@ -10,7 +10,10 @@ fn b6_b7_a_stopped_key_is_not_used() {
         Some(_) => 1_000,
         None => 60,
     };
-    let (mut seed, mut stops, mut refused, mut refused_by_bound) = (0, 0, 0, 0);
+    let mut seed = 0;
+    let mut stops = 0;
+    let mut refused = 0;
+    let mut refused_by_bound = 0;
     while stops < wanted {
         seed += 1;
         let report = run_key_stops(seed, None);

@@ -1,8 +1,8 @@
 //! The rules of docs/spec/region-protocol.md and the invariants that hang on one condition, each as
 //! that condition.
 //!
-//! They are the provided methods of three traits, and all that ships follows them as they stand. The
-//! checkers give their states others, with one rule bent, to see that they notice
+//! They are the provided methods of three traits, and all that ships follows them as they stand.
+//! The checkers give their states others, with one rule bent, to see that they notice
 //! (docs/adr/0058-known-bugs-live-with-the-checkers.md).
 
 mod leader;

@@ -152,7 +152,8 @@ impl StopExchange {
             return Vec::new();
         };
         peer.note_progress(reply.progress);
-        let (mut orders, mut errors) = (Vec::new(), Vec::new());
+        let mut orders = Vec::new();
+        let mut errors = Vec::new();
         for verified in verify_orders(state, authority, reply.orders) {
             match verified {
                 Ok(order) => orders.push(order),
