@@ -20,7 +20,7 @@ CURVES = {spec: curve for spec, curve in public_keys.CURVES.items() if spec.star
 MACS = {"HMAC_224": "sha224", "HMAC_256": "sha256", "HMAC_384": "sha384", "HMAC_512": "sha512"}
 KEMS = {"ML_KEM_512": 768, "ML_KEM_768": 1088, "ML_KEM_1024": 1568}
 RSA = ["RSA_2048", "RSA_3072", "RSA_4096"]
-PAIRS = [*RSA, *CURVES, "ECC_SECG_P256K1", "ECC_NIST_EDWARDS25519", *KEMS]
+PAIRS = [*RSA, *CURVES, "ECC_SECG_P256K1", "ECC_NIST_EDWARDS25519", *KEMS, "ML_DSA_44", "ML_DSA_65", "ML_DSA_87"]
 
 
 @pytest.fixture(scope="module")
@@ -76,7 +76,7 @@ def test_signatures_verify_elsewhere_and_here(kms, made, spec):
             message = public_keys.as_message(der, algorithm, message_type, TEXT)
             signed = {"KeyId": key, "Message": message, "MessageType": message_type, "SigningAlgorithm": algorithm}
             signature = kms.sign(**signed)["Signature"]
-            public_keys.verify(der, algorithm, TEXT, signature)
+            public_keys.verify(der, algorithm, public_keys.signed_text(algorithm, message_type, TEXT), signature)
             assert kms.verify(**signed, Signature=signature)["SignatureValid"] is True
             spoilt = bytes([signature[0] ^ 1]) + signature[1:]
             for wrong in (spoilt, signature[:-1], b"x"):
@@ -95,8 +95,8 @@ def test_outside_signatures_verify_here(kms, outside, spec):
     key, private = outside(spec, "SIGN_VERIFY")
     der = public_keys.spki(private)
     for algorithm in public_keys.SIGNING[spec]:
-        signature = public_keys.sign(private, algorithm, TEXT)
         for message_type in public_keys.message_types(algorithm):
+            signature = public_keys.sign(private, algorithm, public_keys.signed_text(algorithm, message_type, TEXT))
             message = public_keys.as_message(der, algorithm, message_type, TEXT)
             signed = {"KeyId": key, "Message": message, "MessageType": message_type, "SigningAlgorithm": algorithm}
             verified = kms.verify(**signed, Signature=signature)
@@ -117,7 +117,8 @@ def test_outside_keys_sign_here(kms, outside, spec):
         for message_type in public_keys.message_types(algorithm):
             message = public_keys.as_message(der, algorithm, message_type, TEXT)
             signed = {"KeyId": key, "Message": message, "MessageType": message_type, "SigningAlgorithm": algorithm}
-            public_keys.verify(der, algorithm, TEXT, kms.sign(**signed)["Signature"])
+            text = public_keys.signed_text(algorithm, message_type, TEXT)
+            public_keys.verify(der, algorithm, text, kms.sign(**signed)["Signature"])
 
 
 def flipped(data: bytes, at: int) -> bytes:
@@ -137,7 +138,7 @@ def test_messages_that_an_algorithm_does_not_take(kms, made):
     assert text in error(rsa, "RSASSA_PSS_SHA_256", "DIGEST", b"x" * 31)
     assert "EXTERNAL_MU" in error(rsa, "RSASSA_PSS_SHA_256", "EXTERNAL_MU", b"x" * 64)
     assert "DIGEST" in error(edwards, "ED25519_SHA_512", "DIGEST", b"x" * 64)
-    assert "RAW" in error(edwards, "ED25519_PH_SHA_512", "RAW", b"x" * 64)
+    assert "PRE_HASH" in error(edwards, "ED25519_SHA_512", "PRE_HASH", b"x" * 64)
     assert "DIGEST" in error(lattice, "ML_DSA_SHAKE_256", "DIGEST", b"x" * 64)
     assert "4096" in error(rsa, "RSASSA_PSS_SHA_256", "RAW", b"x" * 4097)
     call = lambda: kms.sign(KeyId=rsa, SigningAlgorithm="ECDSA_SHA_256", Message=b"x")  # noqa: E731
@@ -337,6 +338,8 @@ def check_pair(spec: str, private: bytes, public: bytes):
         secret, ciphertext = public_keys.encapsulate(public, spec)
         assert public_keys.decapsulate(private, spec, ciphertext) == secret
         return
+    if spec.startswith("ML_DSA"):
+        assert len(private) == 54, "the seed form"
     assert public_keys.spki(serialization.load_der_private_key(private, None)) == public
 
 
@@ -351,7 +354,8 @@ def test_data_key_pairs_need_a_symmetric_key(kms, made):
 def test_keys_that_cannot_rotate_say_so(kms, made):
     for key in (made("RSA_2048", "SIGN_VERIFY"), made("HMAC_256", "GENERATE_VERIFY_MAC")):
         kms.disable_key_rotation(KeyId=key)
-        for call in (kms.enable_key_rotation, kms.rotate_key_on_demand, kms.list_key_rotations):
+        assert kms.list_key_rotations(KeyId=key)["Rotations"] == []
+        for call in (kms.enable_key_rotation, kms.rotate_key_on_demand):
             error = refused(lambda c=call: c(KeyId=key), "UnsupportedOperationException")
             assert error.response["Error"].get("Message", "") == ""
         assert kms.get_key_rotation_status(KeyId=key)["KeyRotationEnabled"] is False

@@ -81,7 +81,7 @@ def generate_pkcs8(spec: str) -> bytes:
 def message_types(algorithm: str) -> list[str]:
     return {
         "ED25519_SHA_512": ["RAW"],
-        "ED25519_PH_SHA_512": ["DIGEST"],
+        "ED25519_PH_SHA_512": ["RAW", "DIGEST", "PRE_HASH"],
         "ML_DSA_SHAKE_256": ["RAW", "EXTERNAL_MU"],
     }.get(algorithm, ["RAW", "DIGEST"])
 
@@ -89,13 +89,18 @@ def message_types(algorithm: str) -> list[str]:
 def as_message(der: bytes, algorithm: str, message_type: str, text: bytes) -> bytes:
     """What a caller sends as `Message` so that `text` is signed."""
     match message_type:
-        case "DIGEST":
+        case "DIGEST" | "PRE_HASH":
             return hashlib.new(f"sha{algorithm[-3:]}", text).digest()
         case "EXTERNAL_MU":
             hasher = mldsa.MLDSAMuHasher(load(der))
             hasher.update(text)
             return hasher.finalize()
     return text
+
+
+def signed_text(algorithm: str, message_type: str, text: bytes) -> bytes:
+    """What a standard verifier must be given: for Ed25519ph, the service hashes a DIGEST again."""
+    return hashlib.sha512(text).digest() if (algorithm, message_type) == ("ED25519_PH_SHA_512", "DIGEST") else text
 
 
 def load(der: bytes):
@@ -126,9 +131,7 @@ def verify(der: bytes, algorithm: str, text: bytes, signature: bytes):
         case ["ED25519", "SHA", "512"] | ["ML", "DSA", "SHAKE", "256"]:
             load(der).verify(signature, text)
         case ["ED25519", "PH", "SHA", "512"]:
-            # The service hashes what it gets, although that is a digest already.
-            twice = SHA512.new(hashlib.sha512(text).digest())
-            eddsa.new(ECC.import_key(der), "rfc8032").verify(twice, signature)
+            eddsa.new(ECC.import_key(der), "rfc8032").verify(SHA512.new(text), signature)
         case _:
             raise AssertionError(f"unknown algorithm {algorithm}")
 
@@ -144,9 +147,7 @@ def sign(private, algorithm: str, text: bytes) -> bytes:
         case ["ECDSA", "SHA", bits]:
             return private.sign(text, ec.ECDSA(HASHES[bits]))
         case ["ED25519", "PH", "SHA", "512"]:
-            # As in `verify`.
-            twice = SHA512.new(hashlib.sha512(text).digest())
-            return eddsa.new(ECC.import_key(pkcs8(private)), "rfc8032").sign(twice)
+            return eddsa.new(ECC.import_key(pkcs8(private)), "rfc8032").sign(SHA512.new(text))
         case ["ED25519", "SHA", "512"] | ["ML", "DSA", "SHAKE", "256"]:
             return private.sign(text)
         case _:

@@ -50,6 +50,9 @@ pub fn sign(
     match check(spec, algorithm, message)? {
         Family::Rsa => rsa::sign(key, algorithm, &digest_of(algorithm, message)?),
         Family::Ec(curve) => ec::sign(curve, key, &digest_of(algorithm, message)?),
+        Family::Ed25519 if message.message_type == MessageType::PreHash => {
+            ed25519::sign_hash(key, message.bytes)
+        }
         Family::Ed25519 if algorithm == SigningAlgorithm::Ed25519PhSha512 => {
             ed25519::sign_prehashed(key, message.bytes)
         }
@@ -88,6 +91,9 @@ pub fn verify(
             &digest_of(algorithm, message)?,
             signature,
         ),
+        Family::Ed25519 if message.message_type == MessageType::PreHash => {
+            ed25519::verify_hash(public_key, message.bytes, signature)
+        }
         Family::Ed25519 if algorithm == SigningAlgorithm::Ed25519PhSha512 => {
             ed25519::verify_prehashed(public_key, message.bytes, signature)
         }
@@ -145,7 +151,7 @@ fn digest_of(algorithm: SigningAlgorithm, message: Message<'_>) -> Result<Digest
     };
     match message.message_type {
         MessageType::Raw => Ok(digest::digest(hash, message.bytes)),
-        MessageType::Digest | MessageType::ExternalMu => {
+        MessageType::Digest | MessageType::ExternalMu | MessageType::PreHash => {
             // "Less safe" because nothing shows that these bytes are a hash. AWS signs them as they
             // are (section 4.2).
             Digest::import_less_safe(message.bytes, hash).map_err(|_| CryptoError::MessageLength {

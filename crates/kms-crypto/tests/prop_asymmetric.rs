@@ -85,7 +85,7 @@ proptest! {
         let (algorithm, message_type) = choice(spec, at);
         let mut bytes = match message_type {
             MessageType::Raw => raw,
-            MessageType::Digest | MessageType::ExternalMu => {
+            MessageType::Digest | MessageType::ExternalMu | MessageType::PreHash => {
                 digest.iter().copied().cycle().take(algorithm.digest_bytes()).collect()
             }
         };

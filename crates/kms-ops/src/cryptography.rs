@@ -48,6 +48,10 @@ pub(crate) fn check_new_context<P>(
     encryption_context: &EncryptionContext,
 ) -> Result<(), Error> {
     check_context(key, encryption_context)?;
+    check_pairs(encryption_context)
+}
+
+fn check_pairs(encryption_context: &EncryptionContext) -> Result<(), Error> {
     let mut pairs = encryption_context.pairs().iter();
     match pairs.all(|(name, value)| !name.is_empty() && !value.is_empty()) {
         true => Ok(()),

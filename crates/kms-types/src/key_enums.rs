@@ -227,7 +227,7 @@ api_enum! {
 api_enum! {
     /// `MessageType` [KMS:Sign].
     #[allow(missing_docs, reason = "each variant is AWS's own name")]
-    MessageType { Raw = "RAW", Digest = "DIGEST", ExternalMu = "EXTERNAL_MU" }
+    MessageType { Raw = "RAW", Digest = "DIGEST", ExternalMu = "EXTERNAL_MU", PreHash = "PRE_HASH" }
 }
 api_enum! {
     /// `MacAlgorithmSpec` [KMS:GenerateMac].
@@ -265,6 +265,9 @@ api_enum! {
         MlKem512 = "ML_KEM_512",
         MlKem768 = "ML_KEM_768",
         MlKem1024 = "ML_KEM_1024",
+        MlDsa44 = "ML_DSA_44",
+        MlDsa65 = "ML_DSA_65",
+        MlDsa87 = "ML_DSA_87",
     }
 }
 api_enum! {

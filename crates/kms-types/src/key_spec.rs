@@ -191,6 +191,9 @@ impl DataKeyPairSpec {
             Self::MlKem512 => KeySpec::MlKem512,
             Self::MlKem768 => KeySpec::MlKem768,
             Self::MlKem1024 => KeySpec::MlKem1024,
+            Self::MlDsa44 => KeySpec::MlDsa44,
+            Self::MlDsa65 => KeySpec::MlDsa65,
+            Self::MlDsa87 => KeySpec::MlDsa87,
         }
     }
 }

@@ -5,8 +5,8 @@ use crate::{MessageType, SigningAlgorithm, limits};
 impl SigningAlgorithm {
     /// The message types that the algorithm takes.
     ///
-    /// Ed25519 hashes the message twice and so cannot take a digest; Ed25519ph is offered for
-    /// digests only.
+    /// Ed25519 hashes the message twice and so cannot take a digest. Ed25519ph hashes a `DIGEST`
+    /// again, and signs a `PRE_HASH` as it is.
     pub const fn message_types(self) -> &'static [MessageType] {
         match self {
             Self::RsassaPssSha256 | Self::RsassaPssSha384 | Self::RsassaPssSha512 => RAW_OR_DIGEST,
@@ -17,7 +17,7 @@ impl SigningAlgorithm {
                 RAW_OR_DIGEST
             }
             Self::Ed25519Sha512 => &[MessageType::Raw],
-            Self::Ed25519PhSha512 => &[MessageType::Digest],
+            Self::Ed25519PhSha512 => &[MessageType::Raw, MessageType::Digest, MessageType::PreHash],
             Self::MlDsaShake256 => &[MessageType::Raw, MessageType::ExternalMu],
         }
     }
@@ -41,7 +41,9 @@ impl SigningAlgorithm {
     pub const fn admits_length(self, message_type: MessageType, length_bytes: usize) -> bool {
         match message_type {
             MessageType::Raw => length_bytes >= 1 && length_bytes <= limits::MAX_MESSAGE_BYTES,
-            MessageType::Digest | MessageType::ExternalMu => length_bytes == self.digest_bytes(),
+            MessageType::Digest | MessageType::ExternalMu | MessageType::PreHash => {
+                length_bytes == self.digest_bytes()
+            }
         }
     }
 }
@@ -57,7 +59,9 @@ mod tests {
         for &algorithm in SigningAlgorithm::ALL {
             let expected: &[MessageType] = match algorithm.as_str() {
                 "ED25519_SHA_512" => &[MessageType::Raw],
-                "ED25519_PH_SHA_512" => &[MessageType::Digest],
+                "ED25519_PH_SHA_512" => {
+                    &[MessageType::Raw, MessageType::Digest, MessageType::PreHash]
+                }
                 "ML_DSA_SHAKE_256" => &[MessageType::Raw, MessageType::ExternalMu],
                 _ => &[MessageType::Raw, MessageType::Digest],
             };

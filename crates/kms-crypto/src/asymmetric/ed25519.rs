@@ -8,6 +8,7 @@ use aws_lc_rs::{
 use ed25519_dalek::{Digest, Sha512, Signature, SigningKey, VerifyingKey};
 use kms_types::Entropy;
 use pkcs8::{ObjectIdentifier, PrivateKeyInfoRef, spki::SubjectPublicKeyInfoRef};
+use sha2::digest::{FixedOutput, HashMarker, Output, OutputSizeUser, Update, consts::U64};
 use zeroize::Zeroizing;
 
 use super::broken;
@@ -75,13 +76,17 @@ pub(crate) fn verify(
 
 /// Ed25519ph without a context [RFC8032 §5.1], verified before it is released (E4).
 pub(crate) fn sign_prehashed(canonical: &[u8], message: &[u8]) -> Result<Vec<u8>, CryptoError> {
+    sign_hash(canonical, &Sha512::digest(message))
+}
+
+/// Like [`sign_prehashed`], given the SHA-512 hash of the message.
+pub(crate) fn sign_hash(canonical: &[u8], hash: &[u8]) -> Result<Vec<u8>, CryptoError> {
     // PKCS#8 of version 1 ends in the seed.
     let seed = canonical
         .last_chunk::<SEED_BYTES>()
         .ok_or(broken("stored Ed25519 key"))?;
     let key = SigningKey::from_bytes(seed);
-    // The message is a digest already, and AWS hashes it once more (section 4.2).
-    let prehash = Sha512::new().chain_update(message);
+    let prehash = FinishedHash::new(hash)?;
     let signature = key
         .sign_prehashed(prehash.clone(), None)
         .map_err(|_| broken("Ed25519ph"))?;
@@ -96,18 +101,58 @@ pub(crate) fn verify_prehashed(
     message: &[u8],
     signature: &[u8],
 ) -> Result<(), CryptoError> {
-    verified_prehashed(public_key, message, signature).ok_or(CryptoError::InvalidSignature)
+    verify_hash(public_key, &Sha512::digest(message), signature)
 }
 
-fn verified_prehashed(public_key: &[u8], message: &[u8], signature: &[u8]) -> Option<()> {
+/// Like [`verify_prehashed`], given the SHA-512 hash of the message.
+pub(crate) fn verify_hash(
+    public_key: &[u8],
+    hash: &[u8],
+    signature: &[u8],
+) -> Result<(), CryptoError> {
+    verified_prehashed(public_key, FinishedHash::new(hash)?, signature)
+        .ok_or(CryptoError::InvalidSignature)
+}
+
+fn verified_prehashed(public_key: &[u8], hash: FinishedHash, signature: &[u8]) -> Option<()> {
     let key = VerifyingKey::from_bytes(&raw_public_key(public_key)?).ok()?;
     let signature = Signature::from_slice(signature).ok()?;
-    key.verify_prehashed_strict(Sha512::new().chain_update(message), None, &signature)
-        .ok()
+    key.verify_prehashed_strict(hash, None, &signature).ok()
 }
 
 fn raw_public_key(spki: &[u8]) -> Option<[u8; 32]> {
     let info = SubjectPublicKeyInfoRef::try_from(spki).ok()?;
     (info.algorithm.oid == ID_ED25519).then_some(())?;
     info.subject_public_key.as_bytes()?.try_into().ok()
+}
+
+/// A SHA-512 hash that was computed elsewhere. `ed25519-dalek` takes the message of Ed25519ph only
+/// as a hasher, which it finalizes without adding input.
+#[derive(Clone, Default)]
+struct FinishedHash(Output<Sha512>);
+
+impl FinishedHash {
+    fn new(hash: &[u8]) -> Result<Self, CryptoError> {
+        let length_bytes = hash.len();
+        hash.try_into()
+            .map(Self)
+            .map_err(|_| CryptoError::MessageLength { length_bytes })
+    }
+}
+
+impl HashMarker for FinishedHash {}
+
+impl OutputSizeUser for FinishedHash {
+    type OutputSize = U64;
+}
+
+impl Update for FinishedHash {
+    // The self-test's known answer fails if the library ever relies on this.
+    fn update(&mut self, _: &[u8]) {}
+}
+
+impl FixedOutput for FinishedHash {
+    fn finalize_into(self, out: &mut Output<Self>) {
+        *out = self.0;
+    }
 }

@@ -65,7 +65,9 @@ fn message(message_type: MessageType, bytes: &[u8]) -> Message<'_> {
 fn fitting(algorithm: SigningAlgorithm, message_type: MessageType) -> Vec<u8> {
     match message_type {
         MessageType::Raw => b"a message".to_vec(),
-        MessageType::Digest | MessageType::ExternalMu => vec![0x2a; algorithm.digest_bytes()],
+        MessageType::Digest | MessageType::ExternalMu | MessageType::PreHash => {
+            vec![0x2a; algorithm.digest_bytes()]
+        }
     }
 }
 

@@ -112,6 +112,16 @@ impl<'r> Source<'r> {
 
     /// Opens the blob; a blob that a dry run ignores ends the call.
     pub(crate) fn open<P>(&self, env: &Env<'_>, key: &Usable<'_, P>) -> Result<Opened, Error> {
+        let result = self.decrypt(env, key);
+        // AWS rejects empty names and values up front. Here they are tried first, because early
+        // releases encrypted with them.
+        if matches!(result, Err(Error::InvalidCiphertext)) {
+            super::check_pairs(self.encryption_context)?;
+        }
+        result
+    }
+
+    fn decrypt<P>(&self, env: &Env<'_>, key: &Usable<'_, P>) -> Result<Opened, Error> {
         let Blob::Given(blob) = self.blob else {
             return Err(Error::DryRun);
         };

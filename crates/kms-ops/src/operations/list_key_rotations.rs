@@ -45,7 +45,10 @@ pub(crate) fn decide(
     facts: &mut AuditFacts,
 ) -> Result<Decision, Error> {
     let key = usable::<permission::ListKeyRotations>(context, &request.key_id, facts, |_| {})?;
-    rotation_schedule::check_spec(&key)?;
+    // A key that cannot rotate has an empty list of rotations, but no ids for its material.
+    if request.include_key_material == Some(IncludeKeyMaterial::AllKeyMaterial) {
+        rotation_schedule::check_spec(&key)?;
+    }
     if key.store().is_some() {
         rotation_schedule::check_drawn(&key)?;
     }

@@ -159,7 +159,13 @@ fn messages_are_what_the_algorithm_takes() {
             M::Digest,
             64,
         ),
-        (KeySpec::EccNistEdwards25519, A::Ed25519PhSha512, M::Raw, 64),
+        (
+            KeySpec::EccNistEdwards25519,
+            A::Ed25519PhSha512,
+            M::PreHash,
+            63,
+        ),
+        (KeySpec::EccNistP521, A::EcdsaSha512, M::PreHash, 64),
         (KeySpec::MlDsa44, A::MlDsaShake256, M::Digest, 64),
         (KeySpec::MlDsa44, A::MlDsaShake256, M::ExternalMu, 63),
         (KeySpec::MlDsa44, A::MlDsaShake256, M::Raw, 4097),
@@ -606,11 +612,10 @@ fn keys_that_cannot_rotate_say_so() {
                 ..create_key_of(spec, usage)
             };
             let key = f.create(request).key_id;
-            let refused: Vec<Request> = vec![
-                enable_rotation(&key, None).into(),
-                rotate(&key).into(),
-                list_rotations(&key).into(),
-            ];
+            let refused: Vec<Request> =
+                vec![enable_rotation(&key, None).into(), rotate(&key).into()];
+            let listed = answer(f.call(list_rotations(&key)), take!(ListKeyRotations));
+            assert_eq!(listed.rotations, []);
             for request in refused {
                 assert!(matches!(f.call(request), Err(Error::CannotRotate { .. })));
             }

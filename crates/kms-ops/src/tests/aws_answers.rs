@@ -53,13 +53,15 @@ fn pairs_of_a_context_are_whole() {
         };
         let text = "Invalid EncryptionContext".to_owned();
         assert_eq!(f.call(request).unwrap_err(), Error::Validation(text));
-        // What an earlier release sealed is still looked at.
         let blob = sealed(&mut f, &key);
         let request = crate::decrypt::Request {
             encryption_context: context(&[pair]),
             ..decrypt(&blob)
         };
-        assert_eq!(f.call(request).unwrap_err(), Error::InvalidCiphertext);
+        assert_eq!(
+            f.call(request).unwrap_err(),
+            Error::Validation("Invalid EncryptionContext".into())
+        );
     }
 }
 
