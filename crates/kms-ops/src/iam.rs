@@ -10,6 +10,7 @@ mod access_secrets;
 mod account;
 mod action;
 mod attachments;
+mod authorization_details;
 mod authorize;
 mod boundaries;
 mod call;
@@ -69,6 +70,14 @@ impl Tree {
     /// Text of anything that prints.
     pub(crate) fn text(value: impl ToString) -> Self {
         Self::Text(value.to_string())
+    }
+
+    /// Appends members to a structure.
+    fn with(mut self, more: impl IntoIterator<Item = (&'static str, Tree)>) -> Self {
+        if let Self::Struct(members) = &mut self {
+            members.extend(more);
+        }
+        self
     }
 }
 

@@ -20,6 +20,7 @@ impl From<&IamError> for ApiError {
             E::MalformedPolicyDocument(text) => of(400, "MalformedPolicyDocument", text.clone()),
             E::Validation(text) => of(400, "ValidationError", text.clone()),
             E::InvalidInput(text) => of(400, "InvalidInput", text.clone()),
+            E::InvalidParameterValue(text) => of(400, "InvalidParameterValue", text.clone()),
             E::PackedPolicyTooLarge(text) => of(400, "PackedPolicyTooLarge", text.clone()),
             E::InvalidIdentityToken(text) => of(400, "InvalidIdentityToken", text.clone()),
             E::ExpiredIdentityToken(text) => of(400, "ExpiredTokenException", text.clone()),

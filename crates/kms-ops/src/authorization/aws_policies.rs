@@ -1,9 +1,8 @@
-//! The managed policies that come with every account, of those that matter for keys and identities.
-//! Their documents are data beside this file, as AWS publishes them [IAM:managed-policies]; of
-//! those that name hundreds of services, only what they say about KMS, IAM and STS.
+//! AWS managed policies [IAM:managed-policies]. Long documents keep only what they say about the
+//! services that exist here. `tests/tools/managed_policies.py` writes `common.tsv`.
 
-use kms_state::iam::PolicyDocument;
-use std::sync::LazyLock;
+use kms_state::{Level, iam::PolicyDocument};
+use std::{collections::BTreeMap, sync::LazyLock};
 
 /// A policy of AWS.
 pub(crate) struct AwsPolicy {
@@ -15,6 +14,8 @@ pub(crate) struct AwsPolicy {
     pub(crate) id: &'static str,
     /// What it says; compiled once for the process.
     pub(crate) document: PolicyDocument,
+    /// The feature level from which every node knows it.
+    pub(crate) level: Level,
 }
 
 macro_rules! policies {
@@ -24,13 +25,16 @@ macro_rules! policies {
             name: $name,
             id: $id,
             document: include_str!(concat!("aws_policies/", $name, ".json")).into(),
+            level: Level::FIRST,
         }),+]
     };
 }
 
-/// In order of their names, as lists have them.
-static POLICIES: LazyLock<[AwsPolicy; 7]> = LazyLock::new(|| {
-    policies![
+/// One policy per line: ARN, id and document.
+const COMMON: &str = include_str!("aws_policies/common.tsv");
+
+static POLICIES: LazyLock<Vec<AwsPolicy>> = LazyLock::new(|| {
+    let basic = policies![
         "AWSKeyManagementServicePowerUser" "ANPAJNPP7PPPPMJRV2SA4",
         "AdministratorAccess" "ANPAIWMBCKSKIEE64ZLYK",
         "IAMFullAccess" "ANPAI7XKCFMBPM3QQRRVQ",
@@ -38,17 +42,36 @@ static POLICIES: LazyLock<[AwsPolicy; 7]> = LazyLock::new(|| {
         "PowerUserAccess" "ANPAJYRXTHIB4FOVS3ZXS",
         "ReadOnlyAccess" "ANPAILL3HVNFSB6DCOWYQ",
         "SecurityAudit" "ANPAIX2T3QCXHR2OGGCTO",
-    ]
+    ];
+    basic
+        .into_iter()
+        .chain(COMMON.lines().filter_map(parse_line))
+        .collect()
 });
+
+static BY_ARN: LazyLock<BTreeMap<&str, &AwsPolicy>> =
+    LazyLock::new(|| all().map(|policy| (policy.arn, policy)).collect());
 
 /// The policy with this ARN.
 pub(crate) fn find(arn: &str) -> Option<&'static AwsPolicy> {
-    POLICIES.iter().find(|policy| policy.arn == arn)
+    BY_ARN.get(arn).copied()
 }
 
 /// All of them.
 pub(crate) fn all() -> impl Iterator<Item = &'static AwsPolicy> {
     POLICIES.iter()
+}
+
+fn parse_line(line: &'static str) -> Option<AwsPolicy> {
+    let mut fields = line.split('\t');
+    let arn = fields.next()?;
+    Some(AwsPolicy {
+        arn,
+        name: arn.rsplit('/').next()?,
+        id: fields.next()?,
+        document: fields.next()?.into(),
+        level: Level::COMMON_AWS_POLICIES,
+    })
 }
 
 #[cfg(test)]
@@ -58,7 +81,13 @@ mod tests {
 
     #[test]
     fn every_document_compiles_and_every_id_is_its_own() {
-        assert!(all().all(|policy| policy.document.compiled().is_some()));
+        let broken = all().filter(|policy| policy.document.compiled().is_none());
+        assert_eq!(
+            broken.map(|policy| policy.name).collect::<Vec<_>>(),
+            [""; 0]
+        );
+        assert!(COMMON.lines().all(|line| parse_line(line).is_some()));
+        assert_eq!(BY_ARN.len(), all().count());
         let ids: BTreeSet<&str> = all().map(|policy| policy.id).collect();
         assert_eq!(ids.len(), all().count());
         assert!(

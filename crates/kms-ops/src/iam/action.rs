@@ -1,7 +1,7 @@
 //! Every action, with its service and what decides it.
 
 use super::{
-    IamError, access_keys, account, attachments, boundaries,
+    IamError, access_keys, account, attachments, authorization_details, boundaries,
     call::{Decided, IamContext},
     events, groups, inline_policies, managed_policies, oidc_providers,
     owner::OwnerKind::{Group, Role, User},
@@ -141,6 +141,7 @@ actions! {
     "iam" TagOpenIDConnectProvider |context, _| oidc_providers::tag(context);
     "iam" UntagOpenIDConnectProvider |context, _| oidc_providers::untag(context);
     "iam" ListOpenIDConnectProviderTags |context, _| oidc_providers::list_tags(context);
+    "iam" GetAccountAuthorizationDetails |context, _| authorization_details::get(context);
     "iam" GetAccountSummary |context, _| account::summary(context);
     "iam" ListAccountAliases |context, _| account::aliases(context);
     "iam" ListInstanceProfilesForRole |context, _| account::instance_profiles(context);

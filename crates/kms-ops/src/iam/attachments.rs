@@ -2,6 +2,7 @@
 //! record, so that a policy in use cannot be deleted by a call that runs at the same time.
 
 use kms_state::IdentityRecord;
+use std::collections::BTreeMap;
 
 use super::{
     IamError, Tree,
@@ -11,7 +12,7 @@ use super::{
     params::ARN,
     write::{self, Change},
 };
-use crate::authorization::aws_policies;
+use crate::authorization::aws_policies::{self, AwsPolicy};
 
 /// Most managed policies on one user, group or role [IAM:limits].
 const MOST_ATTACHED: usize = 10;
@@ -23,15 +24,36 @@ pub(super) enum Use {
     Boundary,
 }
 
-/// How often a policy of AWS is used in the account. No record counts it, since nobody can delete
-/// it.
-pub(super) fn uses_of_aws(context: &IamContext<'_>, arn: &str) -> (u32, u32) {
-    let mut counts = (0, 0);
+/// The numbers of attachments and of uses as a boundary, by the ARN of a policy that is in use.
+pub(super) type AwsPolicyUses = BTreeMap<&'static str, (u32, u32)>;
+
+/// Counts the uses of AWS managed policies, which have no record in the account.
+pub(super) fn uses_of_aws(context: &IamContext<'_>) -> AwsPolicyUses {
+    let mut uses = AwsPolicyUses::new();
     for owner in owner::all(context.view, context.account()) {
-        counts.0 += u32::from(owner.attached().contains(arn));
-        counts.1 += u32::from(owner.boundary() == Some(arn));
+        for policy in owner
+            .attached()
+            .iter()
+            .filter_map(|arn| aws_policies::find(arn))
+        {
+            uses.entry(policy.arn).or_default().0 += 1;
+        }
+        if let Some(policy) = owner.boundary().and_then(aws_policies::find) {
+            uses.entry(policy.arn).or_default().1 += 1;
+        }
     }
-    counts
+    uses
+}
+
+/// Refuses a policy that a node of an earlier release would treat as denying everything.
+pub(super) fn check_level(context: &IamContext<'_>, policy: &AwsPolicy) -> Result<(), IamError> {
+    match context.view.level() >= policy.level {
+        true => Ok(()),
+        false => Err(IamError::NoSuchEntity(format!(
+            "Policy {} is not attachable until the Region's feature level is raised to {}.",
+            policy.arn, policy.level
+        ))),
+    }
 }
 
 /// One use more or less. Policies of AWS itself are not counted.
@@ -42,8 +64,10 @@ pub(super) fn count(
     usage: Use,
     step: i64,
 ) -> Result<(), IamError> {
-    if aws_policies::find(arn).is_some() {
-        return Ok(());
+    match aws_policies::find(arn) {
+        Some(policy) if step > 0 => return check_level(context, policy),
+        Some(_) => return Ok(()),
+        None => {}
     }
     let mut policy = write::policy(context.view, context.account(), arn)?.clone();
     let counter = match usage {
@@ -105,14 +129,7 @@ pub(super) fn list(context: &IamContext<'_>, kind: OwnerKind) -> Result<Decided,
         .attached()
         .iter()
         .filter(|arn| path_of(arn).starts_with(prefix))
-        .map(|arn| {
-            let name = arn.rsplit('/').next().unwrap_or_default();
-            let members = vec![
-                ("PolicyName", name.into()),
-                ("PolicyArn", arn.as_str().into()),
-            ];
-            (arn.clone(), Tree::Struct(members))
-        });
+        .map(|arn| (arn.clone(), attached_policy(arn)));
     Ok(Decided::Answer(Some(page(
         context,
         "AttachedPolicies",
@@ -120,8 +137,13 @@ pub(super) fn list(context: &IamContext<'_>, kind: OwnerKind) -> Result<Decided,
     )?)))
 }
 
+pub(super) fn attached_policy(arn: &str) -> Tree {
+    let name = arn.rsplit('/').next().unwrap_or_default();
+    Tree::Struct(vec![("PolicyName", name.into()), ("PolicyArn", arn.into())])
+}
+
 /// `/division/` of `arn:aws:iam::1:policy/division/name`.
-fn path_of(arn: &str) -> &str {
+pub(super) fn path_of(arn: &str) -> &str {
     let resource = arn
         .split_once(":policy")
         .map_or("/", |(_, resource)| resource);

@@ -72,6 +72,11 @@ pub(super) fn own_voucher(view: &State, env: &Env<'_>) -> Result<(Region, Verify
         .ok_or(IamError::Internal("this node has no signing key"))
 }
 
+/// Returns the percentage of a token's capacity that a session uses, rounded up.
+pub(super) fn utilization_percent(session: &Session) -> usize {
+    (encode(session).len() * 100).div_ceil(kms_types::limits::MAX_PLAINTEXT_BYTES)
+}
+
 /// The token of a new session.
 pub fn seal_session_token(
     view: &State,

@@ -31,6 +31,9 @@ pub enum IamError {
     /// InvalidInput, 400.
     #[error("{0}")]
     InvalidInput(String),
+    /// InvalidParameterValue, 400: what STS calls invalid input.
+    #[error("{0}")]
+    InvalidParameterValue(String),
     /// PackedPolicyTooLarge, 400.
     #[error("{0}")]
     PackedPolicyTooLarge(String),

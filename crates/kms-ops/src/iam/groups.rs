@@ -62,7 +62,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
     Ok(Decided::Change(change, Some(answer)))
 }
 
-fn shown(group: &Group) -> Tree {
+pub(super) fn shown(group: &Group) -> Tree {
     Tree::Struct(vec![
         ("Path", group.path.as_str().into()),
         ("GroupName", group.name.as_str().into()),

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::{
     IamError, Tree,
-    attachments::uses_of_aws,
+    attachments::{AwsPolicyUses, path_of, uses_of_aws},
     call::{Decided, IamContext},
     ids::{self, Kind},
     inline_policies::{check, size},
@@ -89,7 +89,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         attachments: 0,
         boundary_uses: 0,
     };
-    let answer = Tree::Struct(vec![("Policy", shown(&policy, Detail::Whole))]);
+    let answer = Tree::Struct(vec![("Policy", shown(&policy, Detail::Created))]);
     let mut change = Change::new();
     change.put(context.view, IdentityRecord::Policy(policy));
     Ok(Decided::Change(change, Some(answer)))
@@ -97,12 +97,14 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
 
 /// Lists leave description and tags out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Detail {
+pub(super) enum Detail {
     Whole,
+    /// Without an empty list of tags.
+    Created,
     Listed,
 }
 
-fn shown(policy: &ManagedPolicy, detail: Detail) -> Tree {
+pub(super) fn shown(policy: &ManagedPolicy, detail: Detail) -> Tree {
     let mut members = vec![
         ("PolicyName", policy.name.as_str().into()),
         ("PolicyId", policy.id.as_str().into()),
@@ -119,25 +121,26 @@ fn shown(policy: &ManagedPolicy, detail: Detail) -> Tree {
         ),
         ("IsAttachable", Tree::text(true)),
     ];
-    let description = (detail == Detail::Whole && !policy.description.is_empty())
+    let description = (detail != Detail::Listed && !policy.description.is_empty())
         .then(|| ("Description", policy.description.as_str().into()));
     members.extend(description);
     members.push(("CreateDate", policy.created_at.into()));
     members.push(("UpdateDate", policy.updated_at.into()));
     members.extend(
-        (detail == Detail::Whole && !policy.tags.is_empty())
+        (detail == Detail::Whole || detail == Detail::Created && !policy.tags.is_empty())
             .then(|| ("Tags", tags::shown(&policy.tags))),
     );
     Tree::Struct(members)
 }
 
 /// A policy that comes with every account.
-fn of_aws(policy: &AwsPolicy, (attachments, boundary_uses): (u32, u32)) -> Tree {
+pub(super) fn of_aws(policy: &AwsPolicy, uses: &AwsPolicyUses) -> Tree {
+    let (attachments, boundary_uses) = uses.get(policy.arn).copied().unwrap_or_default();
     Tree::Struct(vec![
         ("PolicyName", policy.name.into()),
         ("PolicyId", policy.id.into()),
         ("Arn", policy.arn.into()),
-        ("Path", "/".into()),
+        ("Path", path_of(policy.arn).into()),
         ("DefaultVersionId", "v1".into()),
         ("AttachmentCount", Tree::text(attachments)),
         ("PermissionsBoundaryUsageCount", Tree::text(boundary_uses)),
@@ -151,7 +154,9 @@ pub(super) fn get(context: &IamContext<'_>) -> Result<Decided, IamError> {
     let arn = context.params().required("PolicyArn", &ARN)?;
     context.authorize("iam:GetPolicy", arn, |_| {})?;
     let policy = match aws_policies::find(arn) {
-        Some(policy) => of_aws(policy, uses_of_aws(context, arn)),
+        Some(policy) => {
+            of_aws(policy, &uses_of_aws(context)).with([("Tags", Tree::List(Vec::new()))])
+        }
         None => shown(
             write::policy(context.view, context.account(), arn)?,
             Detail::Whole,
@@ -167,12 +172,17 @@ pub(super) fn list(context: &IamContext<'_>) -> Result<Decided, IamError> {
     context.authorize("iam:ListPolicies", "*", |_| {})?;
     let only_attached = context.params().flag("OnlyAttached")?;
     let scope = context.params().get("Scope").unwrap_or("All");
-    // AWS's own policies all have the path `/`.
-    let aws = aws_policies::all().filter(|_| scope != "Local" && prefix == "/");
-    let aws = aws.map(|policy| (policy, uses_of_aws(context, policy.arn)));
-    let aws = aws.filter(|(_, (attachments, _))| !only_attached || *attachments > 0);
-    // Markers are names that grow along the list: the first character puts AWS's policies first.
-    let aws = aws.map(|(policy, uses)| (format!("0{}", policy.arn), of_aws(policy, uses)));
+    let uses = uses_of_aws(context);
+    let aws = aws_policies::all().enumerate().filter(|(_, policy)| {
+        let is_attached = uses
+            .get(policy.arn)
+            .is_some_and(|(attachments, _)| *attachments > 0);
+        scope != "Local"
+            && path_of(policy.arn).starts_with(prefix)
+            && (is_attached || !only_attached)
+    });
+    // Markers grow along the list: their first character puts the account's own policies first.
+    let aws = aws.map(|(index, policy)| (format!("2{index:04}"), of_aws(policy, &uses)));
     let first = IdentityKey::policy(context.account(), "");
     let own = context
         .view
@@ -194,7 +204,7 @@ pub(super) fn list(context: &IamContext<'_>) -> Result<Decided, IamError> {
     Ok(Decided::Answer(Some(page(
         context,
         "Policies",
-        aws.chain(own),
+        own.chain(aws),
     )?)))
 }
 

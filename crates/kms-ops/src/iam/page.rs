@@ -10,6 +10,15 @@ pub(super) fn page(
     member: &'static str,
     items: impl Iterator<Item = (String, Tree)>,
 ) -> Result<Tree, IamError> {
+    page_with(context, items, |shown| vec![(member, Tree::List(shown))])
+}
+
+/// Like [`page`], where `render` turns the page's items into members of the response.
+pub(super) fn page_with<T>(
+    context: &IamContext<'_>,
+    items: impl Iterator<Item = (String, T)>,
+    render: impl FnOnce(Vec<T>) -> Vec<(&'static str, Tree)>,
+) -> Result<Tree, IamError> {
     let params = context.params();
     let most = params.number("MaxItems", 1, 1000)?.unwrap_or(100) as usize;
     let list = name(context);
@@ -19,20 +28,15 @@ pub(super) fn page(
         .transpose()?;
     // By order and not by equality: the item that the marker names may be gone by now.
     let mut rest = items.skip_while(|(name, _)| after.as_ref().is_some_and(|after| name <= after));
-    let shown: Vec<(String, Tree)> = rest.by_ref().take(most).collect();
+    let shown: Vec<(String, T)> = rest.by_ref().take(most).collect();
     let truncated = rest.next().is_some();
     let marker = shown
         .last()
         .filter(|_| truncated)
         .map(|(name, _)| marker::write(context.keyring, &list, name))
         .transpose()?;
-    let mut members = vec![
-        ("IsTruncated", Tree::text(truncated)),
-        (
-            member,
-            Tree::List(shown.into_iter().map(|(_, tree)| tree).collect()),
-        ),
-    ];
+    let mut members = vec![("IsTruncated", Tree::text(truncated))];
+    members.extend(render(shown.into_iter().map(|(_, item)| item).collect()));
     members.extend(marker.map(|marker| ("Marker", Tree::Text(marker))));
     Ok(Tree::Struct(members))
 }

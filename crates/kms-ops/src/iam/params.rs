@@ -93,7 +93,7 @@ impl Rule {
     }
 }
 
-fn violation(place: &str, fault: &str) -> IamError {
+pub(super) fn violation(place: &str, fault: &str) -> IamError {
     IamError::Validation(format!(
         "1 validation error detected: {place} failed to satisfy constraint: {fault}"
     ))

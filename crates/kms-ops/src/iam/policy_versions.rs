@@ -44,7 +44,7 @@ fn no_version(arn: &str, version: &str) -> IamError {
     ))
 }
 
-fn shown(
+pub(super) fn shown(
     policy: &ManagedPolicy,
     number: u32,
     version: &PolicyVersion,
@@ -132,7 +132,7 @@ pub(super) fn get(context: &IamContext<'_>) -> Result<Decided, IamError> {
     )]))))
 }
 
-fn of_aws(policy: &AwsPolicy, with_document: bool) -> Tree {
+pub(super) fn of_aws(policy: &AwsPolicy, with_document: bool) -> Tree {
     let mut members = Vec::new();
     members.extend(with_document.then(|| ("Document", encoded(policy.document.text()).into())));
     members.extend([

@@ -87,29 +87,38 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         boundary: boundaries::use_policy(context, &mut change, boundary)?,
         tags,
     };
-    Ok(put(context, change, role, true))
+    Ok(put(context, change, role, Some(Detail::Created)))
 }
 
 pub(super) fn put(
     context: &IamContext<'_>,
     mut change: Change,
     role: Role,
-    answers: bool,
+    detail: Option<Detail>,
 ) -> Decided {
-    let answer =
-        answers.then(|| Tree::Struct(vec![("Role", shown(context, &role, Detail::Whole))]));
+    let answer = detail.map(|detail| Tree::Struct(vec![("Role", shown(context, &role, detail))]));
     change.put(context.view, IdentityRecord::Role(role));
     Decided::Change(change, answer)
 }
 
-/// Lists leave tags and boundaries out.
+/// Which members of a role a response has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Detail {
+pub(super) enum Detail {
     Whole,
+    /// Without description and maximum session duration.
+    Created,
+    /// Without tags and boundary.
     Listed,
+    /// Without all four.
+    Basic,
 }
 
-fn shown(context: &IamContext<'_>, role: &Role, detail: Detail) -> Tree {
+/// The use of roles is not tracked, so every role looks unused.
+pub(super) fn last_used() -> (&'static str, Tree) {
+    ("RoleLastUsed", Tree::Struct(Vec::new()))
+}
+
+pub(super) fn shown(context: &IamContext<'_>, role: &Role, detail: Detail) -> Tree {
     let trust_policy = trust::shown(context.view, role);
     let mut members = vec![
         ("Path", role.path.as_str().into()),
@@ -119,11 +128,14 @@ fn shown(context: &IamContext<'_>, role: &Role, detail: Detail) -> Tree {
         ("CreateDate", role.created_at.into()),
         ("AssumeRolePolicyDocument", encoded(&trust_policy).into()),
     ];
-    members.extend(
-        (!role.description.is_empty()).then(|| ("Description", role.description.as_str().into())),
-    );
-    members.push(("MaxSessionDuration", Tree::text(role.max_session_s)));
-    if detail == Detail::Whole {
+    if matches!(detail, Detail::Whole | Detail::Listed) {
+        members.extend(
+            (!role.description.is_empty())
+                .then(|| ("Description", role.description.as_str().into())),
+        );
+        members.push(("MaxSessionDuration", Tree::text(role.max_session_s)));
+    }
+    if matches!(detail, Detail::Whole | Detail::Created) {
         members.extend(role.boundary.as_deref().map(boundaries::shown));
         members.extend((!role.tags.is_empty()).then(|| ("Tags", tags::shown(&role.tags))));
     }
@@ -144,7 +156,7 @@ pub(super) fn get(context: &IamContext<'_>) -> Result<Decided, IamError> {
     let role = authorized(context, "iam:GetRole")?;
     Ok(Decided::Answer(Some(Tree::Struct(vec![(
         "Role",
-        shown(context, role, Detail::Whole),
+        shown(context, role, Detail::Whole).with([last_used()]),
     )]))))
 }
 
@@ -179,7 +191,7 @@ pub(super) fn update(context: &IamContext<'_>) -> Result<Decided, IamError> {
         .params()
         .number("MaxSessionDuration", SESSION_S.0, SESSION_S.1)?;
     role.max_session_s = longest.unwrap_or(role.max_session_s);
-    let Decided::Change(change, _) = put(context, Change::new(), role, false) else {
+    let Decided::Change(change, _) = put(context, Change::new(), role, None) else {
         return Err(IamError::Internal("a put is a change"));
     };
     // [IAM:model]: UpdateRole has an output shape without members, so a result element is expected.
@@ -192,7 +204,7 @@ pub(super) fn update_description(context: &IamContext<'_>) -> Result<Decided, Ia
         .params()
         .required("Description", &DESCRIPTION)?
         .into();
-    Ok(put(context, Change::new(), role, true))
+    Ok(put(context, Change::new(), role, Some(Detail::Whole)))
 }
 
 pub(super) fn update_trust(context: &IamContext<'_>) -> Result<Decided, IamError> {
@@ -205,7 +217,7 @@ pub(super) fn update_trust(context: &IamContext<'_>) -> Result<Decided, IamError
             trust_policy,
             ..role
         },
-        false,
+        None,
     ))
 }
 

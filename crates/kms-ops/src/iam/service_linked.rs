@@ -11,7 +11,7 @@ use super::{
     ids::{self, Kind},
     owner::SERVICE_LINKED_PATH,
     params::{DESCRIPTION, NAME, Rule},
-    roles::{put, role_duration_default},
+    roles::{Detail, put, role_duration_default},
     write::{self, Change},
 };
 use crate::Env;
@@ -151,7 +151,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
         boundary: None,
         tags: BTreeMap::new(),
     };
-    Ok(put(context, Change::new(), role, true))
+    Ok(put(context, Change::new(), role, Some(Detail::Whole)))
 }
 
 /// Done when the call returns; AWS looks first whether the service still uses the role.

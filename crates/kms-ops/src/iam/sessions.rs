@@ -15,9 +15,10 @@ use std::{
 
 use super::{
     IamError, Params, Tree,
+    attachments::check_level,
     authorize::add_tags,
     call::{Decided, IamContext},
-    credentials::{own_voucher, seal_session_token},
+    credentials::{own_voucher, seal_session_token, utilization_percent},
     ids::{self, Kind},
     inline_policies::check,
     params::{ARN, DOCUMENT, Rule, SESSION_NAME},
@@ -44,6 +45,32 @@ const EXTERNAL_ID: Rule = Rule {
     length: (2, 1224),
 };
 
+const SOURCE_IDENTITY: Rule = Rule {
+    length: (2, 256),
+    ..SESSION_NAME
+};
+
+/// Returns `RoleArn` if it has the form of an ARN. Whether it names a role is not revealed.
+pub(super) fn role_arn(params: &Params) -> Result<&str, IamError> {
+    let arn = params.required("RoleArn", &ARN)?;
+    match arn.splitn(6, ':').collect::<Vec<_>>().as_slice() {
+        ["arn", partition, service, _, _, resource]
+            if ![*partition, *service, *resource].contains(&"") =>
+        {
+            Ok(arn)
+        }
+        _ => Err(IamError::Validation(format!("{arn} is invalid"))),
+    }
+}
+
+/// STS has the same rules for tags as IAM, but another error code.
+fn session_tags(params: &Params) -> Result<BTreeMap<String, String>, IamError> {
+    params.tags("Tags").map_err(|error| match error {
+        IamError::InvalidInput(text) => IamError::InvalidParameterValue(text),
+        other => other,
+    })
+}
+
 pub(super) fn caller_identity(context: &IamContext<'_>) -> Result<Decided, IamError> {
     let caller = &context.call.caller;
     Ok(Decided::Answer(Some(Tree::Struct(vec![
@@ -65,7 +92,7 @@ pub(super) fn assume_role(
     context: &IamContext<'_>,
     env: &mut Env<'_>,
 ) -> Result<Decided, IamError> {
-    let arn = context.params().required("RoleArn", &ARN)?;
+    let arn = role_arn(context.params())?;
     let name = context
         .params()
         .required("RoleSessionName", &SESSION_NAME)?;
@@ -101,15 +128,12 @@ pub(super) fn assume_role(
             seconds,
         )?
     };
-    let credentials = credentials(context, env, &session)?;
+    let mut members = credentials(context, env, &session)?;
     let assumed = vec![
         ("AssumedRoleId", session.principal.user_id().into()),
         ("Arn", session.principal.arn().into()),
     ];
-    let mut members = vec![
-        ("Credentials", credentials),
-        ("AssumedRoleUser", Tree::Struct(assumed)),
-    ];
+    members.push(("AssumedRoleUser", Tree::Struct(assumed)));
     members.extend(shown_identity.map(|identity| ("SourceIdentity", Tree::Text(identity))));
     Ok(Decided::Answer(Some(Tree::Struct(members))))
 }
@@ -182,16 +206,16 @@ impl Chain {
 
     /// Combines what `params` request with what the calling session hands on.
     pub(super) fn of(context: &IamContext<'_>, params: &Params) -> Result<Self, IamError> {
-        let mut tags = params.tags("Tags")?;
+        let mut tags = session_tags(params)?;
         let mut transitive_tags = transitive_keys(params, &tags)?;
-        let requested = params.optional("SourceIdentity", &SESSION_NAME)?;
+        let requested = params.optional("SourceIdentity", &SOURCE_IDENTITY)?;
         let mut source_identity = requested.map(str::to_owned);
         // Called with a session: its transitive tags and its source identity go on to the next one
         // [STS:API].
         if let Some(session) = calling_session(context) {
             for key in &session.transitive_tags {
                 if tags.keys().any(|new| is_same_key(new, key)) {
-                    return Err(IamError::InvalidInput(
+                    return Err(IamError::InvalidParameterValue(
                         "One of the specified transitive tag keys can't be set because it \
                          conflicts with a transitive tag key from the calling session."
                             .into(),
@@ -235,7 +259,7 @@ fn transitive_keys(
     let find = |key: &str| tags.keys().find(|own| is_same_key(own, key)).cloned();
     let found: Option<BTreeSet<String>> = asked.into_iter().map(find).collect();
     found.map(|keys| keys.into_iter().collect()).ok_or_else(|| {
-        IamError::Validation(
+        IamError::InvalidParameterValue(
             "The specified transitive tag key must be included in the requested tags.".into(),
         )
     })
@@ -293,7 +317,9 @@ pub(super) fn policy_arns(
             .identity()
             .policy(arn)
             .is_some_and(|policy| policy.account == account);
-        if !own && aws_policies::find(arn).is_none() {
+        if let Some(policy) = aws_policies::find(arn) {
+            check_level(context, policy)?;
+        } else if !own {
             return Err(IamError::Validation(format!(
                 "The policy {arn} does not exist or is not attachable."
             )));
@@ -328,20 +354,32 @@ pub(super) fn plain(
     })
 }
 
+/// Issues credentials, and returns the members that every response with a session has.
 pub(super) fn credentials(
     context: &IamContext<'_>,
     env: &mut Env<'_>,
     session: &Session,
-) -> Result<Tree, IamError> {
+) -> Result<Vec<(&'static str, Tree)>, IamError> {
     let id = ids::draw(Kind::SessionKey, env.entropy);
     let secret = ids::secret(env.entropy);
     let token = seal_session_token(context.view, env, &id, &secret, session)?;
-    Ok(Tree::Struct(vec![
+    let token_bytes = token.len();
+    let credentials = Tree::Struct(vec![
         ("AccessKeyId", id.into()),
         ("SecretAccessKey", secret.as_str().into()),
         ("SessionToken", token.into()),
         ("Expiration", session.expires_at.into()),
-    ]))
+    ]);
+    let utilization = Tree::text(utilization_percent(session));
+    let has_packed_policy = session.policy.is_some()
+        || !session.policy_arns.is_empty()
+        || !session.tags.is_empty()
+        || matches!(session.principal, Principal::FederatedUser { .. });
+    let mut members = vec![("Credentials", credentials)];
+    members.extend(has_packed_policy.then(|| ("PackedPolicySize", utilization.clone())));
+    members.push(("SessionTokenUtilization", utilization));
+    members.push(("SessionTokenSize", Tree::text(token_bytes)));
+    Ok(members)
 }
 
 /// There are no second factors, and a session must not look as if one had been checked.
@@ -378,11 +416,8 @@ pub(super) fn session_token(
     without_second_factor(context)?;
     let caller = context.call.caller.clone();
     let session = plain(context, env, caller, duration(context)?)?;
-    let credentials = credentials(context, env, &session)?;
-    Ok(Decided::Answer(Some(Tree::Struct(vec![(
-        "Credentials",
-        credentials,
-    )]))))
+    let members = credentials(context, env, &session)?;
+    Ok(Decided::Answer(Some(Tree::Struct(members))))
 }
 
 const FEDERATED_NAME: Rule = Rule {
@@ -396,7 +431,7 @@ pub(super) fn federation_token(
 ) -> Result<Decided, IamError> {
     let name = context.params().required("Name", &FEDERATED_NAME)?;
     let account = context.account();
-    let tags = context.params().tags("Tags")?;
+    let tags = session_tags(context.params())?;
     let arn = format!("arn:aws:sts::{account}:federated-user/{name}");
     let authorize = |action| context.authorize(action, &arn, |c| add_tags(c, &tags));
     authorize("sts:GetFederationToken")?;
@@ -418,14 +453,11 @@ pub(super) fn federation_token(
             duration(context)?,
         )?
     };
-    let credentials = credentials(context, env, &session)?;
+    let mut members = credentials(context, env, &session)?;
     let federated = vec![
         ("FederatedUserId", session.principal.user_id().into()),
         ("Arn", arn.into()),
     ];
-    let members = vec![
-        ("Credentials", credentials),
-        ("FederatedUser", Tree::Struct(federated)),
-    ];
+    members.push(("FederatedUser", Tree::Struct(federated)));
     Ok(Decided::Answer(Some(Tree::Struct(members))))
 }

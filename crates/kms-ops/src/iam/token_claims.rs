@@ -49,6 +49,13 @@ pub(super) fn session_params(token: &str) -> Result<Params, IamError> {
     Ok(Params::new(params))
 }
 
+/// Returns the values of a verified token's `aud`.
+pub(super) fn audiences(token: &str) -> Vec<String> {
+    let claim = payload(token).and_then(|mut claims| claims.remove("aud"));
+    let values = claim.iter().flat_map(elements).filter_map(Value::as_str);
+    values.map(str::to_owned).collect()
+}
+
 fn payload(token: &str) -> Option<Map<String, Value>> {
     let json = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     serde_json::from_slice(&json).ok()

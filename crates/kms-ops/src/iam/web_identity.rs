@@ -10,8 +10,8 @@ use kms_types::{AccountId, Principal, RoleSession, WebIdentity};
 use super::{
     IamError, Params, Tree,
     call::{Decided, IamContext},
-    params::{ARN, SESSION_NAME},
-    sessions::{Chain, credentials, plain, policy_arns, role_duration, session_policy},
+    params::SESSION_NAME,
+    sessions::{Chain, credentials, plain, policy_arns, role_arn, role_duration, session_policy},
     token_claims, trust,
 };
 use crate::Env;
@@ -23,7 +23,7 @@ pub struct TokenClaims {
     pub issuer: String,
     /// `sub`.
     pub subject: String,
-    /// `aud`, one or several.
+    /// `azp` if the token has it, and otherwise the values of `aud`.
     pub audiences: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ pub fn web_identity(
     params: &Params,
     claims: TokenClaims,
 ) -> Result<Principal, IamError> {
-    let account = account_of(params.required("RoleArn", &ARN)?)?;
+    let account = account_of(role_arn(params)?)?;
     let TokenClaims {
         issuer,
         subject,
@@ -76,7 +76,7 @@ pub(super) fn assume_role(
                 .into(),
         ));
     };
-    let arn = context.params().required("RoleArn", &ARN)?;
+    let arn = role_arn(context.params())?;
     let name = context
         .params()
         .required("RoleSessionName", &SESSION_NAME)?;
@@ -86,6 +86,10 @@ pub(super) fn assume_role(
     let mut conditions = context.conditions_on(action, arn);
     conditions.add("sts:RoleSessionName", name);
     conditions.mark_unevaluated("sts:RoleAuthorizedByIdp");
+    // `<provider>:aud` may be the token's `azp`; `oaud` is always its `aud`.
+    for audience in token_claims::audiences(token) {
+        conditions.add(&format!("{}:oaud", identity.provider), audience);
+    }
     chain.describe(&mut conditions);
     let id = context.view.unique_id_of(arn);
     let role = id.and_then(|id| context.view.identity().role_by_id(&id));
@@ -113,8 +117,8 @@ pub(super) fn assume_role(
         ("AssumedRoleId", session.principal.user_id().into()),
         ("Arn", session.principal.arn().into()),
     ];
-    let mut members = vec![
-        ("Credentials", credentials(context, env, &session)?),
+    let mut members = credentials(context, env, &session)?;
+    members.extend([
         (
             "SubjectFromWebIdentityToken",
             identity.subject.as_str().into(),
@@ -122,7 +126,7 @@ pub(super) fn assume_role(
         ("AssumedRoleUser", Tree::Struct(assumed)),
         ("Provider", identity.provider_arn().into()),
         ("Audience", identity.audience.as_str().into()),
-    ];
+    ]);
     members.extend(
         session
             .source_identity

@@ -160,14 +160,17 @@ fn keys_of_tags_differ_by_more_than_case() {
         .unwrap();
     assert!(assume(&mut fixture, &session, &second, &[]).is_ok());
     let again = assume(&mut fixture, &session, &second, &tag("tEAM"));
-    assert!(matches!(again, Err(IamError::InvalidInput(_))), "{again:?}");
+    assert!(
+        matches!(again, Err(IamError::InvalidParameterValue(_))),
+        "{again:?}"
+    );
     // What is not there cannot go on, and nothing is there twice.
     let absent = [("TransitiveTagKeys.member.1", "team")];
     let refused = assume(&mut fixture, &ann, &first, &absent);
-    assert!(matches!(refused, Err(IamError::Validation(_))));
+    assert!(matches!(refused, Err(IamError::InvalidParameterValue(_))));
     let twice = [&tag("a")[..], &[("Tags.member.2.Key", "A")]].concat();
     let refused = assume(&mut fixture, &ann, &first, &twice);
-    assert!(matches!(refused, Err(IamError::InvalidInput(_))));
+    assert!(matches!(refused, Err(IamError::InvalidParameterValue(_))));
 }
 
 #[test]
