@@ -4,6 +4,8 @@
 //! The keys come from a file or a host that the configuration names. What a token says of its
 //! issuer chooses among those, and never makes the node ask anybody.
 
+mod es512;
+
 use futures::future::join_all;
 use http::{Method, Request, header};
 use jsonwebtoken::{
@@ -64,6 +66,8 @@ struct Claims {
     iss: String,
     sub: String,
     aud: Audiences,
+    /// The authorized party, which IAM uses as the audience if it is present.
+    azp: Option<String>,
     /// Seconds since 1970, perhaps with a fraction.
     exp: f64,
     nbf: Option<f64>,
@@ -80,6 +84,29 @@ enum Audiences {
 #[derive(Deserialize)]
 struct ClaimedIssuer {
     iss: String,
+}
+
+#[derive(Clone, Copy)]
+enum TokenAlgorithm {
+    /// One that `jsonwebtoken` implements.
+    Library(Algorithm),
+    Es512,
+}
+
+impl TokenAlgorithm {
+    /// Returns the claims if `key` signed the token.
+    fn verify(self, token: &str, key: &Jwk) -> jsonwebtoken::errors::Result<Claims> {
+        let Self::Library(algorithm) = self else {
+            es512::verify(token, key).ok_or(ErrorKind::InvalidSignature)?;
+            return insecure_decode_claims(token);
+        };
+        let mut validation = Validation::new(algorithm);
+        validation.required_spec_claims.clear();
+        // Checked later, against the Region's time and the account's provider.
+        validation.validate_exp = false;
+        validation.validate_aud = false;
+        Ok(decode(token, &DecodingKey::from_jwk(key)?, &validation)?.claims)
+    }
 }
 
 impl OidcIssuers {
@@ -130,8 +157,14 @@ impl OidcIssuers {
                  [[oidc_issuer]] of this deployment"
             ))
         })?;
-        let header = decode_header(token).map_err(|_| no_token())?;
-        let claims = issuer.claims(token, header.alg, header.kid.as_deref())?;
+        let (algorithm, kid) = match es512::Header::of(token) {
+            Some(header) => (TokenAlgorithm::Es512, header.kid),
+            None => {
+                let header = decode_header(token).map_err(|_| no_token())?;
+                (TokenAlgorithm::Library(header.alg), header.kid)
+            }
+        };
+        let claims = issuer.claims(token, algorithm, kid.as_deref())?;
         let at = |seconds: f64| Timestamp::from_millis((seconds * 1000.0) as u64);
         let ends = at(claims.exp);
         if ends <= now {
@@ -149,9 +182,9 @@ impl OidcIssuers {
         Ok(TokenClaims {
             issuer: without_scheme(&claims.iss).to_owned(),
             subject: claims.sub,
-            audiences: match claims.aud {
-                Audiences::One(audience) => vec![audience],
-                Audiences::Several(audiences) => audiences,
+            audiences: match (claims.azp.filter(|party| !party.is_empty()), claims.aud) {
+                (Some(audience), _) | (None, Audiences::One(audience)) => vec![audience],
+                (None, Audiences::Several(audiences)) => audiences,
             },
         })
     }
@@ -161,7 +194,7 @@ impl Issuer {
     fn claims(
         &self,
         token: &str,
-        algorithm: Algorithm,
+        algorithm: TokenAlgorithm,
         kid: Option<&str>,
     ) -> Result<Claims, IamError> {
         let failed = |reason: &str| {
@@ -171,24 +204,18 @@ impl Issuer {
             ))
         };
         // A MAC under a public key would be anybody's signature.
-        if algorithm.family() == AlgorithmFamily::Hmac {
+        if let TokenAlgorithm::Library(algorithm) = algorithm
+            && algorithm.family() == AlgorithmFamily::Hmac
+        {
             return Err(failed("it is not signed with a private key"));
         }
-        let mut validation = Validation::new(algorithm);
-        validation.required_spec_claims.clear();
-        // By the Region's time, and by the provider that an account has made.
-        validation.validate_exp = false;
-        validation.validate_aud = false;
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
         let keys = keys.clone();
         let is_named = |key: &&Jwk| kid.is_none() || key.common.key_id.as_deref() == kid;
         let mut reason = "none of the issuer's keys has the name that it is signed with";
         for key in keys.keys.iter().filter(is_named) {
-            let Ok(key) = DecodingKey::from_jwk(key) else {
-                continue;
-            };
-            match decode::<Claims>(token, &key, &validation) {
-                Ok(token) => return Ok(token.claims),
+            match algorithm.verify(token, key) {
+                Ok(claims) => return Ok(claims),
                 Err(error) => {
                     reason = match error.kind() {
                         ErrorKind::Json(_) => "it lacks iss, sub, aud or exp",
