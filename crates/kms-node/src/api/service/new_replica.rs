@@ -1,0 +1,60 @@
+//! Lets DescribeKey find a replica right after ReplicateKey.
+//!
+//! ReplicateKey returns when a majority of Regions has accepted the new member. The replica's
+//! Region learns of that a moment later, and would respond with NotFoundException until then.
+
+use kms_engine::decide::Decider;
+use kms_ops::Request;
+use kms_state::State;
+use kms_types::{KeyId, KeyRef};
+use std::time::Duration;
+
+/// For the proposal to arrive, if the majority did not include this Region.
+const PROPOSAL_WAIT: Duration = Duration::from_millis(100);
+/// For the news that an accepted proposal is committed.
+const COMMIT_WAIT: Duration = Duration::from_secs(2);
+
+/// Returns a newer view if the request describes a replica that arrives in time, or else `view`.
+pub(super) async fn await_arrival(decider: &Decider, request: &Request, view: State) -> State {
+    match absent_replica(request, &view) {
+        // Boxed, so that other requests do not carry this future.
+        Some(key) => Box::pin(view_with(decider, key)).await.unwrap_or(view),
+        None => view,
+    }
+}
+
+fn absent_replica(request: &Request, view: &State) -> Option<KeyId> {
+    let Request::DescribeKey(request) = request else {
+        return None;
+    };
+    let key = match request.key_id.parse().ok()? {
+        KeyRef::Id(key) => key,
+        KeyRef::Arn(arn) if Some(&arn.region) == view.region() => arn.key,
+        _ => return None,
+    };
+    (key.is_multi_region() && view.key(&key).is_none()).then_some(key)
+}
+
+async fn view_with(decider: &Decider, key: KeyId) -> Option<State> {
+    let exists = |state: &State| state.key(&key).is_some();
+    let is_expected = |state: &State| exists(state) || is_proposed_member(state, key);
+    decider
+        .group
+        .wait_until(is_expected, PROPOSAL_WAIT)
+        .await
+        .ok()?;
+    decider.group.wait_until(exists, COMMIT_WAIT).await.ok()?;
+    decider.view().await.ok()
+}
+
+fn is_proposed_member(state: &State, key: KeyId) -> bool {
+    let Some((register, region)) = state.register(&key).zip(state.region()) else {
+        return false;
+    };
+    let [accepted, committed] = [&register.accepted, &register.committed].map(|record| {
+        record
+            .as_ref()
+            .is_some_and(|record| record.is_member(region))
+    });
+    accepted && !committed
+}
