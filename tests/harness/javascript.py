@@ -23,9 +23,9 @@ def missing() -> str | None:
     return None
 
 
-def install(folder: pathlib.Path) -> pathlib.Path:
+def install(folder: pathlib.Path, sources: pathlib.Path = SOURCES) -> pathlib.Path:
     """The script and exactly the packages of package-lock.json in `folder`."""
-    shutil.copytree(SOURCES, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules"))
+    shutil.copytree(sources, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules"))
     command = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

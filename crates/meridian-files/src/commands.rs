@@ -15,8 +15,8 @@ use std::{
 use tokio::task::spawn_blocking;
 
 use crate::{
-    Error,
-    header::{Header, PUBLIC_KEY, RESERVED},
+    Error, MessageError,
+    header::{Context, Header, PUBLIC_KEY, RESERVED},
     keys::Keys,
     open::Opened,
     output::Output,
@@ -65,6 +65,10 @@ pub struct DecryptArgs {
     /// Open it with whichever key the file itself names.
     #[arg(long, conflicts_with = "key")]
     any_key: bool,
+    /// Also decrypt format version 1. It has no key commitment, so its writer could have made it
+    /// decrypt to different contents under different keys.
+    #[arg(long)]
+    allow_uncommitted: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -81,7 +85,8 @@ struct CommonArgs {
     #[arg(long, short)]
     force: bool,
     /// A pair of the encryption context, which is readable in the file: given to the key's policy
-    /// and the audit log, and asked for when it is opened. May be repeated.
+    /// and the audit log, and asked for when it is opened. `decrypt` also needs the pairs of a
+    /// required encryption context, which a file does not store. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = read_pair)]
     context: Vec<(String, String)>,
     /// Where KMS is, for all Regions or for one. May be repeated.
@@ -123,7 +128,7 @@ pub async fn encrypt(args: EncryptArgs, environment: AwsEnvironment) -> Result<(
     let (data_key, wrapped) = input
         .unless_interrupted(keys.generate(&args.key, &context))
         .await?;
-    let mut id = [0; ID_BYTES];
+    let mut id = vec![0; ID_BYTES];
     OsEntropy.fill(&mut id);
     let suite = match signer {
         Some(_) => Suite::Signed,
@@ -134,7 +139,7 @@ pub async fn encrypt(args: EncryptArgs, environment: AwsEnvironment) -> Result<(
     run(input, move |mut input| {
         let mut output = output;
         let mut progress = Progress::of(input.whole_bytes);
-        let (key, commitment) = match MessageKey::derive(&data_key, suite, id) {
+        let (key, commitment) = match MessageKey::derive(&data_key, suite, &id) {
             Ok(derived) => derived,
             Err(error) => return Err(refused(error)),
         };
@@ -182,22 +187,34 @@ pub async fn decrypt(args: DecryptArgs, environment: AwsEnvironment) -> Result<(
     let mut input = Input::open(&common.input)?;
     let output = common.open_output(beside, &input)?;
     let refused = move |source| Error::Message { name, source };
-    let (header, covered, tag) = match Header::read(&mut input) {
+    let (header, authentication) = match Header::read(&mut input) {
         Ok(read) => read,
         Err(error) => return Err(refused(error)),
     };
+    if !header.suite.is_committing() && !args.allow_uncommitted {
+        return Err(refused(MessageError::Uncommitted));
+    }
     let keys = common.keys(environment);
     let allowed = (!args.any_key).then_some(args.key.as_slice());
-    let data_key = input
-        .unless_interrupted(keys.open(&header, allowed))
-        .await?;
-    let opened = match Opened::new(&header, &covered, &tag, &data_key) {
+    let mut required: Context = common.context.iter().cloned().collect();
+    required.retain(|name, _| !header.context.contains_key(name));
+    let mut data_key = input
+        .unless_interrupted(keys.open(&header, &required, allowed))
+        .await;
+    if matches!(data_key, Err(Error::ContextMismatch(_))) && !required.is_empty() {
+        // If the key decrypts without these pairs, the check below names the one that is absent.
+        required.clear();
+        data_key = input
+            .unless_interrupted(keys.open(&header, &required, allowed))
+            .await;
+    }
+    let opened = match Opened::new(&header, &authentication, &required, &data_key?) {
         Ok(opened) => opened,
         Err(error) => return Err(refused(error)),
     };
     // Now that it is proven.
     for (name, value) in &common.context {
-        if header.context.get(name) != Some(value) {
+        if header.context.get(name).or(required.get(name)) != Some(value) {
             return Err(Error::OtherContext(format!("{name}={value}")));
         }
     }

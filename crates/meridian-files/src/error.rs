@@ -45,6 +45,16 @@ pub enum Error {
     /// None of the reader's keys opens the file.
     #[error("none of these keys opens it{}", tried(.0))]
     NotOpened(Vec<CallError>),
+    /// The file has no data key under any of the reader's keys.
+    #[error("none of these keys opens it; it is encrypted under:\n  {}", .0.join("\n  "))]
+    OtherKeys(Vec<String>),
+    /// The data key is bound to another encryption context. KMS cannot tell that from damage.
+    #[error(
+        "its data key does not decrypt with this encryption context. If the file was written with \
+         a required encryption context, which it does not store, pass exactly those pairs as \
+         --context NAME=VALUE; otherwise its header was changed"
+    )]
+    ContextMismatch(#[source] Option<Box<CallError>>),
     /// The file's context is another than the reader expects.
     #[error("its encryption context does not have {0}")]
     OtherContext(String),
@@ -94,8 +104,8 @@ pub enum MessageError {
     Base64,
     /// A message of a format that commits to no key.
     #[error(
-        "it was written without key commitment, by a client before version 2: open it with that \
-         client"
+        "it has format version 1, which lacks the key commitment of version 2; pass \
+         --allow-uncommitted to decrypt it"
     )]
     Uncommitted,
     /// What this reader does not know.
@@ -110,6 +120,25 @@ pub enum MessageError {
     /// Some byte is another one than was written.
     #[error("it was changed: {0}")]
     Changed(&'static str),
+    /// More encrypted data keys than are tried.
+    #[error("it has {count} encrypted data keys, and the limit is {max}")]
+    TooManyKeys {
+        /// The number in the header.
+        count: usize,
+        /// The limit.
+        max: usize,
+    },
+    /// A part that would take too much memory.
+    #[error(
+        "it has a frame or a non-framed body of {length} bytes, and the limit is {max}; decrypt it \
+         with the AWS Encryption SDK"
+    )]
+    PartTooLong {
+        /// The length that the part declares.
+        length: u64,
+        /// The limit.
+        max: u64,
+    },
     /// Longer than frames can be counted.
     #[error("it is too long")]
     TooLong,

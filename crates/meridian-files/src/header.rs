@@ -1,7 +1,8 @@
-//! The head of a message, version 2 [ESDK:message-format]:
+//! The header of a message, in versions 2 and 1 [ESDK:message-format]:
 //!
 //! ```text
-//! 02  suite:2  id:32  context  keys  02  frame:4  commitment:32   | tag:16
+//! 02     suite:2  id:32  context  keys  type:1  frame:4  commitment:32  | tag:16
+//! 01 80  suite:2  id:16  context  keys  type:1  00000000 0c  frame:4    | iv:12  tag:16
 //! context = size:2  count:2 { n:2 name  n:2 value }*      empty: size 0, no count
 //! keys    = count:2 { n:2 provider  n:2 info  n:2 wrapped }+
 //! ```
@@ -13,22 +14,27 @@ use std::{
 
 use crate::{
     MessageError,
-    suite::{ID_BYTES, KEY_BYTES, Suite, TAG_BYTES},
+    legacy_suite::LegacySuite,
+    suite::{ID_BYTES, IV_BYTES, KEY_BYTES, Suite, TAG_BYTES, iv},
 };
 
 const VERSION: u8 = 2;
 const VERSION_WITHOUT_COMMITMENT: u8 = 1;
+const LEGACY_ID_BYTES: usize = 16;
+const NON_FRAMED: u8 = 1;
 const FRAMED: u8 = 2;
 /// Who has wrapped a data key: KMS.
 pub(crate) const KMS: &str = "aws-kms";
+/// The provider of the KMS RSA keyring.
+pub(crate) const KMS_RSA: &str = "aws-kms-rsa";
 /// More would be a way to make a reader ask KMS for ever.
 const MOST_KEYS: usize = 64;
-/// A frame is held in memory whole.
-const MOST_FRAME_BYTES: u32 = 64 << 20;
 /// Names of the format's own pairs begin so.
 pub(crate) const RESERVED: &str = "aws-crypto-";
 /// The pair with the key that the signature is checked with.
 pub(crate) const PUBLIC_KEY: &str = "aws-crypto-public-key";
+
+pub(crate) type Context = BTreeMap<String, String>;
 
 /// A data key as one KMS key has wrapped it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,11 +48,23 @@ pub(crate) struct WrappedKey {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) suite: Suite,
-    pub(crate) id: [u8; ID_BYTES],
-    pub(crate) context: BTreeMap<String, String>,
+    pub(crate) id: Vec<u8>,
+    pub(crate) context: Context,
     pub(crate) keys: Vec<WrappedKey>,
+    /// Zero for a non-framed message.
     pub(crate) frame_bytes: u32,
-    pub(crate) commitment: [u8; KEY_BYTES],
+    /// Empty in version 1.
+    pub(crate) commitment: Vec<u8>,
+}
+
+/// The bytes of a header as they were read, and what authenticates them.
+pub(crate) struct HeaderAuthentication {
+    /// The bytes that the tag covers.
+    pub(crate) body: Vec<u8>,
+    /// The whole header, which a signature covers.
+    pub(crate) whole: Vec<u8>,
+    pub(crate) iv: [u8; IV_BYTES],
+    pub(crate) tag: [u8; TAG_BYTES],
 }
 
 impl Header {
@@ -54,17 +72,8 @@ impl Header {
     pub(crate) fn write(&self) -> Result<Vec<u8>, MessageError> {
         let mut out = vec![VERSION];
         out.extend(self.suite.bytes());
-        out.extend(self.id);
-        let mut pairs = Vec::new();
-        if !self.context.is_empty() {
-            put_length(&mut pairs, self.context.len())?;
-            // A map is in the order of UTF-8 bytes, which is the format's.
-            for (name, value) in &self.context {
-                put(&mut pairs, name.as_bytes())?;
-                put(&mut pairs, value.as_bytes())?;
-            }
-        }
-        put(&mut out, &pairs)?;
+        out.extend(&self.id);
+        put(&mut out, &serialize_context(&self.context)?)?;
         put_length(&mut out, self.keys.len())?;
         for key in &self.keys {
             put(&mut out, key.provider.as_bytes())?;
@@ -73,31 +82,40 @@ impl Header {
         }
         out.push(FRAMED);
         out.extend(self.frame_bytes.to_be_bytes());
-        out.extend(self.commitment);
+        out.extend(&self.commitment);
         Ok(out)
     }
 
-    /// Reads a header, and gives back the bytes that its tag covers, and the tag. Nothing of it is
-    /// proven yet.
-    pub(crate) fn read(input: impl Read) -> Result<(Self, Vec<u8>, [u8; TAG_BYTES]), MessageError> {
+    /// Reads a header, which is not authenticated yet.
+    pub(crate) fn read(input: impl Read) -> Result<(Self, HeaderAuthentication), MessageError> {
         let mut input = Recorder {
             input,
             read: Vec::new(),
         };
-        match input.array::<1>()? {
-            [VERSION] => {}
-            [VERSION_WITHOUT_COMMITMENT] => return Err(MessageError::Uncommitted),
+        let (suite, id) = match input.array()? {
+            [VERSION, high] => {
+                let [low] = input.array()?;
+                (Suite::of([high, low])?, input.array::<ID_BYTES>()?.to_vec())
+            }
+            [VERSION_WITHOUT_COMMITMENT, 0x80] => (
+                Suite::Legacy(LegacySuite::of(input.array()?)?),
+                input.array::<LEGACY_ID_BYTES>()?.to_vec(),
+            ),
             // What versions 1 and 2 look like in base64.
-            [b'A'] => return Err(MessageError::Base64),
+            [b'A', b'Y' | b'g'] => return Err(MessageError::Base64),
             _ => return Err(MessageError::Foreign),
-        }
-        let suite = Suite::of(input.array()?)?;
-        let id = input.array()?;
+        };
         let pairs = input.field()?;
         let context = read_context(&pairs)?;
         let count = usize::from(u16::from_be_bytes(input.array()?));
-        if count == 0 || count > MOST_KEYS {
-            return Err(MessageError::Malformed("no wrapped key, or too many"));
+        if count == 0 {
+            return Err(MessageError::Malformed("no encrypted data key"));
+        }
+        if count > MOST_KEYS {
+            return Err(MessageError::TooManyKeys {
+                count,
+                max: MOST_KEYS,
+            });
         }
         let mut keys = Vec::with_capacity(count);
         for _ in 0..count {
@@ -108,18 +126,23 @@ impl Header {
                 wrapped: input.field()?,
             });
         }
-        if input.array()? != [FRAMED] {
-            return Err(MessageError::Unknown("a body without frames"));
-        }
-        let frame_bytes = u32::from_be_bytes(input.array()?);
-        if frame_bytes == 0 || frame_bytes > MOST_FRAME_BYTES {
-            return Err(MessageError::Unknown("frames of more than 64 MiB, or none"));
-        }
-        let commitment = input.array()?;
-        let covered = input.read.clone();
-        let tag = input.array()?;
+        let frame_bytes = read_frame_bytes(&mut input, suite)?;
+        let commitment = match suite.is_committing() {
+            true => input.array::<KEY_BYTES>()?.to_vec(),
+            false => Vec::new(),
+        };
+        let authentication = HeaderAuthentication {
+            body: input.read.clone(),
+            iv: if suite.is_committing() {
+                iv(0)
+            } else {
+                input.array()?
+            },
+            tag: input.array()?,
+            whole: input.read,
+        };
         // A message is signed exactly when it names the key for that.
-        if context.contains_key(PUBLIC_KEY) != (suite == Suite::Signed) {
+        if context.contains_key(PUBLIC_KEY) != suite.curve().is_some() {
             return Err(MessageError::Malformed(
                 "a signature without its key, or a key without signature",
             ));
@@ -132,7 +155,33 @@ impl Header {
             frame_bytes,
             commitment,
         };
-        Ok((header, covered, tag))
+        Ok((header, authentication))
+    }
+}
+
+pub(crate) fn serialize_context(context: &Context) -> Result<Vec<u8>, MessageError> {
+    let mut pairs = Vec::new();
+    if !context.is_empty() {
+        put_length(&mut pairs, context.len())?;
+        // A map is in the order of UTF-8 bytes, which is the format's.
+        for (name, value) in context {
+            put(&mut pairs, name.as_bytes())?;
+            put(&mut pairs, value.as_bytes())?;
+        }
+    }
+    Ok(pairs)
+}
+
+fn read_frame_bytes(input: &mut Recorder<impl Read>, suite: Suite) -> Result<u32, MessageError> {
+    let [content_type] = input.array()?;
+    if !suite.is_committing() && input.array()? != [0, 0, 0, 0, IV_BYTES as u8] {
+        return Err(MessageError::Malformed("wrong reserved bytes or IV length"));
+    }
+    match (content_type, u32::from_be_bytes(input.array()?)) {
+        (FRAMED, bytes @ 1..) | (NON_FRAMED, bytes @ 0) => Ok(bytes),
+        _ => Err(MessageError::Malformed(
+            "its content type and frame length do not match",
+        )),
     }
 }
 

@@ -5,6 +5,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use kms_client::{AwsEnvironment, CallError, Client, Credentials, service};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha384};
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -14,15 +15,15 @@ use zeroize::Zeroizing;
 
 use crate::{
     Error,
-    header::{Header, KMS, WrappedKey},
+    header::{Context, Header, KMS, KMS_RSA, WrappedKey, serialize_context},
     suite::KEY_BYTES,
 };
 
 /// How long one key's Region may take before the next key is tried as well.
 const NEXT_KEY_DELAY: Duration = Duration::from_secs(1);
+const INVALID_CIPHERTEXT: &str = "InvalidCiphertextException";
 
-pub(crate) type DataKey = Zeroizing<[u8; KEY_BYTES]>;
-type Context = BTreeMap<String, String>;
+pub(crate) type DataKey = Zeroizing<Vec<u8>>;
 
 /// KMS wherever a command needs it.
 pub(crate) struct Keys {
@@ -80,6 +81,9 @@ impl Keys {
             json!({ "KeyId": first, "NumberOfBytes": KEY_BYTES, "EncryptionContext": context });
         let made: Answer = self.ask(first, "GenerateDataKey", &question).await?;
         let data_key = data_key(&made)?;
+        if data_key.len() != KEY_BYTES {
+            return Err(Error::Answer("a data key that is not 32 bytes long"));
+        }
         let mut wrapped = vec![wrapped(&made)?];
         for key in others {
             let question = json!({
@@ -92,51 +96,131 @@ impl Keys {
 
     /// The data key of a message, opened by one of `allowed`, or by whichever the message names.
     ///
-    /// Keys are tried in order. The next one starts when one fails or takes too long.
+    /// Keys are tried in order. The next one starts when one fails or takes too long. `required`
+    /// has the pairs of the encryption context that the header does not store.
     pub(crate) async fn open(
         &self,
         header: &Header,
+        required: &Context,
         allowed: Option<&[String]>,
     ) -> Result<DataKey, Error> {
+        let other_keys = || Error::OtherKeys(header.keys.iter().map(describe).collect());
+        if of_kms(header).next().is_none() {
+            return Err(other_keys());
+        }
+        let mut context = header.context.clone();
+        context.extend(required.clone());
         let mut untried: VecDeque<&String> = match allowed {
             Some(keys) => keys.iter().collect(),
             None => of_kms(header).map(|wrapped| &wrapped.info).collect(),
         };
         let mut attempts = FuturesUnordered::new();
         let mut failures = Vec::new();
+        let mut mismatch = None;
         loop {
-            attempts.extend(untried.pop_front().map(|key| self.open_with(header, key)));
+            attempts.extend(
+                untried
+                    .pop_front()
+                    .map(|key| self.open_with(header, &context, key)),
+            );
             match timeout(NEXT_KEY_DELAY, attempts.next()).await {
                 Ok(Some(Ok(Some(data_key)))) => return Ok(data_key),
                 Ok(Some(Err(Error::Call(
                     error @ (CallError::Refused { .. } | CallError::Unreachable { .. }),
                 )))) => failures.push(error),
+                Ok(Some(Err(error @ Error::ContextMismatch(_)))) => mismatch = Some(error),
                 Ok(Some(Err(error))) => return Err(error),
                 Ok(Some(Ok(None))) | Err(Elapsed { .. }) => {}
-                Ok(None) => return Err(Error::NotOpened(failures)),
+                Ok(None) => break,
             }
         }
+        Err(match mismatch {
+            Some(mismatch) => mismatch,
+            None if failures.is_empty() => other_keys(),
+            None => Error::NotOpened(failures),
+        })
     }
 
     /// Returns `None` if the message has no data key under `key`.
-    async fn open_with(&self, header: &Header, key: &str) -> Result<Option<DataKey>, Error> {
+    async fn open_with(
+        &self,
+        header: &Header,
+        context: &Context,
+        key: &str,
+    ) -> Result<Option<DataKey>, Error> {
         let arn = self.arn(key).await?;
         let mut result = Ok(None);
         for wrapped in of_kms(header).filter(|wrapped| is_same_key(&arn, &wrapped.info)) {
-            let question = json!({
-                "KeyId": arn,
-                "CiphertextBlob": STANDARD.encode(&wrapped.wrapped),
-                "EncryptionContext": header.context,
-            });
-            match self.ask::<Answer>(&arn, "Decrypt", &question).await {
-                Ok(answer) if answer.key_id != arn => {
-                    return Err(Error::Answer("another key than was asked for"));
-                }
-                Ok(answer) => return data_key(&answer).map(Some),
-                Err(error) => result = Err(error),
+            let data_key = match wrapped.provider.as_str() {
+                KMS_RSA => self.decrypt_rsa(&arn, wrapped, context).await,
+                _ => self.decrypt_symmetric(&arn, wrapped, context).await,
+            };
+            result = data_key.map(Some);
+            if result.is_ok() {
+                break;
             }
         }
         result
+    }
+
+    async fn decrypt_symmetric(
+        &self,
+        arn: &str,
+        wrapped: &WrappedKey,
+        context: &Context,
+    ) -> Result<DataKey, Error> {
+        match self
+            .decrypt(arn, wrapped, ("EncryptionContext", json!(context)))
+            .await
+        {
+            Err(Error::Call(error)) if has_code(&error, INVALID_CIPHERTEXT) => {
+                Err(Error::ContextMismatch(Some(Box::new(error))))
+            }
+            result => result,
+        }
+    }
+
+    /// The KMS RSA keyring encrypts the SHA-384 hash of the context, followed by the data key.
+    async fn decrypt_rsa(
+        &self,
+        arn: &str,
+        wrapped: &WrappedKey,
+        context: &Context,
+    ) -> Result<DataKey, Error> {
+        let with =
+            |algorithm: &str| self.decrypt(arn, wrapped, ("EncryptionAlgorithm", json!(algorithm)));
+        // A message does not say which padding it uses, and a policy may allow only that one.
+        let plaintext = match with("RSAES_OAEP_SHA_256").await {
+            Err(Error::Call(error))
+                if has_code(&error, INVALID_CIPHERTEXT)
+                    || has_code(&error, "AccessDeniedException") =>
+            {
+                with("RSAES_OAEP_SHA_1").await?
+            }
+            result => result?,
+        };
+        let hash = serialize_context(context).map(Sha384::digest);
+        let data_key = hash
+            .ok()
+            .and_then(|hash| plaintext.strip_prefix(hash.as_slice()));
+        data_key
+            .map(|key| Zeroizing::new(key.to_vec()))
+            .ok_or(Error::ContextMismatch(None))
+    }
+
+    async fn decrypt(
+        &self,
+        arn: &str,
+        wrapped: &WrappedKey,
+        (parameter, value): (&str, Value),
+    ) -> Result<DataKey, Error> {
+        let blob = STANDARD.encode(&wrapped.wrapped);
+        let request = json!({ "KeyId": arn, "CiphertextBlob": blob, parameter: value });
+        let response: Answer = self.ask(arn, "Decrypt", &request).await?;
+        match response.key_id == arn {
+            true => data_key(&response),
+            false => Err(Error::Answer("another key than was asked for")),
+        }
     }
 
     /// The ARN of a key that is named in any way. Wrapped keys name theirs so.
@@ -183,7 +267,26 @@ fn region_of(key: &str) -> Option<&str> {
 }
 
 fn of_kms(header: &Header) -> impl Iterator<Item = &WrappedKey> {
-    header.keys.iter().filter(|key| key.provider == KMS)
+    header
+        .keys
+        .iter()
+        .filter(|key| matches!(key.provider.as_str(), KMS | KMS_RSA))
+}
+
+fn has_code(error: &CallError, wanted: &str) -> bool {
+    matches!(error, CallError::Refused { code, .. } if code == wanted)
+}
+
+/// Names a wrapping key for an error message. The file's text is escaped.
+fn describe(key: &WrappedKey) -> String {
+    let keyring = match key.provider.as_str() {
+        KMS | KMS_RSA => return format!("{:.200}", key.info.escape_debug().to_string()),
+        "aws-kms-hierarchy" => "the hierarchical keyring",
+        "aws-kms-ecdh" | "raw-ecdh" => "an ECDH keyring",
+        _ => "a raw or custom keyring",
+    };
+    let provider = key.provider.escape_debug().to_string();
+    format!("{keyring} (`{provider:.200}`), which is not supported: use the AWS Encryption SDK")
 }
 
 /// Returns whether two ARNs name one key, or multi-Region keys that share id and material.
@@ -198,10 +301,9 @@ fn is_same_key(one: &str, other: &str) -> bool {
 
 fn data_key(answer: &Answer) -> Result<DataKey, Error> {
     let bytes = STANDARD.decode(answer.plaintext.as_bytes());
-    let bytes = Zeroizing::new(bytes.unwrap_or_default());
-    let key = <[u8; KEY_BYTES]>::try_from(bytes.as_slice());
-    key.map(Zeroizing::new)
-        .map_err(|_| Error::Answer("a data key that is not 32 bytes long"))
+    bytes
+        .map(Zeroizing::new)
+        .map_err(|_| Error::Answer("a data key that is not base64"))
 }
 
 fn wrapped(answer: &Answer) -> Result<WrappedKey, Error> {

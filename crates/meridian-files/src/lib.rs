@@ -8,13 +8,14 @@
 //! file ─► frames of 64 KiB, each sealed and numbered ─► signature     (seal.rs, open.rs)
 //! ```
 //!
-//! Deliberately absent: suites without key commitment, raw wrapping keys, bodies that are not
-//! framed. Nobody writes them any more unless asked to.
+//! Messages without key commitment or without frames are read, and never written. Keyrings that
+//! need more than a KMS Decrypt request (raw, hierarchical, ECDH) are not supported.
 
 pub mod commands;
 mod error;
 mod header;
 mod keys;
+mod legacy_suite;
 mod open;
 mod output;
 mod progress;

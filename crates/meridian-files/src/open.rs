@@ -1,34 +1,36 @@
 //! Reading a message. No byte leaves before its tag is good, and the last frame only after the
 //! signature.
 
-use aws_lc_rs::{
-    digest::Context,
-    signature::{ECDSA_P384_SHA384_ASN1, UnparsedPublicKey},
-};
+use aws_lc_rs::{digest, signature::UnparsedPublicKey};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::io::{Read, Write};
 
 use crate::{
     MessageError,
-    header::{Header, PUBLIC_KEY, read_exact},
+    header::{Context, Header, HeaderAuthentication, PUBLIC_KEY, read_exact, serialize_context},
     seal::LAST,
-    suite::{IV_BYTES, MessageKey, Part, TAG_BYTES, iv, transcript},
+    suite::{IV_BYTES, MessageKey, Part, Suite, TAG_BYTES, iv},
 };
+
+/// A frame, or a non-framed body, is held in memory until its tag is verified.
+const MAX_PART_BYTES: u64 = 1 << 30;
 
 /// A message whose header is proven.
 pub(crate) struct Opened {
     key: MessageKey,
+    suite: Suite,
     frame_bytes: u32,
     /// What the signature covers so far, and the key that it is checked with.
-    signature: Option<(Context, Vec<u8>)>,
+    signature: Option<(digest::Context, UnparsedPublicKey<Vec<u8>>)>,
 }
 
 impl Opened {
+    /// `required` has the pairs of the encryption context that the header does not store.
     pub(crate) fn new(
         header: &Header,
-        covered: &[u8],
-        tag: &[u8; TAG_BYTES],
-        data_key: &[u8; 32],
+        authentication: &HeaderAuthentication,
+        required: &Context,
+        data_key: &[u8],
     ) -> Result<Self, MessageError> {
         let Header {
             suite,
@@ -36,22 +38,30 @@ impl Opened {
             commitment,
             ..
         } = header;
-        let key = MessageKey::committed(data_key, *suite, *id, commitment)?;
-        key.check_header(covered, tag)?;
-        let signature = match header.context.get(PUBLIC_KEY) {
-            Some(public_key) => {
+        let key = MessageKey::committed(data_key, *suite, id, commitment)?;
+        let covered = [
+            authentication.body.as_slice(),
+            &serialize_context(required)?,
+        ]
+        .concat();
+        key.check_header(&covered, authentication.iv, authentication.tag)?;
+        let signature = match header.context.get(PUBLIC_KEY).zip(suite.curve()) {
+            Some((public_key, curve)) => {
                 let public_key = STANDARD.decode(public_key);
                 let public_key = public_key
                     .map_err(|_| MessageError::Malformed("its public key is not base64"))?;
-                let mut transcript = transcript();
-                transcript.update(covered);
-                transcript.update(tag);
-                Some((transcript, public_key))
+                let mut transcript = curve.transcript();
+                transcript.update(&authentication.whole);
+                Some((
+                    transcript,
+                    UnparsedPublicKey::new(curve.algorithm(), public_key),
+                ))
             }
             None => None,
         };
         Ok(Self {
             key,
+            suite: *suite,
             frame_bytes: header.frame_bytes,
             signature,
         })
@@ -64,34 +74,25 @@ impl Opened {
         mut output: impl Write,
         mut progress: impl FnMut(u64),
     ) -> Result<(), MessageError> {
-        let mut sealed = vec![0; self.frame_bytes as usize + TAG_BYTES];
+        let mut sealed = Vec::new();
         let mut opened_bytes = 0;
         for expected in 1..u32::MAX {
-            let number = self.take::<4>(&mut input)?;
-            let part = match number == LAST {
-                true => Part::FinalFrame,
-                false => Part::Frame,
-            };
-            let number = match part {
-                Part::FinalFrame => self.take::<4>(&mut input)?,
-                Part::Frame => number,
-            };
-            if number != expected.to_be_bytes()
-                || self.take::<IV_BYTES>(&mut input)? != iv(expected)
-            {
-                return Err(MessageError::Malformed("its frames are not in order"));
+            let (part, iv, length) = self.part_header(&mut input, expected)?;
+            if length > MAX_PART_BYTES {
+                return Err(MessageError::PartTooLong {
+                    length,
+                    max: MAX_PART_BYTES,
+                });
             }
-            if part == Part::FinalFrame {
-                let length = u32::from_be_bytes(self.take(&mut input)?);
-                if length > self.frame_bytes {
-                    return Err(MessageError::Malformed("its last frame is too long"));
-                }
-                sealed.truncate(length as usize + TAG_BYTES);
+            // The length is not authenticated yet, so the buffer grows only with the input.
+            let with_tag = length + TAG_BYTES as u64;
+            sealed.clear();
+            if input.by_ref().take(with_tag).read_to_end(&mut sealed)? as u64 != with_tag {
+                return Err(MessageError::Truncated);
             }
-            read_exact(&mut input, &mut sealed)?;
             self.cover(&sealed);
-            let data = self.key.open_frame(part, expected, &mut sealed)?;
-            if part == Part::FinalFrame {
+            let data = self.key.open_frame(part, expected, iv, &mut sealed)?;
+            if part != Part::Frame {
                 self.finish(input)?;
                 output.write_all(data)?;
                 output.flush()?;
@@ -103,6 +104,37 @@ impl Opened {
             progress(opened_bytes);
         }
         Err(MessageError::TooLong)
+    }
+
+    /// Reads the kind, the IV and the length of the part with the number `expected`.
+    fn part_header(
+        &mut self,
+        input: &mut impl Read,
+        expected: u32,
+    ) -> Result<(Part, [u8; IV_BYTES], u64), MessageError> {
+        let (part, number) = match self.frame_bytes {
+            0 => (Part::SingleBlock, expected.to_be_bytes()),
+            _ => match self.take(input)? {
+                LAST => (Part::FinalFrame, self.take(input)?),
+                number => (Part::Frame, number),
+            },
+        };
+        let stored_iv = self.take(input)?;
+        // The earliest writers of version 1 used random IVs.
+        if number != expected.to_be_bytes()
+            || self.suite.is_committing() && stored_iv != iv(expected)
+        {
+            return Err(MessageError::Malformed("its frames are not in order"));
+        }
+        let length = match part {
+            Part::Frame => self.frame_bytes.into(),
+            Part::SingleBlock => u64::from_be_bytes(self.take(input)?),
+            Part::FinalFrame => match u32::from_be_bytes(self.take(input)?) {
+                length if length <= self.frame_bytes => length.into(),
+                _ => return Err(MessageError::Malformed("its last frame is too long")),
+            },
+        };
+        Ok((part, stored_iv, length))
     }
 
     fn take<const N: usize>(&mut self, input: &mut impl Read) -> Result<[u8; N], MessageError> {
@@ -125,7 +157,6 @@ impl Opened {
             read_exact(&mut input, &mut length)?;
             let mut signature = vec![0; usize::from(u16::from_be_bytes(length))];
             read_exact(&mut input, &mut signature)?;
-            let public_key = UnparsedPublicKey::new(&ECDSA_P384_SHA384_ASN1, public_key);
             public_key
                 .verify_digest(&transcript.finish(), &signature)
                 .map_err(|_| MessageError::Changed("its signature does not fit"))?;

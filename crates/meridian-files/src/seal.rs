@@ -17,7 +17,7 @@ use std::io::{self, Read, Write};
 use crate::{
     MessageError,
     header::Header,
-    suite::{MessageKey, Part, iv, transcript},
+    suite::{Curve, MessageKey, Part, iv},
 };
 
 /// Large enough that a frame's 32 bytes and its own call cost nothing.
@@ -84,7 +84,7 @@ pub(crate) fn seal(
     signer: Option<&Signer>,
     mut progress: impl FnMut(u64),
 ) -> Result<(), MessageError> {
-    let transcript = signer.map(|_| transcript());
+    let transcript = signer.map(|_| Curve::P384.transcript());
     let mut out = Signed { output, transcript };
     let head = header.write()?;
     out.put(&head)?;

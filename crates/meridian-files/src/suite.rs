@@ -1,28 +1,30 @@
-//! The two algorithm suites with key commitment, and what they derive [ESDK:message-format].
+//! Algorithm suites, and the keys that they derive [ESDK:message-format].
 
 use aws_lc_rs::{
-    aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
-    digest::{Context, SHA384},
+    aead::{AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
+    digest::{Context, SHA256, SHA384},
+    signature::{ECDSA_P256_SHA256_ASN1, ECDSA_P384_SHA384_ASN1, EcdsaVerificationAlgorithm},
 };
 use hkdf::Hkdf;
 use sha2::Sha512;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use crate::MessageError;
+use crate::{MessageError, legacy_suite::LegacySuite};
 
 pub(crate) const KEY_BYTES: usize = 32;
 pub(crate) const ID_BYTES: usize = 32;
 pub(crate) const TAG_BYTES: usize = 16;
 pub(crate) const IV_BYTES: usize = 12;
 
-/// AES-256-GCM under a key of HKDF with SHA-512, with commitment.
+/// The suites of format version 2 use AES-256-GCM, HKDF with SHA-512, and key commitment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Suite {
     /// 0578: signed with ECDSA on P-384, so that who can decrypt cannot forge.
     Signed,
     /// 0478: whoever can decrypt can write messages as well.
     Unsigned,
+    Legacy(LegacySuite),
 }
 
 impl Suite {
@@ -30,6 +32,20 @@ impl Suite {
         match self {
             Self::Signed => [0x05, 0x78],
             Self::Unsigned => [0x04, 0x78],
+            Self::Legacy(suite) => suite.id,
+        }
+    }
+
+    pub(crate) const fn is_committing(self) -> bool {
+        !matches!(self, Self::Legacy(_))
+    }
+
+    /// Returns `None` if messages are not signed.
+    pub(crate) const fn curve(self) -> Option<Curve> {
+        match self {
+            Self::Signed => Some(Curve::P384),
+            Self::Unsigned => None,
+            Self::Legacy(suite) => suite.curve,
         }
     }
 
@@ -44,7 +60,7 @@ impl Suite {
 /// What seals one message.
 pub(crate) struct MessageKey {
     key: LessSafeKey,
-    id: [u8; ID_BYTES],
+    id: Vec<u8>,
 }
 
 /// The parts of a body, by what their authenticated data says.
@@ -52,38 +68,53 @@ pub(crate) struct MessageKey {
 pub(crate) enum Part {
     Frame,
     FinalFrame,
+    /// The whole body of a non-framed message.
+    SingleBlock,
 }
 
 impl MessageKey {
     /// The key for a message, and the bytes by which its header commits to the data key.
     pub(crate) fn derive(
-        data_key: &[u8; KEY_BYTES],
+        data_key: &[u8],
         suite: Suite,
-        id: [u8; ID_BYTES],
-    ) -> Result<(Self, [u8; KEY_BYTES]), MessageError> {
-        let hkdf = Hkdf::<Sha512>::new(Some(&id), data_key);
-        let mut key = Zeroizing::new([0; KEY_BYTES]);
-        let mut commitment = [0; KEY_BYTES];
-        // 32 bytes are one block: neither is refused.
-        let derived = hkdf
-            .expand_multi_info(&[&suite.bytes(), b"DERIVEKEY"], &mut *key)
-            .and_then(|()| hkdf.expand(b"COMMITKEY", &mut commitment));
-        let key = UnboundKey::new(&AES_256_GCM, &*key);
-        match (derived, key) {
-            (Ok(()), Ok(key)) => {
-                let key = LessSafeKey::new(key);
-                Ok((Self { key, id }, commitment))
+        id: &[u8],
+    ) -> Result<(Self, Vec<u8>), MessageError> {
+        match suite {
+            Suite::Legacy(suite) if data_key.len() == suite.key_bytes => {
+                Ok((Self::new(&suite.derive(data_key, id)?, id)?, Vec::new()))
             }
-            _ => Err(MessageError::Malformed("no key can be derived")),
+            Suite::Signed | Suite::Unsigned if data_key.len() == KEY_BYTES => {
+                let hkdf = Hkdf::<Sha512>::new(Some(id), data_key);
+                let mut key = Zeroizing::new([0; KEY_BYTES]);
+                let mut commitment = vec![0; KEY_BYTES];
+                hkdf.expand_multi_info(&[&suite.bytes(), b"DERIVEKEY"], &mut *key)
+                    .and_then(|()| hkdf.expand(b"COMMITKEY", &mut commitment))
+                    .map_err(|_| MessageError::Malformed("no key can be derived"))?;
+                Ok((Self::new(&*key, id)?, commitment))
+            }
+            _ => Err(MessageError::OtherKey),
         }
+    }
+
+    fn new(key: &[u8], id: &[u8]) -> Result<Self, MessageError> {
+        let algorithm = match key.len() {
+            16 => &AES_128_GCM,
+            24 => &AES_192_GCM,
+            _ => &AES_256_GCM,
+        };
+        let key = UnboundKey::new(algorithm, key).map_err(|_| MessageError::OtherKey)?;
+        Ok(Self {
+            key: LessSafeKey::new(key),
+            id: id.to_vec(),
+        })
     }
 
     /// As [`Self::derive`], for a message whose header has this commitment.
     pub(crate) fn committed(
-        data_key: &[u8; KEY_BYTES],
+        data_key: &[u8],
         suite: Suite,
-        id: [u8; ID_BYTES],
-        commitment: &[u8; KEY_BYTES],
+        id: &[u8],
+        commitment: &[u8],
     ) -> Result<Self, MessageError> {
         let (key, own) = Self::derive(data_key, suite, id)?;
         match bool::from(own.ct_eq(commitment)) {
@@ -96,16 +127,17 @@ impl MessageKey {
         self.seal(0, header, &mut [])
     }
 
-    /// The commitment is proven by now, so that only a changed header fails here.
     pub(crate) fn check_header(
         &self,
         header: &[u8],
-        tag: &[u8; TAG_BYTES],
+        iv: [u8; IV_BYTES],
+        mut tag: [u8; TAG_BYTES],
     ) -> Result<(), MessageError> {
-        match bool::from(self.header_tag(header)?.ct_eq(tag)) {
-            true => Ok(()),
-            false => Err(MessageError::Changed("its header")),
-        }
+        let nonce = Nonce::assume_unique_for_key(iv);
+        let result = self.key.open_in_place(nonce, Aad::from(header), &mut tag);
+        result
+            .map(drop)
+            .map_err(|_| MessageError::Changed("its header"))
     }
 
     pub(crate) fn seal_frame(
@@ -123,11 +155,14 @@ impl MessageKey {
         &self,
         part: Part,
         number: u32,
+        iv: [u8; IV_BYTES],
         sealed: &'a mut [u8],
     ) -> Result<&'a [u8], MessageError> {
         let length = sealed.len().saturating_sub(TAG_BYTES);
         let about = Aad::from(self.about(part, number, length));
-        let opened = self.key.open_in_place(nonce(number), about, sealed);
+        let opened = self
+            .key
+            .open_in_place(Nonce::assume_unique_for_key(iv), about, sealed);
         opened
             .map(|data| &*data)
             .map_err(|_| MessageError::Changed("its content"))
@@ -152,9 +187,10 @@ impl MessageKey {
         let kind: &[u8] = match part {
             Part::Frame => b"AWSKMSEncryptionClient Frame",
             Part::FinalFrame => b"AWSKMSEncryptionClient Final Frame",
+            Part::SingleBlock => b"AWSKMSEncryptionClient Single Block",
         };
         let mut about = Vec::with_capacity(96);
-        about.extend(self.id);
+        about.extend(&self.id);
         about.extend(kind);
         about.extend(number.to_be_bytes());
         about.extend((length as u64).to_be_bytes());
@@ -176,7 +212,26 @@ fn nonce(number: u32) -> Nonce {
     Nonce::assume_unique_for_key(iv(number))
 }
 
-/// The hash that a signature covers: every byte of a message before it.
-pub(crate) fn transcript() -> Context {
-    Context::new(&SHA384)
+/// The curve of a message's ECDSA signature.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Curve {
+    P256,
+    P384,
+}
+
+impl Curve {
+    /// Starts the hash that a signature covers: every byte of a message before it.
+    pub(crate) fn transcript(self) -> Context {
+        Context::new(match self {
+            Self::P256 => &SHA256,
+            Self::P384 => &SHA384,
+        })
+    }
+
+    pub(crate) fn algorithm(self) -> &'static EcdsaVerificationAlgorithm {
+        match self {
+            Self::P256 => &ECDSA_P256_SHA256_ASN1,
+            Self::P384 => &ECDSA_P384_SHA384_ASN1,
+        }
+    }
 }

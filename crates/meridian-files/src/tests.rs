@@ -39,8 +39,8 @@ const SIGNED: &str = "\
 
 fn open(message: &[u8], data_key: &[u8; 32]) -> Result<Vec<u8>, MessageError> {
     let mut input = message;
-    let (header, covered, tag) = Header::read(&mut input)?;
-    let opened = Opened::new(&header, &covered, &tag, data_key)?;
+    let (header, authentication) = Header::read(&mut input)?;
+    let opened = Opened::new(&header, &authentication, &BTreeMap::new(), data_key)?;
     let mut content = Vec::new();
     opened.body(input, &mut content, |_| {})?;
     Ok(content)
@@ -52,9 +52,9 @@ fn write(content: &[u8], suite: Suite, frame_bytes: u32, data_key: &[u8; 32]) ->
     if let Some(signer) = &signer {
         context.insert(PUBLIC_KEY.to_owned(), signer.public_key().unwrap());
     }
-    let mut id = [0; 32];
+    let mut id = vec![0; 32];
     rand::fill(&mut id).unwrap();
-    let (key, commitment) = MessageKey::derive(data_key, suite, id).unwrap();
+    let (key, commitment) = MessageKey::derive(data_key, suite, &id).unwrap();
     let header = Header {
         suite,
         id,
@@ -123,7 +123,8 @@ fn a_changed_message_is_refused() {
 fn other_files_are_told_apart() {
     let said = |bytes: &[u8]| open(bytes, &[0; 32]).unwrap_err().to_string();
     assert!(said(b"AgV4AAAA").contains("base64 -d"));
-    assert!(said(b"\x01\x80rest").contains("version 2"));
+    assert!(said(b"\x01\x80rest").contains("algorithm suite"));
+    assert!(said(b"A text").contains("no message"));
     assert!(said(b"PK").contains("no message"));
     assert!(said(b"").contains("cut off"));
 }
