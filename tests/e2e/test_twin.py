@@ -54,7 +54,8 @@ class Twin:
         ended = self.run("lose", self.account.lost, self.file, "--json", *flags, check=False)
         assert ended.stdout, ended.stderr
         report = json.loads(ended.stdout)
-        assert ended.returncode == (1 if report["causes"] else 0), ended.stderr
+        assert ended.returncode == (0 if report["verdict"] == "survives" else 1), ended.stderr
+        assert (report["verdict"] == "fails") == bool(report["causes"])
         return report
 
     def judge(self) -> "Twin":
@@ -319,6 +320,39 @@ def test_reading_and_looking_up_go_on_where_they_were_interrupted(aws, tmp_path)
     assert (report["totals"]["survive"], report["totals"]["not_judged"]) == (40, 20)
     assert "The trail thrifty does not record" in " ".join(report["gaps"])
     assert [cause["cause"] for cause in small.lose("--to", emulator.NOT_ENABLED)["causes"]] == ["unavailable"]
+
+
+@pytest.mark.parametrize("code", ["AccessDeniedException", pytest.param("ServerError", marks=pytest.mark.full)])
+def test_reading_continues_when_a_region_or_an_optional_service_fails(aws, tmp_path, code):
+    a = SeededAccount(aws, settings.SEED + 10 + len(code))
+    small, broken = Twin(a, tmp_path), "sa-east-1"
+    a.use(a.role(allow()), a.key(), times=3)
+    aws.history[a.id] = list(a.records(span_s=600))
+    for region, service in [(broken, "kms"), (a.to, "servicequotas"), (a.to, "cloudtrail"), (a.lost, "organizations")]:
+        aws.failures[a.id, region, service] = code
+    output = small.read(broken).stdout
+    assert f"{broken} could not be read" in output and f"Raised quotas in {a.to} could not be read ({code})" in output
+    small.run("calls", small.file, a.write_trail(tmp_path / "trail"))
+    assert small.lose("--to", a.to)["verdict"] == "survives"
+    unread = small.run("lose", a.lost, small.file, "--to", broken, check=False)
+    assert unread.returncode == 1 and f"{broken} could not be read" in unread.stderr
+    assert f"Skipped the event history of {a.to}" in small.run("calls", small.file, "--lookup", "1h").stdout
+    report = small.lose("--to", a.to)
+    assert (report["verdict"], report["totals"]["survive"]) == ("inconclusive", 3)
+    assert "no Region could be read" in small.run("read", "--regions", broken, "-o", small.file, check=False).stderr
+
+
+def test_a_failed_vpc_endpoint_is_not_usable(aws, tmp_path):
+    a = SeededAccount(aws, settings.SEED + 5)
+    endpoints = [a.endpoint(region)["aws:SourceVpce"] for region in a.regions]
+    confined = a.role(allow(Condition={"StringEquals": {"aws:SourceVpce": endpoints}}))
+    free = a.role(allow())
+    for role in (confined, free):
+        a.use(role, a.key(), through_endpoint=True)
+    aws.failed_endpoints.add((a.id, a.to))
+    report = Twin(a, tmp_path).judge().report
+    assert {call["principal"]: call["outcome"] for call in report["calls"]} == {confined: "stops", free: "not-judged"}
+    assert "its state is `failed`" in " ".join(report["gaps"])
 
 
 def test_mistakes_are_told_what_to_do(twin):

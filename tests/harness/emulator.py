@@ -63,6 +63,10 @@ class Emulator:
         self.quotas = collections.defaultdict(dict)
         # How many more calls of an action are answered before the session has ended.
         self.expires_after: dict[str, int] = {}
+        # Error codes, by account, Region and service. For "ServerError" the status is 503.
+        self.failures: dict[tuple[str, str, str], str] = {}
+        # Accounts and Regions whose VPC endpoints are in the state `failed`.
+        self.failed_endpoints: set[tuple[str, str]] = set()
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
         env = environment(home, self.port)
@@ -174,6 +178,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             account, region, f"{service}:{target.split('.')[-1] if target else asked['Action']}", time.monotonic()
         )
         emulator.seen.append(call)
+        if code := emulator.failures.get((account, region, service)):
+            return self.reply(503 if code == "ServerError" else 400, json.dumps({"__type": code}).encode())
         answer = emulator.own_answer(call, asked)
         if answer is None:
             behind = http.client.HTTPConnection("127.0.0.1", emulator.port, timeout=60)
@@ -181,6 +187,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             response = behind.getresponse()
             text = response.read()
             behind.close()
+            if (account, region) in emulator.failed_endpoints:
+                text = re.sub(rb"<state>\w+</state>", b"<state>failed</state>", text)
             if not target:
                 return self.reply(response.status, text)
             answer = corrected(call.action, asked, json.loads(text or "{}"))

@@ -28,12 +28,16 @@ pub(crate) struct Account {
 pub(crate) struct Regional {
     /// An opt-in Region that the account has not opted in to.
     pub(crate) is_disabled: bool,
+    /// Why the Region could not be read. Nothing is known about it then.
+    pub(crate) read_error: Option<String>,
     pub(crate) keys: BTreeMap<KeyId, Key>,
     /// Keys that are there, and whose policy shuts the reader out.
     pub(crate) unreadable_keys: Vec<KeyId>,
     pub(crate) aliases: BTreeMap<String, KeyId>,
     /// VPC endpoints of KMS by id; none if they could not be read.
     pub(crate) endpoints: Option<BTreeMap<String, VpcEndpoint>>,
+    /// The ids of further endpoints, which are not in the state `available`.
+    pub(crate) unusable_endpoints: Vec<String>,
     /// Requests a second, as far as they could be read.
     pub(crate) quotas: BTreeMap<Pool, u32>,
 }
@@ -146,6 +150,12 @@ impl Account {
     }
 }
 
+impl Regional {
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.is_disabled && self.read_error.is_none()
+    }
+}
+
 impl Key {
     /// Without those that only AWS may set.
     pub(crate) fn own_tags(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -195,6 +205,20 @@ impl<'a> IamName<'a> {
             path,
             name,
         }
+    }
+
+    /// AWS calls as roles that IAM does not list, such as `aws:ec2-infrastructure`.
+    pub(crate) fn is_internal_role(&self) -> bool {
+        self.kind == "role" && self.name.starts_with("aws:")
+    }
+
+    /// Returns the permission set of a role that IAM Identity Center manages.
+    pub(crate) fn permission_set(&self) -> Option<&'a str> {
+        let (name, _suffix) = self
+            .name
+            .strip_prefix("AWSReservedSSO_")?
+            .rsplit_once('_')?;
+        Some(name)
     }
 
     /// No policy of an organization limits such a role [IAM:service-linked].

@@ -2,6 +2,7 @@
 
 pub(crate) mod action;
 pub(crate) mod credentials;
+pub(crate) mod endpoints;
 pub(crate) mod journal;
 pub(crate) mod reader;
 
@@ -15,6 +16,7 @@ use std::{
 };
 
 use crate::Error;
+use endpoints::Endpoints;
 
 /// Stands for every 5xx.
 const SERVER_ERROR: &str = "ServerError";
@@ -23,6 +25,7 @@ const EXTRA_PAUSES: [Duration; 2] = [Duration::from_secs(4); 2];
 
 pub(crate) struct Client {
     environment: AwsEnvironment,
+    endpoints: Endpoints,
     credentials: Credentials,
     /// By service and Region.
     clients: RefCell<BTreeMap<(&'static str, Region), kms_client::Client>>,
@@ -41,6 +44,7 @@ impl Client {
         Self {
             credentials: Credentials::new(environment.clone()),
             environment,
+            endpoints: Endpoints::default(),
             clients: RefCell::default(),
         }
     }
@@ -61,6 +65,11 @@ impl Client {
         retry::with_retries(&pauses, is_transient, attempt).await
     }
 
+    fn outside_aws(&self, service: &Service, region: &Region) -> Result<Option<String>, Error> {
+        self.endpoints
+            .outside_aws(service, region, &self.environment)
+    }
+
     fn client(
         &self,
         service: &'static Service,
@@ -78,7 +87,7 @@ impl Client {
                     let client = kms_client::Client::open(
                         service,
                         region.as_str(),
-                        None,
+                        self.outside_aws(service, region)?.as_deref(),
                         &self.environment,
                         credentials,
                     )?;

@@ -1,11 +1,15 @@
 //! `meridian twin calls`: records of CloudTrail into the traffic of a twin, from trail files, from
-//! the result of a query, or from LookupEvents. Memory grows with the kinds of calls, not with
-//! their number.
+//! the result of a query, or from LookupEvents.
 
 pub(crate) mod athena;
+mod caller;
+mod csv_export;
 pub(crate) mod files;
+mod json_export;
 pub(crate) mod lookup;
 mod record;
+mod sink;
+mod sql_value;
 pub(crate) mod tally;
 mod tested;
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod calls;
 mod lose;
 mod policy;
 mod read;
+mod sample;
 mod up;
 
 use clap::Subcommand;
@@ -15,6 +16,7 @@ use crate::Error;
 
 /// The whole way, for `meridian twin --help`.
 pub const EXAMPLES: &str = "Examples:
+  meridian twin sample && meridian twin lose us-east-1 sample.twin
   meridian twin read --profile prod --regions us-east-1,eu-west-1 -o prod.twin
   meridian twin calls prod.twin --profile prod --lookup 24h
   meridian twin lose us-east-1 prod.twin --report report/
@@ -25,6 +27,9 @@ Nothing is changed or decrypted at AWS.";
 /// Commands of `meridian twin`.
 #[derive(Debug, Subcommand)]
 pub enum TwinCommand {
+    /// Write a small sample account with recorded calls, to see a report without AWS.
+    #[command(after_help = sample::EXAMPLES)]
+    Sample(sample::SampleArgs),
     /// Print the smallest IAM policy with which an account can be read.
     #[command(after_help = policy::EXAMPLES)]
     Policy(policy::PolicyArgs),
@@ -53,6 +58,7 @@ pub fn run(
                 policy::run(args);
                 Ok(())
             }
+            TwinCommand::Sample(args) => sample::run(args),
             TwinCommand::Read(args) => read::run(args, &environment).await,
             TwinCommand::Calls(args) => calls::run(args, &environment).await,
             TwinCommand::Lose(args) => lose::run(args),

@@ -33,10 +33,21 @@ pub enum Error {
          out --keep-context"
     )]
     TooMany { most: usize, what: &'static str },
+    #[error("`{}` exists; name another file with --output", .0.display())]
+    Exists(PathBuf),
     #[error("the file has no calls in {0}; `meridian twin calls` adds them")]
     NoCalls(Region),
     #[error("{0} was not read; name it in `meridian twin read --regions`")]
     NotRead(Region),
+    #[error(
+        "nothing can be judged, because {region} could not be read ({reason}); repeat \
+         `meridian twin read`"
+    )]
+    RegionUnread { region: Region, reason: String },
+    #[error("no Region could be read: {0}")]
+    NoRegionRead(String),
+    #[error("no endpoint is known for {0}; add --endpoint {0}=URL")]
+    NoEndpoint(Region),
     #[error("name another Region than {0} to take over: --to REGION")]
     NoSuccessor(Region),
     #[error("--copy names `{key}`, which is no key that was read in {region}")]
@@ -90,6 +101,11 @@ pub enum Error {
     Findings(Region),
     #[error("no call could be judged; the report says why")]
     NothingJudged,
+    #[error(
+        "the verdict is inconclusive: {0} % of the input was not judged; fix the causes that \
+         the report lists, or accept that share with --allow-unjudged {0}"
+    )]
+    Inconclusive(f64),
     #[error(transparent)]
     Client(#[from] kms_client::ClientError),
     #[error(transparent)]
@@ -102,6 +118,21 @@ impl Error {
             path: path.to_owned(),
             source,
         }
+    }
+
+    /// Returns `true` if other services and Regions may still be read after this error.
+    pub(crate) fn is_of_one_service(&self) -> bool {
+        match self {
+            Self::Refused { code, .. } => !code.contains("Expired"),
+            Self::Unreachable { .. } | Self::Answer(_) | Self::NoEndpoint(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Returns `true` if the endpoint lacks the operation, or its whole service.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(self.code(), "UnknownOperationException" | "InvalidAction")
+            || matches!(self, Self::Refused { message, .. } if message.contains("correct service"))
     }
 
     /// AWS's code of a refusal, and nothing for other errors.

@@ -15,6 +15,19 @@ pub(crate) trait Lenient {
         self.at(name).as_str().unwrap_or_default()
     }
 
+    /// Like `at`, in any case: Athena writes the names of a record's fields in lower case.
+    fn field(&self, name: &str) -> &Value {
+        let found = self
+            .members()
+            .find(|(own, _)| own.eq_ignore_ascii_case(name));
+        found.map_or(&Value::Null, |(_, value)| value)
+    }
+
+    /// Returns a [`field`](Self::field) that is a text and not empty.
+    fn field_text(&self, name: &str) -> Option<&str> {
+        self.field(name).as_str().filter(|text| !text.is_empty())
+    }
+
     fn optional(&self, name: &str) -> Option<String> {
         Some(self.text(name).to_owned()).filter(|text| !text.is_empty())
     }

@@ -6,6 +6,7 @@ mod conditions;
 mod diagnosis;
 mod failover;
 mod grants;
+mod key_choice;
 pub(crate) mod loss;
 pub(crate) mod policies;
 mod principal;
@@ -20,6 +21,7 @@ use std::collections::{HashMap, HashSet};
 use crate::{
     Error,
     account::{Account, Regional},
+    service_name,
     traffic::{Call, Traffic},
     twin_file::Twin,
 };
@@ -49,10 +51,17 @@ impl<'a> Judge<'a> {
             account, traffic, ..
         } = twin;
         let regional = |region: &Region| {
-            account
+            let regional = account
                 .regions
                 .get(region)
-                .ok_or_else(|| Error::NotRead(region.clone()))
+                .ok_or_else(|| Error::NotRead(region.clone()))?;
+            match regional.read_error.clone() {
+                Some(reason) => Err(Error::RegionUnread {
+                    region: region.clone(),
+                    reason,
+                }),
+                None => Ok(regional),
+            }
         };
         let uses = traffic
             .calls
@@ -83,20 +92,60 @@ impl<'a> Judge<'a> {
             .calls
             .iter()
             .filter(|(call, _)| call.key.region == self.loss.region);
-        calls.map(|(call, count)| {
-            let (is_reproduced, outcome) = match self.reproduce(call) {
-                Ok(before) => (
-                    true,
-                    self.after_loss(&before).unwrap_or_else(Outcome::NotJudged),
-                ),
-                Err(doubt) => (false, Outcome::NotJudged(doubt)),
-            };
-            Verdict {
-                call,
-                count: *count,
-                is_reproduced,
-                outcome,
+        calls.map(|(call, count)| self.verdict(call, *count))
+    }
+
+    fn verdict(&self, call: &'a Call, count: u64) -> Verdict<'a> {
+        let before = self
+            .reproduce(call)
+            .or_else(|doubt| self.reproduce_via_other_service(call).ok_or(doubt));
+        let is_reproduced = before.is_ok();
+        // Scanners, and `twin read` itself, describe every key that they find, and need none.
+        let only_describes = !self
+            .users
+            .contains(&(call.principal.as_str(), call.key.key));
+        let judged = match before {
+            Ok(_) if call.recorded_error.is_some() => Ok(Outcome::FailedAlready),
+            _ if only_describes => Ok(Outcome::OnlyDescribes),
+            Ok(before) => Failover {
+                judge: self,
+                before: &before,
             }
+            .outcome(),
+            Err(doubt) => Err(doubt),
+        };
+        let (outcome, doubt) = match judged {
+            Ok(outcome) => (outcome, None),
+            Err(doubt) => match self.missing_key(call, &doubt) {
+                Some(finding) => (finding, Some(doubt)),
+                None => (Outcome::NotJudged(doubt), None),
+            },
+        };
+        Verdict {
+            call,
+            count,
+            is_reproduced,
+            doubt,
+            outcome,
+        }
+    }
+
+    /// A record may name the first service of a chain, such as Auto Scaling, where
+    /// `kms:ViaService` is the last one, such as EC2.
+    fn reproduce_via_other_service(&self, call: &Call) -> Option<Replay<'a>> {
+        let recorded = call
+            .via
+            .as_deref()
+            .filter(|_| call.recorded_error.is_none())?;
+        let mut services = service_name::from_context(&call.context)
+            .into_iter()
+            .chain(service_name::parent(recorded));
+        services.find_map(|service| {
+            self.reproduce(&Call {
+                via: Some(service),
+                ..call.clone()
+            })
+            .ok()
         })
     }
 
@@ -112,6 +161,12 @@ impl<'a> Judge<'a> {
         {
             return Err(Doubt::AliasMoved);
         }
+        if call
+            .service()
+            .is_some_and(|name| !service_name::is_service(name))
+        {
+            return Err(Doubt::UnknownService);
+        }
         let replay = Replay::new(self, call.clone(), std::borrow::Cow::Borrowed(key))?;
         let replayed = replay.error();
         match replayed == call.recorded_error.as_deref() {
@@ -125,25 +180,6 @@ impl<'a> Judge<'a> {
                 replayed: replayed.unwrap_or("success"),
             }),
         }
-    }
-
-    fn after_loss(&self, before: &Replay<'a>) -> Result<Outcome, Doubt> {
-        let call = &before.call;
-        if call.recorded_error.is_some() {
-            return Ok(Outcome::FailedAlready);
-        }
-        // Scanners, and `twin read` itself, describe every key that they find, and need none.
-        if !self
-            .users
-            .contains(&(call.principal.as_str(), call.key.key))
-        {
-            return Err(Doubt::OnlyDescribes);
-        }
-        Failover {
-            judge: self,
-            before,
-        }
-        .outcome()
     }
 }
 

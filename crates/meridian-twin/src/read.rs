@@ -1,5 +1,5 @@
 //! `meridian twin read`: an account into its twin. What may not be read becomes a gap that the
-//! report names; only the lists of keys, aliases and identities are indispensable.
+//! report names; only the identities and one Region are indispensable.
 
 mod identities;
 mod keys;
@@ -7,7 +7,7 @@ mod organization;
 mod surroundings;
 
 use futures::future::try_join_all;
-use kms_os::system::now;
+use kms_os::{error::explain, system::now};
 use kms_types::{AccountId, Region};
 use serde_json::Value;
 use std::{cell::RefCell, collections::BTreeSet};
@@ -15,7 +15,7 @@ use std::{cell::RefCell, collections::BTreeSet};
 use crate::{
     Error,
     account::{Account, Regional},
-    aws::{or_refusal, reader::Reader},
+    aws::reader::Reader,
     json::Lenient,
 };
 
@@ -41,6 +41,13 @@ pub(crate) async fn account(
         reading.identities(),
         reading.organization(),
     )?;
+    if !regionals.iter().any(Regional::is_usable)
+        && let Some(reason) = regionals
+            .iter()
+            .find_map(|regional| regional.read_error.clone())
+    {
+        return Err(Error::NoRegionRead(reason));
+    }
     Ok(Account {
         id,
         read_at: now(),
@@ -54,6 +61,20 @@ pub(crate) async fn account(
 
 impl Reading<'_> {
     async fn region(&self, region: &Region) -> Result<Regional, Error> {
+        match self.try_region(region).await {
+            Err(error) if error.is_of_one_service() => {
+                let reason = explain(&error).replace(char::is_control, " ");
+                self.gap(format!("{region} could not be read ({reason})."));
+                Ok(Regional {
+                    read_error: Some(reason),
+                    ..Regional::default()
+                })
+            }
+            result => result,
+        }
+    }
+
+    async fn try_region(&self, region: &Region) -> Result<Regional, Error> {
         let ids = match self.key_ids(region).await {
             // Credentials that work elsewhere are unknown in a Region that was not opted in to.
             Err(error) if error.code() == "UnrecognizedClientException" => {
@@ -68,27 +89,30 @@ impl Reading<'_> {
             other => other?,
         };
         let mut regional = self.keys(region, &ids).await?;
-        regional.endpoints = self.optional(
-            &format!("VPC endpoints in {region}"),
-            self.endpoints(region).await,
-        )?;
-        let quotas = self.optional(
-            &format!("Raised quotas in {region}"),
-            self.quotas(region).await,
-        )?;
+        // At once, because each service that is down takes a full round of retries.
+        let (endpoints, quotas, trails) = futures::join!(
+            self.endpoints(region, &mut regional.unusable_endpoints),
+            self.quotas(region),
+            self.check_trails(region),
+        );
+        regional.endpoints = self.optional(&format!("VPC endpoints in {region}"), endpoints)?;
+        let quotas = self.optional(&format!("Raised quotas in {region}"), quotas)?;
         regional.quotas = quotas.unwrap_or_default();
-        self.optional(
-            &format!("Trails in {region}"),
-            self.check_trails(region).await,
-        )?;
+        self.optional(&format!("Trails in {region}"), trails)?;
         Ok(regional)
     }
 
     /// What a twin can do without.
     fn optional<T>(&self, what: &str, answer: Result<T, Error>) -> Result<Option<T>, Error> {
-        let note =
-            |refusal: Error| self.gap(format!("{what} could not be read ({}).", refusal.code()));
-        Ok(or_refusal(answer)?.map_err(note).ok())
+        let reason = match answer {
+            Ok(value) => return Ok(Some(value)),
+            Err(error) if !error.is_of_one_service() => return Err(error),
+            Err(error) if error.is_unsupported() => "the endpoint does not offer this".to_owned(),
+            Err(Error::Refused { code, .. }) => code,
+            Err(error) => error.to_string(),
+        };
+        self.gap(format!("{what} could not be read ({reason})."));
+        Ok(None)
     }
 
     fn gap(&self, sentence: String) {

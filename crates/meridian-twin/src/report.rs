@@ -24,7 +24,7 @@ use crate::{
     },
     mend::{Plan, Step},
     progress::Progress,
-    traffic::Call,
+    traffic::{Call, Sources, increase},
     twin_file::Twin,
 };
 
@@ -33,6 +33,13 @@ const DAY_MS: f64 = 86_400_000.0;
 #[derive(Serialize)]
 pub(crate) struct Report<'a> {
     pub(crate) sentence: String,
+    pub(crate) verdict: Conclusion,
+    /// The share of calls that were not judged, or of sources that were skipped if that is larger.
+    /// Rounded up.
+    pub(crate) unjudged_percent: f64,
+    allowed_unjudged_percent: f64,
+    sources: &'a Sources,
+    is_sample: bool,
     account: AccountId,
     lost: &'a Region,
     to: &'a Region,
@@ -43,11 +50,19 @@ pub(crate) struct Report<'a> {
     /// The heaviest first.
     pub(crate) causes: Vec<Finding<'a>>,
     pub(crate) mends: Vec<Step>,
-    /// By the reason.
+    /// By the reason. Includes calls that stop for lack of a key and could not be judged otherwise.
     not_judged: BTreeMap<String, Callers<'a>>,
     left_aside: &'a BTreeMap<String, u64>,
     gaps: Vec<String>,
     calls: Vec<Judged<'a>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Conclusion {
+    Survives,
+    Fails,
+    Inconclusive,
 }
 
 /// Calls in the lost Region.
@@ -57,6 +72,7 @@ pub(crate) struct Totals {
     pub(crate) stop: u64,
     pub(crate) survive: u64,
     failed_already: u64,
+    only_describe: u64,
     not_judged: u64,
     /// With the Region alive the twin answers as AWS did.
     reproduced: u64,
@@ -104,7 +120,11 @@ struct Judged<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(crate) fn of(twin: &'a Twin, loss: &'a Loss) -> Result<Self, Error> {
+    pub(crate) fn of(
+        twin: &'a Twin,
+        loss: &'a Loss,
+        allowed_unjudged_percent: f64,
+    ) -> Result<Self, Error> {
         let mut report = Self::empty(twin, loss);
         let mut plan = Plan::new(&twin.account, loss);
         let progress = Progress::start();
@@ -115,11 +135,21 @@ impl<'a> Report<'a> {
                 report.calls.len()
             ));
         }
-        if report.calls.is_empty() {
+        for (reason, count) in twin.traffic.not_understood_in(Some(&loss.region)) {
+            report
+                .not_judged
+                .entry(reason.to_owned())
+                .or_default()
+                .calls = count;
+            increase(&mut report.totals.recorded, count);
+            increase(&mut report.totals.not_judged, count);
+        }
+        if report.totals.recorded == 0 && report.sources.skipped == 0 {
             return Err(Error::NoCalls(loss.region.clone()));
         }
         report.mends = plan.steps();
         report.weigh();
+        report.conclude(allowed_unjudged_percent);
         report.sentence = words::sentence(&report, &twin.account);
         Ok(report)
     }
@@ -132,6 +162,11 @@ impl<'a> Report<'a> {
         let days = period_ms as f64 / DAY_MS;
         Self {
             sentence: String::new(),
+            verdict: Conclusion::Inconclusive,
+            unjudged_percent: 100.0,
+            allowed_unjudged_percent: 0.0,
+            sources: &twin.traffic.sources,
+            is_sample: twin.traffic.is_sample,
             account: twin.account.id,
             lost: &loss.region,
             to: &loss.to,
@@ -158,15 +193,12 @@ impl<'a> Report<'a> {
             causes: BTreeSet::new(),
             reason: None,
         };
+        judged.reason = verdict.doubt.map(|doubt| {
+            format!("{doubt}; it fails in any case, because its key is missing there")
+        });
         match verdict.outcome {
-            Outcome::Survives | Outcome::FailedAlready => {}
-            Outcome::NotJudged(doubt) => {
-                self.not_judged
-                    .entry(doubt.to_string())
-                    .or_default()
-                    .add(call, count);
-                judged.reason = Some(doubt.to_string());
-            }
+            Outcome::Survives | Outcome::FailedAlready | Outcome::OnlyDescribes => {}
+            Outcome::NotJudged(doubt) => judged.reason = Some(doubt.to_string()),
             Outcome::Stops { error, obstacles } => {
                 judged.error = Some(error);
                 for obstacle in obstacles {
@@ -175,7 +207,35 @@ impl<'a> Report<'a> {
                 }
             }
         }
+        if let Some(reason) = judged.reason.clone() {
+            self.not_judged.entry(reason).or_default().add(call, count);
+        }
         self.calls.push(judged);
+    }
+
+    fn unjudged_calls(&self) -> u64 {
+        self.not_judged
+            .values()
+            .map(|callers| callers.calls)
+            .fold(0, u64::saturating_add)
+    }
+
+    fn conclude(&mut self, allowed_percent: f64) {
+        let percent =
+            |part: u64, whole: u64| (part as f64 * 10_000.0 / whole.max(1) as f64).ceil() / 100.0;
+        // Inventory tools must not dilute the share.
+        let uses = self
+            .totals
+            .recorded
+            .saturating_sub(self.totals.only_describe);
+        self.unjudged_percent = percent(self.unjudged_calls(), uses)
+            .max(percent(self.sources.skipped, self.sources.total));
+        self.allowed_unjudged_percent = allowed_percent;
+        self.verdict = match (self.totals.stop, self.totals.survive) {
+            (1.., _) => Conclusion::Fails,
+            (0, 1..) if self.unjudged_percent <= allowed_percent => Conclusion::Survives,
+            (0, _) => Conclusion::Inconclusive,
+        };
     }
 
     fn add_obstacle(&mut self, judged: &mut Judged<'a>, obstacle: &Obstacle) {
@@ -234,12 +294,15 @@ impl Totals {
         increase(&mut self.recorded, verdict.count);
         if verdict.is_reproduced {
             increase(&mut self.reproduced, verdict.count);
-        } else if let Outcome::NotJudged(Doubt::Disagrees { .. }) = verdict.outcome {
+        } else if matches!(verdict.outcome, Outcome::NotJudged(Doubt::Disagrees { .. }))
+            || matches!(verdict.doubt, Some(Doubt::Disagrees { .. }))
+        {
             increase(&mut self.contradicted, verdict.count);
         }
         let (name, total) = match verdict.outcome {
             Outcome::Survives => ("survives", &mut self.survive),
             Outcome::FailedAlready => ("failed-already", &mut self.failed_already),
+            Outcome::OnlyDescribes => ("only-describes", &mut self.only_describe),
             Outcome::NotJudged(_) => ("not-judged", &mut self.not_judged),
             Outcome::Stops { .. } => ("stops", &mut self.stop),
         };
@@ -279,9 +342,4 @@ impl<'a> Callers<'a> {
         principals.sort_by_key(|(_, calls)| Reverse(*calls));
         principals
     }
-}
-
-/// The result of a query may claim any number of calls.
-fn increase(sum: &mut u64, by: u64) {
-    *sum = sum.saturating_add(by);
 }

@@ -4,12 +4,18 @@ use kms_types::{GrantOperation, KeyArn, Region, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
+/// Begins the name of a caller that is neither an IAM principal nor a service.
+pub(crate) const UNIDENTIFIED: &str = "unidentified:";
+const MAX_NAMED_SOURCES: usize = 1_000;
+/// Earlier releases left such records aside, although they may be uses of keys.
+const LEGACY_NOT_UNDERSTOOD: &str = "records that name no key or no caller";
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Traffic {
     /// Each with how often it was made.
     pub(crate) calls: Vec<(Call, u64)>,
-    /// How many records became no call, by the reason.
+    /// The number of records that cannot affect the verdict, by reason.
     pub(crate) left_aside: BTreeMap<String, u64>,
     /// The times of the first and of the last call.
     pub(crate) period: Option<(Timestamp, Timestamp)>,
@@ -17,12 +23,68 @@ pub(crate) struct Traffic {
     pub(crate) peaks: BTreeMap<Region, BTreeMap<Pool, u32>>,
     /// There were more records than were looked up.
     pub(crate) is_sample: bool,
+    /// The number of records that may be uses of keys, by reason and then by Region. The Region is
+    /// empty if it is not known.
+    pub(crate) not_understood: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The number of calls whose time could not be read.
+    pub(crate) undated: u64,
+    pub(crate) sources: Sources,
+}
+
+/// The files, or the event histories of Regions, that were to be read.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Sources {
+    pub(crate) total: u64,
+    /// Wholly or in part.
+    pub(crate) skipped: u64,
+    /// Why each of the first was skipped, by name.
+    pub(crate) reasons: BTreeMap<String, String>,
+}
+
+impl Sources {
+    pub(crate) fn skip(&mut self, name: String, reason: String) {
+        self.skipped += 1;
+        if self.reasons.len() < MAX_NAMED_SOURCES {
+            self.reasons.insert(name, reason);
+        }
+    }
+}
+
+impl Traffic {
+    /// Counts the records that were not understood and may belong to `region`, by reason.
+    pub(crate) fn not_understood_in(&self, region: Option<&Region>) -> BTreeMap<&str, u64> {
+        let may_belong =
+            |own: &str| own.is_empty() || region.is_none_or(|region| region.as_str() == own);
+        let counts = self.not_understood.iter().map(|(reason, regions)| {
+            let relevant = regions.iter().filter(|(own, _)| may_belong(own));
+            (
+                reason.as_str(),
+                relevant
+                    .map(|(_, count)| *count)
+                    .fold(0, u64::saturating_add),
+            )
+        });
+        let legacy = self
+            .left_aside
+            .get(LEGACY_NOT_UNDERSTOOD)
+            .map(|count| (LEGACY_NOT_UNDERSTOOD, *count));
+        counts
+            .chain(legacy)
+            .filter(|(_, count)| *count > 0)
+            .collect()
+    }
+}
+
+/// The result of a query may claim any number of calls.
+pub(crate) fn increase(sum: &mut u64, by: u64) {
+    *sum = sum.saturating_add(by);
 }
 
 /// One use of one key. A ReEncrypt is two.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Call {
-    /// The ARN of a role, user or root, or the name of a service.
+    /// The ARN of a role, user or root, the name of a service, or see [`UNIDENTIFIED`].
     pub(crate) principal: String,
     pub(crate) operation: GrantOperation,
     pub(crate) key: KeyArn,
@@ -46,7 +108,18 @@ pub(crate) struct Call {
 impl Call {
     /// A service makes the call, for a resource that it keeps.
     pub(crate) fn is_by_service(&self) -> bool {
-        self.via.is_some() || !self.principal.starts_with("arn:")
+        self.service().is_some()
+    }
+
+    /// The service that calls, in its own name or in the principal's.
+    pub(crate) fn service(&self) -> Option<&str> {
+        self.via
+            .as_deref()
+            .or(self.is_service_principal().then_some(&self.principal))
+    }
+
+    pub(crate) fn is_service_principal(&self) -> bool {
+        !self.principal.starts_with("arn:") && !self.principal.starts_with(UNIDENTIFIED)
     }
 
     /// The alias by which the key was named, bare or in an ARN.

@@ -4,11 +4,13 @@ use kms_os::file::replace_private;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     fs::File,
-    io::BufReader,
+    io::{BufReader, Read},
     path::{Path, PathBuf},
 };
 
-use crate::{Error, account::Account, traffic::Traffic};
+use crate::{Error, account::Account, encoding, traffic::Traffic};
+
+const MAX_FILE_BYTES: u64 = 4 << 30;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Twin {
@@ -34,10 +36,14 @@ impl Twin {
 }
 
 pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<T, Error> {
-    let file = File::open(path).map_err(Error::file(path))?;
-    serde_json::from_reader(BufReader::new(file)).map_err(|source| Error::NoTwin {
-        path: path.to_owned(),
-        source,
+    let file = File::open(path)
+        .and_then(encoding::decode)
+        .map_err(Error::file(path))?;
+    serde_json::from_reader(BufReader::new(file.take(MAX_FILE_BYTES))).map_err(|source| {
+        Error::NoTwin {
+            path: path.to_owned(),
+            source,
+        }
     })
 }
 

@@ -59,7 +59,7 @@ pub(crate) async fn up(account: &Account, dir: &DataDir, shape: &Shape) -> Resul
     let enabled = account
         .regions
         .iter()
-        .filter(|(_, regional)| !regional.is_disabled);
+        .filter(|(_, regional)| regional.is_usable());
     let mut regions: Vec<Region> = enabled.map(|(region, _)| region.clone()).collect();
     // As at AWS, identities are changed there.
     regions.sort_by_key(|region| region.as_str() != "us-east-1");
@@ -71,7 +71,12 @@ pub(crate) async fn up(account: &Account, dir: &DataDir, shape: &Shape) -> Resul
     let built = Built {
         endpoint,
         access_key_ids: BTreeMap::new(),
-        differences: BTreeSet::new(),
+        differences: account
+            .regions
+            .iter()
+            .filter(|(_, regional)| regional.read_error.is_some())
+            .map(|(region, _)| format!("{region} is left out, because it could not be read"))
+            .collect(),
     };
     let builder = Builder {
         account,

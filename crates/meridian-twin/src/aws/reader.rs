@@ -1,12 +1,14 @@
 //! The only way to an account: the actions of the table, at their pace.
 
-use kms_client::AwsEnvironment;
+use kms_client::{AwsEnvironment, service::IAM};
 use kms_types::{AccountId, Region};
 use serde_json::{Value, json};
 use std::{cell::RefCell, collections::BTreeMap};
 use tokio::time::{Instant, sleep_until};
 
-use super::{Client, Question, action::Action, credentials, journal::Journal};
+use super::{
+    Client, Question, action::Action, credentials, endpoints::Endpoints, journal::Journal,
+};
 use crate::{Error, json::Lenient};
 
 /// Where IAM and Organizations are called; no account can opt out of it.
@@ -26,18 +28,43 @@ impl Reader {
     pub(crate) async fn open(
         environment: &AwsEnvironment,
         profile: Option<&str>,
+        endpoints: &Endpoints,
+        regions: &[Region],
     ) -> Result<(Self, AccountId), Error> {
-        let reader = Self {
-            client: Client::new(credentials::find(environment, profile).await?),
+        let mut reader = Self {
+            client: Client {
+                endpoints: endpoints.clone(),
+                ..Client::new(credentials::find(environment, profile).await?)
+            },
             global: GLOBAL_REGION.parse()?,
             next_turns: RefCell::default(),
             journal: None,
         };
-        let caller = reader
-            .send(Action::GetCallerIdentity, &reader.global, &json!({}))
-            .await?;
+        let caller = reader.identify(regions).await?;
         eprintln!("reading as {}", caller.text("Arn"));
         Ok((reader, caller.text("Account").parse()?))
+    }
+
+    /// Asks STS in us-east-1, and then in the other Regions until one responds.
+    async fn identify(&mut self, regions: &[Region]) -> Result<Value, Error> {
+        let input = json!({});
+        let mut result = self
+            .send(Action::GetCallerIdentity, &self.global, &input)
+            .await;
+        for region in regions
+            .iter()
+            .filter(|region| region.as_str() != GLOBAL_REGION)
+        {
+            if !result.as_ref().is_err_and(Error::is_of_one_service) {
+                break;
+            }
+            result = self.send(Action::GetCallerIdentity, region, &input).await;
+            // Every Region of Meridian serves IAM.
+            if result.is_ok() && self.client.outside_aws(&IAM, region)?.is_some() {
+                self.global = region.clone();
+            }
+        }
+        result
     }
 
     pub(crate) fn with_journal(self, journal: Journal) -> Self {

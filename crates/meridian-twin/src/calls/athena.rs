@@ -1,11 +1,9 @@
 //! For a trail that is too large to fetch: a query that groups its records, and the result as CSV.
 
-use serde::Deserialize;
 use serde_json::{Value, json};
-use std::io::{self, Read};
 
-use super::{EVENT_SOURCE, record::Record, tally::Tally};
-use crate::Error;
+use super::EVENT_SOURCE;
+use crate::json::Lenient;
 
 /// For the table that CloudTrail's console creates.
 pub(crate) fn query(table: &str) -> String {
@@ -32,76 +30,53 @@ GROUP BY 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
     )
 }
 
-#[derive(Deserialize)]
-struct Row {
-    operation: String,
-    identity_type: String,
-    account: String,
-    arn: String,
-    issuer: String,
-    invoked_by: String,
-    parameters: Option<String>,
-    key_arns: String,
-    error_code: Option<String>,
-    error_message: Option<String>,
-    source_ip: Option<String>,
-    vpc_endpoint: Option<String>,
-    first_time: String,
-    last_time: String,
-    calls: u64,
+/// Returns the names of the query's columns.
+pub(super) fn columns() -> Vec<String> {
+    let query = query("");
+    let names = query.lines().filter_map(|line| line.split_once(" AS "));
+    names
+        .map(|(_, name)| name.trim_end_matches(',').to_owned())
+        .collect()
 }
 
-/// The outer error is the text's, the inner one the tally's.
-pub(super) fn read(
-    text: impl Read,
-    tally: &mut Tally<'_>,
-    after_row: impl Fn(),
-) -> io::Result<Result<(), Error>> {
-    let mut table = csv::Reader::from_reader(text);
-    if !table.headers()?.iter().any(|name| name == "key_arns") {
-        return Err(io::Error::other(
-            "it has no `Records` and no column `key_arns`",
-        ));
-    }
-    for row in table.deserialize() {
-        let row: Row = row?;
-        after_row();
-        if let Err(error) = tally.add_group(&row.record()?, row.calls, &row.last_time) {
-            return Ok(Err(error));
-        }
-    }
-    Ok(Ok(()))
+/// Returns the number of calls that a row stands for.
+pub(super) fn count(row: &Value) -> Option<u64> {
+    let text = row.text("calls");
+    // Spreadsheets may add decimals, or separate thousands.
+    let text = text
+        .strip_suffix(".0")
+        .or(text.strip_suffix(".00"))
+        .unwrap_or(text);
+    let groups: Vec<&str> = text.split([',', ' ', '\'', '\u{a0}', '\u{202f}']).collect();
+    let is_whole = groups.iter().skip(1).all(|group| group.len() == 3);
+    groups
+        .concat()
+        .parse()
+        .ok()
+        .filter(|count| is_whole && *count > 0)
 }
 
-impl Row {
-    fn record(&self) -> io::Result<Record> {
-        let parameters: Option<Value> = self
-            .parameters
-            .as_deref()
-            .map(serde_json::from_str)
-            .transpose()?;
-        Ok(Record {
-            event_source: EVENT_SOURCE.to_owned(),
-            event_name: self.operation.clone(),
-            event_time: self.first_time.clone(),
-            user_identity: json!({
-                "type": self.identity_type,
-                "accountId": self.account,
-                "arn": self.arn,
-                "invokedBy": self.invoked_by,
-                "sessionContext": { "sessionIssuer": { "arn": self.issuer } },
-            }),
-            request_parameters: parameters.unwrap_or_default(),
-            resources: self
-                .key_arns
-                .split(' ')
-                .map(|arn| json!({ "ARN": arn }))
-                .collect(),
-            error_code: self.error_code.clone(),
-            error_message: self.error_message.clone(),
-            source_ip: self.source_ip.clone(),
-            vpc_endpoint_id: self.vpc_endpoint.clone(),
-            wrapped: None,
-        })
-    }
+/// Returns the first of the records that a row stands for.
+pub(super) fn record(row: &Value) -> Value {
+    let resources = row
+        .text("key_arns")
+        .split(' ')
+        .map(|arn| json!({ "ARN": arn }));
+    json!({
+        "eventName": row.at("operation"),
+        "eventTime": row.at("first_time"),
+        "userIdentity": {
+            "type": row.at("identity_type"),
+            "accountId": row.at("account"),
+            "arn": row.at("arn"),
+            "invokedBy": row.at("invoked_by"),
+            "sessionContext": { "sessionIssuer": { "arn": row.at("issuer") } },
+        },
+        "requestParameters": row.at("parameters"),
+        "resources": resources.collect::<Value>(),
+        "errorCode": row.at("error_code"),
+        "errorMessage": row.at("error_message"),
+        "sourceIPAddress": row.at("source_ip"),
+        "vpcEndpointId": row.at("vpc_endpoint"),
+    })
 }

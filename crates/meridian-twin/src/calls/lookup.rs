@@ -3,7 +3,7 @@
 //! A quarter of its quota is 25 records a second, fewer than a busy account makes. So the time is
 //! cut into slices, and each gets its share of the pages: a job that runs at night is seen as well.
 
-use kms_os::system::now;
+use kms_os::{error::explain, system::now};
 use kms_types::{Region, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -11,6 +11,7 @@ use std::{fs, path::Path};
 
 use super::{
     EVENT_SOURCE,
+    record::Record,
     tally::{ContextValues, Tally},
 };
 use crate::{
@@ -66,7 +67,8 @@ impl Lookup {
             .account
             .regions
             .iter()
-            .filter(|(_, regional)| !regional.is_disabled);
+            .filter(|(_, regional)| regional.is_usable());
+        let region_count = regions.clone().count() as u64;
         let mut checkpoint = earlier.unwrap_or_else(|| Checkpoint {
             asked,
             remaining: regions
@@ -75,17 +77,30 @@ impl Lookup {
             traffic: Traffic::default(),
         });
         tally.resume(checkpoint.traffic.clone())?;
+        tally.traffic.sources.total = region_count;
+        let mut failure = None;
         while let Some(slice) = checkpoint.remaining.pop() {
             eprintln!(
                 "{}: looking up; {} more slices of time",
                 slice.region,
                 checkpoint.remaining.len()
             );
-            slice.read(aws, tally).await?;
+            match slice.read(aws, tally).await {
+                Err(error) if error.is_of_one_service() => {
+                    let name = format!("the event history of {}", slice.region);
+                    tally.traffic.sources.skip(name, explain(&error));
+                    checkpoint
+                        .remaining
+                        .retain(|other| other.region != slice.region);
+                    failure = Some(error);
+                }
+                result => result?,
+            }
             checkpoint.traffic = tally.traffic.clone();
             twin_file::save(path, &checkpoint)?;
         }
-        fs::remove_file(path).map_err(Error::file(path))
+        fs::remove_file(path).map_err(Error::file(path))?;
+        failure.filter(|_| tally.is_empty()).map_or(Ok(()), Err)
     }
 
     fn slices(self, region: &Region) -> impl Iterator<Item = Slice> {
@@ -115,12 +130,14 @@ impl Slice {
                 .ask(Action::LookupEvents, &self.region, input.clone())
                 .await?;
             for event in page.at("Events").items() {
-                let record = serde_json::from_str(event.text("CloudTrailEvent"));
-                tally.add(
-                    &record.map_err(|error| {
-                        Error::Answer(format!("an event is no record: {error}"))
-                    })?,
-                )?;
+                match serde_json::from_str(event.text("CloudTrailEvent")) {
+                    Ok(record) => tally.add(&Record::new(record))?,
+                    Err(_) => tally.add_not_understood(
+                        "the event is not valid JSON",
+                        Some(self.region.clone()),
+                        1,
+                    ),
+                }
             }
             match page.optional("NextToken") {
                 Some(token) => input.set("NextToken", token),

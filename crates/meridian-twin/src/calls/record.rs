@@ -1,12 +1,31 @@
 //! What a record of CloudTrail says about the use of a key [CT:userIdentity].
 
-use kms_types::{GrantOperation, KeyArn};
-use serde::Deserialize;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use kms_types::{AccountId, GrantOperation, KeyArn, KeyRef, Operation, Region, Timestamp};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-use super::EVENT_SOURCE;
-use crate::{json::Lenient, traffic::Call};
+use super::{EVENT_SOURCE, caller, sql_value};
+use crate::{account::Account, json::Lenient, service_name, traffic::Call};
+
+pub(super) const OTHER_ACCOUNTS: NoCall = NoCall::Irrelevant("records of other accounts");
+const FAILED: NoCall = NoCall::Irrelevant("failed calls that reached no key");
+/// Fields that tables hold as text.
+const NESTED_FIELDS: [&str; 4] = [
+    "userIdentity",
+    "requestParameters",
+    "resources",
+    "additionalEventData",
+];
+/// Events of KMS that are not operations of its API.
+const SERVICE_EVENTS: [&str; 4] = [
+    "DeleteExpiredKeyMaterial",
+    "DeleteKey",
+    "RotateKey",
+    "SynchronizeMultiRegionKey",
+];
+/// A request that failed with one of these may have succeeded when it was repeated.
+const TRANSIENT_ERRORS: [&str; 4] = ["Throttling", "Internal", "Timeout", "Unavailable"];
 
 /// Condition keys, and the request parameters that give them (section 9.7).
 const PARAMETERS: [(&str, &str); 8] = [
@@ -20,45 +39,122 @@ const PARAMETERS: [(&str, &str); 8] = [
     ("kms:retiringprincipal", "retiringPrincipal"),
 ];
 
-/// The members that matter. A trail has records of every service, so that none is demanded.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Record {
-    pub(super) event_source: String,
-    pub(super) event_name: String,
-    pub(super) event_time: String,
-    pub(super) user_identity: Value,
-    pub(super) request_parameters: Value,
-    pub(super) resources: Value,
-    pub(super) error_code: Option<String>,
-    pub(super) error_message: Option<String>,
-    #[serde(rename = "sourceIPAddress")]
-    pub(super) source_ip: Option<String>,
-    pub(super) vpc_endpoint_id: Option<String>,
-    /// LookupEvents has the record in here, as text.
-    #[serde(rename = "CloudTrailEvent")]
-    pub(super) wrapped: Option<String>,
+/// A record of any service. No field is required, and names of fields may be in any case.
+pub(super) struct Record(Value);
+
+/// Why a record is not counted as a call.
+pub(super) enum NoCall {
+    /// It cannot affect the verdict.
+    Irrelevant(&'static str),
+    /// It may be a use of a key.
+    NotUnderstood(&'static str),
 }
 
 impl Record {
-    /// Its uses of keys, or why it has none.
-    pub(super) fn calls(&self) -> Result<Vec<Call>, &'static str> {
-        use GrantOperation as O;
-        if self.event_source != EVENT_SOURCE {
-            return Err("records of other services");
+    pub(super) fn new(mut fields: Value) -> Self {
+        for (name, value) in fields.as_object_mut().into_iter().flatten() {
+            if NESTED_FIELDS
+                .iter()
+                .any(|nested| nested.eq_ignore_ascii_case(name))
+                && let Some(parsed) = value.as_str().and_then(sql_value::parse)
+            {
+                *value = parsed;
+            }
         }
-        let operations = match self.event_name.parse() {
-            Err(_) if self.event_name == "ReEncrypt" => vec![O::ReEncryptFrom, O::ReEncryptTo],
-            Err(_) | Ok(O::RetireGrant) => return Err("calls that manage keys or need none"),
-            Ok(operation) => vec![operation],
-        };
-        let calls = operations.into_iter().map(|operation| self.call(operation));
-        calls
-            .collect::<Option<_>>()
-            .ok_or("records that name no key or no caller")
+        Self(fields)
     }
 
-    fn call(&self, operation: GrantOperation) -> Option<Call> {
+    pub(super) fn field(&self, name: &str) -> &Value {
+        self.0.field(name)
+    }
+
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.0.field_text(name)
+    }
+
+    pub(super) fn region(&self) -> Option<Region> {
+        self.text("awsRegion")?.parse().ok()
+    }
+
+    /// Its uses of keys, or why it has none.
+    pub(super) fn calls(&self, account: &Account) -> Result<Vec<Call>, NoCall> {
+        let operations = self.operations()?;
+        let parameters = self.field("requestParameters");
+        if !parameters.is_object() && !parameters.is_null() {
+            return Err(NoCall::NotUnderstood(
+                "the request parameters cannot be read",
+            ));
+        }
+        let calls = operations
+            .into_iter()
+            .map(|operation| self.call(operation, account));
+        calls
+            .collect::<Option<_>>()
+            .ok_or_else(|| self.without_key(account))
+    }
+
+    fn operations(&self) -> Result<Vec<GrantOperation>, NoCall> {
+        const MANAGEMENT: NoCall = NoCall::Irrelevant("calls that manage keys or need none");
+        // A query that selects the records of KMS may leave the source out.
+        let source = self.text("eventSource").unwrap_or(EVENT_SOURCE);
+        let service = source.trim().split(['.', '-']).next().unwrap_or_default();
+        if !service.eq_ignore_ascii_case("kms") {
+            return Err(NoCall::Irrelevant("records of other services"));
+        }
+        let name = self.text("eventName").unwrap_or_default();
+        let is_named = |known: &str| known.eq_ignore_ascii_case(name);
+        match GrantOperation::ALL
+            .iter()
+            .find(|operation| is_named(operation.as_str()))
+        {
+            Some(GrantOperation::RetireGrant) => Err(MANAGEMENT),
+            Some(operation) => Ok(vec![*operation]),
+            None if is_named("ReEncrypt") => Ok(vec![
+                GrantOperation::ReEncryptFrom,
+                GrantOperation::ReEncryptTo,
+            ]),
+            None if Operation::ALL
+                .iter()
+                .any(|operation| is_named(operation.name()))
+                || SERVICE_EVENTS.into_iter().any(is_named)
+                || self.text("eventType") == Some("AwsServiceEvent") =>
+            {
+                Err(MANAGEMENT)
+            }
+            None if self.has_failed() => Err(FAILED),
+            None => Err(NoCall::NotUnderstood("the operation is unknown")),
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.error()
+            .is_some_and(|code| !TRANSIENT_ERRORS.iter().any(|part| code.contains(part)))
+    }
+
+    fn caller_account(&self) -> Option<AccountId> {
+        self.field("userIdentity")
+            .field_text("accountId")?
+            .parse()
+            .ok()
+    }
+
+    fn recipient_account(&self) -> Option<AccountId> {
+        self.text("recipientAccountId")?.parse().ok()
+    }
+
+    fn without_key(&self, account: &Account) -> NoCall {
+        if self.recipient_account().is_some_and(|id| id != account.id)
+            && self.caller_account() != Some(account.id)
+        {
+            OTHER_ACCOUNTS
+        } else if self.has_failed() {
+            FAILED
+        } else {
+            NoCall::NotUnderstood("the record does not identify its key")
+        }
+    }
+
+    fn call(&self, operation: GrantOperation, account: &Account) -> Option<Call> {
         let [key_id, context, algorithm] = match operation {
             GrantOperation::ReEncryptFrom => [
                 "sourceKeyId",
@@ -72,69 +168,49 @@ impl Record {
             ],
             _ => ["keyId", "encryptionContext", "encryptionAlgorithm"],
         };
-        let parameters = &self.request_parameters;
-        let identity = &self.user_identity;
-        let principal = self.principal()?;
+        let parameters = self.field("requestParameters");
+        let identity = self.field("userIdentity");
         let constraint = self.constraint().map(|(_, pairs)| pairs);
-        let context = constraint.unwrap_or(parameters.at(context)).pairs();
-        let session = identity
-            .text("arn")
-            .rsplit('/')
-            .next()
-            .filter(|_| identity.text("type") == "AssumedRole");
-        Some(Call {
+        let key_id = parameters.field_text(key_id);
+        let mut call = Call {
             operation,
-            key: self.key(operation)?,
-            key_id: parameters.optional(key_id),
-            session: session.map(str::to_owned),
-            via: self
-                .service(&context)
-                .filter(|_| principal.starts_with("arn:")),
-            principal,
-            context,
-            conditions: self.conditions(algorithm),
-            source_ip: self.source_ip.as_ref().and_then(|text| text.parse().ok()),
-            vpc_endpoint: self.vpc_endpoint_id.clone(),
+            key: self
+                .key(operation)
+                .or_else(|| self.resolve(key_id?, account))?,
+            key_id: key_id.map(str::to_owned),
+            session: caller::session(identity).map(|(_, name)| name.to_owned()),
+            via: None,
+            principal: caller::principal(identity, account),
+            context: constraint.unwrap_or(parameters.field(context)).pairs(),
+            conditions: self.conditions(operation, algorithm),
+            source_ip: self
+                .text("sourceIPAddress")
+                .and_then(|text| text.parse().ok()),
+            vpc_endpoint: self
+                .text("vpcEndpointId")
+                .filter(|id| *id != "AWS Internal")
+                .map(str::to_owned),
             recorded_error: self.error(),
-        })
-    }
-
-    fn principal(&self) -> Option<String> {
-        let identity = &self.user_identity;
-        match identity.text("type") {
-            "AssumedRole" => identity
-                .at("sessionContext")
-                .at("sessionIssuer")
-                .optional("arn"),
-            // The owner of a key learns no more of a caller from another account.
-            "AWSAccount" => Some(format!("arn:aws:iam::{}:root", identity.text("accountId"))),
-            _ => identity.optional("arn").or(identity.optional("invokedBy")),
+        };
+        match caller::service(self, &call, account) {
+            service if !call.is_service_principal() => call.via = service,
+            Some(service) if !service_name::is_service(&call.principal) => call.principal = service,
+            _ => {}
         }
-    }
-
-    /// Where a record says only `AWS Internal`, a name in the context such as `aws:s3:arn` tells
-    /// it.
-    fn service(&self, context: &BTreeMap<String, String>) -> Option<String> {
-        let said = self.user_identity.optional("invokedBy")?;
-        let mut names = context.keys().filter(|_| said == "AWS Internal");
-        match names.find_map(|name| name.strip_prefix("aws:")?.split_once(':')) {
-            Some(("ebs", _)) => Some("ec2.amazonaws.com".to_owned()),
-            Some((service, _)) => Some(format!("{service}.amazonaws.com")),
-            None => Some(said),
-        }
+        Some(call)
     }
 
     fn key(&self, operation: GrantOperation) -> Option<KeyArn> {
         let resources = self
-            .resources
+            .field("resources")
             .items()
             .iter()
-            .map(|resource| resource.text("ARN"));
+            .filter_map(|resource| resource.field_text("ARN"));
         // A call that was denied has neither parameters nor resources, only its message.
         let words = self
-            .error_message
-            .iter()
-            .flat_map(|message| message.split(' '));
+            .text("errorMessage")
+            .unwrap_or_default()
+            .split([' ', '"', '\'', ',', '.']);
         let mut keys = resources.chain(words).filter_map(|text| text.parse().ok());
         match operation {
             GrantOperation::ReEncryptTo => keys.next_back(),
@@ -142,17 +218,45 @@ impl Record {
         }
     }
 
+    /// Finds the key of a successful call whose record lists no resources.
+    fn resolve(&self, key_id: &str, account: &Account) -> Option<KeyArn> {
+        let location = || {
+            self.region()
+                .zip(self.caller_account().or(self.recipient_account()))
+        };
+        let (region, owner) = match key_id.parse().ok().filter(|_| !self.has_failed())? {
+            KeyRef::Arn(arn) => return Some(arn),
+            KeyRef::Id(key) => {
+                return location().map(|(region, account)| KeyArn {
+                    region,
+                    account,
+                    key,
+                });
+            }
+            KeyRef::Alias(_) => location()?,
+            KeyRef::AliasArn(arn) => (arn.region, arn.account),
+        };
+        let alias = key_id.get(key_id.find("alias/")?..)?;
+        let key = account.regions.get(&region)?.aliases.get(alias)?;
+        (owner == account.id).then(|| account.key_arn(&region, *key))
+    }
+
     /// To policies the constraint of a new grant is its encryption context (section 9.7).
     fn constraint(&self) -> Option<(&'static str, &Value)> {
-        let constraints = self.request_parameters.get("constraints")?;
-        let equals = constraints.get("encryptionContextEquals");
-        let subset = constraints.get("encryptionContextSubset");
+        let constraints = self.field("requestParameters").field("constraints");
+        let pairs = |name| Some(constraints.field(name)).filter(|pairs| !pairs.is_null());
+        let equals = pairs("encryptionContextEquals");
+        let subset = pairs("encryptionContextSubset");
         Some("EncryptionContextEquals")
             .zip(equals)
             .or(Some("EncryptionContextSubset").zip(subset))
     }
 
-    fn conditions(&self, algorithm: &str) -> BTreeMap<String, Vec<String>> {
+    fn conditions(
+        &self,
+        operation: GrantOperation,
+        algorithm: &str,
+    ) -> BTreeMap<String, Vec<String>> {
         let mut conditions: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut add = |key: &str, value: &Value| {
             for text in value.texts() {
@@ -163,34 +267,78 @@ impl Record {
             }
         };
         for (key, parameter) in PARAMETERS {
-            add(key, self.request_parameters.at(parameter));
+            add(key, self.field("requestParameters").field(parameter));
         }
-        match self.event_name.starts_with("GenerateDataKey") {
+        match operation.as_str().starts_with("GenerateDataKey") {
             true => add("kms:encryptionalgorithm", &"SYMMETRIC_DEFAULT".into()),
             false => add(
                 "kms:encryptionalgorithm",
-                self.request_parameters.at(algorithm),
+                self.field("requestParameters").field(algorithm),
             ),
         }
         add(
             "kms:grantconstrainttype",
             &self.constraint().map(|(kind, _)| kind).into(),
         );
-        let session = self.user_identity.at("sessionContext");
-        add("aws:sourceidentity", session.at("sourceIdentity"));
+        let session = self.field("userIdentity").field("sessionContext");
+        add("aws:sourceidentity", session.field("sourceIdentity"));
         add(
             "aws:multifactorauthpresent",
-            session.at("attributes").at("mfaAuthenticated"),
+            session.field("attributes").field("mfaAuthenticated"),
         );
+        for (register, value) in self.measurements() {
+            add(
+                &format!("kms:recipientattestation:{register}"),
+                &value.into(),
+            );
+        }
         conditions
+    }
+
+    /// The measurements of an enclave, in hexadecimal as policies have them.
+    fn measurements(&self) -> Vec<(String, String)> {
+        let mut measurements = Vec::new();
+        for (name, text) in self.field("additionalEventData").field("recipient").pairs() {
+            let Some(bytes) = hex::decode(&text).ok().or(STANDARD.decode(&text).ok()) else {
+                continue;
+            };
+            let name = name.to_lowercase();
+            let registers = match name.strip_prefix("attestationdocumentenclave") {
+                Some("imagedigest") => vec!["imagesha384", "pcr0"],
+                register => Vec::from_iter(register),
+            };
+            measurements.extend(
+                registers
+                    .into_iter()
+                    .map(|register| (register.to_owned(), hex::encode(&bytes))),
+            );
+        }
+        measurements
     }
 
     /// In the words that the caller saw.
     fn error(&self) -> Option<String> {
-        match self.error_code.as_deref()? {
+        match self.text("errorCode")? {
             "DryRunOperationException" => None,
             "AccessDenied" => Some("AccessDeniedException".to_owned()),
             code => Some(code.to_owned()),
         }
+    }
+}
+
+/// Parses RFC 3339, an SQL timestamp in UTC, or seconds or milliseconds since 1970.
+pub(super) fn parse_time(value: &Value) -> Option<Timestamp> {
+    let text = value.as_str().unwrap_or_default().trim();
+    match value.as_f64().or(text.parse().ok()) {
+        Some(seconds @ 1e9..1e10) => Some(Timestamp::from_millis((seconds * 1e3) as u64)),
+        Some(millis @ 1e12..1e13) => Some(Timestamp::from_millis(millis as u64)),
+        _ => Timestamp::parse_iso(text).or_else(|| {
+            let text = text
+                .trim_end_matches("UTC")
+                .replace('/', "-")
+                .replacen(' ', "T", 1)
+                .replace(' ', "");
+            Timestamp::parse_iso(&text).or_else(|| Timestamp::parse_iso(&format!("{text}Z")))
+        }),
     }
 }

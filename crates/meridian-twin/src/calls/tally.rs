@@ -3,22 +3,29 @@
 use kms_os::system::OsEntropy;
 use kms_types::{Entropy, Region, Timestamp};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use sha2::{Digest, Sha256};
-use std::collections::HashMap;
+use std::{collections::HashMap, hash::BuildHasher};
 
-use super::{record::Record, tested::Tested};
+use super::{
+    record::{NoCall, OTHER_ACCOUNTS, Record, parse_time},
+    tested::Tested,
+};
 use crate::{
     Error,
     account::Account,
     progress::Progress,
-    traffic::{Call, Pool, Traffic},
+    traffic::{Call, Pool, Traffic, increase},
 };
 
 /// Of the different calls as JSON: some 200,000, which take five times as much in memory.
 const MOST_CALL_BYTES: usize = 96 << 20;
 /// Of all Regions and pools together, at 14 KB each.
 const MOST_HOURS: usize = 20_000;
+/// About 140 MB. Duplicates of later events count twice.
+const MAX_EVENT_IDS: usize = 7_000_000;
 const HOUR_S: u64 = 3_600;
+const OTHER_REGIONS: &str = "records of Regions that were not read";
 
 /// What becomes of the values of encryption contexts, which name customers and objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +44,8 @@ pub(crate) struct Tally<'a> {
     /// Where the call of each class is in the traffic, by the digest of the class.
     positions: HashMap<[u8; 32], usize>,
     call_bytes: usize,
+    /// Where the call of each event is in the traffic, by a keyed hash of the event's id.
+    events: HashMap<u64, usize>,
     seconds: HashMap<(Region, Pool, u64), Vec<u32>>,
     records: u64,
     progress: Progress,
@@ -52,6 +61,7 @@ impl<'a> Tally<'a> {
             salt: (&mut OsEntropy as &mut dyn Entropy).array(),
             positions: HashMap::new(),
             call_bytes: 0,
+            events: HashMap::new(),
             seconds: HashMap::new(),
             records: 0,
             progress: Progress::start(),
@@ -64,17 +74,93 @@ impl<'a> Tally<'a> {
         self.traffic = traffic;
         calls
             .into_iter()
-            .try_for_each(|(call, count)| self.count(call, count))
+            .try_for_each(|(call, count)| self.count(call, count).map(drop))
     }
 
     pub(super) fn add(&mut self, record: &Record) -> Result<(), Error> {
         for call in self.calls_of(record, 1) {
-            if let Some(time) = self.include_time(&record.event_time) {
-                self.count_second(&call, time)?;
+            let event = self.event_hash(record, &call);
+            match event.and_then(|event| self.events.get(&event).copied()) {
+                Some(earlier) => {
+                    self.leave_aside("duplicate records", 1);
+                    if !self.withdraw_if_less_precise(earlier, &call) {
+                        continue;
+                    }
+                }
+                None => match self.include_time(record.field("eventTime")) {
+                    Some(time) => self.count_second(&call, time)?,
+                    None => increase(&mut self.traffic.undated, 1),
+                },
             }
-            self.count(call, 1)?;
+            let position = self.count(call, 1)?;
+            if let Some(event) = event.filter(|event| {
+                self.events.len() < MAX_EVENT_IDS || self.events.contains_key(event)
+            }) {
+                self.events.insert(event, position);
+            }
         }
         Ok(())
+    }
+
+    /// Equal for the copies of a record in two trails, and for the two records of a call across
+    /// accounts. The id alone is not trusted, because anonymized exports repeat it.
+    fn event_hash(&self, record: &Record, call: &Call) -> Option<u64> {
+        let hasher = self.events.hasher();
+        let is_across_accounts = !call.is_service_principal()
+            && !call.principal.contains(&format!(":{}:", call.key.account));
+        let shared_id = record.text("sharedEventID");
+        Some(match shared_id.filter(|_| is_across_accounts) {
+            Some(id) => hasher.hash_one((id, call.operation, &call.key)),
+            None => hasher.hash_one((
+                shared_id.or(record.text("eventID"))?,
+                parse_time(record.field("eventTime")),
+                call,
+            )),
+        })
+    }
+
+    /// The key owner's record names only the caller's account, so the caller's own record wins.
+    fn withdraw_if_less_precise(&mut self, position: usize, call: &Call) -> bool {
+        match self.traffic.calls.get_mut(position) {
+            Some((earlier, count))
+                if earlier.principal.ends_with(":root") && earlier.principal != call.principal =>
+            {
+                *count = count.saturating_sub(1);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn leave_aside(&mut self, reason: &str, count: u64) {
+        increase(
+            self.traffic
+                .left_aside
+                .entry(reason.to_owned())
+                .or_default(),
+            count,
+        );
+    }
+
+    pub(super) fn add_not_understood(&mut self, reason: &str, region: Option<Region>, count: u64) {
+        if region
+            .as_ref()
+            .is_some_and(|region| !self.account.regions.contains_key(region))
+        {
+            return self.leave_aside(OTHER_REGIONS, count);
+        }
+        let regions = self
+            .traffic
+            .not_understood
+            .entry(reason.to_owned())
+            .or_default();
+        let region = region.map(|region| region.to_string()).unwrap_or_default();
+        increase(regions.entry(region).or_default(), count);
+    }
+
+    /// Returns `true` if nothing was found that may be a use of a key.
+    pub(super) fn is_empty(&self) -> bool {
+        self.traffic.calls.is_empty() && self.traffic.not_understood.is_empty()
     }
 
     /// A record that stands for `count` of them, until `last_time`.
@@ -82,23 +168,26 @@ impl<'a> Tally<'a> {
         &mut self,
         record: &Record,
         count: u64,
-        last_time: &str,
+        last_time: &Value,
     ) -> Result<(), Error> {
         for call in self.calls_of(record, count) {
-            self.include_time(&record.event_time);
-            self.include_time(last_time);
+            let times = [record.field("eventTime"), last_time].map(|time| self.include_time(time));
+            if times.contains(&None) {
+                increase(&mut self.traffic.undated, count);
+            }
             self.count(call, count)?;
         }
         Ok(())
     }
 
     pub(crate) fn finish(mut self) -> Result<Traffic, Error> {
-        if self.traffic.calls.is_empty() {
+        if self.is_empty() {
             return Err(Error::NothingRecorded {
                 records: self.records,
                 account: self.account.id,
             });
         }
+        self.traffic.calls.retain(|(_, count)| *count > 0);
         self.traffic.calls.sort_unstable();
         Ok(self.traffic)
     }
@@ -110,52 +199,52 @@ impl<'a> Tally<'a> {
             self.records,
             self.positions.len()
         ));
-        record
-            .calls()
+        match record
+            .calls(self.account)
             .and_then(|calls| self.check_scope(calls))
-            .unwrap_or_else(|reason| {
-                let sum = self
-                    .traffic
-                    .left_aside
-                    .entry(reason.to_owned())
-                    .or_default();
-                *sum = sum.saturating_add(count);
-                Vec::new()
-            })
+        {
+            Ok(calls) => return calls,
+            Err(NoCall::Irrelevant(reason)) => self.leave_aside(reason, count),
+            Err(NoCall::NotUnderstood(reason)) => {
+                self.add_not_understood(reason, record.region(), count)
+            }
+        }
+        Vec::new()
     }
 
     /// The trail of an organization has all its accounts and Regions.
-    fn check_scope(&self, calls: Vec<Call>) -> Result<Vec<Call>, &'static str> {
+    fn check_scope(&self, calls: Vec<Call>) -> Result<Vec<Call>, NoCall> {
         let Account { id, regions, .. } = self.account;
         let is_own =
             |call: &Call| call.key.account == *id || call.principal.contains(&format!(":{id}:"));
         if !calls.iter().any(is_own) {
-            return Err("records of other accounts");
+            return Err(OTHER_ACCOUNTS);
         }
         match calls
             .iter()
             .all(|call| regions.contains_key(&call.key.region))
         {
             true => Ok(calls),
-            false => Err("records of Regions that were not read"),
+            false => Err(NoCall::Irrelevant(OTHER_REGIONS)),
         }
     }
 
-    fn include_time(&mut self, text: &str) -> Option<Timestamp> {
-        let time = Timestamp::parse_iso(text)?;
+    fn include_time(&mut self, value: &Value) -> Option<Timestamp> {
+        let time = parse_time(value)?;
         let (first, last) = self.traffic.period.unwrap_or((time, time));
         self.traffic.period = Some((first.min(time), last.max(time)));
         Some(time)
     }
 
-    fn count(&mut self, mut call: Call, count: u64) -> Result<(), Error> {
+    /// Returns the position of the call in the traffic.
+    fn count(&mut self, mut call: Call, count: u64) -> Result<usize, Error> {
         call.session.take_if(|name| !self.tested.has_session(name));
         call.conditions.retain(|key, _| self.tested.has_key(key));
         let next = self.traffic.calls.len();
         let position = *self.positions.entry(self.class(&call)).or_insert(next);
         if let Some((_, sum)) = self.traffic.calls.get_mut(position) {
             *sum = sum.saturating_add(count);
-            return Ok(());
+            return Ok(position);
         }
         if self.values == ContextValues::Hashed {
             for (name, value) in &mut call.context {
@@ -166,7 +255,8 @@ impl<'a> Tally<'a> {
         }
         self.call_bytes += serde_json::to_vec(&call).map_or(0, |bytes| bytes.len());
         self.traffic.calls.push((call, count));
-        check_limit(self.call_bytes, MOST_CALL_BYTES, "bytes of different calls")
+        check_limit(self.call_bytes, MOST_CALL_BYTES, "bytes of different calls")?;
+        Ok(position)
     }
 
     /// Equal for calls that no policy or grant of the account tells apart.

@@ -64,8 +64,8 @@ impl Tested {
 
     fn add_principal(&mut self, arn: &str) {
         if let Some((_, session)) = arn
-            .rsplit_once('/')
-            .filter(|_| arn.contains(":assumed-role/"))
+            .rsplit_once(['/', ':'])
+            .filter(|_| arn.contains(":assumed-role/") || arn.contains(":aws:ec2-infrastructure:"))
         {
             self.sessions.add(session);
         }

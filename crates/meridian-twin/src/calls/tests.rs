@@ -137,7 +137,7 @@ fn what_is_no_list_of_records_is_an_error() {
 
 #[test]
 fn a_record_without_end_is_not_read_to_it() {
-    for start in ["{\"Records\":[{\"eventName\":\"", "key_arns\n"] {
+    for start in ["{\"Records\":[{\"eventName\":\"", "message\n"] {
         let endless = start.as_bytes().chain(io::repeat(b'a'));
         let error = read(&Fixture::new(), endless).unwrap_err();
         assert!(error.to_string().contains("longer than"), "{error}");

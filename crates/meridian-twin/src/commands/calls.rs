@@ -8,13 +8,13 @@ use std::path::PathBuf;
 
 use crate::{
     Error,
-    aws::reader::Reader,
+    aws::{endpoints::Endpoints, reader::Reader},
     calls::{
         files,
         lookup::Lookup,
         tally::{ContextValues, Tally},
     },
-    report::words::counted,
+    report::words::{counted, skipped},
     traffic::Traffic,
     twin_file::{self, Twin},
 };
@@ -32,8 +32,11 @@ const MOST_LOOKUP_S: u64 = 90 * 86_400;
 pub struct CallsArgs {
     /// The file that `twin read` has written.
     twin: PathBuf,
-    /// Files of one trail or results of the query, packed or not, and folders of them.
-    #[arg(required_unless_present = "lookup", conflicts_with_all = ["lookup", "pages", "profile"])]
+    /// Files of CloudTrail records as JSON or CSV, with or without gzip, and folders of them.
+    #[arg(
+        required_unless_present = "lookup",
+        conflicts_with_all = ["lookup", "pages", "profile", "endpoint"]
+    )]
     records: Vec<PathBuf>,
     /// Ask CloudTrail for the records of this long until now: 90m, 24h, 7d.
     #[arg(long, value_name = "SPAN", value_parser = lookup_seconds)]
@@ -45,6 +48,8 @@ pub struct CallsArgs {
     /// The AWS profile to look up with [default: credentials as the AWS CLI finds them].
     #[arg(long)]
     profile: Option<String>,
+    #[command(flatten)]
+    endpoints: Endpoints,
     /// Keep the values of encryption contexts. Otherwise all that no policy or grant spells out is
     /// hashed.
     #[arg(long)]
@@ -70,7 +75,14 @@ pub(super) async fn run(args: &CallsArgs, environment: &AwsEnvironment) -> Resul
     let mut tally = Tally::new(&twin.account, values);
     files::read(&args.records, &mut tally)?;
     if let Some(span_s) = args.lookup {
-        let (aws, found) = Reader::open(environment, args.profile.as_deref()).await?;
+        let regions: Vec<_> = twin.account.regions.keys().cloned().collect();
+        let (aws, found) = Reader::open(
+            environment,
+            args.profile.as_deref(),
+            &args.endpoints,
+            &regions,
+        )
+        .await?;
         if found != twin.account.id {
             return Err(Error::OtherAccount {
                 found,
@@ -98,13 +110,22 @@ fn print(args: &CallsArgs, traffic: &Traffic) {
         .map(|(_, count)| *count)
         .fold(0, u64::saturating_add);
     let different = traffic.calls.len() as u64;
+    let not_understood = traffic.not_understood_in(None);
     let answer = json!({
         "calls": calls,
         "different": different,
         "left_aside": traffic.left_aside,
+        "not_understood": not_understood,
+        "sources": traffic.sources,
         "is_sample": traffic.is_sample,
     });
     say::answer(args.json, &answer, || {
+        skipped(&traffic.sources)
+            .iter()
+            .for_each(|line| say!("{line}"));
+        for (reason, count) in &not_understood {
+            say!("Not understood, {}: {reason}.", counted(*count, "record"));
+        }
         say!(
             "{} of {}.",
             counted(calls, "call"),
@@ -115,7 +136,7 @@ fn print(args: &CallsArgs, traffic: &Traffic) {
             .iter()
             .for_each(|(what, count)| say!("Left aside: {what}, {count}."));
         if traffic.is_sample {
-            say!("This is a sample. More --pages, or the files of a trail, give more.");
+            say!("This is a sample. Use more --pages, a complete export or the files of a trail.");
         }
         say!(
             "Next: meridian twin lose REGION {} --report report/",

@@ -14,7 +14,7 @@ use crate::{
     account::Account,
     judge::loss::Loss,
     mend,
-    report::{Report, html, junit, text},
+    report::{Conclusion, Report, html, junit, text},
     twin_file::{self, Twin},
 };
 
@@ -22,8 +22,10 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian twin lose us-east-1 prod.twin
   meridian twin lose us-east-1 --to eu-west-1 prod.twin --report report/
   meridian twin lose us-east-1 prod.twin --region-aware 'checkout-*'
+  meridian twin lose us-east-1 prod.twin --allow-unjudged 2%
 
-Calls nobody. Ends with 1 if a call would fail, or if none could be judged.";
+Makes no requests. Exits with 1 if a call would fail, or if the verdict is inconclusive because
+calls could not be judged or files were skipped.";
 
 /// Flags of `twin lose`.
 #[derive(Debug, Args)]
@@ -46,9 +48,20 @@ pub struct LoseArgs {
     /// the key with the same alias]. May be repeated.
     #[arg(long, value_name = "KEY_ID=KEY_ID", value_parser = key_pair)]
     copy: Vec<(KeyId, KeyId)>,
+    /// Pass although up to this percentage of the calls could not be judged, and of the files could
+    /// not be read.
+    #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = percentage)]
+    allow_unjudged: f64,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
+}
+
+fn percentage(text: &str) -> Result<f64, String> {
+    match text.trim_end_matches('%').trim().parse() {
+        Ok(percent @ 0.0..=100.0) => Ok(percent),
+        _ => Err("write a percentage from 0 to 100, such as 2.5%".into()),
+    }
 }
 
 fn key_pair(text: &str) -> Result<(KeyId, KeyId), String> {
@@ -60,7 +73,7 @@ fn key_pair(text: &str) -> Result<(KeyId, KeyId), String> {
 pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
     let twin: Twin = twin_file::load(&args.twin)?;
     let loss = args.loss(&twin.account)?;
-    let report = Report::of(&twin, &loss)?;
+    let report = Report::of(&twin, &loss, args.allow_unjudged)?;
     if let Some(dir) = &args.report {
         write(dir, &report)?;
     }
@@ -74,11 +87,11 @@ pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
             None => say!("--report DIR writes all of it, with the mends."),
         }
     });
-    match (report.totals.stop, report.totals.survive) {
-        // A job that checks must not pass on silence.
-        (0, 0) => Err(Error::NothingJudged),
-        (0, _) => Ok(()),
-        _ => Err(Error::Findings(args.region.clone())),
+    match report.verdict {
+        Conclusion::Survives => Ok(()),
+        Conclusion::Fails => Err(Error::Findings(args.region.clone())),
+        Conclusion::Inconclusive if report.totals.survive == 0 => Err(Error::NothingJudged),
+        Conclusion::Inconclusive => Err(Error::Inconclusive(report.unjudged_percent)),
     }
 }
 

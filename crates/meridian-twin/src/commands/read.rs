@@ -10,7 +10,7 @@ use std::{fs, path::PathBuf};
 use crate::{
     Error,
     account::Account,
-    aws::{journal::Journal, reader::Reader},
+    aws::{endpoints::Endpoints, journal::Journal, reader::Reader},
     read,
     report::words::counted,
     twin_file::{self, Twin},
@@ -19,6 +19,7 @@ use crate::{
 pub(super) const EXAMPLES: &str = "Examples:
   meridian twin read --regions us-east-1,eu-west-1 -o prod.twin
   meridian twin read --profile prod --regions us-east-1,us-west-2,eu-west-1 -o prod.twin
+  meridian twin read --endpoint https://kms.example --regions us-east-1,eu-west-1 -o own.twin
 
 Makes only the calls that `twin policy` names, at a quarter of their quotas: 25 keys a second in
 each Region. If it is interrupted, the same command goes on where it was.";
@@ -42,6 +43,8 @@ pub struct ReadArgs {
     /// The AWS profile to read with [default: credentials as the AWS CLI finds them].
     #[arg(long)]
     profile: Option<String>,
+    #[command(flatten)]
+    endpoints: Endpoints,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -56,7 +59,13 @@ pub(super) async fn run(args: &ReadArgs, environment: &AwsEnvironment) -> Result
     if let Some(region) = args.regions.iter().find(is_elsewhere) {
         return Err(Error::OtherPartition(region.to_string()));
     }
-    let (aws, id) = Reader::open(environment, args.profile.as_deref()).await?;
+    let (aws, id) = Reader::open(
+        environment,
+        args.profile.as_deref(),
+        &args.endpoints,
+        &args.regions,
+    )
+    .await?;
     let journal = twin_file::beside(&args.output, "partial");
     let aws = aws.with_journal(Journal::open(&journal, id)?);
     let account = read::account(&aws, id, &args.regions).await;

@@ -45,7 +45,7 @@ impl<'a> Failover<'_, 'a> {
                 obstacles: vec![obstacle],
             });
         }
-        let id = self.key_there();
+        let id = self.judge.key_there(&self.before.call, &self.before.key);
         if self.judge.successor.unreadable_keys.contains(&id) {
             return Err(Doubt::UnreadKey);
         }
@@ -58,7 +58,7 @@ impl<'a> Failover<'_, 'a> {
             None if self.before.key.is_aws_managed => return Err(Doubt::NoManagedKey),
             None if id.is_multi_region() => self.way_to_new_replica(id),
             None => Way {
-                obstacles: vec![self.no_key()],
+                obstacles: vec![self.judge.no_key(&self.before.call, &self.before.key)],
                 ..Way::default()
             },
         };
@@ -74,45 +74,18 @@ impl<'a> Failover<'_, 'a> {
             }),
             (true, Some(doubt)) => Err(doubt),
             (true, None) if self.before.is_foreign() => Err(Doubt::ForeignCaller),
+            (true, None) if self.lacks_usable_endpoint() => Err(Doubt::UnusableEndpoint),
             (true, None) => Ok(Outcome::Survives),
         }
     }
 
-    /// The key that the call needs there, whether that exists or not.
-    fn key_there(&self) -> KeyId {
-        use GrantOperation as O;
-        let Judge {
-            successor, loss, ..
-        } = self.judge;
-        let call = &self.before.call;
-        let own = call.key.key;
-        if call.is_by_service() {
-            // A service encrypts its copy anew, under any key of that Region.
-            let replica = successor.keys.contains_key(&own).then_some(&own);
-            let namesake = self
-                .before
-                .aliases
-                .iter()
-                .find_map(|alias| successor.aliases.get(alias));
-            return *loss
-                .copies
-                .get(&own)
-                .or(replica)
-                .or(namesake)
-                .unwrap_or(&own);
-        }
-        // New data may be sealed under any key. All else needs the material that was used before.
-        let seals = matches!(call.operation, O::Encrypt | O::ReEncryptTo | O::DescribeKey)
-            || call.operation.as_str().starts_with("GenerateDataKey");
-        let is_alike = |id: &KeyId| {
-            successor
-                .keys
-                .get(id)
-                .is_none_or(|key| key.spec == self.before.key.spec)
-        };
-        self.alias_target()
-            .filter(|id| seals && is_alike(id))
-            .unwrap_or(own)
+    /// A VPC that was given an endpoint may have no route to the public one.
+    fn lacks_usable_endpoint(&self) -> bool {
+        let (call, successor) = (&self.before.call, self.judge.successor);
+        call.vpc_endpoint.is_some()
+            && !call.is_by_service()
+            && !successor.unusable_endpoints.is_empty()
+            && successor.endpoints.iter().all(|usable| usable.is_empty())
     }
 
     /// The alias that the caller itself names.
@@ -174,33 +147,6 @@ impl<'a> Failover<'_, 'a> {
         }
     }
 
-    fn no_key(&self) -> Obstacle {
-        let key = self.before.call.key.key;
-        let to = &self.judge.loss.to;
-        if self.before.call.is_by_service() {
-            let fact = format!(
-                "no key in {to} has an alias of {key}; if copies are under another, say so \
-                 by --copy"
-            );
-            return Obstacle::new(
-                Cause::ServiceCopy,
-                fact,
-                Change::KeyForCopies { key }.into(),
-            );
-        }
-        let (cause, fact) = match self.before.key.is_in_custom_store() {
-            true => (
-                Cause::Unavailable,
-                format!("{key} is in a custom key store, whose keys cannot be multi-Region"),
-            ),
-            false => (
-                Cause::SingleRegionKey,
-                format!("{key} is a single-Region key"),
-            ),
-        };
-        Obstacle::new(cause, fact, Change::NewKey { key }.into())
-    }
-
     /// Goes on with the replica that the mend would make.
     fn way_to_new_replica(&self, id: KeyId) -> Way {
         let loss = self.judge.loss;
@@ -220,11 +166,7 @@ impl<'a> Failover<'_, 'a> {
                 obstacle.cause = Cause::NoReplica;
             }
         }
-        let fact = format!("{id} has no replica in {}", loss.to);
-        way.obstacles.insert(
-            0,
-            Obstacle::new(Cause::NoReplica, fact, Change::Replica { key: id }.into()),
-        );
+        way.obstacles.insert(0, self.judge.no_replica(id));
         way
     }
 

@@ -5,7 +5,10 @@ use kms_types::{AccountId, EncryptionContext, IdentityArn};
 use serde_json::Value;
 
 use super::replay::Replay;
-use crate::{account::grantee, json::Lenient};
+use crate::{
+    account::{IamName, grantee},
+    json::Lenient,
+};
 
 impl Replay<'_> {
     pub(super) fn grant(&self) -> Option<Value> {
@@ -19,7 +22,16 @@ impl Replay<'_> {
             context: &ComparedContext::new(pairs),
             source_arn: self.source_arn(),
         };
-        let names = [self.call.principal.clone(), self.caller.principal.arn()];
+        let mut names = vec![self.call.principal.clone(), self.caller.principal.arn()];
+        let role = IamName::of(&self.call.principal);
+        if let Some(session) = self
+            .call
+            .session
+            .as_ref()
+            .filter(|_| role.is_internal_role())
+        {
+            names.push(format!("{}:{}:{session}", role.account, role.name));
+        }
         let mut own = self
             .key
             .grants

@@ -10,7 +10,7 @@ use crate::{
 
 /// None for a role or user that the account does not have, and for other kinds of caller.
 pub(super) fn principal(own: &Account, call: &Call) -> Option<Principal> {
-    if !call.principal.starts_with("arn:") {
+    if call.is_service_principal() {
         return Some(service(own, call));
     }
     let IamName {
@@ -23,6 +23,7 @@ pub(super) fn principal(own: &Account, call: &Call) -> Option<Principal> {
     let id = match own.identities.get(&call.principal) {
         Some(identity) => identity.unique_id.clone(),
         None if account != own.id || kind == "root" => String::new(),
+        None if IamName::of(&call.principal).is_internal_role() => String::new(),
         None => return None,
     };
     let session = call.session.as_deref().unwrap_or("session").to_owned();

@@ -74,7 +74,7 @@ impl Fixture {
     }
 
     fn report(&self) -> Value {
-        json!(Report::of(&self.twin(), &self.loss).unwrap())
+        json!(Report::of(&self.twin(), &self.loss, 0.0).unwrap())
     }
 
     #[track_caller]
@@ -97,6 +97,7 @@ impl Fixture {
             "{report}"
         );
         assert_eq!(report["causes"], json!([]));
+        assert_eq!(report["verdict"], "inconclusive");
     }
 }
 
@@ -117,7 +118,6 @@ fn what_the_account_does_not_explain_is_not_judged() {
         ("key", ARN.replace("3333", "4444"), "another account"),
         ("key", ARN.replace("mrk-1", "mrk-2"), "deleted since"),
         ("key_id", "alias/gone".into(), "alias has been moved"),
-        ("operation", "DescribeKey".into(), "only describes"),
         (
             "recorded_error",
             "ThrottlingException".into(),

@@ -11,12 +11,16 @@ pub(crate) struct Verdict<'a> {
     pub(crate) count: u64,
     /// With its Region alive the twin answers as AWS did.
     pub(crate) is_reproduced: bool,
+    /// Why a call that stops for lack of a key could not be judged otherwise.
+    pub(crate) doubt: Option<Doubt>,
     pub(crate) outcome: Outcome,
 }
 
 pub(crate) enum Outcome {
     Survives,
     FailedAlready,
+    /// The caller describes the key and never uses it, as inventory tools do.
+    OnlyDescribes,
     NotJudged(Doubt),
     Stops {
         /// What the caller would see.
@@ -64,8 +68,10 @@ pub(crate) enum Doubt {
         recorded: String,
         replayed: &'static str,
     },
-    #[error("the caller only describes the key, as inventories do")]
-    OnlyDescribes,
+    #[error("the record does not say which service made the call")]
+    UnknownService,
+    #[error("the caller uses a VPC endpoint, and none of those there is available")]
+    UnusableEndpoint,
     #[error("AWS has not made the service's key there yet, so no copy is under it")]
     NoManagedKey,
     #[error("it rests on a service's grant, which is made when the resource is restored")]

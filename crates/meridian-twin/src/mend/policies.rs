@@ -27,6 +27,11 @@ impl Plan<'_> {
             .iter()
             .filter_map(document::without_deleted);
         let policy = &document::with_statements(edited, statements.collect());
+        if let Place::Inline { owner, .. } = place
+            && let Some(name) = IamName::of(owner).permission_set()
+        {
+            return permission_set(name, policy);
+        }
         let (command, resource) = match place {
             Place::Key(arn) => (
                 self.on_key("kms put-key-policy --policy-name default", arn.key)
@@ -59,6 +64,20 @@ impl Plan<'_> {
             only_before: self.needs_global_control_plane().filter(|_| !is_regional),
             ..Step::default()
         }
+    }
+}
+
+/// IAM refuses every change to a role that IAM Identity Center manages.
+fn permission_set(name: &str, policy: &Value) -> Step {
+    Step {
+        summary: format!("Let the permission set {name} allow these calls."),
+        by_hand: Some(format!(
+            "In IAM Identity Center, merge this into the inline policy of the permission set, and \
+             provision it to the account again: {}",
+            version_first(policy)
+        )),
+        only_before: Some("IAM Identity Center needs its own Region and us-east-1"),
+        ..Step::default()
     }
 }
 

@@ -12,9 +12,11 @@ use crate::{
 };
 
 impl Reading<'_> {
+    /// Returns the available endpoints, and adds the ids of the others to `unusable`.
     pub(super) async fn endpoints(
         &self,
         region: &Region,
+        unusable: &mut Vec<String>,
     ) -> Result<BTreeMap<String, VpcEndpoint>, Error> {
         let filter = json!({
             "Filter.1.Name": "service-name",
@@ -37,12 +39,19 @@ impl Reading<'_> {
                 VpcEndpoint { vpc, policy },
             ))
         };
-        listed
+        let (available, others): (Vec<_>, Vec<_>) = listed
             .at("vpcEndpointSet")
             .items()
             .iter()
-            .map(endpoint)
-            .collect()
+            .partition(|found| found.text("state").eq_ignore_ascii_case("available"));
+        for found in others {
+            let (id, state) = (found.text("vpcEndpointId"), found.text("state"));
+            self.gap(format!(
+                "The VPC endpoint {id} in {region} cannot be used: its state is `{state}`."
+            ));
+            unusable.push(id.to_owned());
+        }
+        available.into_iter().map(endpoint).collect()
     }
 
     pub(super) async fn quotas(&self, region: &Region) -> Result<BTreeMap<Pool, u32>, Error> {

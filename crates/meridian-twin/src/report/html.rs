@@ -25,9 +25,10 @@ pub(crate) fn render(report: &Report<'_>) -> String {
             }
             body { main {
                 (head(report))
+                (not_judged(report))
                 @if !report.causes.is_empty() { (overview(report)) }
                 @for finding in &report.causes { (cause(report, finding)) }
-                (not_judged(report))
+                (limits(report))
                 (fidelity(report))
             } }
         }
@@ -114,19 +115,21 @@ fn mend(step: &Step) -> Markup {
 }
 
 fn not_judged(report: &Report<'_>) -> Markup {
+    let lines = words::unjudged(report);
     html! {
-        h2 { "What was not judged" }
+        @if !lines.is_empty() {
+            h2 { "What was not judged" }
+            (list(&lines, |line| html! { (line) }))
+        }
+    }
+}
+
+fn limits(report: &Report<'_>) -> Markup {
+    html! {
+        h2 { "What the report does not cover" }
         ul {
-            @for (reason, callers) in report.not_judged.iter().take(MOST_ITEMS) {
-                li {
-                    b { (counted(callers.calls, "call")) } ": " (reason) ". "
-                    span.dim { (report.some_of(callers)) }
-                }
-            }
             @for gap in &report.gaps { li { (gap) } }
-            @for (what, count) in report.left_aside {
-                li { "Left aside: " (what) ", " (number(*count)) "." }
-            }
+            @for line in words::left_aside(report) { li { (line) } }
             li { "Whether data and programs get to " (report.to) ", and calls that no record has." }
         }
     }
@@ -135,7 +138,7 @@ fn not_judged(report: &Report<'_>) -> Markup {
 fn fidelity(report: &Report<'_>) -> Markup {
     html! {
         h2 { "How faithful the replay was" }
-        p { (words::fidelity(report)) " Only a call that it answers as AWS did can be a finding." }
+        p { (words::fidelity(report)) " Other calls are findings only if their key is missing." }
     }
 }
 

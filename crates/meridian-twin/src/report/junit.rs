@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Report;
+use super::{Conclusion, Report, words};
 
 #[derive(Default)]
 struct Case {
@@ -51,6 +51,12 @@ fn cases<'a>(report: &Report<'a>) -> BTreeMap<&'a str, Case> {
                 cause.title()
             ));
         }
+    }
+    // Skipped tests alone would leave a CI job green.
+    if report.verdict == Conclusion::Inconclusive {
+        let case = cases.entry("all input is judged").or_default();
+        case.failures.insert(report.sentence.clone());
+        case.failures.extend(words::unjudged(report));
     }
     cases
 }

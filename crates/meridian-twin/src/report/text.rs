@@ -7,6 +7,11 @@ use super::{
 
 pub(crate) fn render(report: &Report<'_>) -> String {
     let mut lines = vec![report.sentence.clone(), String::new()];
+    let unjudged = words::unjudged(report);
+    if !unjudged.is_empty() {
+        lines.extend(unjudged);
+        lines.push(String::new());
+    }
     for finding in &report.causes {
         lines.push(format!(
             "{}: {} a day",
@@ -29,12 +34,7 @@ pub(crate) fn render(report: &Report<'_>) -> String {
         ));
         lines.push(String::new());
     }
-    for (reason, callers) in &report.not_judged {
-        lines.push(format!(
-            "Not judged, {}: {reason}.",
-            counted(callers.calls, "call")
-        ));
-    }
+    lines.extend(words::left_aside(report));
     lines.extend(report.gaps.iter().cloned());
     lines.push(words::fidelity(report));
     // What a record says must not steer the terminal.

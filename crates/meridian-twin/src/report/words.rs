@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{Callers, Finding, Report, Totals};
+use super::{Callers, Conclusion, Finding, Report, Totals};
 use crate::{
     account::{Account, IamName},
+    traffic::Sources,
     twin_file::Twin,
 };
 
 /// The first sentence counts the causes that it takes to explain this share of the calls.
 const MOST_OF: f64 = 0.95;
 const NAMED_CALLERS: usize = 3;
+const NAMED_SOURCES: usize = 10;
 
 pub(super) fn sentence(report: &Report<'_>, account: &Account) -> String {
     let Report {
@@ -18,19 +20,84 @@ pub(super) fn sentence(report: &Report<'_>, account: &Account) -> String {
     } = report;
     let found = match (totals.stop, totals.survive) {
         (0, 0) => "nothing can be said".to_owned(),
+        (0, survive) if report.verdict == Conclusion::Inconclusive => {
+            format!("{} would continue in {to}", counted(survive, "judged call"))
+        }
         (0, survive) => format!(
             "nothing is found to stop; {} would go on in {to}",
             counted(survive, "call")
         ),
         _ => format!("{}; {}", who_stops(report, account), main_causes(report)),
     };
-    match totals.not_judged {
-        0 => format!("Lose {lost}: {found}."),
-        calls => format!(
-            "Lose {lost}: {found}. {} could not be judged.",
-            counted(calls, "call")
-        ),
+    let mut clauses = Vec::new();
+    if report.verdict == Conclusion::Inconclusive {
+        clauses.push("inconclusive".to_owned());
     }
+    if let calls @ 1.. = report.unjudged_calls() {
+        clauses.push(format!(
+            "{} of {} could not be judged",
+            number(calls),
+            counted(totals.recorded, "call")
+        ));
+    }
+    if let skipped @ 1.. = report.sources.skipped {
+        clauses.push(format!(
+            "{} of {} could not be read",
+            number(skipped),
+            counted(report.sources.total, "source")
+        ));
+    }
+    clauses.push(found);
+    if report.is_sample {
+        clauses.push("the records are only a sample".to_owned());
+    }
+    format!("Lose {lost}: {}.", clauses.join("; "))
+}
+
+/// One line for each skipped source, and for each reason not to judge calls.
+pub(super) fn unjudged(report: &Report<'_>) -> Vec<String> {
+    let calls = report.not_judged.iter().map(|(reason, callers)| {
+        let calls = counted(callers.calls, "call");
+        match callers.principals.is_empty() {
+            true => format!("Not judged, {calls}: {reason}."),
+            false => format!(
+                "Not judged, {calls}: {reason} ({}).",
+                report.some_of(callers)
+            ),
+        }
+    });
+    skipped(report.sources).into_iter().chain(calls).collect()
+}
+
+pub(crate) fn skipped(sources: &Sources) -> Vec<String> {
+    let named = sources.reasons.iter().take(NAMED_SOURCES);
+    let mut lines: Vec<String> = named
+        .map(|(name, reason)| format!("Skipped {name}: {reason}.").replace(char::is_control, " "))
+        .collect();
+    if let more @ 1.. = sources.skipped.saturating_sub(lines.len() as u64) {
+        lines.push(format!(
+            "Skipped {} more; see the JSON output.",
+            number(more)
+        ));
+    }
+    lines
+}
+
+/// One line for each kind of record that cannot affect the verdict.
+pub(super) fn left_aside(report: &Report<'_>) -> Vec<String> {
+    let describes = (
+        "DescribeKey by callers that never use the key",
+        report.totals.only_describe,
+    );
+    let kinds = report
+        .left_aside
+        .iter()
+        .map(|(what, count)| (what.as_str(), *count));
+    kinds
+        .chain([describes])
+        .filter(|(_, count)| *count > 0)
+        .map(|(what, count)| format!("Left aside: {what}, {}.", number(count)))
+        .collect()
 }
 
 fn who_stops(report: &Report<'_>, account: &Account) -> String {
@@ -88,9 +155,13 @@ pub(super) fn fidelity(report: &Report<'_>) -> String {
         contradicted,
         ..
     } = report.totals;
+    let caveat = match report.sources.skipped {
+        0 => "",
+        _ => " This leaves out the calls in skipped sources.",
+    };
     format!(
         "With {} alive the twin answers {} of {} as AWS did ({}); {} otherwise, and {} could \
-         not be replayed.",
+         not be replayed.{caveat}",
         report.lost,
         number(reproduced),
         counted(recorded, "call"),
@@ -115,7 +186,12 @@ pub(super) fn gaps(twin: &Twin, days: f64) -> Vec<String> {
             "The records tell no requests a second, so quotas were not judged.",
         ),
         (
-            days < 0.9,
+            twin.traffic.undated > 0,
+            "Some times could not be read, so calls a day and peaks are unreliable; export times \
+             in the form 2026-01-31T10:00:00Z.",
+        ),
+        (
+            days < 0.9 && twin.traffic.undated == 0,
             "The records cover less than a day; calls a day are those that were seen.",
         ),
     ];
