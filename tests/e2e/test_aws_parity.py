@@ -1,0 +1,189 @@
+"""Responses of IAM, STS and KMS that scripts written for AWS rely on, and `meridian twin` as one such client."""
+
+import base64
+import json
+import pathlib
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, utils
+from harness import identities, settings
+from harness.clients import multi_region_key, refused
+from harness.cluster import Cluster, meridian, wait_until
+from harness.fixtures import serve
+from harness.identities import document, keys_of, policy, session_of, trust
+
+# Without us-east-1, where clients of AWS expect IAM.
+HOME, SECOND = "eu-west-1", "eu-north-1"
+PROVIDER = "token.example"
+PROVIDER_KEY = ec.generate_private_key(ec.SECP521R1())
+AWS_POLICY = "arn:aws:iam::aws:policy/"
+TRUST = trust({"AWS": settings.ACCOUNT}, Action="sts:*")
+
+
+def base64url(value: bytes) -> str:
+    return base64.urlsafe_b64encode(value).rstrip(b"=").decode()
+
+
+@pytest.fixture(scope="module")
+def pair(binary: pathlib.Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    folder, point = tmp_path_factory.mktemp("parity"), PROVIDER_KEY.public_key().public_numbers()
+    x, y = (base64url(number.to_bytes(66)) for number in (point.x, point.y))
+    key = {"kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "1", "x": x, "y": y}
+    (folder / "keys.json").write_text(json.dumps({"keys": [key]}))
+
+    class WithProvider(Cluster):
+        def up(self, *flags: Any, timeout_s: float = 180) -> Any:
+            return super().up(
+                "--oidc-issuer", f"https://{PROVIDER}={folder / 'keys.json'}", *flags, timeout_s=timeout_s
+            )
+
+    yield from serve(WithProvider(folder / "data", regions=(HOME, SECOND), nodes=1))
+
+
+@pytest.fixture(scope="module")
+def iam(pair: Cluster) -> Any:
+    return identities.client("iam", pair.gateway(), HOME)
+
+
+@pytest.fixture(scope="module")
+def user(iam: Any) -> dict[str, str]:
+    """The credentials of a user who may call only STS."""
+    iam.create_user(UserName="caller")
+    iam.put_user_policy(UserName="caller", PolicyName="sts", PolicyDocument=policy("sts:*"))
+    return keys_of(iam.create_access_key(UserName="caller"))
+
+
+@pytest.fixture(scope="module")
+def sts(pair: Cluster, user: dict[str, str]) -> Any:
+    return identities.sts(pair, HOME, user)
+
+
+def new_role(iam: Any, name: str, trust_policy: str = TRUST) -> dict[str, str]:
+    """Returns the parameters that assume it."""
+    role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust_policy)["Role"]
+    return {"RoleArn": role["Arn"], "RoleSessionName": "job"}
+
+
+def test_common_aws_policies_attach_and_take_effect(pair: Cluster, iam: Any, sts: Any) -> None:
+    kms = identities.kms(pair, HOME, session_of(sts.assume_role(**new_role(iam, "managed"))))
+
+    def attach(name: str) -> None:
+        iam.attach_role_policy(RoleName="managed", PolicyArn=AWS_POLICY + name)
+
+    attach("service-role/AWSLambdaBasicExecutionRole")
+    attach("AmazonS3ReadOnlyAccess")
+    refused(kms.list_keys, "AccessDeniedException")
+    attach("SecretsManagerReadWrite")
+    kms.list_keys()
+    attach("AWSDenyAll")
+    refused(kms.list_keys, "AccessDeniedException")
+    refused(lambda: attach("AWSLambdaBasicExecutionRole"), "NoSuchEntity")
+    [listed] = iam.list_policies(PathPrefix="/service-role/", OnlyAttached=True)["Policies"]
+    assert (listed["Path"], listed["AttachmentCount"]) == ("/service-role/", 1)
+    arns = list(iam.get_paginator("list_policies").paginate().search("Policies[].Arn"))
+    assert len(set(arns)) == len(arns) > 140
+
+
+def test_roles_and_policies_have_the_members_that_aws_returns(iam: Any) -> None:
+    created = iam.create_role(RoleName="shown", AssumeRolePolicyDocument=TRUST, Description="text")["Role"]
+    assert not {"MaxSessionDuration", "Description"} & set(created)
+    more = {"MaxSessionDuration": 3600, "Description": "text", "RoleLastUsed": {}}
+    assert iam.get_role(RoleName="shown")["Role"] == created | more
+    own = iam.create_policy(PolicyName="shown", PolicyDocument=policy("kms:Sign"))["Policy"]["Arn"]
+    for arn in (own, AWS_POLICY + "ReadOnlyAccess"):
+        assert iam.get_policy(PolicyArn=arn)["Policy"]["Tags"] == []
+    assert own in [listed["Arn"] for listed in iam.list_policies()["Policies"]]
+
+
+def test_sts_validates_and_responds_as_aws_does(iam: Any, sts: Any) -> None:
+    role, tags = new_role(iam, "assumed"), [{"Key": key, "Value": "v"} for key in ("team", "TEAM")]
+    assumed = sts.assume_role(**role, SourceIdentity="a" * 256)
+    assert assumed["SourceIdentity"] == "a" * 256 and "PackedPolicySize" not in assumed
+    assert assumed["SessionTokenSize"] == len(assumed["Credentials"]["SessionToken"])
+    refused(lambda: sts.assume_role(**role, SourceIdentity="a" * 257), "ValidationError")
+    refused(lambda: sts.assume_role(**role, Tags=tags), "InvalidParameterValue")
+    refused(lambda: sts.get_federation_token(Name="job", Tags=tags), "InvalidParameterValue")
+    refused(lambda: sts.assume_role(**role | {"RoleArn": "this-is-not-the-arn-of-a-role"}), "ValidationError")
+    refused(lambda: sts.assume_role(**role | {"RoleArn": role["RoleArn"] + "-absent"}), "AccessDenied")
+    for response in (sts.assume_role(**role, Tags=tags[:1]), sts.get_federation_token(Name="job")):
+        assert 0 < response["PackedPolicySize"] == response["SessionTokenUtilization"] <= 100
+
+
+def test_authorization_details_are_complete_and_paged(pair: Cluster, iam: Any, user: dict[str, str]) -> None:
+    boundary = iam.create_policy(PolicyName="limit", PolicyDocument=policy("kms:Sign"))["Policy"]["Arn"]
+    iam.create_policy_version(PolicyArn=boundary, PolicyDocument=policy("kms:Verify"), SetAsDefault=True)
+    iam.create_user(UserName="auditor", PermissionsBoundary=boundary, Tags=[{"Key": "k", "Value": "v"}])
+    iam.create_group(GroupName="Auditors")
+    iam.add_user_to_group(GroupName="Auditors", UserName="auditor")
+    iam.attach_group_policy(GroupName="Auditors", PolicyArn=AWS_POLICY + "SecurityAudit")
+    details = iam.get_account_authorization_details()
+    pages = iam.get_paginator("get_account_authorization_details").paginate(PaginationConfig={"PageSize": 2})
+    lists = pages.build_full_result()
+    assert iam.get_account_authorization_details(MaxItems=2)["IsTruncated"]
+    assert lists == {name: details[name] for name in lists}
+    found = {entity["Arn"].rpartition("/")[2]: entity for entities in lists.values() for entity in entities}
+    assert (found["auditor"]["GroupList"], found["auditor"]["Tags"]) == (["Auditors"], [{"Key": "k", "Value": "v"}])
+    assert found["auditor"]["PermissionsBoundary"]["PermissionsBoundaryArn"] == boundary
+    assert found["caller"]["UserPolicyList"] == [{"PolicyName": "sts", "PolicyDocument": json.loads(policy("sts:*"))}]
+    assert found["Auditors"]["AttachedManagedPolicies"][0]["PolicyArn"] == found["SecurityAudit"]["Arn"]
+    assert [version["IsDefaultVersion"] for version in found["limit"]["PolicyVersionList"]] == [True, False]
+    groups = iam.get_account_authorization_details(Filter=["Group"])
+    assert [name for name in lists if groups[name]] == ["GroupDetailList"]
+    refused(lambda: iam.get_account_authorization_details(Filter=["Key"]), "ValidationError")
+    refused(identities.client("iam", pair.gateway(), HOME, user).get_account_authorization_details, "AccessDenied")
+
+
+def test_an_es512_token_is_accepted_and_azp_is_its_audience(iam: Any, sts: Any) -> None:
+    provider = iam.create_open_id_connect_provider(Url=f"https://{PROVIDER}", ClientIDList=["client"])
+    statement = {
+        "Effect": "Allow",
+        "Principal": {"Federated": provider["OpenIDConnectProviderArn"]},
+        "Action": "sts:AssumeRoleWithWebIdentity",
+        "Condition": {"StringEquals": {f"{PROVIDER}:aud": "client", f"{PROVIDER}:oaud": ["client", "api"]}},
+    }
+    role = new_role(iam, "federated", document([statement]))
+
+    def assume(key: ec.EllipticCurvePrivateKey = PROVIDER_KEY, **claims: Any) -> str:
+        claims = {"iss": f"https://{PROVIDER}", "sub": "subject", "exp": time.time() + 600} | claims
+        signed = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "ES512", "kid": "1"}, claims))
+        r, s = utils.decode_dss_signature(key.sign(signed.encode(), ec.ECDSA(hashes.SHA512())))
+        token = f"{signed}.{base64url(r.to_bytes(66) + s.to_bytes(66))}"
+        return sts.assume_role_with_web_identity(**role, WebIdentityToken=token)["Audience"]
+
+    assert assume(aud="client") == assume(aud="api", azp="client") == "client"
+    refused(lambda: assume(aud="client", azp="other"), "InvalidIdentityToken")
+    refused(lambda: assume(aud="other", azp="client"), "AccessDenied")
+    refused(lambda: assume(aud="client", exp=1), "ExpiredTokenException")
+    refused(lambda: assume(ec.generate_private_key(ec.SECP521R1()), aud="client"), "InvalidIdentityToken")
+
+
+def test_a_replica_can_be_described_as_soon_as_replicate_key_returns(pair: Cluster) -> None:
+    here, there = identities.kms(pair, HOME), identities.kms(pair, SECOND)
+    for _ in range(5):
+        key = multi_region_key(pair, HOME)
+        refused(lambda key=key: there.describe_key(KeyId=key), "NotFoundException")
+        here.replicate_key(KeyId=key, ReplicaRegion=SECOND)
+        assert there.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] in ("Creating", "Enabled")
+
+
+def test_the_twin_reads_meridian_itself(pair: Cluster, iam: Any, sts: Any, tmp_path: pathlib.Path) -> None:
+    kms = identities.kms(pair, HOME, session_of(sts.assume_role(**new_role(iam, "app"))))
+    iam.attach_role_policy(RoleName="app", PolicyArn=AWS_POLICY + "PowerUserAccess")
+    for key in (multi_region_key(pair, HOME, SECOND), kms.create_key()["KeyMetadata"]["KeyId"]):
+        kms.encrypt(KeyId=key, Plaintext=b"data")
+    env = pair.env() | {"AWS_ENDPOINT_URL": pair.gateway(), "AWS_EC2_METADATA_DISABLED": "true"}
+    file = tmp_path / "own.twin"
+    read = meridian("twin", "read", "--regions", f"{HOME},{SECOND}", "-o", file, "--json", env=env)
+    assert [gap for gap in json.loads(read.stdout)["gaps"] if "does not offer" not in gap] == []
+    # The event history is looked up in whole seconds.
+    second = int(time.time())
+    wait_until(lambda: int(time.time()) > second, "the next second")
+    endpoints = [f"--endpoint={region}={pair.api(region, 1)}" for region in (HOME, SECOND)]
+    meridian("twin", "calls", file, "--lookup", "1h", *endpoints, env=env)
+    report = json.loads(meridian("twin", "lose", HOME, file, "--json", check=False).stdout)
+    assert [cause["cause"] for cause in report["causes"]] == ["single-region-key"]
+    assert (report["totals"]["survive"], report["unjudged_percent"]) == (1, 0), report["not_judged"]
