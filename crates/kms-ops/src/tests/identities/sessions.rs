@@ -114,7 +114,7 @@ fn a_refusal_of_assume_role_tells_nothing_of_the_role() {
         role(&mut fixture, "denies", &denies),
         format!("arn:aws:iam::{OWN}:role/absent"),
         format!("arn:aws:iam::{FOREIGN}:role/absent"),
-        "not-the-arn-of-any-role".into(),
+        format!("arn:aws:iam::{OWN}:user/ann-is-no-role"),
     ];
     for caller in [&ann, &eve] {
         let told: std::collections::BTreeSet<String> = roles
