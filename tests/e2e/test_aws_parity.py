@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, utils
+
 from harness import identities, settings
 from harness.clients import multi_region_key, refused
 from harness.cluster import Cluster, meridian, wait_until

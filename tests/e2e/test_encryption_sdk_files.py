@@ -10,6 +10,7 @@ from aws_cryptographic_material_providers.mpl import AwsCryptographicMaterialPro
 from aws_cryptographic_material_providers.mpl.config import MaterialProvidersConfig
 from aws_encryption_sdk import CommitmentPolicy, EncryptionSDKClient
 from aws_encryption_sdk.identifiers import AlgorithmSuite
+
 from harness import javascript, public_keys, settings
 from harness.clients import gateway
 from harness.cluster import Cluster, meridian

@@ -11,6 +11,7 @@ from typing import Any
 
 import botocore.session
 from botocore.model import ListShape, ServiceModel, Shape, StructureShape
+
 from harness import model, settings
 from harness.cluster import Cluster
 from harness.raw import call

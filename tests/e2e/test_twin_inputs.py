@@ -10,6 +10,7 @@ import re
 from typing import Any
 
 import pytest
+
 from harness.cluster import meridian
 
 Json = dict[str, Any]
