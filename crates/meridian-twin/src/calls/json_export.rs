@@ -115,7 +115,7 @@ impl<'s, 'a, 't> Entry<'s, 'a, 't> {
         } else if first_of(&["digestStartTime", "insightDetails"]).is_some() {
             self.sink
                 .leave_aside("CloudTrail digests and Insights events");
-        } else if first_of(&["eventName"]).is_some() && !is_lambda_trigger(&object) {
+        } else if first_of(&["eventName", "eventSource"]).is_some() && !is_lambda_trigger(&object) {
             self.sink.add(object);
         } else if let Some(payload) = first_of(&PAYLOADS) {
             self.open_envelope(payload);

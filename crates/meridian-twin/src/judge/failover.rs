@@ -81,7 +81,8 @@ impl<'a> Failover<'_, 'a> {
 
     /// A VPC that was given an endpoint may have no route to the public one.
     fn lacks_usable_endpoint(&self) -> bool {
-        let (call, successor) = (&self.before.call, self.judge.successor);
+        let call = &self.before.call;
+        let successor = self.judge.successor;
         call.vpc_endpoint.is_some()
             && !call.is_by_service()
             && !successor.unusable_endpoints.is_empty()

@@ -45,7 +45,8 @@ impl Reading<'_> {
             .iter()
             .partition(|found| found.text("state").eq_ignore_ascii_case("available"));
         for found in others {
-            let (id, state) = (found.text("vpcEndpointId"), found.text("state"));
+            let id = found.text("vpcEndpointId");
+            let state = found.text("state");
             self.gap(format!(
                 "The VPC endpoint {id} in {region} cannot be used: its state is `{state}`."
             ));
