@@ -20,6 +20,7 @@ class ScriptedKms:
         self.arn = f"arn:aws:kms:{region}:{ACCOUNT}:key/{KEY_ID}"
         self.error: str | None = None
         self.delay_s = 0.0
+        self.key_state = "Enabled"
         self.requests = 0
         respond = self._respond
 
@@ -57,5 +58,5 @@ class ScriptedKms:
         elif "CiphertextBlob" in request:
             members = {"KeyId": self.arn, "Plaintext": request["CiphertextBlob"]}
         else:
-            members = {"KeyMetadata": {"KeyId": KEY_ID, "Arn": self.arn, "KeyState": "Enabled"}}
+            members = {"KeyMetadata": {"KeyId": KEY_ID, "Arn": self.arn, "KeyState": self.key_state}}
         return 200, json.dumps(members).encode()

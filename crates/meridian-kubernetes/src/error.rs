@@ -13,6 +13,18 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    /// The directory of the socket or of the state file cannot be created.
+    #[error(transparent)]
+    Directory(#[from] kms_os::error::FileError),
+    /// `--key` names an alias.
+    #[error(
+        "`{0}` is an alias, which could later point to another key. Pass the key's ARN, which `aws \
+         kms describe-key --key-id {0}` shows"
+    )]
+    Alias(String),
+    /// `--key` is neither a key ARN nor an alias.
+    #[error("`{0}` is not a key ARN. Write arn:aws:kms:REGION:ACCOUNT:key/KEY_ID")]
+    NotAKeyArn(String),
     /// Another one answers there.
     #[error("another plugin serves `{}`", .0.display())]
     InUse(PathBuf),

@@ -10,6 +10,7 @@
 //!
 //! Deliberately absent: secrets. The API server sends the seed of its own keys, and nothing else.
 
+mod authority;
 mod error;
 mod key_ids;
 pub mod plugin;

@@ -3,7 +3,7 @@
 use clap::Args;
 use futures::stream::poll_fn;
 use kms_client::AwsEnvironment;
-use kms_os::{say, stop::stop_requested};
+use kms_os::{file::private_dir, say, stop::stop_requested};
 use std::{
     fs, io,
     os::unix::fs::FileTypeExt,
@@ -13,7 +13,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tonic::transport::Server;
 
 use crate::{
-    Error, key_ids::KeyIds, regions::Regions, service::Plugin,
+    Error, authority::without_authority, key_ids::KeyIds, regions::Regions, service::Plugin,
     v2::key_management_service_server::KeyManagementServiceServer,
 };
 
@@ -74,6 +74,12 @@ pub struct PluginArgs {
 /// Serves until SIGTERM or Ctrl-C.
 pub async fn run(args: PluginArgs, environment: AwsEnvironment) -> Result<(), Error> {
     let regions = Regions::open(&args.key, &args.endpoint, &environment)?;
+    for directory in [args.socket.parent(), args.state.parent()]
+        .into_iter()
+        .flatten()
+    {
+        private_dir(directory)?;
+    }
     let key_ids = KeyIds::load(&args.state)?;
     let socket = bind(&args.socket).await?;
     let plugin = Plugin::new(regions, args.cluster, key_ids);
@@ -81,7 +87,7 @@ pub async fn run(args: PluginArgs, environment: AwsEnvironment) -> Result<(), Er
     let connections = poll_fn(move |context| {
         socket
             .poll_accept(context)
-            .map(|accepted| Some(accepted.map(|(stream, _)| stream)))
+            .map(|accepted| Some(accepted.map(|(stream, _)| without_authority(stream))))
     });
     let service = KeyManagementServiceServer::new(plugin);
     let served = Server::builder()

@@ -36,7 +36,10 @@ impl Regions {
         let mut places = Vec::with_capacity(arns.len());
         let mut shared: Option<(String, String)> = None;
         for arn in arns {
-            let parsed = parse(arn).ok_or_else(|| Error::Key(arn.clone()))?;
+            let parsed = parse(arn).ok_or_else(|| match arn.contains("alias/") {
+                true => Error::Alias(arn.clone()),
+                false => Error::NotAKeyArn(arn.clone()),
+            })?;
             let same = (parsed.account.to_owned(), parsed.key.to_owned());
             // Only multi-Region keys are the same key elsewhere.
             if shared
@@ -179,9 +182,9 @@ mod tests {
         let us = "arn:aws:kms:us-east-1:111122223333:key/mrk-1";
         let eu = "arn:aws:kms:eu-west-1:111122223333:key/mrk-1";
         assert_eq!(opened(&[us, eu]).unwrap(), "mrk-1");
-        for wrong in ["alias/a", "arn:aws:kms:eu-west-1:111122223333:key/mrk-2"] {
-            assert!(matches!(opened(&[us, wrong]), Err(Error::Key(_))));
-        }
+        assert!(matches!(opened(&[us, "alias/a"]), Err(Error::Alias(_))));
+        let other = eu.replace("mrk-1", "mrk-2");
+        assert!(matches!(opened(&[us, &other]), Err(Error::Key(_))));
         let single = "arn:aws:kms:us-east-1:111122223333:key/1";
         assert_eq!(opened(&[single]).unwrap(), "1");
         assert!(opened(&[single, &single.replace("us-east-1", "eu-west-1")]).is_err());

@@ -29,8 +29,9 @@ const CLUSTER: &str = "cluster.meridian.internal";
 /// So long a look at KMS counts. Health probes ask more often than the API server itself, which
 /// does every minute.
 const LOOK_LASTS: Duration = Duration::from_secs(5);
-/// The API server waits three seconds.
-const LOOK_LIMIT: Duration = Duration::from_millis(2_500);
+/// Shorter than the API server's three seconds, and longer than the limit of one request, whose
+/// error says more than a timeout.
+const LOOK_LIMIT: Duration = Duration::from_millis(2_750);
 
 /// The plugin; clones are one.
 #[derive(Clone)]
@@ -40,6 +41,8 @@ struct Shared {
     regions: Regions,
     cluster: String,
     key_ids: Mutex<KeyIds>,
+    /// The latest ciphertext of [`PROBE`].
+    probe: Mutex<Option<Vec<u8>>>,
     last_look: tokio::sync::Mutex<Option<Look>>,
 }
 
@@ -81,6 +84,7 @@ impl Plugin {
             regions,
             cluster,
             key_ids: Mutex::new(key_ids),
+            probe: Mutex::default(),
             last_look: tokio::sync::Mutex::default(),
         }))
     }
@@ -111,24 +115,52 @@ impl Plugin {
 
     /// The key is there, and this plugin may use it both ways.
     async fn look(&self) -> Result<(), String> {
+        let (described, decrypted) = tokio::join!(self.check_key(), self.round_trip());
+        described?;
+        match decrypted.map_err(|error| said(&error))? == PROBE {
+            true => Ok(()),
+            false => Err("KMS decrypts to something else than it encrypted".to_owned()),
+        }
+    }
+
+    /// Checks the key's state, and records its current material.
+    async fn check_key(&self) -> Result<(), String> {
         let regions = &self.0.regions;
         let question = |arn: &str| json!({ "KeyId": arn });
         let found = regions.call("DescribeKey", regions.key(), question);
         let Described { key_metadata: key } = found.await.map_err(|error| said(&error))?;
-        if key.key_state != "Enabled" {
+        // A key stays usable while its primary Region changes.
+        if !matches!(key.key_state.as_str(), "Enabled" | "Updating") {
             return Err(format!("the key is {}", key.key_state));
         }
         // Keys whose material is imported, or lies elsewhere, may not name it.
         let material = key.current_key_material_id.unwrap_or_else(|| "1".into());
         lock(&self.0.key_ids)
             .see(regions.key(), &material)
-            .map_err(|error| error.to_string())?;
-        let probe = self.seal(PROBE).await.map_err(|error| said(&error))?;
-        let opened = self.open(regions.key(), &probe, &self.0.cluster).await;
-        match opened.map_err(|error| said(&error))? == PROBE {
-            true => Ok(()),
-            false => Err("KMS decrypts to something else than it encrypted".to_owned()),
-        }
+            .map_err(|error| error.to_string())
+    }
+
+    /// Encrypts [`PROBE`] while it decrypts the previous check's ciphertext. A check thus takes as
+    /// long as one request, and passes with any Region that is fast enough for the API server.
+    async fn round_trip(&self) -> Result<Vec<u8>, RequestError> {
+        let Shared {
+            regions,
+            cluster,
+            probe,
+            ..
+        } = &*self.0;
+        let previous = lock(probe).clone();
+        let encrypt = async {
+            let ciphertext = self.seal(PROBE).await?;
+            *lock(probe) = Some(ciphertext.clone());
+            Ok::<_, RequestError>(ciphertext)
+        };
+        let Some(previous) = previous else {
+            return self.open(regions.key(), &encrypt.await?, cluster).await;
+        };
+        let (encrypted, decrypted) =
+            tokio::join!(encrypt, self.open(regions.key(), &previous, cluster));
+        encrypted.and(decrypted)
     }
 
     async fn seal(&self, plaintext: &[u8]) -> Result<Vec<u8>, RequestError> {
@@ -192,10 +224,16 @@ impl KeyManagementService for Plugin {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         // First, because it may find a rotation.
         let healthz = self.health().await;
+        // The API server extends the life of its cached seed whenever it sees a key id, whatever
+        // the health. It would then keep writing under a disabled or unreachable key.
+        let key_id = match healthz.as_str() {
+            "ok" => self.key_id(),
+            _ => String::new(),
+        };
         Ok(Response::new(StatusResponse {
             version: VERSION.to_owned(),
             healthz,
-            key_id: self.key_id(),
+            key_id,
         }))
     }
 
