@@ -37,6 +37,16 @@ pub enum TokenError {
     InvalidCiphertext,
 }
 
+impl TokenError {
+    /// Returns `true` if the token responded, but cannot perform the operation.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(
+            self,
+            Self::Module(_) | Self::InvalidCiphertext | Self::KeyNotFound
+        )
+    }
+}
+
 impl From<Error> for TokenError {
     fn from(error: Error) -> Self {
         use RvError as Rv;

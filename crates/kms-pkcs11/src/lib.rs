@@ -8,12 +8,18 @@
 //! Deliberately absent: when a PIN may be sent, and what is tried again
 //! (`kms-node/src/keys/tokens.rs`).
 
+mod check;
 mod error;
+mod mechanisms;
 mod message;
 mod module;
+mod root_secret;
 mod token;
 
+pub use check::{Feature, Support};
 pub use error::TokenError;
+pub use mechanisms::Wrapping;
 pub use message::{Operation, Reply, TokenAddress};
 pub use module::serve_module;
+pub use root_secret::ProtectedSecret;
 pub use token::{MODULE_COMMAND, Token};

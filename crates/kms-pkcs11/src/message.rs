@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{io, path::PathBuf};
 use zeroize::Zeroizing;
 
-use crate::TokenError;
+use crate::{TokenError, Wrapping};
 
 /// Twice the longest ciphertext of the API, and more.
 const MOST_BYTES: usize = 16 << 10;
@@ -23,7 +23,8 @@ pub struct TokenAddress {
     pub slot: Option<u64>,
 }
 
-/// What a token does for its user. Keys are named by their label. Each may be repeated.
+/// What a token does for its user. Keys are named by their label. Each but `Wrap` may be
+/// repeated. Nodes send these to each other, so new variants go last.
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Operation {
     /// Makes an AES-256 key that never leaves, unless it is there.
@@ -50,6 +51,24 @@ pub enum Operation {
     },
     /// So many random bytes.
     Random(u16),
+    /// Creates a key, and wraps a secret under it.
+    Wrap {
+        /// The new key's label.
+        key: String,
+        /// The mechanism.
+        wrapping: Wrapping,
+        /// 32 bytes.
+        secret: Zeroizing<Vec<u8>>,
+    },
+    /// Returns a wrapped secret.
+    Unwrap {
+        /// The key's label.
+        key: String,
+        /// The mechanism.
+        wrapping: Wrapping,
+        /// The reply to `Wrap`.
+        wrapped: Vec<u8>,
+    },
 }
 
 /// The bytes that an operation gives; none where it gives nothing.
@@ -60,6 +79,7 @@ pub(crate) enum Request {
     Attach(TokenAddress),
     Login(Zeroizing<String>),
     Run(Operation),
+    Logout,
 }
 
 pub(crate) type Frame = Zeroizing<Vec<u8>>;

@@ -1,8 +1,11 @@
 //! The process that has the vendor's library: a few threads with a session each, and one that reads
 //! requests and never enters the library.
 
+mod derive;
 mod keys;
+mod wrap;
 
+use bincode::config::standard;
 use cryptoki::{
     context::{CInitializeArgs, CInitializeFlags, Pkcs11},
     session::UserType,
@@ -15,16 +18,20 @@ use std::{
     os::{fd::AsFd, unix::net::UnixStream},
     sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
     thread,
+    time::Duration,
 };
 
 use crate::{
     Reply, TokenAddress, TokenError,
+    mechanisms::Mechanisms,
     message::{self, Request},
 };
 use keys::Keys;
 
 /// Requests that the token works on at a time.
 const SESSIONS: usize = 8;
+/// How long the library has to log out before the process is killed.
+const LOGOUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves the [`Token`](crate::Token) that started this process, and ends the process with it.
 /// Returns only if it was started in another way.
@@ -35,7 +42,9 @@ pub fn serve_module() -> io::Result<()> {
     // Fails for a terminal, a file or a pipe.
     socket.local_addr()?;
     let (queue, requests) = mpsc::channel();
+    let (logged_out, logout) = mpsc::channel();
     let module = Module {
+        logged_out,
         attached: OnceLock::new(),
         idle: Mutex::default(),
     };
@@ -54,6 +63,11 @@ pub fn serve_module() -> io::Result<()> {
             scope.spawn(work);
         }
         while read(&socket).is_ok_and(|request| queue.send(request).is_ok()) {}
+        // A device has few session and object slots, and may not free those of a killed process.
+        if queue.send((0, Request::Logout)).is_ok() {
+            // Nobody is left to report a timeout to.
+            let _ = logout.recv_timeout(LOGOUT_TIMEOUT);
+        }
         // Not `exit`, which runs the library's handlers: they wait for a thread that hangs in it.
         Ok(process::kill_process(process::getpid(), Signal::KILL)?)
     })
@@ -72,7 +86,8 @@ fn read(mut socket: &UnixStream) -> io::Result<(u64, Request)> {
 }
 
 struct Module {
-    attached: OnceLock<(Pkcs11, Slot)>,
+    attached: OnceLock<(Pkcs11, Slot, Mechanisms)>,
+    logged_out: mpsc::Sender<()>,
     /// Never closed: a login is for all sessions of a process, and ends with the last
     /// [PKCS11 §5.6].
     idle: Mutex<Vec<Keys>>,
@@ -83,8 +98,19 @@ impl Module {
         match request {
             Request::Attach(address) => {
                 let found = attach(&address)?;
-                let (library, slot) = self.attached.get_or_init(|| found);
-                Ok(Vec::from(library.get_token_info(*slot)?.serial_number()).into())
+                let (library, slot, mechanisms) = self.attached.get_or_init(|| found);
+                let token = library.get_token_info(*slot)?;
+                let reply =
+                    bincode::serde::encode_to_vec((token.serial_number(), mechanisms), standard());
+                Ok(reply
+                    .map_err(|error| TokenError::Module(error.to_string()))?
+                    .into())
+            }
+            Request::Logout => {
+                let result = locked(&self.idle).first().map_or(Ok(()), Keys::logout);
+                // The receiver lives until the process ends.
+                let _ = self.logged_out.send(());
+                result.map(|()| Vec::new().into())
             }
             Request::Login(pin) => self.login(&pin).map(|()| Vec::new().into()),
             Request::Run(operation) => {
@@ -97,7 +123,7 @@ impl Module {
     }
 
     fn login(&self, pin: &str) -> Result<(), TokenError> {
-        let (library, slot) = self.attached.get().ok_or(TokenError::NoToken)?;
+        let (library, slot, mechanisms) = self.attached.get().ok_or(TokenError::NoToken)?;
         let token = library.get_token_info(*slot)?;
         // The last try is for a person who is sure of the PIN. ConnectCustomKeyStore shows both as
         // USER_LOCKED_OUT.
@@ -106,7 +132,7 @@ impl Module {
         }
         let session = library.open_rw_session(*slot)?;
         session.login(UserType::User, Some(&AuthPin::from(pin)))?;
-        locked(&self.idle).push(Keys::new(session));
+        locked(&self.idle).push(Keys::new(session, mechanisms.clone()));
         Ok(())
     }
 
@@ -114,12 +140,15 @@ impl Module {
         if let Some(idle) = locked(&self.idle).pop() {
             return Ok(idle);
         }
-        let (library, slot) = self.attached.get().ok_or(TokenError::NoToken)?;
-        Ok(Keys::new(library.open_rw_session(*slot)?))
+        let (library, slot, mechanisms) = self.attached.get().ok_or(TokenError::NoToken)?;
+        Ok(Keys::new(
+            library.open_rw_session(*slot)?,
+            mechanisms.clone(),
+        ))
     }
 }
 
-fn attach(address: &TokenAddress) -> Result<(Pkcs11, Slot), TokenError> {
+fn attach(address: &TokenAddress) -> Result<(Pkcs11, Slot, Mechanisms), TokenError> {
     let library = Pkcs11::new(&address.module)?;
     library.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
     let mut slots = library.get_slots_with_token()?;
@@ -139,12 +168,6 @@ fn attach(address: &TokenAddress) -> Result<(Pkcs11, Slot), TokenError> {
             ));
         }
     };
-    let offered = library.get_mechanism_list(slot)?;
-    match keys::MECHANISMS
-        .iter()
-        .find(|needed| !offered.contains(needed))
-    {
-        Some(lacking) => Err(TokenError::Module(format!("the token lacks {lacking}"))),
-        None => Ok((library, slot)),
-    }
+    let mechanisms = Mechanisms::of(&library, slot)?;
+    Ok((library, slot, mechanisms))
 }

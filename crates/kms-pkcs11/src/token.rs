@@ -1,6 +1,7 @@
 //! A token as its user has it: a process that is asked many things at once, and ended when it does
 //! not answer.
 
+use bincode::config::standard;
 use std::{
     collections::HashMap,
     io,
@@ -20,6 +21,7 @@ use tokio::{
 
 use crate::{
     Operation, Reply, TokenAddress, TokenError,
+    mechanisms::Mechanisms,
     message::{self, Request},
 };
 
@@ -30,6 +32,8 @@ pub const MODULE_COMMAND: &str = "pkcs11-module";
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// For an operation, which takes milliseconds.
 const RUN_TIMEOUT: Duration = Duration::from_secs(3);
+/// A TPM or a USB device can take minutes to generate an RSA key.
+const KEY_GENERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 type Asked = (Request, oneshot::Sender<Reply>);
 
@@ -37,6 +41,7 @@ type Asked = (Request, oneshot::Sender<Reply>);
 #[derive(Debug)]
 pub struct Token {
     name: String,
+    pub(crate) mechanisms: Mechanisms,
     requests: mpsc::Sender<Asked>,
     conversation: AbortHandle,
 }
@@ -50,13 +55,19 @@ impl Token {
         let conversation = tokio::spawn(converse(child, socket, asked)).abort_handle();
         let mut token = Self {
             name: String::new(),
+            mechanisms: Mechanisms::default(),
             requests,
             conversation,
         };
-        let serial = token
+        let reply = token
             .ask(Request::Attach(address.clone()), SETUP_TIMEOUT)
             .await?;
-        token.name = format!("{} {}", address.label, String::from_utf8_lossy(&serial));
+        let decoded = bincode::serde::decode_from_slice(&reply, standard());
+        let (serial, mechanisms): (String, _) = decoded
+            .map_err(|error| TokenError::Module(error.to_string()))?
+            .0;
+        token.name = format!("{} {serial}", address.label);
+        token.mechanisms = mechanisms;
         Ok(token)
     }
 
@@ -65,15 +76,25 @@ impl Token {
         &self.name
     }
 
+    /// Fails unless the token lists the mechanisms that a custom key store needs.
+    pub fn require_key_store(&self) -> Result<(), TokenError> {
+        self.mechanisms.derivation().map(drop)
+    }
+
     /// Sends the user's PIN, once.
     pub async fn login(&self, pin: &str) -> Result<(), TokenError> {
         let request = Request::Login(pin.to_owned().into());
         self.ask(request, SETUP_TIMEOUT).await.map(drop)
     }
 
-    /// Has the token do something, within three seconds.
+    /// Has the token do something, within three seconds unless it may involve RSA.
     pub async fn run(&self, operation: Operation) -> Reply {
-        self.ask(Request::Run(operation), RUN_TIMEOUT).await
+        let limit = match operation {
+            Operation::Wrap { .. } => KEY_GENERATION_TIMEOUT,
+            Operation::Unwrap { .. } => SETUP_TIMEOUT,
+            _ => RUN_TIMEOUT,
+        };
+        self.ask(Request::Run(operation), limit).await
     }
 
     async fn ask(&self, request: Request, limit: Duration) -> Reply {
@@ -111,13 +132,13 @@ fn start() -> io::Result<(Child, UnixStream)> {
         .stdout(Stdio::null())
         // Ctrl-C is for the node, which ends its calls first.
         .process_group(0)
-        .kill_on_drop(true)
         .spawn()?;
     own.set_nonblocking(true)?;
     Ok((child, UnixStream::from_std(own)?))
 }
 
-/// However this ends, the process is killed, and everybody who waits is told.
+/// However this ends, everybody who waits is told and the socket closes. The process then logs out
+/// and kills itself, from a thread that never enters the library.
 async fn converse(
     _child: Child,
     socket: UnixStream,

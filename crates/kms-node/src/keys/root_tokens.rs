@@ -13,8 +13,6 @@ use zeroize::Zeroizing;
 
 use crate::config::RootTokenConfig;
 
-const AAD: &[u8] = b"meridian/v1/root-key-token";
-
 /// Makes a new key in the token, and a secret under it: one recipient of a sealed file. Earlier
 /// keys stay there, for the files that were sealed before.
 pub async fn new_recipient(
@@ -22,26 +20,15 @@ pub async fn new_recipient(
 ) -> Result<(Zeroizing<Vec<u8>>, TokenSecret), RootKeyError> {
     let entropy: &mut dyn Entropy = &mut OsEntropy;
     let key = format!("meridian-root-{}", hex::encode(entropy.array::<8>()));
-    let mut bytes = Zeroizing::new(vec![0; 32]);
-    entropy.fill(&mut bytes);
+    let bytes = Zeroizing::new(entropy.array());
     let made = async {
         let token = logged_in(config).await?;
-        token.run(Operation::CreateKey(key.clone())).await?;
-        let seal = Operation::Seal {
-            key: key.clone(),
-            aad: AAD.to_vec(),
-            plaintext: bytes.clone(),
-        };
         let secret = TokenSecret {
             token: config.label.clone(),
-            sealed: token.run(seal).await?.to_vec(),
+            sealed: token.protect_secret(&key, &bytes).await?.bytes,
             key,
         };
-        // Before the file depends on it.
-        match token.run(opening(&secret)).await? == bytes {
-            true => Ok((bytes, secret)),
-            false => Err(TokenError::InvalidCiphertext),
-        }
+        Ok((bytes.to_vec().into(), secret))
     };
     made.await
         .map_err(|error| RootKeyError::Tokens(failure(config, &error)))
@@ -54,7 +41,7 @@ pub fn open(file: &FileProvider, tokens: &[RootTokenConfig]) -> Result<FileProvi
     for config in tokens {
         let opened = async {
             let secret = secret_for(file, config)?;
-            logged_in(config).await?.run(opening(&secret)).await
+            logged_in(config).await?.run(opening(&secret)?).await
         };
         match tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(opened)) {
             Ok(secret) => return file.opened_by(&Opener::Token(secret)),
@@ -64,7 +51,8 @@ pub fn open(file: &FileProvider, tokens: &[RootTokenConfig]) -> Result<FileProvi
     Err(RootKeyError::Tokens(said.join("; ")))
 }
 
-async fn logged_in(config: &RootTokenConfig) -> Result<Token, TokenError> {
+/// Loads the token's module and logs in.
+pub async fn logged_in(config: &RootTokenConfig) -> Result<Token, TokenError> {
     let pins = config.pins().map_err(TokenError::Module)?;
     let token = Token::attach(&config.address()).await?;
     // `login` does not use a token's last try, so the second PIN cannot lock it.
@@ -88,12 +76,8 @@ fn secret_for(file: &FileProvider, config: &RootTokenConfig) -> Result<TokenSecr
     found.ok_or_else(|| TokenError::Module(none.into()))
 }
 
-fn opening(secret: &TokenSecret) -> Operation {
-    Operation::Open {
-        key: secret.key.clone(),
-        aad: AAD.to_vec(),
-        sealed: secret.sealed.clone(),
-    }
+fn opening(secret: &TokenSecret) -> Result<Operation, TokenError> {
+    Operation::recover_secret(&secret.key, &secret.sealed)
 }
 
 fn failure(config: &RootTokenConfig, error: &TokenError) -> String {

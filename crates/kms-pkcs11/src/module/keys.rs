@@ -4,7 +4,7 @@
 //!  ├ salt ──┼ IV ──┼ AES-256-GCM(message key, IV, AAD, 32 zero bytes ‖ plaintext) ──┼ tag ──┤
 //!    32       12                                                                      16
 //!
-//!  message key = AES-256-CBC(key, zero IV, salt), derived in the token and never extractable
+//!  message key: derived from the key and the salt (`derive.rs`), and never extractable
 //! ```
 //!
 //! One message, one key (E1): random nonces under the key itself would be used up after 2^32
@@ -14,21 +14,18 @@
 use cryptoki::{
     context::Function,
     error::{Error, RvError},
-    mechanism::{Mechanism, MechanismType, aead::GcmParams, ekdf::AesCbcDeriveParams},
+    mechanism::{Mechanism, aead::GcmParams},
     object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHandle},
     session::{Session, SessionState},
 };
 use std::collections::HashMap;
 use zeroize::Zeroizing;
 
-use crate::{Operation, Reply, TokenError};
-
-/// What a token has to offer.
-pub(super) const MECHANISMS: [MechanismType; 3] = [
-    MechanismType::AES_KEY_GEN,
-    MechanismType::AES_CBC_ENCRYPT_DATA,
-    MechanismType::AES_GCM,
-];
+use super::{derive, wrap};
+use crate::{
+    Operation, Reply, TokenError,
+    mechanisms::{Derivation, Mechanisms},
+};
 
 const COMMITMENT: [u8; 32] = [0; 32];
 const TAG_BYTES: usize = 16;
@@ -38,24 +35,37 @@ const MOST_HANDLES: usize = 4096;
 /// One session.
 pub(super) struct Keys {
     session: Session,
+    mechanisms: Mechanisms,
     /// By label: a search takes longer with every key in the token.
     handles: HashMap<String, ObjectHandle>,
 }
 
 impl Keys {
-    pub(super) fn new(session: Session) -> Self {
+    pub(super) fn new(session: Session, mechanisms: Mechanisms) -> Self {
         Self {
             session,
+            mechanisms,
             handles: HashMap::new(),
         }
+    }
+
+    /// Ends the login of all sessions.
+    pub(super) fn logout(&self) -> Result<(), TokenError> {
+        Ok(self.session.logout()?)
     }
 
     pub(super) fn run(&mut self, operation: &Operation) -> Reply {
         match operation {
             Operation::CreateKey(label) => self.create(label)?,
             Operation::DestroyKey(label) => {
-                for key in self.find(label)? {
-                    self.session.destroy_object(key)?;
+                for class in [
+                    ObjectClass::SECRET_KEY,
+                    ObjectClass::PRIVATE_KEY,
+                    ObjectClass::PUBLIC_KEY,
+                ] {
+                    for key in find(&self.session, class, label)? {
+                        self.session.destroy_object(key)?;
+                    }
                 }
             }
             Operation::Seal {
@@ -64,7 +74,27 @@ impl Keys {
                 plaintext,
             } => return self.seal(key, aad, plaintext),
             Operation::Open { key, aad, sealed } => return self.open(key, aad, sealed),
+            Operation::Wrap {
+                key,
+                wrapping,
+                secret,
+            } => {
+                return wrap::wrap(
+                    &self.session,
+                    *wrapping,
+                    self.mechanisms.rsa_bits,
+                    key,
+                    secret,
+                );
+            }
+            Operation::Unwrap {
+                key,
+                wrapping,
+                wrapped,
+            } => return wrap::unwrap(&self.session, *wrapping, key, wrapped),
             Operation::Random(count) => {
+                // A key store connects with this operation, which must fail on an unsuitable token.
+                self.mechanisms.derivation()?;
                 return Ok(self.session.generate_random_vec((*count).into())?.into());
             }
         }
@@ -95,7 +125,7 @@ impl Keys {
         let padded = Zeroizing::new([&COMMITMENT, plaintext].concat());
         // Any IV will do under a key of one message. Some tokens put one of their own here.
         let mut iv = [0; 12];
-        let body = self.with_message_key(key, &salt, |key| {
+        let body = self.with_message_key(self.mechanisms.derivation()?, key, &salt, |key| {
             Ok(self
                 .session
                 .encrypt(&gcm(&mut iv, aad)?, key, &padded)?
@@ -119,9 +149,30 @@ impl Keys {
             .unwrap_or(opened)
     }
 
+    /// A ciphertext does not name its derivation, and new firmware may have added a preferred one.
     fn open_with(&self, key: ObjectHandle, aad: &[u8], sealed: &[u8]) -> Reply {
+        let preferred = self.open_derived(self.mechanisms.derivation()?, key, aad, sealed);
+        if preferred == Err(TokenError::InvalidCiphertext) {
+            for derivation in self.mechanisms.derivations.iter().skip(1) {
+                match self.open_derived(*derivation, key, aad, sealed) {
+                    // A token may list a derivation that it refuses for this key.
+                    Err(TokenError::InvalidCiphertext | TokenError::Module(_)) => {}
+                    opened => return opened,
+                }
+            }
+        }
+        preferred
+    }
+
+    fn open_derived(
+        &self,
+        derivation: Derivation,
+        key: ObjectHandle,
+        aad: &[u8],
+        sealed: &[u8],
+    ) -> Reply {
         let (salt, mut iv, body) = split(sealed).ok_or(TokenError::InvalidCiphertext)?;
-        let padded = self.with_message_key(key, salt, |key| {
+        let padded = self.with_message_key(derivation, key, salt, |key| {
             let opened = self.session.decrypt(&gcm(&mut iv, aad)?, key, body);
             opened.map(Zeroizing::new).map_err(of_decryption)
         })?;
@@ -134,17 +185,12 @@ impl Keys {
 
     fn with_message_key(
         &self,
+        derivation: Derivation,
         key: ObjectHandle,
         salt: &[u8; 32],
         work: impl FnOnce(ObjectHandle) -> Reply,
     ) -> Reply {
-        let derivation = Mechanism::AesCbcEncryptData(AesCbcDeriveParams::new([0; 16], salt));
-        let template = aes_key([
-            Attribute::Token(false),
-            Attribute::Encrypt(true),
-            Attribute::Decrypt(true),
-        ]);
-        let message_key = self.session.derive_key(&derivation, key, &template)?;
+        let message_key = derive::message_key(&self.session, derivation, key, salt)?;
         let reply = work(message_key);
         self.session.destroy_object(message_key)?;
         reply
@@ -168,16 +214,20 @@ impl Keys {
     }
 
     fn find(&self, label: &str) -> Result<Vec<ObjectHandle>, TokenError> {
-        // A session that was logged out finds nothing, and is not told why.
-        if self.session.get_session_info()?.session_state() != SessionState::RwUser {
-            return Err(TokenError::Lost("it was logged out".into()));
-        }
-        let template = [
-            Attribute::Class(ObjectClass::SECRET_KEY),
-            Attribute::Label(label.into()),
-        ];
-        Ok(self.session.find_objects(&template)?)
+        find(&self.session, ObjectClass::SECRET_KEY, label)
     }
+}
+
+pub(super) fn find(
+    session: &Session,
+    class: ObjectClass,
+    label: &str,
+) -> Result<Vec<ObjectHandle>, TokenError> {
+    // A session that was logged out finds nothing, and is not told why.
+    if session.get_session_info()?.session_state() != SessionState::RwUser {
+        return Err(TokenError::Lost("it was logged out".into()));
+    }
+    Ok(session.find_objects(&[Attribute::Class(class), Attribute::Label(label.into())])?)
 }
 
 /// Each vendor has another code for a wrong tag. So it is the ciphertext's fault, unless the code
@@ -205,8 +255,8 @@ fn gcm<'a>(iv: &'a mut [u8], aad: &'a [u8]) -> Result<Mechanism<'a>, TokenError>
     Ok(Mechanism::AesGcm(GcmParams::new(iv, aad, 128.into())?))
 }
 
-/// An AES-256 key that never leaves the token.
-fn aes_key(more: impl IntoIterator<Item = Attribute>) -> Vec<Attribute> {
+/// An AES-256 key that never leaves the token. Attributes in `more` replace the defaults.
+pub(super) fn aes_key(more: impl IntoIterator<Item = Attribute>) -> Vec<Attribute> {
     let mut template = vec![
         Attribute::Class(ObjectClass::SECRET_KEY),
         Attribute::KeyType(KeyType::AES),
@@ -219,6 +269,9 @@ fn aes_key(more: impl IntoIterator<Item = Attribute>) -> Vec<Attribute> {
         Attribute::Sign(false),
         Attribute::Verify(false),
     ];
-    template.extend(more);
+    for attribute in more {
+        template.retain(|default| default.attribute_type() != attribute.attribute_type());
+        template.push(attribute);
+    }
     template
 }

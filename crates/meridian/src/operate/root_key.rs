@@ -303,6 +303,7 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
     };
     let tokens = args.new_tokens.as_deref().map(read_tokens).transpose()?;
     for token in tokens.iter().flatten() {
+        eprintln!("Creating a key in token `{}`...", token.label);
         recipients
             .tokens
             .push(root_tokens::new_recipient(token).await?);

@@ -209,6 +209,7 @@ fn is_about(state: &State, store: &KeyStore, operation: &Operation) -> bool {
             state.is_backing_key(&store.id, key)
         }
         Operation::Random(count) => u32::from(*count) <= kms_types::limits::MAX_RANDOM_BYTES,
+        Operation::Wrap { .. } | Operation::Unwrap { .. } => false,
     }
 }
 
@@ -249,7 +250,8 @@ impl Cluster {
     async fn probe(&self) -> Reply {
         let attached = Token::attach(&self.config.address()).await;
         attached
-            .map(|_| Vec::new().into())
+            .and_then(|token| token.require_key_store())
+            .map(|()| Vec::new().into())
             .inspect_err(|error| tracing::warn!(cluster = self.config.id, %error, "no token"))
     }
 

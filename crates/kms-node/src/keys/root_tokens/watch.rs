@@ -120,7 +120,7 @@ impl RootTokens {
             session.take_if(|session| *session.pin() != pin);
             let session = session
                 .get_or_insert_with(|| Session::new(token.address(), pin, self.logins.clone()));
-            let opener = match session.run(&opening(&secret)).await {
+            let opener = match session.run(&opening(&secret)?).await {
                 Err(TokenError::WrongPin) => continue,
                 opened => Opener::Token(opened?),
             };
