@@ -8,9 +8,9 @@ import subprocess
 import pytest
 
 
-def program(name: str, package: str) -> str:
+def program(name: str, *packages: str) -> str:
     """Its path; skips where it cannot be had."""
-    install = ["apt-get", "install", "-y", "-q", package]
+    install = ["apt-get", "install", "-y", "-q", *packages]
     if not shutil.which(name) and os.geteuid() == 0 and shutil.which("apt-get"):
         with open(__file__) as turn:  # Tests run side by side, and apt does not.
             fcntl.flock(turn, fcntl.LOCK_EX)

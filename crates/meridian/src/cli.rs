@@ -72,6 +72,9 @@ enum Command {
     /// Replace the domain key of a Region, which its key material lies under.
     #[command(subcommand)]
     DomainKey(operate::root_key::DomainKeyCommand),
+    /// Check what an HSM or a TPM supports.
+    #[command(subcommand)]
+    Hsm(crate::hsm::HsmCommand),
     /// Take backups of a Region, and look into them.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
@@ -222,6 +225,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         Command::DomainKey(command) => {
             Box::pin(async move { operate::root_key::run_domain_key(&command).await })
         }
+        Command::Hsm(command) => Box::pin(async { Ok(crate::hsm::run(command).await?) }),
         Command::Cert(command) => Box::pin(async move { cert::run(&command).await }),
         Command::Backup(command) => Box::pin(async move { backup::run(&command).await }),
         Command::Restore(args) => Box::pin(async move { restore::run(&args).await }),

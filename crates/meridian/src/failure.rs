@@ -51,6 +51,9 @@ pub enum Failure {
     /// The plugin of a Kubernetes API server.
     #[error(transparent)]
     Kubernetes(#[from] meridian_kubernetes::Error),
+    /// The check of a PKCS#11 token.
+    #[error(transparent)]
+    Hsm(#[from] crate::hsm::HsmError),
     /// The console finds no access key file or no address.
     #[error("the console cannot call KMS: {0}")]
     Console(String),

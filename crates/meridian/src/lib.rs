@@ -9,6 +9,7 @@ pub mod cert;
 pub mod cli;
 mod disturbances;
 pub mod failure;
+pub mod hsm;
 pub mod init;
 pub mod logging;
 mod migrate;
