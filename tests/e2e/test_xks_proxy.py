@@ -35,6 +35,7 @@ METADATA = {
     "kmsRequestId": "4112f4d6-db54-4af4-ae30-c55a22a8dfae",
     "notInventedYet": 1,
 }
+ONE_WAY_KEY = "1234abcd-12ab-44cd-96ef-1234567890ab"
 GCM = {"encryptionAlgorithm": "AES_GCM"}
 HELLO = {"plaintext": text(b"hello"), **GCM}
 
@@ -45,12 +46,15 @@ def machines(binary, tmp_path_factory):
     machines = Machines(tmp_path_factory.mktemp("proxy") / "all", *sites)
     certificates(machines.output, "localhost", AWS, "stranger.example")
     write_secret(machines.output / "credentials", f"{XKS_ID} {XKS_SECRET}\n")
-    tls = f'cert = "../localhost.pem", key = "../localhost.key", client_ca = "../ca.pem", client_names = ["{AWS}"]'
+    mutual = f', client_ca = "../ca.pem", client_names = ["{AWS}"]'
     tenant = f'[[xks_proxy.tenant]]\naccount = "{machines.account()}"\ncredentials = "../credentials"'
     for name, host in machines.hosts.items():
+        tls = 'cert = "../localhost.pem", key = "../localhost.key"' + (mutual if name in US else "")
         machines.configure(name, f'[local]\n[xks_proxy]\nlisten = "{host}:8443"\ntls = {{ {tls} }}')
         machines.configure(name, f'{tenant}\nprefix = "/a"\nservice = "{SERVICE}"\nrequests_per_second = 100000')
         machines.configure(name, f'{tenant}\nprefix = "/slow"\nservice = "other.xks.example"\nrequests_per_second = 1')
+        for usage in ("encrypt-only", "decrypt-only"):
+            machines.configure(name, f'{tenant}\nprefix = "/{usage}"\nservice = "{SERVICE}"\nkey_usage.{ONE_WAY_KEY} = "{usage}"')
         machines.start(name)
     try:
         machines.wait_ready()
@@ -90,7 +94,8 @@ def call(machines, api: str, body=None, at=US[0], prefix="/a", method="POST", cl
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname = False
     tls.load_verify_locations(machines.output / "ca.pem")
-    tls.load_cert_chain(machines.output / f"{client}.pem", machines.output / f"{client}.key")
+    if client:
+        tls.load_cert_chain(machines.output / f"{client}.pem", machines.output / f"{client}.key")
     path = api if api.startswith("/") else f"{prefix}/kms/xks/v1/{api}"
     content = body if isinstance(body, bytes) else json.dumps({"requestMetadata": METADATA, **(body or {})}).encode()
     date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time.time() + skew_s))
@@ -165,6 +170,25 @@ def test_the_table_of_errors(machines, kms, key, policy):
     }
     for (status, name), answers in table.items():
         assert {(got, body.get("errorName")) for got, body in answers} == {(status, f"{name}Exception")}
+
+
+def test_a_signature_authenticates_without_mutual_tls(machines):
+    assert call(machines, "health", at=EU, client=None)[0] == 200
+    assert call(machines, "health", at=EU, client=None, credential=(XKS_ID, "x" * 43))[0] == 401
+
+
+def test_a_key_may_be_limited_to_one_operation(machines, kms, key, policy):
+    kms.create_key(Policy=policy, Tags=[{"TagKey": "_custom_id_", "TagValue": ONE_WAY_KEY}])
+    path = f"keys/{ONE_WAY_KEY}"
+    sealed = call(machines, f"{path}/encrypt", HELLO, prefix="/encrypt-only")[1] | GCM
+    assert call(machines, f"{path}/decrypt", sealed, prefix="/decrypt-only") == (200, {"plaintext": text(b"hello")})
+    for allowed, forbidden, body in [("encrypt", "decrypt", sealed), ("decrypt", "encrypt", HELLO)]:
+        prefix = f"/{allowed}-only"
+        assert call(machines, f"{path}/metadata", prefix=prefix)[1]["keyUsage"] == [allowed.upper()]
+        status, error = call(machines, f"{path}/{forbidden}", body, prefix=prefix)
+        assert (status, error["errorName"]) == (400, "InvalidKeyUsageException")
+        assert call(machines, f"keys/{ONE_WAY_KEY.upper()}/{forbidden}", body, prefix=prefix)[0] != 200
+    assert call(machines, f"keys/{key}/encrypt", HELLO, prefix="/decrypt-only")[0] == 200
 
 
 def test_credentials_are_replaced_without_a_restart(machines):

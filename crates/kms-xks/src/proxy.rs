@@ -4,10 +4,10 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use kms_ops::xks_proxy::{ProxyAnswer, ProxyRequest, ProxyTask};
 use kms_types::{EncryptionContext, KeySpec};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    ErrorName::{UnsupportedOperation, Validation},
+    ErrorName::{InvalidKeyUsage, UnsupportedOperation, Validation},
     RequestMetadata, XksError,
     messages::{
         AES_256, AES_GCM, Blob, DecryptRequest, DecryptResponse, ENABLED, EncryptRequest,
@@ -30,6 +30,39 @@ pub enum Api {
     GetKeyMetadata,
     Encrypt,
     Decrypt,
+}
+
+/// The operations that a key allows through the proxy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum KeyUsage {
+    /// Both operations.
+    #[default]
+    EncryptDecrypt,
+    /// Decrypt is refused.
+    EncryptOnly,
+    /// Encrypt is refused.
+    DecryptOnly,
+}
+
+impl KeyUsage {
+    /// Fails with `InvalidKeyUsageException` if the key does not allow `api`.
+    pub fn check(self, api: Api) -> Result<(), XksError> {
+        match (self, api) {
+            (Self::EncryptOnly, Api::Decrypt) | (Self::DecryptOnly, Api::Encrypt) => {
+                Err(InvalidKeyUsage.because(format!("the key does not allow {api:?}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn names(self) -> &'static [&'static str] {
+        match self {
+            Self::EncryptDecrypt => &USAGES,
+            Self::EncryptOnly => &["ENCRYPT"],
+            Self::DecryptOnly => &["DECRYPT"],
+        }
+    }
 }
 
 /// What a path says.
@@ -198,9 +231,11 @@ fn for_conditions(metadata: &RequestMetadata) -> EncryptionContext {
 
 impl Parsed {
     /// The answer to this request.
-    pub fn response(&self, answer: ProxyAnswer) -> Response<Bytes> {
+    pub fn response(&self, answer: ProxyAnswer, usage: KeyUsage) -> Response<Bytes> {
         match answer {
-            ProxyAnswer::Metadata { spec, is_enabled } => json(&key_metadata(spec, is_enabled)),
+            ProxyAnswer::Metadata { spec, is_enabled } => {
+                json(&key_metadata(spec, usage, is_enabled))
+            }
             ProxyAnswer::Sealed(sealed, integrity) => json(&EncryptResponse {
                 sealed: (&sealed).into(),
                 ciphertext_data_integrity_value: self.wants_integrity.then(|| Blob::of(&integrity)),
@@ -212,9 +247,9 @@ impl Parsed {
     }
 }
 
-fn key_metadata(spec: KeySpec, is_enabled: bool) -> KeyMetadata {
+fn key_metadata(spec: KeySpec, usage: KeyUsage, is_enabled: bool) -> KeyMetadata {
     let (spec, usages) = match spec {
-        KeySpec::SymmetricDefault => (AES_256, USAGES.as_slice()),
+        KeySpec::SymmetricDefault => (AES_256, usage.names()),
         // Through a proxy such a key does nothing.
         other => (other.as_str(), &[][..]),
     };

@@ -186,6 +186,8 @@ impl XksProxy {
             ));
         };
         let view = view.map_err(|error| ErrorName::DependencyTimeout.because(error))?;
+        let usage = verified.tenant.usage_of(&request.key_id);
+        usage.check(verified.route.api)?;
         let caller = &verified.tenant.principal;
         let call = Call {
             request: request.like(),
@@ -200,7 +202,7 @@ impl XksProxy {
             keyring: &*decider.keyring,
             settings: &decider.settings,
         };
-        Ok(parsed.response(request.decide(&call, &view, &mut env, facts)?))
+        Ok(parsed.response(request.decide(&call, &view, &mut env, facts)?, usage))
     }
 
     /// Health is a real operation, on a key that is no customer's [XKS].

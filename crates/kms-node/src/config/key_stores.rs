@@ -2,10 +2,11 @@
 
 use kms_os::file::{normalize_line, read_secret_verbatim};
 use kms_pkcs11::TokenAddress;
-use kms_types::{AccountId, ServiceName};
+use kms_types::{AccountId, KeyId, ServiceName};
+use kms_xks::proxy::KeyUsage;
 use serde::Deserialize;
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     num::{NonZeroU32, NonZeroU64},
     path::PathBuf,
@@ -188,6 +189,9 @@ pub struct XksTenantConfig {
     pub credentials: PathBuf,
     /// On each node; AWS's 1,800 without it.
     pub requests_per_second: Option<NonZeroU32>,
+    /// Keys that the tenant may use in only one direction.
+    #[serde(default)]
+    pub key_usage: BTreeMap<KeyId, KeyUsage>,
 }
 
 impl XksProxyConfig {

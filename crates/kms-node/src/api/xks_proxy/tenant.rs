@@ -3,8 +3,8 @@
 use http::request::Parts;
 use kms_http::{SignatureError, sigv4::verify_for_service};
 use kms_os::file::read_secret;
-use kms_types::{Principal, ServicePrincipal, Timestamp};
-use kms_xks::{ErrorName, SERVICE, XksError};
+use kms_types::{KeyId, Principal, ServicePrincipal, Timestamp};
+use kms_xks::{ErrorName, SERVICE, XksError, proxy::KeyUsage};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -27,6 +27,7 @@ type Secrets = BTreeMap<String, Zeroizing<String>>;
 pub(crate) struct Tenant {
     pub(super) prefix: String,
     pub(super) principal: Principal,
+    key_usage: BTreeMap<KeyId, KeyUsage>,
     file: PathBuf,
     secrets: RwLock<Secrets>,
     is_file_unusable: AtomicBool,
@@ -48,6 +49,7 @@ impl Tenant {
                 account: config.account,
                 on_behalf_of: None,
             }),
+            key_usage: config.key_usage.clone(),
             file: config.credentials.clone(),
             secrets: RwLock::new(read(&config.credentials)?),
             is_file_unusable: AtomicBool::new(false),
@@ -78,6 +80,14 @@ impl Tenant {
         verify_for_service(head, body, SERVICE, now, |id| {
             Some(secrets.get(id)?.as_str())
         })
+    }
+
+    pub(super) fn usage_of(&self, key_id: &str) -> KeyUsage {
+        let restricted = key_id
+            .parse()
+            .ok()
+            .and_then(|id: KeyId| self.key_usage.get(&id));
+        restricted.copied().unwrap_or_default()
     }
 
     /// Counts a verified request.
