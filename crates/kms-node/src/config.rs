@@ -16,7 +16,7 @@ pub use key_stores::{
     HsmClusterConfig, RootTokenConfig, XksEndpointConfig, XksProxyConfig, XksTenantConfig,
 };
 pub use oidc::OidcIssuerEntry;
-pub use traces::TracesConfig;
+pub use traces::{HeaderList, TracesConfig};
 
 use kms_crypto::{KeyPin, RecipientId, VerifyingKey};
 use kms_engine::EngineConfig;

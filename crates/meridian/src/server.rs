@@ -10,8 +10,8 @@ use kms_node::{
     api::rates::RateMode,
     backup::Location,
     config::{
-        ArchiveConfig, BackupConfig, HsmClusterConfig, Passphrase, RootTokenConfig, TracesConfig,
-        XksEndpointConfig,
+        ArchiveConfig, BackupConfig, HeaderList, HsmClusterConfig, Passphrase, RootTokenConfig,
+        TracesConfig, XksEndpointConfig,
     },
     run_node,
 };
@@ -150,6 +150,14 @@ pub struct ServerArgs {
     /// http://collector:4318; overrides the file.
     #[arg(long, value_name = "URL", env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
     pub traces_to: Option<String>,
+    /// Headers for the collector. Meant for the environment: other users see what is typed here.
+    #[arg(
+        long,
+        hide = true,
+        env = "OTEL_EXPORTER_OTLP_HEADERS",
+        hide_env_values = true
+    )]
+    pub traces_headers: Option<String>,
     /// Stop when standard input ends, as it does when the process that started this one is gone.
     #[arg(long)]
     pub stop_on_stdin_eof: bool,
@@ -329,6 +337,9 @@ fn override_traces(config: &mut NodeConfig, args: &ServerArgs) {
             none => *none = Some(TracesConfig::new(to.clone())),
         }
     }
+    if let Some(traces) = &mut config.traces {
+        traces.headers = HeaderList(args.traces_headers.clone().unwrap_or_default().into());
+    }
 }
 
 /// What flags and environment say about the files of the audit log.
@@ -431,6 +442,7 @@ fn key_store_paths<'a>(
 fn paths(config: &mut NodeConfig) -> impl Iterator<Item = &mut PathBuf> {
     let NodeConfig {
         data_dir,
+        traces,
         tls,
         api_tls,
         root_key,
@@ -480,25 +492,24 @@ fn paths(config: &mut NodeConfig) -> impl Iterator<Item = &mut PathBuf> {
         let folder = folder(&mut backup.to).into_iter();
         folder.chain(&mut backup.recipients)
     });
-    [
-        data_dir,
-        signing_key,
-        &mut tls.ca,
-        &mut tls.cert,
-        &mut tls.key,
-    ]
-    .into_iter()
-    .chain(&mut tls.issuer)
-    .chain(api)
-    .chain(root_key)
-    .chain(attestation_root)
-    .chain(invitation)
-    .chain(recovery_key)
-    .chain(oidc)
-    .chain(backup)
-    .chain(archive)
-    .chain(tenants)
-    .chain(key_store_paths(hsm_clusters, xks_endpoints))
+    [signing_key, &mut tls.ca, &mut tls.cert, &mut tls.key]
+        .into_iter()
+        .chain(&mut tls.issuer)
+        .chain(api)
+        .chain(root_key)
+        .chain(attestation_root)
+        .chain(invitation)
+        .chain(recovery_key)
+        .chain(oidc)
+        .chain(backup)
+        .chain(archive)
+        .chain(tenants)
+        .chain(
+            traces
+                .iter_mut()
+                .flat_map(|traces| &mut traces.headers_file),
+        )
+        .chain(key_store_paths(hsm_clusters, xks_endpoints))
 }
 
 /// Takes up what can change while a node runs.

@@ -414,7 +414,7 @@ fn open_traces(config: &NodeConfig) -> Option<(Traces, Exporter)> {
     let traces = config.traces.as_ref()?;
     let opened = Traces::open(traces, &config.region, config.node);
     opened
-        .inspect_err(|error| tracing::warn!(%error, "nobody is told what calls go through"))
+        .inspect_err(|error| tracing::warn!(%error, "traces are not exported"))
         .ok()
 }
 

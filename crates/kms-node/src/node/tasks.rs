@@ -386,6 +386,7 @@ impl Node {
             readiness: self.readiness.clone(),
             unidentified: unidentified.clone(),
             calls: calls.clone(),
+            traces: self.traces.clone(),
             audit_scrub: self.audit_scrub.clone(),
             space: self.space.clone(),
             covered: self.covered.clone(),

@@ -17,7 +17,10 @@ use crate::{
     host::space::Space,
     keys::{certificates::Certificates, domain_keys::earlier_materials, root_tokens::RootTokens},
     node::readiness::Readiness,
-    telemetry::calls::{BOUNDS_S, Calls, Figures},
+    telemetry::{
+        calls::{BOUNDS_S, Calls, Figures},
+        traces::Traces,
+    },
 };
 
 /// Where the figures come from.
@@ -27,6 +30,7 @@ pub(crate) struct Metrics {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) unidentified: Arc<UnidentifiedRefusals>,
     pub(crate) calls: Arc<Calls>,
+    pub(crate) traces: Option<Traces>,
     pub(crate) audit_scrub: Arc<AuditScrub>,
     pub(crate) space: Arc<Space>,
     pub(crate) covered: Arc<Covered>,
@@ -44,6 +48,17 @@ impl Metrics {
         node_info(&mut page, &state);
         calls(&mut page, &self.calls.figures());
         unidentified(&mut page, &self.unidentified.tallies());
+        if let Some(traces) = &self.traces {
+            let name = "meridian_trace_spans_total";
+            page.family(
+                name,
+                Kind::Counter,
+                "Sampled spans; all but `exported` are lost.",
+            );
+            for (outcome, count) in traces.span_counts() {
+                page.sample(name, &[("outcome", outcome)], whole(count));
+            }
+        }
         directory(&mut page, &state);
         // Only the leader knows these; other nodes leave them out.
         if let Some(link) = self.region.link() {

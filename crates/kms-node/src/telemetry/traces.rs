@@ -3,29 +3,33 @@
 //!
 //! Nothing waits for it: what nobody takes in time is dropped, and counted.
 
+mod collector;
 mod otlp;
 
-use bytes::Bytes;
-use http::{Request, header};
-use http_body_util::Full;
-use kms_client::{AwsEnvironment, ClientError, Endpoint, read_text};
 use kms_engine::request_trace::RequestTrace;
 use kms_http::TraceContext;
 use kms_types::{NodeId, Region, RequestId};
 use rand::random_bool;
-use std::{io, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::{
-    sync::mpsc::{self, error::TryRecvError},
-    time::{Instant, sleep},
+    sync::mpsc,
+    time::{Instant, timeout_at},
 };
 
+use self::collector::{Collector, SettingsError};
 use crate::config::TracesConfig;
 
 /// Calls that wait for the collector.
 const MOST_WAITING: usize = 4096;
 /// Calls in one request.
 const BATCH: usize = 512;
-/// What comes within it travels together.
+/// How long a batch that is not full waits for more calls.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How often a collector that does not answer is named in the log.
 const REMIND_EVERY: Duration = Duration::from_secs(60);
@@ -42,17 +46,34 @@ pub(crate) struct Traced {
     until: Instant,
 }
 
+impl Traced {
+    fn span_count(&self) -> u64 {
+        1 + self.trace.steps.iter().flatten().count() as u64
+    }
+}
+
+/// The number of sampled spans with each outcome.
+#[derive(Debug, Default)]
+struct SpanCounts {
+    exported: AtomicU64,
+    queue_full: AtomicU64,
+    failed: AtomicU64,
+    rejected: AtomicU64,
+}
+
 /// Takes calls that are answered.
 #[derive(Debug, Clone)]
 pub(crate) struct Traces {
     waiting: mpsc::Sender<Traced>,
     share: f64,
+    counts: Arc<SpanCounts>,
 }
 
 /// Sends them on.
 pub(crate) struct Exporter {
     waiting: mpsc::Receiver<Traced>,
-    endpoint: Endpoint,
+    collector: Collector,
+    counts: Arc<SpanCounts>,
     region: Region,
     node: NodeId,
 }
@@ -62,19 +83,32 @@ impl Traces {
         config: &TracesConfig,
         region: &Region,
         node: NodeId,
-    ) -> Result<(Self, Exporter), ClientError> {
+    ) -> Result<(Self, Exporter), SettingsError> {
         let (sender, waiting) = mpsc::channel(MOST_WAITING);
         let exporter = Exporter {
             waiting,
-            endpoint: Endpoint::parse(&config.to, &AwsEnvironment::default())?,
+            collector: Collector::new(config)?,
+            counts: Arc::default(),
             region: region.clone(),
             node,
         };
         let traces = Self {
             waiting: sender,
             share: config.share,
+            counts: exporter.counts.clone(),
         };
         Ok((traces, exporter))
+    }
+
+    /// Returns the number of spans for each outcome.
+    pub(crate) fn span_counts(&self) -> [(&'static str, u64); 4] {
+        [
+            ("exported", &self.counts.exported),
+            ("queue_full", &self.counts.queue_full),
+            ("failed", &self.counts.failed),
+            ("rejected", &self.counts.rejected),
+        ]
+        .map(|(outcome, count)| (outcome, count.load(Relaxed)))
     }
 
     /// Whoever began the trace has decided whether it is kept; of others some are.
@@ -90,7 +124,7 @@ impl Traces {
         let (service, operation) = call;
         if is_kept {
             // A collector that is slow or gone keeps no call waiting.
-            let _ = self.waiting.try_send(Traced {
+            let queued = self.waiting.try_send(Traced {
                 service,
                 operation,
                 request,
@@ -99,6 +133,11 @@ impl Traces {
                 trace,
                 until: Instant::now(),
             });
+            if let Err(full) = queued {
+                self.counts
+                    .queue_full
+                    .fetch_add(full.into_inner().span_count(), Relaxed);
+            }
         }
     }
 }
@@ -107,45 +146,69 @@ impl Exporter {
     /// Runs until the last [`Traces`] is gone.
     pub(crate) async fn run(mut self) {
         let mut reminded = None;
-        while let Some(first) = self.waiting.recv().await {
-            sleep(PAUSE).await;
-            let mut calls = vec![first];
-            while calls.len() < BATCH {
-                match self.waiting.try_recv() {
-                    Ok(call) => calls.push(call),
-                    Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
+        while let Some(calls) = self.next_batch().await {
+            let spans: u64 = calls.iter().map(Traced::span_count).sum();
+            let body =
+                otlp::request(&calls, &self.region, self.node, otlp::Clocks::now()).to_string();
+            match self.collector.export(body.into()).await {
+                Ok(rejected) => {
+                    let rejected = rejected.min(spans);
+                    self.counts.rejected.fetch_add(rejected, Relaxed);
+                    self.counts.exported.fetch_add(spans - rejected, Relaxed);
                 }
-            }
-            let sent = self.send(&calls).await;
-            let is_due = reminded.is_none_or(|at: Instant| at.elapsed() > REMIND_EVERY);
-            if let Err(error) = sent
-                && is_due
-            {
-                reminded = Some(Instant::now());
-                tracing::warn!(
-                    %error,
-                    to = self.endpoint.authority(),
-                    calls = calls.len(),
-                    "traces of calls are lost"
-                );
+                Err(error) => {
+                    self.counts.failed.fetch_add(spans, Relaxed);
+                    if reminded.is_none_or(|at: Instant| at.elapsed() > REMIND_EVERY) {
+                        reminded = Some(Instant::now());
+                        let to = self.collector.address();
+                        tracing::warn!(%error, to, calls = calls.len(), "traces of calls are lost");
+                    }
+                }
             }
         }
     }
 
-    async fn send(&self, calls: &[Traced]) -> io::Result<()> {
-        let body = otlp::request(calls, &self.region, self.node, otlp::Clocks::now());
-        let path = self.endpoint.path().trim_end_matches('/');
-        let request = Request::post(format!("{path}/v1/traces"))
-            .header(header::HOST, self.endpoint.authority())
-            .header(header::CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(body.to_string())))
-            .map_err(io::Error::other)?;
-        let answer = self.endpoint.exchange(request).await?;
-        let status = answer.status();
-        let text = read_text(answer).await?;
-        match status.is_success() {
-            true => Ok(()),
-            false => Err(io::Error::other(format!("{status}: {text}"))),
+    /// Returns a batch as soon as it is full, or its first call has waited for [`PAUSE`].
+    async fn next_batch(&mut self) -> Option<Vec<Traced>> {
+        let mut calls = vec![self.waiting.recv().await?];
+        let deadline = Instant::now() + PAUSE;
+        while calls.len() < BATCH
+            && let Ok(Some(call)) = timeout_at(deadline, self.waiting.recv()).await
+        {
+            calls.push(call);
         }
+        Some(calls)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn full_batches_do_not_wait_and_an_overflow_is_counted() {
+        let config = TracesConfig::new("http://127.0.0.1:1".into());
+        let (traces, mut exporter) =
+            Traces::open(&config, &"us-east-1".parse().unwrap(), 1).unwrap();
+        for _ in 0..MOST_WAITING + 3 {
+            let request = RequestId::from_random([0; 16]);
+            traces.note(
+                ("KMS", "Encrypt"),
+                request,
+                None,
+                None,
+                RequestTrace::begin(true),
+            );
+        }
+        assert!(traces.span_counts().contains(&("queue_full", 3)));
+        let start = Instant::now();
+        for _ in 0..MOST_WAITING / BATCH {
+            assert_eq!(exporter.next_batch().await.unwrap().len(), BATCH);
+        }
+        assert_eq!(
+            Instant::now(),
+            start,
+            "the paused clock advances on any wait"
+        );
     }
 }
