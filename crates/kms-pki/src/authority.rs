@@ -47,6 +47,25 @@ pub enum PkiError {
     /// A certificate and the key beside it are not a pair.
     #[error("`{}` is not the key of the certificate beside it", .0.display())]
     KeyMismatch(PathBuf),
+    /// The directory has no key of an API authority.
+    #[error(
+        "`{}` has no api-ca.key. Create an authority with `meridian cert api-authority`, and then \
+         a certificate with `meridian cert api`",
+        .0.display()
+    )]
+    NoApiAuthority(PathBuf),
+    /// The certificate to renew comes from another authority.
+    #[error(
+        "it is not a certificate of a node, an operator or this API authority. Renew it with its \
+         own issuer, or replace it using `meridian cert api`"
+    )]
+    OtherIssuer,
+    /// Clients would reject the new certificate.
+    #[error(
+        "the API authority cannot certify these names ({0}). Create one that can with `meridian \
+         cert api-authority`"
+    )]
+    NotPermitted(webpki::Error),
     /// The time is outside what a certificate can say.
     #[error("`{0}` is not a date that a certificate can carry")]
     Date(String),

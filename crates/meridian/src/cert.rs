@@ -11,7 +11,7 @@ use kms_os::{
     system::now,
 };
 use kms_pki::{
-    authority::{Authority, Issued, PkiError},
+    authority::{Authority, Issued, PkiError, hosts::HostAuthority},
     certificate_owner, end_of_certificate,
 };
 use kms_types::{NodeId, Region, Timestamp};
@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::{
     fs,
+    net::IpAddr,
     path::{Path, PathBuf},
 };
 
@@ -47,9 +48,19 @@ Name it in their configuration: [tls] issuer = \"issuer.pem\". `meridian init` d
     #[command(after_help = "Examples:
   meridian cert operator ann --ca-dir ./pki --output ./ann     ann.pem and ann.key")]
     Operator(OperatorArgs),
+    /// Make a certificate for a node's API port.
+    #[command(after_help = "Examples:
+  meridian cert api 10.1.0.14 kms.example.com --ca-dir ./authority --output ./four     api.pem and api.key")]
+    Api(ApiArgs),
+    /// Make an authority for API certificates, limited to the given hosts and names below them.
+    #[command(after_help = "Examples:
+  meridian cert api-authority 10.1.0.14 example.com --output ./authority     api-ca.pem and api-ca.key
+`meridian init` makes one for its hosts. Clients must trust the new api-ca.pem before a node uses it.")]
+    ApiAuthority(ApiAuthorityArgs),
     /// Renew certificates for the keys that they have. A running node takes a new one up by itself.
     #[command(after_help = "Examples:
-  meridian cert renew ./eu-west-1/node-4.pem --ca-dir ./pki     its key is node-4.key beside it")]
+  meridian cert renew ./eu-west-1/node-4.pem --ca-dir ./pki     its key is node-4.key beside it
+  meridian cert renew ./us-east-1-node-1/api.pem --ca-dir ./authority")]
     Renew(RenewArgs),
     /// End an operator's certificate in every Region, at once and for ever: its key was copied, or
     /// its holder has left. A node is removed instead: `meridian node remove`.
@@ -121,13 +132,56 @@ pub struct OperatorArgs {
     issue: IssueArgs,
 }
 
+/// Flags of `cert api`.
+#[derive(Debug, Args)]
+pub struct ApiArgs {
+    /// The names and addresses that clients connect to.
+    #[arg(required = true, value_name = "HOST", value_parser = api_host)]
+    hosts: Vec<String>,
+    /// The directory with `api-ca.pem` and `api-ca.key`.
+    #[arg(long, value_name = "DIR")]
+    ca_dir: PathBuf,
+    /// Where to write `api.pem` and `api.key`. Must hold neither.
+    #[arg(long, value_name = "DIR")]
+    output: PathBuf,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Flags of `cert api-authority`.
+#[derive(Debug, Args)]
+pub struct ApiAuthorityArgs {
+    /// The addresses and domains that it may certify.
+    #[arg(required = true, value_name = "HOST", value_parser = api_host)]
+    hosts: Vec<String>,
+    /// Where to write `api-ca.pem` and `api-ca.key`. Must hold neither.
+    #[arg(long, value_name = "DIR")]
+    output: PathBuf,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Parses a DNS name or an IP address for an API certificate.
+pub(crate) fn api_host(text: &str) -> Result<String, &'static str> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    let is_label = |label: &str| (1..=63).contains(&label.len()) && label.chars().all(is_allowed);
+    let is_name = text.len() <= 253 && text.split('.').all(is_label);
+    match is_name || text.parse::<IpAddr>().is_ok() {
+        true => Ok(text.to_ascii_lowercase()),
+        false => Err("write a DNS name or an IP address, without a scheme or a port"),
+    }
+}
+
 /// Flags of `cert renew`.
 #[derive(Debug, Args)]
 pub struct RenewArgs {
     /// The certificates, each with its key beside it (`x.pem`, `x.key`).
     #[arg(required = true)]
     certificates: Vec<PathBuf>,
-    /// The directory with `ca.pem` and `ca.key` of the deployment.
+    /// The directory with `ca.pem` and `ca.key`; for API certificates, `api-ca.pem` and
+    /// `api-ca.key`.
     #[arg(long, value_name = "DIR")]
     ca_dir: PathBuf,
     /// Print JSON.
@@ -182,6 +236,8 @@ pub async fn run(command: &CertCommand) -> Result<(), Failure> {
         CertCommand::Operator(args) => args
             .issue
             .run(&args.name, |authority, now| authority.issue_operator(now)),
+        CertCommand::Api(args) => api(args),
+        CertCommand::ApiAuthority(args) => api_authority(args),
         CertCommand::Renew(args) => renew_all(args),
         CertCommand::Status(args) => status(args),
     }
@@ -207,6 +263,23 @@ fn authority(args: &AuthorityArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+fn api(args: &ApiArgs) -> Result<(), Failure> {
+    private_dir(&args.output)?;
+    HostAuthority::load(&args.ca_dir)
+        .and_then(|authority| authority.issue(&args.hosts, now()))
+        .and_then(|issued| issued.write(&args.output, "api"))
+        .map_err(cannot_create("the API certificate"))?;
+    print(args.json, &[args.output.join("api.pem")])
+}
+
+fn api_authority(args: &ApiAuthorityArgs) -> Result<(), Failure> {
+    private_dir(&args.output)?;
+    HostAuthority::generate(&args.hosts, now())
+        .and_then(|authority| authority.write(&args.output))
+        .map_err(cannot_create("the API authority"))?;
+    print(args.json, &[args.output.join("api-ca.pem")])
+}
+
 impl IssueArgs {
     fn run(
         &self,
@@ -222,20 +295,22 @@ impl IssueArgs {
 }
 
 fn renew_all(args: &RenewArgs) -> Result<(), Failure> {
-    let authority = load(&args.ca_dir)?;
     let mut certificates = args.certificates.iter();
-    certificates.try_for_each(|certificate| renew(&authority, certificate))?;
+    certificates.try_for_each(|certificate| renew(&args.ca_dir, certificate))?;
     print(args.json, &args.certificates)
 }
 
-fn renew(authority: &Authority, path: &Path) -> Result<(), Failure> {
+fn renew(ca_dir: &Path, path: &Path) -> Result<(), Failure> {
     let key = path.with_extension("key");
     let text = |path: &Path| kms_os::file::read_to_string(path).map_err(io_error("read", path));
     let earlier = Issued {
         certificate_pem: text(path)?,
         key_pem: text(&key)?,
     };
-    let renewed = authority.renew(&earlier, now());
+    let renewed = match certificate_owner(earlier.certificate_pem.as_bytes()) {
+        Some(_) => load(ca_dir)?.renew(&earlier, now()),
+        None => HostAuthority::load(ca_dir).and_then(|authority| authority.renew(&earlier, now())),
+    };
     let renewed = renewed.map_err(cannot_create(format!("`{}` anew", path.display())))?;
     Ok(replace_private(path, renewed.certificate_pem.as_bytes())?)
 }

@@ -7,6 +7,8 @@
 //!   us-east-1-node-1/    meridian.toml and all that it names, for one machine
 //! ```
 
+mod backup;
+
 use clap::Args;
 use kms_admin::{
     first_keys::{RootCredential, write_region_keys},
@@ -21,16 +23,20 @@ use kms_os::{
 };
 use kms_pki::authority::{Authority, Issued, PkiError, hosts::HostAuthority};
 use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, Region, Timestamp};
+use serde::Serialize;
 use serde_json::json;
 use std::{
     collections::BTreeSet,
     fs,
     net::IpAddr,
+    num::NonZeroU16,
     path::{Path, PathBuf},
 };
 use zeroize::Zeroizing;
 
+use self::backup::{BackupArgs, BackupTable};
 use crate::{
+    cert::api_host,
     failure::Failure,
     operate::access::{BACKUP_RECIPIENT, Contact},
 };
@@ -40,13 +46,10 @@ pub const EXAMPLES: &str = "Examples:
   meridian init --output ./deployment \\
       --region us-east-1=10.1.0.11,10.1.0.12,10.1.0.13 \\
       --region eu-west-1=10.2.0.11,10.2.0.12,10.2.0.13 --witness eu-central-1=10.3.0.11
+  meridian init --output ./deployment --region us-east-1=10.1.0.11,10.1.0.12,10.1.0.13 \\
+      --api-name kms.example.com --api-port 8443 --backup-to s3://backups/kms
   meridian server --config us-east-1-node-1/meridian.toml     on 10.1.0.11, with this folder
   meridian region found --operator deployment/operator        once, when all nodes run";
-
-/// The ports of every node, as in deploy/meridian.toml.
-const API_PORT: u16 = 8101;
-const HEALTH_PORT: u16 = 8102;
-const CLUSTER_PORT: u16 = 9101;
 
 /// Flags of `init`.
 #[derive(Debug, Args)]
@@ -61,12 +64,52 @@ pub struct InitArgs {
     /// Where to write the folders. Nothing there is written over.
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
-    /// Where nodes keep their data, on their machines; seen from `meridian.toml`.
+    /// Where nodes keep their data. A relative path is under /var/lib/meridian with the systemd
+    /// unit, the image or the Helm chart, and otherwise beside `meridian.toml`.
     #[arg(long, value_name = "DIR", default_value = "data")]
     node_data_dir: PathBuf,
+    /// The port of the KMS API on every node.
+    #[arg(long, value_name = "PORT", default_value = "8101")]
+    api_port: NonZeroU16,
+    /// The port for probes and metrics.
+    #[arg(long, value_name = "PORT", default_value = "8102")]
+    health_port: NonZeroU16,
+    /// The port for other nodes and operators.
+    #[arg(long, value_name = "PORT", default_value = "9101")]
+    cluster_port: NonZeroU16,
+    /// Another name for the API certificates, such as a load balancer's, in one Region or in all
+    /// data Regions. May be repeated.
+    #[arg(long = "api-name", value_name = "[REGION=]HOST", value_parser = api_name)]
+    api_names: Vec<ApiName>,
+    #[command(flatten)]
+    backup: BackupArgs,
     /// Print JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// An additional name in API certificates.
+#[derive(Debug, Clone)]
+struct ApiName {
+    region: Option<Region>,
+    host: String,
+}
+
+fn api_name(text: &str) -> Result<ApiName, String> {
+    let (region, host) = text.split_once('=').unzip();
+    let region = region.map(str::parse::<Region>).transpose();
+    Ok(ApiName {
+        region: region.map_err(|error| error.to_string())?,
+        host: api_host(host.unwrap_or(text))?,
+    })
+}
+
+/// The content of `meridian.toml`.
+#[derive(Serialize)]
+struct Configuration<'a> {
+    #[serde(flatten)]
+    node: NodeFile,
+    backup: Option<BackupTable<'a>>,
 }
 
 /// A Region and its machines.
@@ -112,11 +155,12 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
     let sites = args.regions.iter().map(|site| (site, Role::Data));
     let sites: Vec<(&Site, Role)> = sites.chain(witness).collect();
     let hosts = sites.iter().flat_map(|(site, _)| site.hosts.clone());
+    let hosts = hosts.chain(args.api_names.iter().map(|name| name.host.clone()));
     let authorities = authorities(&hosts.collect::<Vec<_>>())
         .map_err(cannot_create("the authorities of the deployment"))?;
     let credential = credential(entropy);
     operators(&args.output, &authorities, &credential)?;
-    contacts(&args.output, &sites)?;
+    contacts(args, &sites)?;
     let recipient = backup_key(&args.output, entropy)?;
 
     let regions = sites.into_iter().map(|(site, role)| {
@@ -142,13 +186,19 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
     for region in &regions {
         for (node, host) in (1..).zip(&region.site.hosts) {
             let home = folder(&args.output, &region.site.region, node);
-            files(&home, region, node, host, &authorities, &args.output)?;
+            files(&home, region, node, host, &authorities, args)?;
             let file = NodeFile {
                 backup_recipients: vec![recipient.clone()],
                 ..configuration(args, &deployment, &regions, region, node, &credential)
             };
+            let backup = args.backup.table().filter(|_| region.role == Role::Data);
+            if backup.is_some() {
+                copy(BACKUP_RECIPIENT, &args.output.join("operator"), &home)?;
+            }
+            let text = toml::to_string(&Configuration { node: file, backup });
+            let text = text.map_err(cannot_create("a node's configuration"))?;
             // Last: a folder with it has everything else.
-            file.write(&home.join("meridian.toml"))?;
+            write_private(&home.join("meridian.toml"), text.as_bytes())?;
         }
     }
     print(args, &regions);
@@ -156,6 +206,16 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
 }
 
 fn check(args: &InitArgs) -> Result<(), Failure> {
+    args.backup.check().map_err(Failure::Description)?;
+    if BTreeSet::from([args.api_port, args.health_port, args.cluster_port]).len() < 3 {
+        let why = "--api-port, --health-port and --cluster-port must differ";
+        return Err(Failure::Description(why.into()));
+    }
+    let mut named = args.api_names.iter().flat_map(|name| &name.region);
+    if let Some(region) = named.find(|name| args.regions.iter().all(|site| site.region != **name)) {
+        let why = format!("--api-name is for {region}, which no --region names");
+        return Err(Failure::Description(why));
+    }
     let sites = || args.regions.iter().chain(&args.witness);
     let mut names = BTreeSet::new();
     let mut hosts = BTreeSet::new();
@@ -216,6 +276,8 @@ fn operators(
             .write(&operator, "operator")
     });
     written.map_err(cannot_create("the operator's certificate"))?;
+    api.write(&authority)
+        .map_err(cannot_create("the API authority"))?;
     write_private(
         &operator.join("ca.pem"),
         deployment.certificate_pem().as_bytes(),
@@ -255,22 +317,25 @@ fn backup_key(output: &Path, entropy: &mut dyn Entropy) -> Result<String, Failur
 }
 
 /// Where operators' commands find the nodes.
-fn contacts(output: &Path, sites: &[(&Site, Role)]) -> Result<(), Failure> {
+fn contacts(args: &InitArgs, sites: &[(&Site, Role)]) -> Result<(), Failure> {
     let contact = |(site, role): &(&Site, Role)| Contact {
         region: site.region.clone(),
         role: *role,
         nodes: site
             .hosts
             .iter()
-            .map(|host| cluster_address(host))
+            .map(|host| cluster_address(args, host))
             .collect(),
     };
     let contacts: Vec<Contact> = sites.iter().map(contact).collect();
-    Ok(Contact::write_all(&output.join("operator"), &contacts)?)
+    Ok(Contact::write_all(
+        &args.output.join("operator"),
+        &contacts,
+    )?)
 }
 
-fn cluster_address(host: &str) -> String {
-    format!("{host}:{CLUSTER_PORT}")
+fn cluster_address(args: &InitArgs, host: &str) -> String {
+    format!("{host}:{}", args.cluster_port)
 }
 
 fn folder(output: &Path, region: &Region, node: NodeId) -> PathBuf {
@@ -284,7 +349,7 @@ fn files(
     node: NodeId,
     host: &str,
     authorities: &Authorities,
-    output: &Path,
+    args: &InitArgs,
 ) -> Result<(), Failure> {
     private_dir(home)?;
     let Authorities {
@@ -293,25 +358,39 @@ fn files(
         now,
     } = authorities;
     let name = &region.site.region;
+    let applies = |extra: &&ApiName| {
+        region.role == Role::Data && extra.region.as_ref().is_none_or(|only| only == name)
+    };
+    let mut hosts = vec![host.to_owned()];
+    hosts.extend(
+        args.api_names
+            .iter()
+            .filter(applies)
+            .map(|extra| extra.host.clone()),
+    );
     let written = |issued: Result<Issued, PkiError>, file| issued?.write(home, file);
     written(deployment.issue_node(name, node, *now), "node")
-        .and_then(|()| written(api.issue(host, *now), "api"))
+        .and_then(|()| written(api.issue(&hosts, *now), "api"))
         .map_err(cannot_create(format!("the certificates of {name}/{node}")))?;
     write_private(
         &home.join("ca.pem"),
         deployment.certificate_pem().as_bytes(),
     )?;
-    let first = folder(output, name, 1);
+    let first = folder(&args.output, name, 1);
     let keys: &[&str] = match region.role {
         Role::Data => &["signing.key", "issuer.pem", "issuer.key", "root.key"],
         Role::Witness => &["signing.key", "issuer.pem", "issuer.key"],
     };
     for key in keys.iter().filter(|_| node != 1) {
-        let from = first.join(key);
-        let text = fs::read(&from).map_err(io_error("read", &from))?;
-        write_private(&home.join(key), &text)?;
+        copy(key, &first, home)?;
     }
     Ok(())
+}
+
+fn copy(name: &str, from_dir: &Path, to_dir: &Path) -> Result<(), Failure> {
+    let from = from_dir.join(name);
+    let text = fs::read(&from).map_err(io_error("read", &from))?;
+    Ok(write_private(&to_dir.join(name), &text)?)
 }
 
 /// All paths are seen from the file, so that the folder may lie anywhere.
@@ -325,12 +404,15 @@ fn configuration(
 ) -> NodeFile {
     let is_data = region.role == Role::Data;
     let is_home = args.regions.first() == Some(region.site);
-    let members: Vec<Member> = (1..).zip(&region.site.hosts).map(member).collect();
+    let members: Vec<Member> = (1..)
+        .zip(&region.site.hosts)
+        .map(|(id, host)| member(args, id, host))
+        .collect();
     let host = usize::try_from(node - 1).ok();
     let host = host.and_then(|index| region.site.hosts.get(index));
     // A name may lead to an address that only others see.
     let own = host.filter(|host| host.parse::<IpAddr>().is_ok());
-    let listen = |port: u16| format!("{}:{port}", own.map_or("0.0.0.0", String::as_str));
+    let listen = |port: NonZeroU16| format!("{}:{port}", own.map_or("0.0.0.0", String::as_str));
     NodeFile {
         deployment: deployment.to_owned(),
         region: region.site.region.to_string(),
@@ -345,9 +427,9 @@ fn configuration(
         invitation: None,
         trusted_proxies: Vec::new(),
         listen: Listen {
-            api: listen(API_PORT),
-            health: Some(listen(HEALTH_PORT)),
-            cluster: listen(CLUSTER_PORT),
+            api: listen(args.api_port),
+            health: Some(listen(args.health_port)),
+            cluster: listen(args.cluster_port),
         },
         tls: Tls {
             ca: "ca.pem".into(),
@@ -364,7 +446,7 @@ fn configuration(
             file: "root.key".into(),
         }),
         member: members,
-        voter: regions.iter().map(voter).collect(),
+        voter: regions.iter().map(|region| voter(args, region)).collect(),
         // Only the identity home needs the secret; the others have what it derives for them.
         credential: is_data
             .then(|| Credential {
@@ -378,22 +460,22 @@ fn configuration(
     }
 }
 
-fn member((id, host): (NodeId, &String)) -> Member {
+fn member(args: &InitArgs, id: NodeId, host: &str) -> Member {
     Member {
         id,
-        cluster: cluster_address(host),
-        api: format!("{host}:{API_PORT}"),
+        cluster: cluster_address(args, host),
+        api: format!("{host}:{}", args.api_port),
     }
 }
 
-fn voter(region: &Made<'_>) -> Voter {
+fn voter(args: &InitArgs, region: &Made<'_>) -> Voter {
     let hosts = region.site.hosts.iter();
     Voter {
         name: region.site.region.to_string(),
         role: region.role,
         incarnation: region.incarnation.clone(),
         verifying_key: region.verifying_key.clone(),
-        nodes: hosts.map(|host| cluster_address(host)).collect(),
+        nodes: hosts.map(|host| cluster_address(args, host)).collect(),
     }
 }
 

@@ -1,5 +1,5 @@
 //! The authority for the API ports of a new deployment, which its clients are told to trust. It
-//! vouches for the deployment's own hosts, once: nobody keeps its key.
+//! can certify only the hosts that it was created for, and names below them.
 
 use kms_types::Timestamp;
 use rcgen::{
@@ -7,11 +7,23 @@ use rcgen::{
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     NameConstraints,
 };
-use std::{fmt, net::IpAddr};
+use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject};
+use std::{fmt, net::IpAddr, path::Path, time::Duration};
+use x509_cert::{
+    Certificate,
+    der::Decode,
+    ext::pkix::{SubjectAltName, name::GeneralName},
+};
 
-use super::{AUTHORITY_DAYS, Issued, LEAF_DAYS, PkiError, set_validity};
+use super::{
+    AUTHORITY_DAYS, Issued, LEAF_DAYS, PkiError, certifies, file_error, read, set_validity,
+};
+use crate::validity::begin_of;
 
-/// Certifies API ports while it lives.
+const AUTHORITY_NAME: &str = "Meridian API authority";
+const LEAF_NAME: &str = "Meridian API";
+
+/// Issues and renews the certificates of API ports.
 pub struct HostAuthority {
     issuer: Issuer<'static, KeyPair>,
     certificate_pem: String,
@@ -26,9 +38,15 @@ impl fmt::Debug for HostAuthority {
 impl HostAuthority {
     /// For these hosts, names or addresses.
     pub fn generate(hosts: &[String], now: Timestamp) -> Result<Self, PkiError> {
-        let subtrees = hosts.iter().map(|host| subtree(host));
+        // A type of name without a constraint is unrestricted [RFC5280 §4.2.1.10], so each type
+        // gets one that matches no host.
+        let subtrees = hosts
+            .iter()
+            .map(|host| without_root(host))
+            .chain(["invalid", "0.0.0.0"])
+            .map(subtree);
         let key = KeyPair::generate()?;
-        let mut params = authority_params("Meridian API authority", subtrees.collect());
+        let mut params = authority_params(AUTHORITY_NAME, subtrees.collect());
         set_validity(&mut params, now, AUTHORITY_DAYS)?;
         Ok(Self {
             certificate_pem: params.self_signed(&key)?.pem(),
@@ -36,15 +54,101 @@ impl HostAuthority {
         })
     }
 
+    /// Reads the files of [`HostAuthority::write`].
+    pub fn load(dir: &Path) -> Result<Self, PkiError> {
+        let key_file = dir.join("api-ca.key");
+        if !key_file.try_exists().map_err(file_error(&key_file))? {
+            return Err(PkiError::NoApiAuthority(dir.to_owned()));
+        }
+        let certificate_pem = read(&dir.join("api-ca.pem"))?;
+        let key = KeyPair::from_pem(&read(&key_file)?)?;
+        if !certifies(&certificate_pem, &key) {
+            return Err(PkiError::KeyMismatch(key_file));
+        }
+        // Signing uses the authority's name and key, but not its constraints.
+        Ok(Self {
+            issuer: Issuer::new(authority_params(AUTHORITY_NAME, Vec::new()), key),
+            certificate_pem,
+        })
+    }
+
+    /// Writes `api-ca.pem` and `api-ca.key`. The key belongs on no node.
+    pub fn write(&self, dir: &Path) -> Result<(), PkiError> {
+        let files = Issued {
+            certificate_pem: self.certificate_pem.clone(),
+            key_pem: self.issuer.key().serialize_pem(),
+        };
+        files.write(dir, "api-ca")
+    }
+
     /// What clients trust.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// A certificate for one host.
-    pub fn issue(&self, host: &str, now: Timestamp) -> Result<Issued, PkiError> {
-        issue(&self.issuer, "Meridian API", vec![host.to_owned()], now)
+    /// Issues a certificate for these names and addresses, with a new key.
+    pub fn issue(&self, hosts: &[String], now: Timestamp) -> Result<Issued, PkiError> {
+        let hosts = hosts.iter().map(|host| without_root(host).to_owned());
+        let issued = issue(&self.issuer, LEAF_NAME, hosts.collect(), now)?;
+        self.verify(&issued, now).map_err(PkiError::NotPermitted)?;
+        Ok(issued)
     }
+
+    /// Renews a certificate of this authority for the same names and key, even if it has expired.
+    pub fn renew(&self, earlier: &Issued, now: Timestamp) -> Result<Issued, PkiError> {
+        let der = parse(&earlier.certificate_pem).map_err(|_| PkiError::OtherIssuer)?;
+        let (begin, hosts) = begin_of(&der)
+            .zip(hosts_of(&der))
+            .ok_or(PkiError::OtherIssuer)?;
+        self.verify(earlier, begin)
+            .map_err(|_| PkiError::OtherIssuer)?;
+        certify(
+            &self.issuer,
+            LEAF_NAME,
+            hosts,
+            KeyPair::from_pem(&earlier.key_pem)?,
+            now,
+        )
+    }
+
+    /// Verifies a certificate as a client would at the given time.
+    fn verify(&self, issued: &Issued, at: Timestamp) -> Result<(), webpki::Error> {
+        let root = parse(&self.certificate_pem)?;
+        let leaf = parse(&issued.certificate_pem)?;
+        let anchors = [webpki::anchor_from_trusted_cert(&root)?];
+        let provider = rustls::crypto::aws_lc_rs::default_provider();
+        let algorithms = provider.signature_verification_algorithms.all;
+        let at = UnixTime::since_unix_epoch(Duration::from_secs(at.as_secs()));
+        let usage = webpki::KeyUsage::server_auth();
+        let leaf = webpki::EndEntityCert::try_from(&leaf)?;
+        leaf.verify_for_usage(algorithms, &anchors, &[], at, usage, None, None)
+            .map(drop)
+    }
+}
+
+/// Removes the final dot of a fully qualified name, which certificates omit.
+fn without_root(host: &str) -> &str {
+    host.trim_end_matches('.')
+}
+
+fn parse(pem: &str) -> Result<CertificateDer<'static>, webpki::Error> {
+    CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| webpki::Error::BadDer)
+}
+
+/// Returns the subject alternative names, if all are DNS names or IP addresses.
+fn hosts_of(der: &[u8]) -> Option<Vec<String>> {
+    let certificate = Certificate::from_der(der).ok()?;
+    let (_, SubjectAltName(names)) = certificate.tbs_certificate().get_extension().ok()??;
+    let host = |name: &GeneralName| match name {
+        GeneralName::DnsName(name) => Some(name.to_string()),
+        GeneralName::IpAddress(octets) => {
+            let v4 = <[u8; 4]>::try_from(octets.as_bytes()).map(IpAddr::from);
+            let v6 = <[u8; 16]>::try_from(octets.as_bytes()).map(IpAddr::from);
+            Some(v4.or(v6).ok()?.to_string())
+        }
+        _ => None,
+    };
+    names.iter().map(host).collect()
 }
 
 /// A name or an address, alone.
@@ -82,7 +186,16 @@ pub(super) fn issue(
     names: Vec<String>,
     now: Timestamp,
 ) -> Result<Issued, PkiError> {
-    let key = KeyPair::generate()?;
+    certify(authority, common_name, names, KeyPair::generate()?, now)
+}
+
+fn certify(
+    authority: &Issuer<'_, KeyPair>,
+    common_name: &str,
+    names: Vec<String>,
+    key: KeyPair,
+    now: Timestamp,
+) -> Result<Issued, PkiError> {
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = DistinguishedName::new();
     params
