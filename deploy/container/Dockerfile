@@ -1,4 +1,4 @@
-# Not tested: no container engine on this project's machines. From the root of the repository:
+# From the root of the repository:
 #   docker build -f deploy/container/Dockerfile -t meridian .
 FROM rust:1.95-bookworm AS build
 # aws-lc builds C code.
@@ -8,10 +8,13 @@ COPY . .
 RUN cargo build --release --locked -p meridian
 
 FROM debian:bookworm-slim
-RUN useradd --system --uid 10001 --home-dir /var/lib/meridian --create-home meridian
+# Backups to S3 and identity providers need the public certificate authorities.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+RUN groupadd --system --gid 10001 meridian \
+    && useradd --system --uid 10001 --gid 10001 --home-dir /var/lib/meridian --create-home meridian
 COPY --from=build /src/target/release/meridian /usr/local/bin/meridian
-USER meridian
+USER 10001:10001
 VOLUME /var/lib/meridian
 EXPOSE 8101 8102 9101
 ENTRYPOINT ["/usr/local/bin/meridian"]
-CMD ["server", "--config", "/etc/meridian/meridian.toml"]
+CMD ["server", "--config", "/etc/meridian/meridian.toml", "--state-dir", "/var/lib/meridian"]

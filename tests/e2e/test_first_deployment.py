@@ -11,6 +11,7 @@ from harness import settings
 from harness.cluster import wait_until
 
 PAGE = (settings.ROOT / "docs" / "operate" / "deploy.md").read_text()
+TMPFS = {"MERIDIAN_ALLOW_VOLATILE_DATA_DIR": "1"}
 
 
 class Shell:
@@ -22,7 +23,7 @@ class Shell:
         programs.mkdir()
         (programs / "meridian").symlink_to(settings.BINARY)
         path = f"{programs}:{sysconfig.get_path('scripts')}:/usr/bin:/bin"
-        environment = {"PATH": path, "HOME": str(folder), "AWS_MAX_ATTEMPTS": "8"}
+        environment = {"PATH": path, "HOME": str(folder), "AWS_MAX_ATTEMPTS": "8", **TMPFS}
         self.bash = subprocess.Popen(
             ["bash"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
             cwd=folder, env=environment, text=True,
@@ -54,7 +55,7 @@ class Shell:
         node = re.search(r"us-east-1-node-(\d)", block)[1]
         with (self.folder / f"node-{node}.log").open("ab") as log:
             command = ["bash", "-c", f"exec {block}"]
-            environment = {"PATH": f"{self.folder}/bin:/usr/bin:/bin"}
+            environment = {"PATH": f"{self.folder}/bin:/usr/bin:/bin", **TMPFS}
             self.servers[node] = subprocess.Popen(command, cwd=self.folder, stderr=log, env=environment)
         return ""
 

@@ -11,6 +11,7 @@ import time
 
 import pytest
 from harness import settings
+from harness.sandbox import Service
 
 PACKAGE = settings.ROOT / "deploy" / "package"
 EXAMPLE = """
@@ -62,6 +63,9 @@ def test_the_debian_package_is_one(made, tmp_path):
     assert run(tmp_path / "usr/bin/meridian", "version").startswith("meridian ")
     unit = (tmp_path / "usr/lib/systemd/system/meridian.service").read_text()
     assert "ExecStart=/usr/bin/meridian server" in unit
+    service = Service(tmp_path, "127.0.144.1")
+    service.use_unit(tmp_path / "usr/lib/systemd/system/meridian.service", tmp_path / "usr/bin/meridian")
+    service.assert_keeps_keys_across_a_restart()
 
 
 def test_the_image_has_all_that_the_program_needs(made, tmp_path):
@@ -80,6 +84,15 @@ def test_the_image_has_all_that_the_program_needs(made, tmp_path):
     libraries = os.pathsep.join({str(path.parent) for path in root.rglob("lib*.so*")})
     printed = run(loader, "--library-path", libraries, root / "usr/bin/meridian", "version", env={})
     assert printed.startswith("meridian ")
+
+    config = json.loads(load(manifest["config"]).read_text())["config"]
+    (volume,) = config["Volumes"]
+    dockerfile = (settings.ROOT / "deploy/container/Dockerfile").read_text().splitlines()
+    assert {f"CMD {json.dumps(config['Cmd'])}", f"USER {config['User']}", f"VOLUME {volume}"} <= set(dockerfile)
+    service = Service(tmp_path, "127.0.144.2")
+    service.sandbox.user, service.command = config["User"], config["Entrypoint"] + config["Cmd"]
+    service.volume(volume)
+    service.assert_keeps_keys_across_a_restart()
 
 
 def test_the_sums_are_right_and_the_bill_names_what_is_in_it(made):

@@ -8,6 +8,9 @@ FULL = os.environ.get("MERIDIAN_TEST_FULL", "0") not in ("", "0")
 BINARY = pathlib.Path(os.environ.get("MERIDIAN_BINARY", ROOT / "target" / "debug" / "meridian"))
 SEED = int(os.environ.get("MERIDIAN_TEST_SEED", "0")) or int.from_bytes(os.urandom(4), "big")
 
+# The temporary directory is on tmpfs on many systems.
+os.environ.setdefault("MERIDIAN_ALLOW_VOLATILE_DATA_DIR", "1")
+
 REGIONS = ("us-east-1", "eu-west-1", "ap-southeast-2")
 ACCOUNT = "000000000000"
 

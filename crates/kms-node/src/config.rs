@@ -52,6 +52,9 @@ pub struct NodeConfig {
     pub incarnation: Incarnation,
     /// Where log, state, snapshots and audit files live.
     pub data_dir: PathBuf,
+    /// Allows a new data directory on a file system that is kept in memory.
+    #[serde(default)]
+    pub allow_volatile_data_dir: bool,
     /// Lets this node found its Region without `meridian region found` when all nodes are empty.
     #[serde(default)]
     pub bootstrap: bool,

@@ -183,6 +183,8 @@ pub fn run_node(
         config.check()?;
         // At every start, before a key is touched (E5).
         self_test()?;
+        data_dir::check_writable(&config.data_dir)?;
+        data_dir::check_persistent(&config)?;
         data_dir::make_private(&config.data_dir)?;
         // Before anything is opened: what is half written on a full disk looks damaged.
         tokio::select! {

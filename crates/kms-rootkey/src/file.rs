@@ -33,6 +33,7 @@ enum Content {
 
 /// Any permission of group or others.
 const OTHERS: u32 = 0o077;
+const GROUP_READ: u32 = 0o040;
 /// So many fit into a file that is read again.
 const MOST_TOKENS: usize = 16;
 
@@ -324,7 +325,10 @@ fn check_link(
 
 fn check_mode(path: &Path, opened: &fs::Metadata) -> Result<(), RootKeyError> {
     let mode = opened.mode() & 0o7777;
-    if mode & OTHERS != 0 {
+    // Kubernetes and systemd give a secret to a service as a file of root that its group can read.
+    let is_provided = opened.uid() == 0 && !rustix::process::geteuid().is_root();
+    let allowed = if is_provided { GROUP_READ } else { 0 };
+    if mode & OTHERS & !allowed != 0 {
         return Err(RootKeyError::OpenToOthers {
             path: path.to_owned(),
             mode,

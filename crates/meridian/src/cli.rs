@@ -256,7 +256,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
 }
 
 fn serve(args: server::ServerArgs) -> Result<(), Failure> {
-    let config = server::read_config(&args.config).map_err(Failure::Server)?;
+    let config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
     migrate::refuse_legacy_node(args.node_data_dir.as_ref().unwrap_or(&config.data_dir))?;
     let levels = LogLevels::start(args.log.as_deref(), config.log.as_deref(), args.log_format)?;
     let runtime = runtime()?;

@@ -7,6 +7,7 @@ mod aws;
 pub mod backup;
 pub mod cert;
 pub mod cli;
+pub mod data_dir;
 mod disturbances;
 pub mod failure;
 pub mod hsm;

@@ -76,6 +76,8 @@ pub struct RestoreArgs {
     /// of them, and that of --config, get the Region's new identity. May be repeated.
     #[arg(long, value_name = "FILE")]
     others: Vec<PathBuf>,
+    #[command(flatten)]
+    storage: crate::data_dir::DataDirArgs,
     /// Bring keys back disabled, until somebody has looked at what was revoked meanwhile.
     #[arg(long, visible_alias = "disabled")]
     keys_disabled: bool,
@@ -93,7 +95,7 @@ pub struct RestoreArgs {
 
 /// Runs the command.
 pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
-    let mut config = server::read_config(&args.config).map_err(Failure::Server)?;
+    let mut config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
     let is_confirmed = args.confirm.as_ref() == Some(&config.region);
     let own = ConfigFile::new(&args.config);
     // Before anything that may fail: a node must not found an empty Region in this directory.

@@ -29,6 +29,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
 use crate::{
+    data_dir::DataDirArgs,
     disturbances,
     failure::Failure,
     logging::{LogFormat, LogLevels},
@@ -49,6 +50,9 @@ pub struct ServerArgs {
     /// Where log, state and audit files live; overrides the file.
     #[arg(long, value_name = "DIR", env = "MERIDIAN_NODE_DATA_DIR")]
     pub node_data_dir: Option<PathBuf>,
+    /// How the file's data directory is located and checked.
+    #[command(flatten)]
+    pub storage: DataDirArgs,
     /// Where to serve the KMS API; overrides the file.
     #[arg(long, value_name = "ADDR", env = "MERIDIAN_LISTEN_API")]
     pub listen_api: Option<SocketAddr>,
@@ -226,7 +230,7 @@ pub async fn run(
     }
     let (disturbances, input_ended) =
         input(&config, args.stop_on_stdin_eof, args.disturbance.as_deref())?;
-    let reload = move || reload(&args.config, &levels);
+    let reload = move || reload(&args, &levels);
     let stop = stop_requested(input_ended, reload)?;
     run_node(config, disturbances, Box::pin(stop)).await?;
     Ok(())
@@ -391,9 +395,14 @@ fn override_backup(
     Ok(())
 }
 
-pub(crate) fn read_config(path: &Path) -> Result<NodeConfig, Box<dyn Error + Send + Sync>> {
+pub(crate) fn read_config(
+    path: &Path,
+    storage: &DataDirArgs,
+) -> Result<NodeConfig, Box<dyn Error + Send + Sync>> {
     let mut config: NodeConfig = toml_file::read(path)?;
     toml_file::resolve(path, paths(&mut config));
+    config.data_dir = storage.locate(path, &config.data_dir)?;
+    config.allow_volatile_data_dir |= storage.allow_volatile_data_dir;
     config
         .check()
         .map_err(|e| format!("`{}`: {e}", path.display()))?;
@@ -438,10 +447,9 @@ fn key_store_paths<'a>(
     clusters.chain(endpoints.flatten())
 }
 
-/// Every file and folder that a configuration names.
+/// Every file and folder that a configuration names, except the data directory.
 fn paths(config: &mut NodeConfig) -> impl Iterator<Item = &mut PathBuf> {
     let NodeConfig {
-        data_dir,
         traces,
         tls,
         api_tls,
@@ -513,8 +521,8 @@ fn paths(config: &mut NodeConfig) -> impl Iterator<Item = &mut PathBuf> {
 }
 
 /// Takes up what can change while a node runs.
-fn reload(config: &Path, levels: &LogLevels) {
-    let read = read_config(config).map_err(Failure::Server);
+fn reload(args: &ServerArgs, levels: &LogLevels) {
+    let read = read_config(&args.config, &args.storage).map_err(Failure::Server);
     match read.and_then(|config| levels.configure(config.log.as_deref())) {
         Ok(changed) => tracing::info!(
             "SIGHUP: {changed}; renewed certificates are taken up within seconds, anything else at \

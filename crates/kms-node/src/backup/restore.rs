@@ -383,6 +383,7 @@ impl Recovered {
         if !config.initial_members().contains_key(&config.node) {
             return Err(RestoreError::NotAMember);
         }
+        data_dir::check_persistent(config)?;
         unfinished::check_available(&config.data_dir)
     }
 

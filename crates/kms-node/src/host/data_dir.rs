@@ -4,6 +4,7 @@
 //! opened (invariant A5).
 
 use kms_types::{DeploymentId, Incarnation, NodeId, Region};
+use rustix::fs::{Access, access, statfs};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
@@ -23,6 +24,8 @@ const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 /// Any permission of group or others.
 const OTHERS: u32 = 0o077;
+/// The `statfs` types of tmpfs and ramfs.
+const MEMORY_FILE_SYSTEMS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// Whose data a directory holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +70,25 @@ pub enum DataDirError {
         .0.display()
     )]
     UnfinishedRestore(PathBuf),
+    /// A new directory would be kept in memory.
+    #[error(
+        "`{}` is on tmpfs or ramfs, where a reboot loses every key. Put `data_dir` on a persistent \
+         disk, or pass --allow-volatile-data-dir for a test",
+        .0.display()
+    )]
+    Volatile(PathBuf),
+    /// The directory cannot be created or written.
+    #[error(
+        "the data directory `{}` is not writable ({cause}). Check its owner, or choose another \
+         with --state-dir or `data_dir`. Under systemd, list it in ReadWritePaths=",
+        path.display()
+    )]
+    NotWritable {
+        /// The directory.
+        path: PathBuf,
+        /// Why.
+        cause: io::Error,
+    },
     /// The file does not parse.
     #[error("`{}` is damaged", path.display())]
     Damaged {
@@ -85,6 +107,40 @@ pub enum DataDirError {
         #[source]
         source: io::Error,
     },
+}
+
+/// Checks that the data directory is writable or can be created.
+pub(crate) fn check_writable(dir: &Path) -> Result<(), DataDirError> {
+    access(nearest_existing(dir), Access::WRITE_OK).map_err(|errno| DataDirError::NotWritable {
+        path: dir.to_owned(),
+        cause: errno.into(),
+    })
+}
+
+/// Refuses a new data directory in memory. A node that already has one there still starts, since
+/// it may hold the only copy of its keys.
+pub(crate) fn check_persistent(config: &NodeConfig) -> Result<(), DataDirError> {
+    let dir = &config.data_dir;
+    if config.local.is_some() || config.allow_volatile_data_dir {
+        return Ok(());
+    }
+    let file_system = statfs(nearest_existing(dir)).map_err(|errno| DataDirError::Io {
+        path: dir.clone(),
+        source: errno.into(),
+    })?;
+    if MEMORY_FILE_SYSTEMS.contains(&(file_system.f_type as u32)) {
+        if !dir.join(FILE_NAME).exists() {
+            return Err(DataDirError::Volatile(dir.clone()));
+        }
+        tracing::warn!(dir = %dir.display(), "the data directory is in memory; move it to a disk");
+    }
+    Ok(())
+}
+
+fn nearest_existing(path: &Path) -> &Path {
+    path.ancestors()
+        .find(|dir| dir.exists())
+        .unwrap_or(Path::new("."))
 }
 
 /// Makes the data directory, and takes away what others may do with what is in it: log, state and

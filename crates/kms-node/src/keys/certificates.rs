@@ -34,6 +34,8 @@ const ANNOUNCED_DAYS: u64 = 60;
 /// How often the log repeats it.
 const TELL_EVERY: Duration = Duration::from_secs(24 * 3_600);
 const DAY_MS: u64 = 86_400_000;
+/// The renewed certificate in the data directory, used if the configured file is read-only.
+const RENEWED_FILE: &str = "node-renewed.pem";
 
 /// What a certificate is for, as a word for operators and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +82,7 @@ pub(crate) struct Certificates {
     region: Region,
     tls: CurrentTls,
     files: TlsFiles,
+    data_dir: PathBuf,
     api: Option<PathBuf>,
     clock: Arc<dyn Clock>,
     ends: Mutex<Vec<CertificateEnd>>,
@@ -94,6 +97,7 @@ impl Certificates {
             region: config.region.clone(),
             tls,
             files: config.tls.clone(),
+            data_dir: config.data_dir.clone(),
             api: config.api_tls.as_ref().map(|files| files.cert.clone()),
             clock,
             ends: Mutex::default(),
@@ -181,10 +185,11 @@ impl Certificates {
     }
 
     fn renew(&self) -> Result<Renewed, RenewalError> {
-        let renewed = renew_own(&self.region, &self.files, self.clock.now());
+        let renewed = renew_own(&self.region, &self.files, &self.data_dir, self.clock.now());
         self.read_ends();
-        let TlsFiles { ca, cert, key, .. } = &self.files;
-        let taken = self.tls.renew(TlsIdentity::load(ca, cert, key)?)?;
+        let taken = self
+            .tls
+            .renew(load_identity(&self.files, &self.data_dir)?)?;
         // Last: an operator may have renewed it where the node cannot.
         renewed?;
         Ok(taken)
@@ -200,7 +205,10 @@ impl Certificates {
         };
         let api = self.api.iter().map(|file| end(Purpose::Api, file));
         let own = [
-            end(Purpose::Node, &self.files.cert),
+            end(
+                Purpose::Node,
+                &current_certificate(&self.files, &self.data_dir),
+            ),
             end(Purpose::Authority, &self.files.ca),
         ];
         let ends = own.into_iter().chain(api).flatten().collect();
@@ -236,9 +244,29 @@ impl Certificates {
     }
 }
 
+/// Loads the node's key with its current certificate.
+pub(crate) fn load_identity(files: &TlsFiles, data_dir: &Path) -> Result<TlsIdentity, TlsError> {
+    TlsIdentity::load(&files.ca, &current_certificate(files, data_dir), &files.key)
+}
+
+/// Returns the configured certificate, or the node's own renewal if that expires later.
+fn current_certificate(files: &TlsFiles, data_dir: &Path) -> PathBuf {
+    let end = |path: &Path| end_of_certificate(&kms_os::file::read(path).ok()?);
+    let renewed = data_dir.join(RENEWED_FILE);
+    match end(&files.cert).zip(end(&renewed)) {
+        Some((configured, own)) if own > configured && files.issuer.is_some() => renewed,
+        _ => files.cert.clone(),
+    }
+}
+
 /// Renews a node's certificate for the key that it has, if its Region has an issuer and less is
 /// left than is announced. Before the node listens as well: one that was off for long comes back.
-pub(crate) fn renew_own(region: &Region, files: &TlsFiles, now: Timestamp) -> Result<(), PkiError> {
+pub(crate) fn renew_own(
+    region: &Region,
+    files: &TlsFiles,
+    data_dir: &Path,
+    now: Timestamp,
+) -> Result<(), PkiError> {
     let Some(issuer) = &files.issuer else {
         return Ok(());
     };
@@ -248,7 +276,7 @@ pub(crate) fn renew_own(region: &Region, files: &TlsFiles, now: Timestamp) -> Re
             source,
         })
     };
-    let certificate_pem = read(&files.cert)?;
+    let certificate_pem = read(&current_certificate(files, data_dir))?;
     let end = end_of_certificate(certificate_pem.as_bytes());
     if end.is_some_and(|end| end > now.plus_days(ANNOUNCED_DAYS)) {
         return Ok(());
@@ -261,11 +289,12 @@ pub(crate) fn renew_own(region: &Region, files: &TlsFiles, now: Timestamp) -> Re
     let Some(renewed) = issuer.renew(&earlier, now)? else {
         return Ok(());
     };
-    let written = kms_os::file::replace(&files.cert, renewed.certificate_pem.as_bytes());
-    written.map_err(|source| PkiError::File {
-        path: files.cert.clone(),
-        source,
-    })
+    let pem = renewed.certificate_pem.as_bytes();
+    // The configuration directory is read-only under systemd and Kubernetes.
+    let path = data_dir.join(RENEWED_FILE);
+    let written =
+        kms_os::file::replace(&files.cert, pem).or_else(|_| kms_os::file::replace(&path, pem));
+    written.map_err(|source| PkiError::File { path, source })
 }
 
 impl CertificateEnd {
@@ -345,7 +374,7 @@ mod tests {
             issuer: Some(file("issuer.pem")),
         };
         let left = |day: u64| {
-            renew_own(&region, &files, at(day)).unwrap();
+            renew_own(&region, &files, dir.path(), at(day)).unwrap();
             let end = end_of_certificate(&std::fs::read(file("node.pem")).unwrap()).unwrap();
             end.millis_since(at(day)) / DAY_MS
         };

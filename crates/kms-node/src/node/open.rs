@@ -16,7 +16,7 @@ use kms_engine::{
 use kms_http::{ApiPort, ServerOptions, TrustedProxies};
 use kms_ops::Settings;
 use kms_os::file::read_secret;
-use kms_pki::{TlsError, TlsIdentity, api_tls::ApiTls};
+use kms_pki::{TlsError, api_tls::ApiTls};
 use kms_raft::{LEASE, Storage, StorageOptions, Tuning, raft_config};
 use kms_state::{RegionClock, State};
 use kms_transport::{CurrentTls, Dialer, NodeClient, PeerLinks, RaftNetwork, TonicRegionLink};
@@ -42,7 +42,7 @@ use crate::{
         space::Space,
     },
     keys::{
-        certificates::{Certificates, renew_own},
+        certificates::{Certificates, load_identity, renew_own},
         key_stores::CustomKeyStores,
         root_keys::{self, KeyFiles},
         root_tokens::RootTokens,
@@ -71,10 +71,15 @@ impl Node {
         let settings = read_settings(&config)?;
         let recovery = read_recovery_key(&config)?;
         // A node whose certificate ended while it was off would find nobody.
-        if let Err(error) = renew_own(&config.region, &config.tls, SystemClock.now()) {
+        if let Err(error) = renew_own(
+            &config.region,
+            &config.tls,
+            &config.data_dir,
+            SystemClock.now(),
+        ) {
             tracing::warn!(%error, "this node cannot renew its own certificate");
         }
-        let tls = TlsIdentity::load(&config.tls.ca, &config.tls.cert, &config.tls.key)?;
+        let tls = load_identity(&config.tls, &config.data_dir)?;
         let tls = CurrentTls::from(tls);
         let operators = read_operators(&config.tls.ca)?;
         let api_tls = match &config.api_tls {
