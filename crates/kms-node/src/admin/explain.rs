@@ -1,6 +1,8 @@
 //! `meridian authz`: an operator's question in the terms of kms-ops, and the answer in those of the
 //! protocol.
 
+mod short_names;
+
 use kms_admin::{AdminError, admin_messages as pb};
 use kms_ops::{
     PolicySource,
@@ -58,7 +60,7 @@ fn documents(supposed: Vec<pb::SupposedPolicy>) -> Result<Documents, AdminError>
 }
 
 pub(super) fn answer(view: &State, question: &Question) -> Result<pb::ExplainReply, AdminError> {
-    let found = explain(view, question).map_err(refused)?;
+    let found = explain(view, &short_names::expand(view, question)?).map_err(refused)?;
     Ok(pb::ExplainReply {
         caller: found.caller,
         resource: found.resource,
