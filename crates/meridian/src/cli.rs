@@ -1,15 +1,18 @@
 //! The command line: what may be typed, and which module does it. Holds no behaviour of its own.
 
+mod presentation;
+
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use kms_client::AwsEnvironment;
+use kms_os::error::io_error;
 use meridian_agent::commands as agent;
 use meridian_files::commands;
 use meridian_kubernetes::plugin;
 use std::{
     io::{self, IsTerminal},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::ExitCode,
 };
 
@@ -42,6 +45,9 @@ enum Command {
     /// Run a whole multi-Region cluster on this machine.
     #[command(subcommand)]
     Local(meridian_local::commands::LocalCommand),
+    /// Check the health of every Region.
+    #[command(after_help = operate::region::summary::EXAMPLES)]
+    Status(operate::region::StatusArgs),
     /// Run one node.
     #[command(after_help = server::EXAMPLES)]
     Server(server::ServerArgs),
@@ -123,6 +129,14 @@ enum Command {
         #[arg(value_enum)]
         shell: Shell,
     },
+    /// Write a man page for every command.
+    #[command(
+        after_help = "Examples:\n  meridian man ~/.local/share/man/man1\n  man meridian-region-promote"
+    )]
+    Man {
+        /// The directory for the pages. It is created if it does not exist.
+        directory: PathBuf,
+    },
     /// Print the version.
     #[command(after_help = "Examples:\n  meridian version --json\n  meridian version --crypto")]
     Version(version::VersionArgs),
@@ -133,9 +147,9 @@ enum Command {
 
 /// Runs the program; the exit code is 0, 1 for a failure, 2 for a wrong command line.
 pub fn main() -> ExitCode {
-    let matches = Cli::command().get_matches();
+    let matches = command_tree().get_matches();
     let cli = Cli::from_arg_matches(&matches)
-        .unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
+        .unwrap_or_else(|error| error.format(&mut command_tree()).exit());
     // This command has exit codes of its own, and the user's program must keep the user's umask.
     if let Command::Test(args) = cli.command {
         log_to_stderr();
@@ -143,12 +157,24 @@ pub fn main() -> ExitCode {
         return ran.unwrap_or_else(|failure| report(&failure));
     }
     // Whatever a command or a node writes is its owner's, also what libraries create: data, logs
-    // and configuration hold or name secrets.
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    // and configuration hold or name secrets. Man pages are for all users.
+    if !matches!(cli.command, Command::Man { .. }) {
+        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    }
     match refuse_legacy_data(&matches).and_then(|()| execute(cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => report(&failure),
     }
+}
+
+fn command_tree() -> clap::Command {
+    presentation::group_by_task(presentation::add_region_aliases(Cli::command()))
+}
+
+fn write_man_pages(directory: &Path) -> Result<(), Failure> {
+    let written = std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(command_tree(), directory));
+    Ok(written.map_err(io_error("write man pages to", directory))?)
 }
 
 fn report(failure: &Failure) -> ExitCode {
@@ -180,9 +206,10 @@ fn execute(command: Command) -> Result<(), Failure> {
         Command::Init(args) => init::run(&args),
         Command::Migrate(args) => migrate::run(&args),
         Command::Completions { shell } => {
-            clap_complete::generate(shell, &mut Cli::command(), "meridian", &mut io::stdout());
+            clap_complete::generate(shell, &mut command_tree(), "meridian", &mut io::stdout());
             Ok(())
         }
+        Command::Man { directory } => write_man_pages(&directory),
         Command::Version(args) => {
             version::run(&args);
             Ok(())
@@ -213,6 +240,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
             Box::pin(async { Ok(meridian_twin::run(command, AwsEnvironment::of_process()).await?) })
         }
         Command::Bench(args) => Box::pin(async { Ok(meridian_bench::run(args).await?) }),
+        Command::Status(args) => Box::pin(operate::region::summary::run(args)),
         Command::Region(command) => Box::pin(async move { operate::region::run(&command).await }),
         Command::Key(command) => Box::pin(operate::key::run(command)),
         Command::Rotation(command) => {
@@ -250,6 +278,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         | Command::Init(_)
         | Command::Migrate(_)
         | Command::Completions { .. }
+        | Command::Man { .. }
         | Command::Pkcs11Module
         | Command::Version(_) => Box::pin(async { Ok(()) }),
     }
@@ -294,13 +323,13 @@ mod tests {
 
     #[test]
     fn command_line_is_consistent() {
-        Cli::command().debug_assert();
+        command_tree().debug_assert();
     }
 
     /// What prints is printed by `say::answer`, but for these.
     #[test]
     fn every_command_that_answers_has_json() {
-        const OTHERS: [&str; 10] = [
+        const OTHERS: &[&str] = &[
             // They serve until they are stopped, or write a file and say nothing.
             "meridian agent",
             "meridian console",
@@ -308,6 +337,7 @@ mod tests {
             "meridian encrypt",
             "meridian kubernetes-plugin",
             "meridian completions",
+            "meridian man",
             "meridian drill show",
             "meridian server",
             // For `eval`.

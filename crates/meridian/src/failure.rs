@@ -42,6 +42,15 @@ pub enum Failure {
     /// Data of release 843016f.
     #[error(transparent)]
     Migrate(#[from] meridian_migrate::Error),
+    /// Keys could not be listed.
+    #[error(transparent)]
+    KeyList(#[from] crate::operate::key_list::ListError),
+    /// An audit event cannot be explained.
+    #[error(transparent)]
+    Event(#[from] crate::operate::authz::EventError),
+    /// `meridian status` has another verdict than `healthy`.
+    #[error("the deployment's status is `{0}`; `meridian region status` shows more detail")]
+    NotHealthy(&'static str),
     /// The agent.
     #[error(transparent)]
     Agent(#[from] meridian_agent::Error),

@@ -1,43 +1,54 @@
 //! `meridian authz explain|simulate`: which statement of which policy decides, and what is missing.
 //! Asks; changes nothing.
 
+mod recorded;
+
+pub use recorded::EventError;
+
 use clap::{Args, Subcommand};
 use kms_admin::admin_messages as messages;
-use kms_os::{error::io_error, say};
+use kms_os::{error::io_error, say, table::escape_text};
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
 use crate::{failure::Failure, operate::access::AccessArgs};
+use recorded::RecordedRequest;
 
 /// Commands of `meridian authz`.
 #[derive(Debug, Subcommand)]
 pub enum AuthzCommand {
-    /// Decide with the policies in force, and say why.
+    /// Explain why the current policies allow or deny a request.
     #[command(after_help = "Examples:
-  meridian authz explain --principal 111122223333 --action kms:Decrypt --key alias/app
-  meridian authz explain --principal arn:aws:iam::111122223333:user/ann --action kms:Encrypt --key alias/app \\
-      --context kms:EncryptionContext:Tenant=blue --json")]
+  meridian authz explain --principal ann --action Decrypt --key payments
+  meridian authz explain --principal role/app --action Encrypt --key payments \\
+      --encryption-context tenant=blue --context aws:SourceIp=192.0.2.7
+  meridian authz explain 4c1b9d5e-1f0a-4f0e-9c4e-0b9f3a2d7c11    a denied request, by its event id")]
     Explain(Question),
-    /// Decide with other policies than those in force, and say why.
+    /// Evaluate a request with policies from files. Changes nothing.
     #[command(after_help = "Examples:
-  meridian authz simulate --principal 111122223333 --action kms:Decrypt --key alias/app --key-policy new.json")]
+  meridian authz simulate --principal ann --action Decrypt --key payments --key-policy new.json")]
     Simulate(SimulateArgs),
 }
 
-/// What is asked, and of whom.
+/// The request to evaluate.
 #[derive(Debug, Args)]
 pub struct Question {
-    /// An account id, the ARN of a root, user, role or session, or the name of a service.
-    #[arg(long, value_name = "ARN")]
-    principal: String,
-    /// For example kms:Decrypt.
-    #[arg(long)]
-    action: String,
-    /// Key id, key ARN, alias or alias ARN; without it, an action that concerns no key.
+    /// The `eventID` of a denied request in the audit log. Flags override what its record says.
+    event_id: Option<String>,
+    /// A user or role (ann, user/ann, role/app), a principal's ARN, an account id or a service.
+    #[arg(long, required_unless_present = "event_id")]
+    principal: Option<String>,
+    /// The action, such as Decrypt or kms:Decrypt.
+    #[arg(long, required_unless_present = "event_id")]
+    action: Option<String>,
+    /// A key id, ARN or alias, with or without `alias/`. Omit it for an action that uses no key.
     #[arg(long)]
     key: Option<String>,
-    /// A condition key of the request; repeat for more.
+    /// One pair of the request's encryption context. May be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    encryption_context: Vec<(String, String)>,
+    /// A condition key of the request, such as aws:SourceIp=192.0.2.7. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     context: Vec<(String, String)>,
     /// The Region [default: that of --admin, or a local cluster's first].
@@ -80,26 +91,57 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
         AuthzCommand::Explain(question) => (question, Vec::new()),
         AuthzCommand::Simulate(args) => (&args.question, args.documents()?),
     };
-    let context = question.context.iter().map(|(key, value)| {
-        let key = key.clone();
-        let value = value.clone();
-        messages::ConditionValue { key, value }
-    });
+    let recorded = match &question.event_id {
+        Some(id) => RecordedRequest::find(&question.access, id).await?,
+        None => RecordedRequest::default(),
+    };
     let request = messages::ExplainRequest {
-        principal: question.principal.clone(),
-        action: question.action.clone(),
-        key: question.key.clone(),
-        context: context.collect(),
+        principal: question.principal.clone().unwrap_or(recorded.principal),
+        action: question.action.clone().unwrap_or(recorded.action),
+        key: question.key.clone().or(recorded.key),
+        context: question.conditions(recorded.context),
         suppose,
     };
-    let mut node = question
-        .access
-        .open()?
-        .leader(question.region.as_ref())
-        .await?;
+    let region = question.region.clone().or(recorded.region);
+    let mut node = question.access.open()?.leader(region.as_ref()).await?;
     let reply = node.explain(request).await?;
     say::answer(question.json, &as_json(&reply), || print(&reply));
+    if question.event_id.is_some() && reply.allowed {
+        eprintln!(
+            "note: the recorded request was denied. Either the policies or the request differ now, \
+             or the cause is not in its record, such as a session policy."
+        );
+    }
     Ok(())
+}
+
+fn encryption_context_key(name: &str) -> String {
+    format!("kms:EncryptionContext:{name}")
+}
+
+impl Question {
+    /// Returns the condition keys of the flags, and the `recorded` ones that no flag overrides.
+    fn conditions(&self, mut recorded: Vec<(String, String)>) -> Vec<messages::ConditionValue> {
+        let mut typed = Vec::new();
+        for (name, value) in &self.encryption_context {
+            typed.push((encryption_context_key(name), value.clone()));
+        }
+        for (name, value) in &self.context {
+            // Every condition key has a prefix, such as `aws:`.
+            if name.contains(':') {
+                typed.push((name.clone(), value.clone()));
+            } else {
+                eprintln!(
+                    "note: `{name}` is not a condition key, so it is read as --encryption-context"
+                );
+                typed.push((encryption_context_key(name), value.clone()));
+            }
+        }
+        recorded.retain(|(name, _)| !typed.iter().any(|(it, _)| it.eq_ignore_ascii_case(name)));
+        let all = recorded.into_iter().chain(typed);
+        all.map(|(key, value)| messages::ConditionValue { key, value })
+            .collect()
+    }
 }
 
 impl SimulateArgs {
@@ -140,7 +182,8 @@ fn print(reply: &messages::ExplainReply) {
                 .map(|sid| format!(" `{sid}`"))
                 .unwrap_or_default();
             // What keeps the statement from applying; nothing does if it applies.
-            let missed = statement.missed.as_deref().unwrap_or("applies");
+            // It may quote an encryption context that any caller chose.
+            let missed = escape_text(statement.missed.as_deref().unwrap_or("applies"));
             say!("  {number}. {}{sid}: {missed}", statement.effect);
         }
     }

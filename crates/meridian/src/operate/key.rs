@@ -6,6 +6,7 @@ use kms_client::AwsEnvironment;
 use crate::{
     failure::Failure,
     operate::{
+        key_list,
         key_stop::{self, KeyStopCommand},
         region::{PromoteKeyArgs, promote_key},
         safe_to_delete::{self, SafeToDeleteArgs},
@@ -15,6 +16,9 @@ use crate::{
 /// Commands of `meridian key`.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
+    /// List keys with their states and aliases.
+    #[command(after_help = key_list::EXAMPLES)]
+    List(key_list::ListArgs),
     /// Stops and bounds.
     #[command(flatten)]
     Restrict(KeyStopCommand),
@@ -43,6 +47,7 @@ records are damaged or missing.")]
 /// Runs the command.
 pub async fn run(command: KeyCommand) -> Result<(), Failure> {
     match command {
+        KeyCommand::List(args) => key_list::run(&args).await,
         KeyCommand::Restrict(command) => key_stop::run(&command).await,
         KeyCommand::Promote(args) => promote_key(args).await,
         KeyCommand::Diff(args) => {

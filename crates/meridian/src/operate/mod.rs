@@ -8,6 +8,7 @@ pub mod authz;
 pub mod console;
 pub mod key;
 pub mod key_error;
+pub mod key_list;
 pub mod key_stop;
 pub mod node;
 mod patience;

@@ -12,9 +12,11 @@ mod registers;
 mod rekey;
 mod renew;
 mod status;
+pub(crate) mod summary;
 mod upgrade;
 
 pub use promote::{PromoteArgs, PromoteKeyArgs, promote_key};
+pub use status::StatusArgs;
 
 use clap::{Args, Subcommand};
 use kms_admin::{
@@ -47,10 +49,10 @@ pub enum RegionCommand {
     Found(found::FoundArgs),
     /// Make a Region primary of every key of a lost Region, or of one key.
     #[command(after_help = "Examples:
-  meridian region promote us-east-1                      the lost Region; the first other data Region takes over
-  meridian region promote us-east-1 --in ap-southeast-2
-  meridian region promote --key mrk-0123... --in eu-west-1
-  meridian region promote us-east-1 --unsafe             only when no majority of Regions can be reached")]
+  meridian region promote --lost us-east-1 --to eu-west-1
+  meridian region promote --lost us-east-1             to the first other data Region
+  meridian region promote --key mrk-0123... --to eu-west-1
+  meridian region promote --lost us-east-1 --unsafe    only if no majority of Regions is reachable")]
     Promote(PromoteArgs),
     /// Make the key that opens the secrets of access keys when the identity home is lost. It lies
     /// on no node: keep it where backups are kept.

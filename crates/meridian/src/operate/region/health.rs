@@ -13,7 +13,7 @@ pub(super) struct Report {
     #[serde(flatten)]
     pub(super) view: NodeView,
     /// Members of the Region that did not respond to this command.
-    unreachable_nodes: Vec<NodeId>,
+    pub(super) unreachable_nodes: Vec<NodeId>,
     /// Regions of the deployment of which no node responded to this command.
     unreachable_regions: Vec<String>,
     backup_state: BackupState,

@@ -27,8 +27,12 @@ const MOST_LINES: usize = 20;
 /// Flags of `region promote`.
 #[derive(Debug, Args)]
 pub struct PromoteArgs {
-    /// The Region that is lost.
-    #[arg(required_unless_present = "key", conflicts_with = "key")]
+    /// The same as --lost.
+    #[arg(value_name = "LOST", conflicts_with_all = ["lost", "key"])]
+    lost_argument: Option<Region>,
+    /// The lost Region, whose keys need a new primary.
+    #[arg(long, value_name = "REGION", conflicts_with = "key")]
+    #[arg(required_unless_present_any = ["key", "lost_argument"])]
     lost: Option<Region>,
     /// Promote for this key only.
     #[arg(long, value_name = "KEY_ID")]
@@ -51,7 +55,7 @@ pub struct PromoteKeyArgs {
 struct HowArgs {
     /// The Region that becomes primary [default: a local cluster's first data Region that is not
     /// lost].
-    #[arg(long = "in", value_name = "REGION")]
+    #[arg(long = "in", visible_alias = "to", value_name = "REGION")]
     candidate: Option<Region>,
     /// Proceed without a majority of voting Regions. What the lost Regions acknowledged last may be
     /// missing. Also resolves keys whose lost primary had begun to remove their last replica.
@@ -73,6 +77,7 @@ struct HowArgs {
 /// Runs `key promote`.
 pub async fn promote_key(args: PromoteKeyArgs) -> Result<(), Failure> {
     promote(&PromoteArgs {
+        lost_argument: None,
         lost: None,
         key: Some(args.key),
         how: args.how,
@@ -83,13 +88,14 @@ pub async fn promote_key(args: PromoteKeyArgs) -> Result<(), Failure> {
 /// Runs `region promote`.
 pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     let access = args.how.access.open()?;
+    let lost = args.lost.as_ref().or(args.lost_argument.as_ref());
     let candidate = args
         .how
         .candidate
         .clone()
-        .or_else(|| default_candidate(&access, args.lost.as_ref()));
+        .or_else(|| default_candidate(&access, lost));
     let mut client = access.leader(candidate.as_ref()).await?;
-    let what = match (&args.key, &args.lost) {
+    let what = match (&args.key, lost) {
         (Some(key), _) => messages::region_promote_request::What::Key(key.to_string()),
         (None, Some(lost)) => messages::region_promote_request::What::LostRegion(lost.to_string()),
         (None, None) => return Err(Failure::NothingToPromote),

@@ -13,16 +13,28 @@ use crate::{failure::Failure, operate::access::AccessArgs};
 pub struct StatusArgs {
     /// Show this Region alone.
     #[arg(long = "in", value_name = "REGION")]
-    region: Option<Region>,
+    pub(super) region: Option<Region>,
     #[command(flatten)]
     access: AccessArgs,
     /// Print JSON.
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
 }
 
 /// Runs the command.
 pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
+    let (reports, silent) = collect(args).await?;
+    say::answer(args.json, &reports, || {
+        reports.iter().for_each(print_report);
+        for region in &silent {
+            say!("{region}\n  alarm: no node of this Region responds");
+        }
+    });
+    Ok(())
+}
+
+/// Returns the reports of the Regions that respond, and the names of those that do not.
+pub(super) async fn collect(args: &StatusArgs) -> Result<(Vec<Report>, Vec<String>), Failure> {
     let access = args.access.open()?;
     let responses = access.views().await?;
     let mut views = responses.clone();
@@ -61,14 +73,7 @@ pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
         }
     }
     let report = |view| Report::new(view, &responses, &silent);
-    let reports: Vec<Report> = views.into_iter().map(report).collect();
-    say::answer(args.json, &reports, || {
-        reports.iter().for_each(print_report);
-        for region in &silent {
-            say!("{region}\n  alarm: no node of this Region responds");
-        }
-    });
-    Ok(())
+    Ok((views.into_iter().map(report).collect(), silent))
 }
 
 fn has_voter(view: &NodeView, region: &Region) -> bool {

@@ -1,0 +1,159 @@
+//! Rebuilds a request from its audit record.
+
+use kms_audit::{Filter, Page, Question, Term, TermKind};
+use kms_types::Region;
+use serde_json::Value;
+
+use super::encryption_context_key;
+use crate::{
+    failure::Failure,
+    operate::{
+        access::AccessArgs,
+        audit::{Asked, Place},
+    },
+};
+
+/// Fields of a record, and the condition keys that have the same value.
+const CONDITIONS: [(&str, &str); 13] = [
+    ("/sourceIPAddress", "aws:SourceIp"),
+    ("/userAgent", "aws:UserAgent"),
+    (
+        "/requestParameters/signingAlgorithm",
+        "kms:SigningAlgorithm",
+    ),
+    ("/requestParameters/messageType", "kms:MessageType"),
+    ("/requestParameters/macAlgorithm", "kms:MacAlgorithm"),
+    ("/requestParameters/keyPairSpec", "kms:DataKeyPairSpec"),
+    (
+        "/requestParameters/keyAgreementAlgorithm",
+        "kms:KeyAgreementAlgorithm",
+    ),
+    (
+        "/requestParameters/granteePrincipal",
+        "kms:GranteePrincipal",
+    ),
+    (
+        "/requestParameters/retiringPrincipal",
+        "kms:RetiringPrincipal",
+    ),
+    ("/requestParameters/replicaRegion", "kms:ReplicaRegion"),
+    ("/requestParameters/primaryRegion", "kms:PrimaryRegion"),
+    (
+        "/requestParameters/wrappingAlgorithm",
+        "kms:WrappingAlgorithm",
+    ),
+    ("/requestParameters/wrappingKeySpec", "kms:WrappingKeySpec"),
+];
+
+/// Why an event cannot be explained.
+#[derive(Debug, thiserror::Error)]
+pub enum EventError {
+    /// Every log was searched.
+    #[error(
+        "no retained audit record has the event id `{0}`; `meridian audit denied --json` shows ids"
+    )]
+    NotFound(String),
+    /// The record may be in a log that could not be read.
+    #[error(
+        "event `{0}` was not found, but some audit records could not be searched; `meridian audit \
+         tail` says which"
+    )]
+    IncompleteSearch(String),
+    /// The request succeeded, failed for another reason, or went to another service.
+    #[error(
+        "event `{0}` is not a KMS request that a policy denied; describe the request with \
+         --principal, --action and --key instead"
+    )]
+    NotADenial(String),
+}
+
+/// The parts of a denied request that policies can test.
+#[derive(Debug, Default)]
+pub(super) struct RecordedRequest {
+    pub(super) principal: String,
+    pub(super) action: String,
+    pub(super) key: Option<String>,
+    pub(super) region: Option<Region>,
+    pub(super) context: Vec<(String, String)>,
+}
+
+impl RecordedRequest {
+    /// Searches the audit logs of all Regions.
+    pub(super) async fn find(access: &AccessArgs, event_id: &str) -> Result<Self, Failure> {
+        let id = event_id.trim().to_lowercase();
+        let nodes = Asked::of(&Place::everywhere(access.clone(), false)).await?;
+        let filter = Filter {
+            terms: vec![Term::new(TermKind::EventId, &id)],
+            ..Filter::default()
+        };
+        let page = Page {
+            limit: 1,
+            before: None,
+        };
+        let found = nodes.ask(&Question::Events(filter, page), 1).await?;
+        let coverage = &found.events.coverage;
+        let is_complete = found.unseen.is_empty()
+            && coverage.gaps.is_empty()
+            && coverage.damaged_lines + coverage.missing_records == 0;
+        let event = match found.events.events.first() {
+            Some(event) => event,
+            None if is_complete => return Err(EventError::NotFound(id).into()),
+            None => return Err(EventError::IncompleteSearch(id).into()),
+        };
+        let record = serde_json::from_str(&event.record)
+            .map_err(|error| Failure::OtherAnswer(error.to_string()))?;
+        Ok(Self::parse(&record).ok_or(EventError::NotADenial(id))?)
+    }
+
+    fn parse(record: &Value) -> Option<Self> {
+        let text = |pointer: &str| record.pointer(pointer).and_then(Value::as_str);
+        if text("/eventSource")? != "kms.amazonaws.com"
+            || !text("/errorCode")?.starts_with("AccessDenied")
+        {
+            return None;
+        }
+        // One operation may need several permissions. Only the message says which was missing.
+        let message = text("/errorMessage")?;
+        let word_after = |label: &str| message.split_once(label)?.1.split_whitespace().next();
+        let action = word_after("to perform: ")?;
+        let [key_id, algorithm, pairs] = match action {
+            "kms:ReEncryptFrom" => [
+                "sourceKeyId",
+                "sourceEncryptionAlgorithm",
+                "sourceEncryptionContext",
+            ],
+            "kms:ReEncryptTo" => [
+                "destinationKeyId",
+                "destinationEncryptionAlgorithm",
+                "destinationEncryptionContext",
+            ],
+            _ => ["keyId", "encryptionAlgorithm", "encryptionContext"],
+        }
+        .map(|name| format!("/requestParameters/{name}"));
+        let alias = text(&key_id).and_then(|id| id.get(id.find("alias/")?..));
+        let is_tls = record.get("tlsDetails").is_some().to_string();
+        let conditions = CONDITIONS.map(|(field, name)| (name, text(field)));
+        let conditions = conditions.into_iter().chain([
+            ("kms:EncryptionAlgorithm", text(&algorithm)),
+            ("kms:RequestAlias", alias),
+            ("aws:SecureTransport", Some(is_tls.as_str())),
+        ]);
+        let pairs = record.pointer(&pairs).and_then(Value::as_object);
+        let pairs = pairs.into_iter().flatten();
+        let context = conditions
+            .map(|(name, value)| (name.to_owned(), value))
+            .chain(pairs.map(|(name, value)| (encryption_context_key(name), value.as_str())))
+            .filter_map(|(name, value)| Some((name, value?.to_owned())));
+        let key = word_after("on resource: ").filter(|arn| arn.contains(":key/"));
+        let key = key.or(text(&key_id)).or(text("/resources/0/ARN"));
+        Some(Self {
+            principal: text("/userIdentity/arn")
+                .or(word_after("User: "))?
+                .to_owned(),
+            action: action.to_owned(),
+            key: key.map(str::to_owned),
+            region: text("/awsRegion")?.parse().ok(),
+            context: context.collect(),
+        })
+    }
+}
