@@ -28,11 +28,12 @@ const MOST_RUNS: usize = 12;
 pub fn page(report: &Report, runs: &[Past]) -> String {
     let body = html! {
         (header(report))
-        (figures(report))
         (timeline::section(report))
-        (application(report))
         (chart::section(report))
+        (figures(report))
+        (application(report))
         (checks(report))
+        (run_details(report))
         (counts(report))
         (steps(report))
         (trend(runs))
@@ -133,6 +134,14 @@ fn header(report: &Report) -> Markup {
                     }
                 }
             }
+        }
+    }
+}
+
+fn run_details(report: &Report) -> Markup {
+    html! {
+        section {
+            h2 { "Run details" }
             dl {
                 @for (name, value) in report.about() {
                     div {

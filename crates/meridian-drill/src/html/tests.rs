@@ -188,6 +188,19 @@ fn page_needs_nothing_from_elsewhere_and_runs_nothing() {
 }
 
 #[test]
+fn page_leads_with_the_verdict_and_the_charts() {
+    let page = page(&report(), &[]);
+    let parts = [
+        "class=\"verdict",
+        "<svg",
+        "<polyline",
+        "class=\"cards",
+        "<dl>",
+    ];
+    assert!(parts.map(|part| page.find(part).unwrap()).is_sorted());
+}
+
+#[test]
 fn text_of_the_report_is_escaped() {
     let page = page(&report(), &[]);
     assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt;"));
