@@ -13,6 +13,7 @@ use crate::{
     events,
     form::Form,
     key_call,
+    key_query::KeyQuery,
     keys::Key,
     order::Order,
     pages::{
@@ -142,7 +143,7 @@ impl Answers {
         let page = match parts.as_slice() {
             [] => Some(map::page(&now, self.drills.run().as_ref())),
             ["break"] => Some(breaking::page(&now.view, query.get("a"), query.get("b"))),
-            ["keys"] => Some(keys::page(&now, query.get("q").unwrap_or_default())),
+            ["keys"] => Some(self.key_list(&now, query)),
             ["keys", id] => Box::pin(self.key(&now, id, query)).await,
             ["policy"] => Box::pin(self.policy(&now, query, form)).await,
             ["access"] => Some(Box::pin(self.access(&now, query)).await),
@@ -188,8 +189,17 @@ impl Answers {
         drill_pages::page(now, known, self.drills.run().as_ref(), &last)
     }
 
+    fn key_list(&self, now: &Now, query: &Form) -> Page {
+        let found = KeyQuery::parse(query).run(&now.keys);
+        for key in &found.keys {
+            self.watch.prioritize(&key.id);
+        }
+        keys::page(now, &found)
+    }
+
     async fn key(&self, now: &Now, id: &str, query: &Form) -> Option<Page> {
-        let key = now.keys.all.get(id)?;
+        let key = &now.keys.load(&self.watch.caller, id).await?;
+        self.watch.prioritize(id);
         let (region, place) = place(key, now, query.get("in"))?;
         let details = Details::read(&self.watch.caller, region, &place.arn).await;
         Some(key::page(&key::Shown {
@@ -205,7 +215,7 @@ impl Answers {
     async fn policy(&self, now: &Now, query: &Form, form: &Form) -> Option<Page> {
         let named = query.get("key")?;
         let id = named.rsplit('/').next()?;
-        let key = now.keys.all.get(id)?;
+        let key = &now.keys.load(&self.watch.caller, id).await?;
         let (region, place) = place(key, now, query.get("in"))?;
         let caller = &self.watch.caller;
         let in_force = match details::policy(caller, region, &place.arn).await {

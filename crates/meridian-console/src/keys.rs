@@ -12,8 +12,12 @@ use crate::{
     heart,
 };
 
-/// Keys of a Region that are looked at one by one; the page says when there are more.
-const MOST_KEYS: usize = 1_000;
+/// Listing stops after this many keys or aliases of a Region, and the page says so.
+pub(crate) const MAX_KEYS: usize = 100_000;
+/// The maximum number of DescribeKey requests to a Region in one refresh.
+pub(crate) const DESCRIBE_BATCH: usize = 1_000;
+/// Listing stops after this many grants or rotations of a key.
+const MAX_DETAILS: usize = 1_000;
 const AT_ONCE: usize = 8;
 
 /// One key, in all Regions that have it.
@@ -48,6 +52,9 @@ pub(crate) struct Place {
     pub(crate) pending_deletion_window_in_days: Option<u64>,
     pub(crate) current_key_material_id: Option<String>,
     pub(crate) multi_region_configuration: Option<Configuration>,
+    /// The key has been listed but not yet described, so only its id and ARN are known.
+    #[serde(skip)]
+    pub(crate) is_loading: bool,
 }
 
 /// Where a multi-Region key is.
@@ -74,6 +81,8 @@ pub(crate) struct Keys {
     pub(crate) cut_off: BTreeSet<Region>,
     /// Why a Region's keys are as they were last seen.
     pub(crate) unread: BTreeMap<Region, Refusal>,
+    /// Keys that are due for DescribeKey but did not fit into the last batch, longest wait first.
+    backlog: BTreeMap<Region, Vec<String>>,
 }
 
 /// Which keys are looked at. Each look is on the key's record, where people search for those who
@@ -81,7 +90,7 @@ pub(crate) struct Keys {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
     All,
-    /// Those that are new, or on their way into another state.
+    /// Those that are new, changing state, or in the backlog.
     New,
 }
 
@@ -90,6 +99,7 @@ struct Listed {
     places: Vec<Place>,
     aliases: Vec<(String, String)>,
     is_cut_off: bool,
+    backlog: Vec<String>,
 }
 
 impl Key {
@@ -119,6 +129,10 @@ impl Key {
         places.any(|place| place.multi_region_configuration.is_some())
     }
 
+    pub(crate) fn is_loading(&self) -> bool {
+        self.places.values().any(|place| place.is_loading)
+    }
+
     /// It belongs to this page.
     pub(crate) fn is_ours(&self) -> bool {
         self.aliases.contains(heart::ALIAS)
@@ -126,20 +140,17 @@ impl Key {
 }
 
 impl Keys {
-    /// Reads them anew.
+    /// Lists all keys and describes one batch of them, starting with those that pages have `shown`.
     pub(crate) async fn read(
         caller: &Caller,
         regions: &[Region],
         before: &Self,
         look: Look,
+        shown: &[String],
     ) -> Self {
-        let asked = regions.iter().map(async |region| {
-            let known = match look {
-                Look::All => BTreeMap::new(),
-                Look::New => before.settled_in(region),
-            };
-            (region, list(caller, region, &known).await)
-        });
+        let asked = regions
+            .iter()
+            .map(async |region| (region, list(caller, region, before, look, shown).await));
         let mut now = Self::default();
         for (region, listed) in join_all(asked).await {
             match listed {
@@ -154,7 +165,24 @@ impl Keys {
         now
     }
 
+    /// Returns a key, and describes it first if the batches have not reached it yet.
+    pub(crate) async fn load(&self, caller: &Caller, id: &str) -> Option<Key> {
+        let mut key = self.all.get(id)?.clone();
+        for (region, place) in &mut key.places {
+            if place.is_loading && !self.unread.contains_key(region) {
+                *place = describe(caller, region, place.clone()).await;
+            }
+        }
+        join(&mut key);
+        Some(key)
+    }
+
+    pub(crate) fn loading_count(&self) -> usize {
+        self.all.values().filter(|key| key.is_loading()).count()
+    }
+
     fn add(&mut self, region: &Region, listed: Listed) {
+        self.backlog.insert(region.clone(), listed.backlog);
         for place in listed.places {
             let key = self.all.entry(place.key_id.clone()).or_default();
             key.id.clone_from(&place.key_id);
@@ -170,16 +198,32 @@ impl Keys {
         }
     }
 
-    fn settled_in(&self, region: &Region) -> BTreeMap<String, Place> {
-        let places = self
-            .all
-            .iter()
-            .filter_map(|(id, key)| Some((id, key.places.get(region)?)));
-        let settled = places
-            .filter(|(_, place)| !["Creating", "Updating"].contains(&place.key_state.as_str()));
-        settled
-            .map(|(id, place)| (id.clone(), place.clone()))
-            .collect()
+    /// Splits a Region's keys into those to describe, most urgent first, and the others.
+    fn split_due(
+        &self,
+        region: &Region,
+        places: Vec<Place>,
+        look: Look,
+        shown: &[String],
+    ) -> (Vec<Place>, Vec<Place>) {
+        let backlog = self.backlog.get(region).into_iter().flatten();
+        let positions: BTreeMap<&String, usize> = backlog.zip(0..).collect();
+        let shown: BTreeSet<&String> = shown.iter().collect();
+        let is_unsettled = |place: &Place| {
+            place.is_loading || ["Creating", "Updating"].contains(&place.key_state.as_str())
+        };
+        let (mut due, others): (Vec<Place>, _) = places.into_iter().partition(|place| {
+            look == Look::All || is_unsettled(place) || positions.contains_key(&place.key_id)
+        });
+        due.sort_by_cached_key(|place| {
+            let position = positions.get(&place.key_id).unwrap_or(&usize::MAX);
+            (
+                !shown.contains(&place.key_id),
+                !is_unsettled(place),
+                *position,
+            )
+        });
+        (due, others)
     }
 
     /// What Regions that do not answer had.
@@ -220,7 +264,7 @@ impl Keys {
             text.is_empty() || texts.any(|found| found.to_lowercase().contains(&text))
         };
         let mut found: Vec<&Key> = self.all.values().filter(fits).collect();
-        found.sort_by_key(|key| (key.is_ours(), key.name().to_lowercase()));
+        found.sort_by_cached_key(|key| (key.is_ours(), key.name().to_lowercase()));
         found
     }
 }
@@ -245,41 +289,77 @@ fn join(key: &mut Key) {
 async fn list(
     caller: &Caller,
     region: &Region,
-    known: &BTreeMap<String, Place>,
+    before: &Keys,
+    look: Look,
+    shown: &[String],
 ) -> Result<Listed, Refusal> {
-    let (ids, aliases) = futures::try_join!(
-        pages(caller, region, "ListKeys", "Keys", 1_000),
-        pages(caller, region, "ListAliases", "Aliases", 100),
+    let (keys, aliases) = futures::try_join!(
+        pages(
+            caller,
+            region,
+            "ListKeys",
+            "Keys",
+            json!({ "Limit": 1_000 }),
+            MAX_KEYS
+        ),
+        pages(
+            caller,
+            region,
+            "ListAliases",
+            "Aliases",
+            json!({ "Limit": 100 }),
+            MAX_KEYS
+        ),
     )?;
     let text = |entry: &Value, name: &str| {
         let text = entry.get(name).and_then(Value::as_str);
         text.map(str::to_owned)
     };
-    let ids: Vec<String> = ids.iter().filter_map(|key| text(key, "KeyId")).collect();
-    let is_cut_off = ids.len() > MOST_KEYS;
-    let described = stream::iter(ids.into_iter().take(MOST_KEYS)).map(async |id| {
-        if let Some(place) = known.get(&id) {
-            return place.clone();
-        }
-        let answer = caller
-            .kms(region, "DescribeKey", json!({ "KeyId": id }))
-            .await;
-        match answer {
-            Ok(answer) => read_place(&answer),
-            // Listed, and closed to this caller; or deleted since.
-            Err(_) => Place {
-                key_id: id,
-                ..Place::default()
-            },
-        }
-    });
-    let places = described.buffer_unordered(AT_ONCE).collect().await;
+    let last_seen = |entry: &Value| {
+        let key_id = text(entry, "KeyId")?;
+        let known = before
+            .all
+            .get(&key_id)
+            .and_then(|key| key.places.get(region));
+        Some(known.cloned().unwrap_or_else(|| Place {
+            key_id,
+            arn: text(entry, "KeyArn").unwrap_or_default(),
+            is_loading: true,
+            ..Place::default()
+        }))
+    };
+    let places = keys.iter().filter_map(last_seen).collect();
+    let (mut batch, mut places) = before.split_due(region, places, look, shown);
+    let waiting = batch.split_off(batch.len().min(DESCRIBE_BATCH));
+    let backlog = waiting.iter().map(|place| place.key_id.clone()).collect();
+    places.extend(waiting);
+    let described = stream::iter(batch).map(|place| describe(caller, region, place));
+    places.extend(
+        described
+            .buffer_unordered(AT_ONCE)
+            .collect::<Vec<_>>()
+            .await,
+    );
     let alias = |entry: &Value| Some((text(entry, "AliasName")?, text(entry, "TargetKeyId")?));
     Ok(Listed {
         places,
         aliases: aliases.iter().filter_map(alias).collect(),
-        is_cut_off,
+        is_cut_off: keys.len().max(aliases.len()) > MAX_KEYS,
+        backlog,
     })
+}
+
+async fn describe(caller: &Caller, region: &Region, listed: Place) -> Place {
+    let input = json!({ "KeyId": listed.key_id });
+    match caller.kms(region, "DescribeKey", input).await {
+        Ok(response) => read_place(&response),
+        // Pages show an empty state as "details unavailable".
+        Err(_) => Place {
+            key_id: listed.key_id,
+            arn: listed.arn,
+            ..Place::default()
+        },
+    }
 }
 
 /// The `KeyMetadata` of an answer.
@@ -288,24 +368,25 @@ pub(crate) fn read_place(answer: &Value) -> Place {
     serde_json::from_value(metadata).unwrap_or_default()
 }
 
-/// All entries of a list, page by page.
-pub(crate) async fn pages(
-    caller: &Caller,
-    region: &Region,
-    operation: &str,
-    member: &str,
-    limit: u32,
-) -> Result<Vec<Value>, Refusal> {
-    pages_with(caller, region, operation, member, json!({ "Limit": limit })).await
-}
-
-/// The same with parameters.
+/// Lists the grants or rotations of a key.
 pub(crate) async fn pages_with(
     caller: &Caller,
     region: &Region,
     operation: &str,
     member: &str,
+    body: Value,
+) -> Result<Vec<Value>, Refusal> {
+    pages(caller, region, operation, member, body, MAX_DETAILS).await
+}
+
+/// Reads pages until the list ends or has more than `max_entries`.
+async fn pages(
+    caller: &Caller,
+    region: &Region,
+    operation: &str,
+    member: &str,
     mut body: Value,
+    max_entries: usize,
 ) -> Result<Vec<Value>, Refusal> {
     let mut entries = Vec::new();
     loop {
@@ -314,7 +395,7 @@ pub(crate) async fn pages_with(
         entries.extend(page.into_iter().flatten().cloned());
         let marker = answer.get("NextMarker").filter(|marker| marker.is_string());
         match (marker, body.as_object_mut()) {
-            (Some(marker), Some(body)) if entries.len() <= MOST_KEYS => {
+            (Some(marker), Some(body)) if entries.len() <= max_entries => {
                 body.insert("Marker".into(), marker.clone());
             }
             _ => return Ok(entries),
@@ -343,7 +424,23 @@ mod tests {
             places,
             aliases: vec![("alias/payments".into(), "mrk-1".into())],
             is_cut_off: false,
+            backlog: Vec::new(),
         }
+    }
+
+    #[test]
+    fn shown_keys_are_described_first_and_no_key_starves() {
+        let region: Region = "us-east-1".parse().unwrap();
+        let mut keys = Keys::default();
+        keys.backlog.insert(region.clone(), vec!["waiting".into()]);
+        let mut places = ["fresh", "waiting", "new", "shown"].map(|id| place(id, &[]));
+        places[2].is_loading = true;
+        let due = |look| -> Vec<String> {
+            let (due, _) = keys.split_due(&region, places.to_vec(), look, &["shown".into()]);
+            due.into_iter().map(|place| place.key_id).collect()
+        };
+        assert_eq!(due(Look::All), ["shown", "new", "waiting", "fresh"]);
+        assert_eq!(due(Look::New), ["new", "waiting"]);
     }
 
     #[test]

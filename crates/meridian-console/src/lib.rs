@@ -22,6 +22,7 @@ mod form;
 mod guard;
 mod heart;
 mod key_call;
+mod key_query;
 mod keys;
 mod order;
 mod pages;

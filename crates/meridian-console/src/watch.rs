@@ -17,12 +17,12 @@ use crate::{
     caller::Caller,
     deployment::{Deployment, Refused, View},
     heart::{self, Heart},
-    keys::{Keys, Look},
+    keys::{DESCRIBE_BATCH, Keys, Look},
 };
 
 const VIEW_EVERY: Duration = Duration::from_secs(1);
 const KEYS_EVERY: Duration = Duration::from_secs(3);
-/// Keys are looked at one by one, which is on their record.
+/// Each DescribeKey writes an audit record, so unchanged keys get one batch in this time.
 const EACH_KEY_EVERY: Duration = Duration::from_secs(60);
 /// Rotations and new primaries take their time after the call that asks for them.
 const SETTLING: Duration = Duration::from_secs(12);
@@ -32,6 +32,9 @@ const KEY_AGAIN: Duration = Duration::from_secs(2);
 const GONE: Duration = Duration::from_secs(20);
 /// A page that is opened shows nothing older.
 const FRESH: Duration = Duration::from_millis(1_500);
+
+/// How many recently shown keys are refreshed before all others.
+const MAX_SHOWN_KEYS: usize = 200;
 
 /// Whether Regions are tried against each other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -76,6 +79,10 @@ struct Seen {
     change: Option<Instant>,
     view: Option<Instant>,
     keys: Option<Instant>,
+    /// When the refresh that produced the current keys began.
+    keys_started: Option<Instant>,
+    /// The ids of the keys that pages have shown, newest first.
+    shown: Vec<String>,
 }
 
 /// Somebody looks until it is dropped.
@@ -124,12 +131,22 @@ impl Watch {
         self.lock().clone()
     }
 
+    /// Notes that a page shows this key, so that it is refreshed before the others.
+    pub(crate) fn prioritize(&self, id: &str) {
+        let shown = &mut self.seen().shown;
+        shown.retain(|other| other != id);
+        shown.insert(0, id.to_owned());
+        shown.truncate(MAX_SHOWN_KEYS);
+    }
+
     /// Something was done, and what is known is old.
     pub(crate) async fn after_a_change(&self) {
-        *self.seen() = Seen {
-            change: Some(Instant::now()),
-            ..Seen::default()
-        };
+        {
+            let mut seen = self.seen();
+            seen.change = Some(Instant::now());
+            seen.view = None;
+            seen.keys = None;
+        }
         self.fresh().await;
         self.hurry.notify_one();
     }
@@ -189,11 +206,18 @@ impl Watch {
             let is_other = std::mem::replace(&mut lost, self.lost()) != self.lost();
             let change = self.seen().change;
             let is_busy = change.is_some_and(|at| at.elapsed() < SETTLING);
-            if is_other || is_busy || looked.elapsed() > EACH_KEY_EVERY {
+            let before = self.lock().keys.clone();
+            let batches = before.all.len().div_ceil(DESCRIBE_BATCH).max(1) as u32;
+            if is_other || is_busy || looked.elapsed() > EACH_KEY_EVERY * batches {
                 looked = Instant::now();
                 self.read_keys(Look::All).await;
             } else {
                 self.read_keys(Look::New).await;
+            }
+            // The first load continues without a pause for as long as it makes progress.
+            let loading = self.lock().keys.loading_count();
+            if loading > 0 && loading != before.loading_count() {
+                continue;
             }
             // Thousands of keys take a while, which is somebody's processor.
             sleep(KEYS_EVERY.max(begin.elapsed() * 10)).await;
@@ -238,8 +262,16 @@ impl Watch {
             let now = self.lock();
             (data_regions(&now.view), now.keys.clone())
         };
-        let keys = Keys::read(&self.caller, &regions, &before, look).await;
-        self.seen().keys = Some(Instant::now());
+        let started = Some(Instant::now());
+        let shown = self.seen().shown.clone();
+        let keys = Keys::read(&self.caller, &regions, &before, look, &shown).await;
+        let mut seen = self.seen();
+        // A slow refresh must not undo a later one, which may have found a new key.
+        if seen.keys_started > started {
+            return;
+        }
+        seen.keys_started = started;
+        seen.keys = Some(Instant::now());
         let mut now = self.lock();
         // Pages that show keys are made anew for others only.
         if *now.keys != keys {

@@ -42,7 +42,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
             div {
                 h1 { (key.name()) }
                 p {
-                    "It "
+                    "Status: "
                     span.(mood) { (says) }
                     @if key.members.len() > 1 && mood == "ok" {
                         " in "
@@ -66,6 +66,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
                 p {
                     code { (place.arn) }
                 }
+                p { small { (place.key_spec) " " (place.key_usage) } }
             }
             (first_step(key, place, region))
         }

@@ -4,7 +4,8 @@ use maud::{Markup, html};
 
 use crate::{
     deployment::RegionView,
-    keys::{Key, Place},
+    key_query::{KeyPage, KeyQuery, SortColumn},
+    keys::{Key, MAX_KEYS, Place},
     pages::{
         layout::{Life, Page, Tab},
         times::date,
@@ -33,8 +34,8 @@ const KINDS: [(&str, &str); 9] = [
 ];
 
 /// The page.
-pub(crate) fn page(now: &Now, search: &str) -> Page {
-    let found = now.keys.search(search);
+pub(crate) fn page(now: &Now, found: &KeyPage<'_>) -> Page {
+    let query = found.query;
     let all = now.keys.all.len();
     let regions: Vec<&RegionView> = now.view.data_regions().collect();
     let main = html! {
@@ -51,13 +52,17 @@ pub(crate) fn page(now: &Now, search: &str) -> Page {
                 input
                     type="search"
                     name="q"
-                    value=(search)
-                    placeholder="Name, id or ARN"
+                    value=(query.search)
+                    placeholder="Alias, key ID or description"
                     aria-label="Search keys"
                     aria-keyshortcuts="/"
-                    data-filter="#all tr";
+                    autocomplete="off";
+                input type="hidden" name="sort" value=(query.sort.parameter());
+                input type="hidden" name="order" value=(query.order());
             }
         }
+        (create(&regions))
+        (loading_notice(now))
         @for (region, refusal) in &now.keys.unread {
             p.trouble {
                 (region)
@@ -66,31 +71,69 @@ pub(crate) fn page(now: &Now, search: &str) -> Page {
             }
         }
         @for region in &now.keys.cut_off {
-            p.trouble { (region) " has more keys than are listed here. Search finds those listed." }
+            p.trouble {
+                (region) " has more than " (MAX_KEYS) " keys or aliases, so this list may be incomplete. Use "
+                code { "meridian key list" } " to see all."
+            }
         }
-        div.card {
+        div #results.card {
             table #all.list {
-                tbody {
-                    @for key in &found { (row(key, now)) }
-                    @if found.is_empty() {
-                        tr {
-                            td {
-                                @if all == 0 { "There is no key yet." } @else {
-                                    "No key has this in its name, id or ARN."
-                                }
-                            }
-                        }
+                thead {
+                    tr {
+                        (heading("Name", SortColumn::Name, query))
+                        th scope="col" { "Regions" }
+                        (heading("Status", SortColumn::Status, query))
+                        (heading("Key spec", SortColumn::Spec, query))
+                        (heading("Created", SortColumn::Created, query))
                     }
+                }
+                tbody {
+                    @for key in &found.keys { (row(key, now)) }
+                }
+            }
+            p #pages.line {
+                span { (number(found.matches)) " found. Page " (query.page) " of " (found.pages) "." }
+                @if query.page > 1 {
+                    a.button href=(query.link_to_page(query.page - 1)) { "Previous" }
+                }
+                @if query.page < found.pages {
+                    a.button href=(query.link_to_page(query.page + 1)) { "Next" }
                 }
             }
         }
-        (create(&regions))
     };
     Page {
         title: "Keys".into(),
         tab: Tab::Keys,
         main,
         life: Life::Lives,
+    }
+}
+
+/// Says what is incomplete while keys are still being described.
+pub(crate) fn loading_notice(now: &Now) -> Markup {
+    let loading = now.keys.loading_count();
+    html! {
+        @if loading > 0 {
+            p #loading.trouble {
+                "Loading the details of " (number(loading)) ". Search already covers every alias, key \
+                 ID and ARN; other searches, sorting and the counts of primary keys are incomplete."
+            }
+        }
+    }
+}
+
+fn heading(label: &str, column: SortColumn, query: KeyQuery<'_>) -> Markup {
+    let order = if query.is_descending {
+        "descending"
+    } else {
+        "ascending"
+    };
+    let is_detail = matches!(column, SortColumn::Spec | SortColumn::Created);
+    html! {
+        th.wide-only[is_detail] scope="col" aria-sort=[(query.sort == column).then_some(order)] {
+            a href=(query.link_to_sort(column)) { (label) }
+        }
     }
 }
 
@@ -104,19 +147,17 @@ fn number(keys: usize) -> String {
 fn row(key: &Key, now: &Now) -> Markup {
     let (says, mood) = what(key, now);
     let main = key.main().map(|(_, place)| place);
+    let main = main.filter(|place| !place.key_state.is_empty());
     html! {
         tr id={ "key-" (key.id) } {
             td { (name_of(key)) }
             td { (dots(key, now)) }
             td.(mood) { (says) }
             td.wide-only {
-                @if let Some(place) = main {
-                    small {
-                        (place.key_spec)
-                        br;
-                        (date(place.creation_date))
-                    }
-                }
+                @if let Some(place) = main { small { (place.key_spec) } }
+            }
+            td.wide-only {
+                @if let Some(place) = main { small { (date(place.creation_date)) } }
             }
         }
     }
@@ -175,7 +216,7 @@ pub(crate) fn dots(key: &Key, now: &Now) -> Markup {
 }
 
 fn is_off(place: Option<&Place>) -> bool {
-    place.is_some_and(|place| place.key_state != "Enabled")
+    place.is_some_and(|place| !place.is_loading && place.key_state != "Enabled")
 }
 
 /// What it does now, in a few words, and whether somebody should look: `ok`, `warn`, `bad`.
@@ -187,7 +228,6 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
         let region = now.view.region(name.as_str());
         region.is_some_and(|region| Condition::of(region).is_lost())
     };
-    let does = does(&place.key_usage);
     let other = key
         .places
         .iter()
@@ -202,16 +242,17 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
             (format!("deleted on {date}"), "warn")
         }
         ("PendingReplicaDeletion", _) => ("deleted when its replicas are".into(), "warn"),
-        ("", _) => ("closed to this caller".into(), "warn"),
+        _ if place.is_loading => ("loading".into(), "ok"),
+        ("", _) => ("details unavailable".into(), "warn"),
         (_, Some(primary)) if is_lost(primary) => {
-            (format!("{does}; its primary, {primary}, is lost"), "warn")
+            (format!("primary Region {primary} is unavailable"), "warn")
         }
         _ => match other {
             Some((region, place)) if key.members.len() > 1 => {
                 (format!("{} in {region}", state(&place.key_state)), "warn")
             }
             Some((_, place)) => (state(&place.key_state), "warn"),
-            None => (does.into(), "ok"),
+            None => ("enabled".into(), "ok"),
         },
     }
 }
@@ -223,16 +264,6 @@ pub(crate) fn state(state: &str) -> String {
         "PendingReplicaDeletion" => "waiting for the deletion of its replicas".into(),
         "PendingImport" => "waiting for its material".into(),
         other => other.to_lowercase(),
-    }
-}
-
-/// What a key is for.
-pub(crate) fn does(usage: &str) -> &'static str {
-    match usage {
-        "SIGN_VERIFY" => "signs and verifies",
-        "GENERATE_VERIFY_MAC" => "makes and checks MACs",
-        "KEY_AGREEMENT" => "agrees on secrets",
-        _ => "encrypts and decrypts",
     }
 }
 

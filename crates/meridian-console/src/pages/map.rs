@@ -12,7 +12,7 @@ use crate::{
     heart::{Cell, Outcome, SHOWN},
     keys::Key,
     pages::{
-        keys::{dots, name_of, what},
+        keys::{dots, loading_notice, name_of, what},
         layout::{Life, Page, Tab, order},
     },
     story::{self, Condition, is_between, since, skew},
@@ -44,6 +44,7 @@ pub(crate) fn page(now: &Now, run: Option<&Run>) -> Page {
                 a href="/drills" { (run.name) }
             }
         }
+        (loading_notice(now))
         (regions(now))
         (links(&now.view))
         @if now.view.can_be_broken() { (breaking(&now.view)) }
@@ -418,7 +419,7 @@ fn keys(now: &Now) -> Markup {
         .collect();
     let all = keys.len();
     let looks = |key: &&Key| what(key, now).1 != "ok";
-    keys.sort_by_key(|key| !looks(key));
+    keys.sort_by_cached_key(|key| !looks(key));
     html! {
         section #keys {
             h2 {

@@ -49,7 +49,6 @@ function follow() {
   stream.onmessage = ({ data }) => {
     const main = find("main", read(`<main id="main" data-lives>${JSON.parse(data)}</main>`));
     become(find("main"), main);
-    filter();
   };
 }
 
@@ -65,7 +64,6 @@ function arrive(text, address) {
   document.title = page.title;
   for (const part of ["nav", "#note", "main"]) become(find(part), find(part, page));
   find("#sheet").close();
-  filter();
   follow();
 }
 
@@ -98,20 +96,28 @@ addEventListener("click", async (event) => {
   sheet.showModal();
 });
 
-// Lists are searched while one types; the server searches when the form is sent.
-function filter() {
-  const field = find("[data-filter]");
-  if (!field) return;
-  const text = field.value.trim().toLowerCase();
-  for (const row of document.querySelectorAll(field.dataset.filter)) {
-    row.hidden = !row.textContent.toLowerCase().includes(text) && !row.id.includes(text);
+// The page holds only some of the keys, so the server searches while the user types.
+async function search(form) {
+  const address = () => `${form.action}?${new URLSearchParams(new FormData(form))}`;
+  const requested = address();
+  try {
+    const page = read(await (await fetch(requested)).text());
+    if (requested !== address()) return;
+    history.replaceState(null, "", requested);
+    become(find("main"), find("main", page));
+    follow();
+  } catch {
+    document.body.classList.add("alone");
   }
 }
 
 // A form that can be tried shows what it would do while one types.
 let waiting;
 addEventListener("input", ({ target }) => {
-  if (target.matches("[data-filter]")) filter();
+  if (target.matches("[type=search]")) {
+    clearTimeout(waiting);
+    waiting = setTimeout(search, 200, target.form);
+  }
   const form = target.closest("form[data-try]");
   if (!form) return;
   clearTimeout(waiting);
