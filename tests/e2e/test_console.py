@@ -32,7 +32,7 @@ def browser(own, tmp_path_factory):
     browser = Browser(tmp_path_factory.mktemp("chromium"))
     try:
         browser.open(own.status()["console"])
-        browser.is_titled("All three Regions serve.")
+        browser.is_titled("All three Regions are available.")
         yield browser
     finally:
         browser.close()
@@ -92,7 +92,7 @@ def test_what_the_console_may_not_read_is_not_shown_as_absent(own):
     shown = wait_until(lambda: page(f"/keys/{key}"), "the console lists the key")
     for part in ("Tags", "Key materials", "Its last use is unknown"):
         assert f"{part}: AccessDeniedException" in shown
-    assert "The policy in force could not be read: AccessDeniedException" in page(f"/policy?key={key}")
+    assert "The current policy could not be read: AccessDeniedException" in page(f"/policy?key={key}")
 
 
 def test_only_who_has_the_address_gets_in(own):
@@ -124,10 +124,10 @@ def test_a_region_is_killed_and_others_go_on(own, browser, payments):
     browser.wait("document.querySelectorAll('.heart .opened[d^=M]').length == 9", "every Region opens what others encrypted")
     browser.shot("map")
     browser.click(f"Kill {FIRST}")
-    browser.sees(f"{FIRST} is down. The other two serve.")
-    browser.sees("no answer for", "#heart")
+    browser.sees(f"{FIRST} is down. The other two are available.")
+    browser.sees("no response for", "#heart")
     # What it had encrypted opens in the others.
-    browser.sees("before it fell silent", "#heart")
+    browser.sees("before the outage", "#heart")
     assert browser.run("document.querySelectorAll('.heart td:not(.bad)').length") == 6
     browser.shot("region-down")
     browser.size(scheme="dark")
@@ -138,7 +138,7 @@ def test_a_region_is_killed_and_others_go_on(own, browser, payments):
     browser.size()
     browser.click(f"Make {SECOND} primary")
     browser.click("Start", "#break")
-    browser.is_titled("All three Regions serve.")
+    browser.is_titled("All three Regions are available.")
     # The page does not wait for one order before it takes the next.
     wait_primary(gateway(own, SECOND), payments, SECOND)
 
@@ -146,17 +146,17 @@ def test_a_region_is_killed_and_others_go_on(own, browser, payments):
 def test_a_link_is_cut_in_its_own_dialog(own, browser):
     browser.press("m")
     browser.choose(".link")
-    browser.click("Cut", "#sheet")
-    browser.sees("cannot hear each other")
+    browser.click("Partition", "#sheet")
+    browser.sees("cannot reach each other")
     browser.shot("link-cut")
-    browser.click("Mend the link")
-    browser.is_titled("All three Regions serve.")
+    browser.click("Heal the link")
+    browser.is_titled("All three Regions are available.")
     assert own.status()["faults"] == []
 
 
 def test_a_key_is_made_disabled_and_described(own, browser):
     browser.press("k")
-    browser.click("Create a key")
+    browser.click("Create key")
     browser.fill("Alias", "invoices")
     browser.choose(f"[name=Replica][value={SECOND}]")
     browser.click("Create", "#create form")
@@ -167,7 +167,7 @@ def test_a_key_is_made_disabled_and_described(own, browser):
     assert not gateway(own, SECOND).describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
     browser.click("Enable", f"#in-{SECOND}")
     browser.click("Rotate now")
-    browser.sees("rotated by hand")
+    browser.sees("on-demand rotation")
     browser.shot("key")
 
 
@@ -195,7 +195,7 @@ def test_from_a_denied_call_to_its_statement(own, browser, payments):
     browser.click("Allow it")
     browser.sees("user/ann gains Decrypt", "#effects")
     browser.shot("policy")
-    browser.click("Put it in force")
+    browser.click("Save policy")
     browser.sees("PutKeyPolicy: done", "#note")
     assert as_ann.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"x"
     # A Deny is shown as it is written.
@@ -216,11 +216,11 @@ def test_from_a_denied_call_to_its_statement(own, browser, payments):
 def test_a_drill_is_watched_and_stopped(own, browser):
     browser.press("d")
     browser.click("Run", "#known tr")
-    browser.sees("region-loss runs", "h1")
+    browser.sees("region-loss is running", "h1")
     browser.sees("kill", "#lines", timeout_s=40)
     browser.sees("down", "#regions", timeout_s=40)
     browser.shot("drill")
-    browser.click("Stop and mend")
+    browser.click("Stop and heal")
     browser.wait("!!document.querySelector('#ended')", "it has ended", timeout_s=60)
     own.wait_ready()
 
@@ -238,14 +238,14 @@ def test_a_deployment_that_serves_has_no_faults(own):
             def says(text):
                 return text in ask(console, "/", Cookie=known)[2].decode()
 
-            wait_until(lambda: says("All three Regions serve."), "every Region is seen")
-            assert not says("Break something") and not says("/drills") and not says("opened in")
+            wait_until(lambda: says("All three Regions are available."), "every Region is seen")
+            assert not says("Inject a fault") and not says("/drills") and not says("decrypted in")
             origin = console.split("/?")[0]
             order = urllib.parse.urlencode({"word": f"local kill {FIRST}"})
             answer = ask(console, "/", "POST", order, Cookie=known, Origin=origin)[2].decode()
-            assert "not there to be broken" in answer and own.status()["faults"] == []
+            assert "only available in local clusters" in answer and own.status()["faults"] == []
             own.kill(THIRD)
-            wait_until(lambda: says(f"{THIRD} does not answer. The other two serve."), "the loss is seen")
+            wait_until(lambda: says(f"{THIRD} is not responding. The other two are available."), "the loss is seen")
             assert ask(console, "/keys", Cookie=known)[0] == 200
         finally:
             process.terminate()

@@ -223,7 +223,7 @@ impl Answers {
             // A policy that was typed can still be tried.
             Err(_) if form.get("Policy").is_some() => String::new(),
             Err(refusal) => {
-                let why = format!("The policy in force could not be read: {refusal}");
+                let why = format!("The current policy could not be read: {refusal}");
                 return Some(policy::page(&policy::Shown {
                     key,
                     region,
@@ -261,13 +261,12 @@ impl Answers {
         let trouble = match (&denial, said) {
             (_, "") => None,
             (None, _) => Some(
-                "There is no refusal in that text: it says `User: … is not authorized to perform: \
+                "That text contains no denial. Expected: `User: … is not authorized to perform: \
                  …`.",
             ),
-            (Some(denial), _) if denial.key.is_none() && query.get("key").is_none() => Some(
-                "The refusal names no key, so that strangers do not learn which there are. Which \
-                 one was it?",
-            ),
+            (Some(denial), _) if denial.key.is_none() && query.get("key").is_none() => {
+                Some("The error does not name the key. Select it, or enter it in the form below.")
+            }
             _ => None,
         };
         let names_no_key = denial.as_ref().is_some_and(|denial| denial.key.is_none());
@@ -371,7 +370,7 @@ fn pairs(text: &str) -> Vec<(String, String)> {
 }
 
 fn no_faults() -> Refused {
-    Refused("this deployment is not there to be broken".into())
+    Refused("fault injection is only available in local clusters".into())
 }
 
 fn refusal(refused: Refused, command: Option<String>) -> Note {

@@ -128,7 +128,7 @@ impl Drills {
             .kill_on_drop(true);
         let mut run = self.lock();
         if run.as_ref().is_some_and(|run| run.end.is_none()) {
-            return Err(Refused("a drill runs already".into()));
+            return Err(Refused("a drill is already running".into()));
         }
         let child = program
             .spawn()

@@ -32,10 +32,10 @@ impl fmt::Debug for Token {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Stranger {
     /// Another name leads to this port.
-    #[error("this page is at 127.0.0.1 and localhost only")]
+    #[error("the console accepts only the host names 127.0.0.1 and localhost")]
     Host,
     /// A page of somebody else sent it.
-    #[error("another page sent this request")]
+    #[error("cross-origin requests are not allowed")]
     Origin,
     /// Nobody who has seen the address.
     #[error("open the console by the address that `meridian local status` prints")]

@@ -18,8 +18,7 @@ use crate::{
 /// How many beats are shown.
 pub(crate) const SHOWN: u64 = 60;
 pub(crate) const ALIAS: &str = "alias/meridian-console";
-const DESCRIPTION: &str =
-    "The map of the console encrypts under it, once a second, while somebody looks.";
+const DESCRIPTION: &str = "Used by the console to test cross-Region decryption.";
 /// A client that waits longer has lost a second.
 const LIMIT: Duration = Duration::from_millis(950);
 

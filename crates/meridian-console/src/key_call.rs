@@ -95,7 +95,7 @@ pub(crate) async fn carry_out(caller: &Caller, form: &Form) -> Option<Done> {
     let Some((name, fields)) = CALLS.iter().find(|(name, _)| *name == operation) else {
         return Some(refused(
             None,
-            format!("`{operation}` is no call of this page"),
+            format!("`{operation}` is not available in the console"),
         ));
     };
     let body = body(name, fields, form);
@@ -232,7 +232,7 @@ async fn create(caller: &Caller, region: &Region, form: &Form) -> Done {
         troubles.extend(
             replicated
                 .err()
-                .map(|refusal| format!("not in {replica}: {refusal}")),
+                .map(|refusal| format!("replication to {replica} failed: {refusal}")),
         );
     }
     for place in [region].into_iter().chain(&replicas) {
@@ -241,7 +241,7 @@ async fn create(caller: &Caller, region: &Region, form: &Form) -> Done {
             troubles.extend(
                 named
                     .err()
-                    .map(|refusal| format!("no name in {place}: {refusal}")),
+                    .map(|refusal| format!("creating its alias in {place} failed: {refusal}")),
             );
         }
     }
@@ -249,11 +249,11 @@ async fn create(caller: &Caller, region: &Region, form: &Form) -> Done {
     let made = match troubles.is_empty() {
         true => done(
             Some(command),
-            format!("{} is made", alias.as_deref().unwrap_or(&id)),
+            format!("Created {}", alias.as_deref().unwrap_or(&id)),
         ),
         false => refused(
             Some(command),
-            format!("The key is made, but {}", troubles.join("; ")),
+            format!("The key was created, but {}", troubles.join("; ")),
         ),
     };
     Done { goes_to, ..made }

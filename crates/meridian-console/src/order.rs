@@ -93,7 +93,7 @@ impl Order {
         let text = words.join(" ");
         let is = |command: &str| text == command || text.starts_with(&format!("{command} "));
         if !COMMANDS.iter().any(|command| is(command)) {
-            return Err(Refused(format!("`{text}` is no command of this page")));
+            return Err(Refused(format!("`{text}` is not available in the console")));
         }
         let is_foreign = |word: &&String| {
             let begins = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_digit());
@@ -103,7 +103,7 @@ impl Order {
             is_flag && !FLAGS.contains(&name)
         };
         match words.iter().find(is_foreign) {
-            Some(word) => Err(Refused(format!("`{word}` is no flag of this page"))),
+            Some(word) => Err(Refused(format!("`{word}` is not available in the console"))),
             None => Ok(Self(words)),
         }
     }

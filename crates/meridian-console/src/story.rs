@@ -72,21 +72,21 @@ impl Condition {
     pub(crate) fn tag(self, of: usize) -> String {
         match self {
             Self::Serves => "serving".into(),
-            Self::Hurt(serving) => format!("{serving} of {of} serve"),
+            Self::Hurt(serving) => format!("{serving} of {of} serving"),
             Self::Down => "down".into(),
             Self::Frozen => "frozen".into(),
-            Self::Unheard => "no answer".into(),
-            Self::Stuck(running) => format!("{running} of {of} run"),
+            Self::Unheard => "no response".into(),
+            Self::Stuck(running) => format!("{running} of {of} running"),
             Self::Silent => "not ready".into(),
         }
     }
 
     fn verb(self) -> &'static str {
         match self {
-            Self::Serves | Self::Hurt(_) => "serves",
+            Self::Serves | Self::Hurt(_) => "is available",
             Self::Down => "is down",
             Self::Frozen => "is frozen",
-            Self::Unheard => "does not answer",
+            Self::Unheard => "is not responding",
             Self::Stuck(_) => "has lost its majority",
             Self::Silent => "is not ready",
         }
@@ -105,7 +105,7 @@ pub(crate) fn tell(now: &Now) -> Story {
     let view = &now.view;
     if let Some(refused) = now.refused.as_ref().filter(|_| view.regions.is_empty()) {
         return Story {
-            say: "Nobody says what is there.".into(),
+            say: "No node reports its status.".into(),
             cost: vec![refused.0.clone()],
             next: None,
         };
@@ -131,32 +131,35 @@ pub(crate) fn tell(now: &Now) -> Story {
 fn losses(lost: &[&RegionView]) -> String {
     match lost {
         [one] => format!("{} {}.", one.name, Condition::of(one).verb()),
-        several => format!("{} do not serve.", list(several)),
+        several => format!("{} are unavailable.", list(several)),
     }
 }
 
 fn others(left: &[&RegionView], all: usize) -> String {
     match (left, all) {
         ([], 1) => String::new(),
-        ([], _) => "Nobody serves.".into(),
-        ([one], _) => format!("{} serves.", one.name),
-        (several, _) => format!("The other {} serve.", count(several.len())),
+        ([], _) => "No Region is available.".into(),
+        ([one], _) => format!("{} is available.", one.name),
+        (several, _) => format!("The other {} are available.", count(several.len())),
     }
 }
 
 fn all_serve(now: &Now, all: &[&RegionView]) -> Story {
     let cut = now.view.links.iter().find(|link| link.is_cut);
     let serve = match all {
-        [one] => format!("{} serves.", one.name),
-        [_, _] => "Both Regions serve.".into(),
-        several => format!("All {} Regions serve.", count(several.len())),
+        [one] => format!("{} is available.", one.name),
+        [_, _] => "Both Regions are available.".into(),
+        several => format!("All {} Regions are available.", count(several.len())),
     };
     let say = match cut {
         Some(link) if link.one_way => {
-            format!("{} does not hear {}. {serve}", link.to, link.from)
+            format!(
+                "{} receives no traffic from {}. {serve}",
+                link.to, link.from
+            )
         }
         Some(link) => format!(
-            "{} and {} cannot hear each other. {serve}",
+            "{} and {} cannot reach each other. {serve}",
             link.from, link.to
         ),
         None => serve,
@@ -164,12 +167,10 @@ fn all_serve(now: &Now, all: &[&RegionView]) -> Story {
     let mut cost: Vec<String> = tries(now).into_iter().collect();
     if let Some(link) = cut {
         cost.push(
-            "Encrypting and decrypting need no other Region. What Regions agree on, such as a \
-             rotation, waits for a majority of them."
-                .into(),
+            "Encryption and decryption continue. Shared changes need a majority of Regions.".into(),
         );
         let next = Some(Step {
-            label: "Mend the link".into(),
+            label: "Heal the link".into(),
             order: format!("local heal {} {}", link.from, link.to),
         });
         return Story { say, cost, next };
@@ -181,7 +182,7 @@ fn all_serve(now: &Now, all: &[&RegionView]) -> Story {
     };
     if let Some(region) = all.iter().find(thin) {
         cost.push(format!(
-            "{} is one node away from serving nobody: {} of {} run.",
+            "{} cannot tolerate another node failure: {} of {} are running.",
             region.name,
             region.running(),
             region.nodes.len()
@@ -210,10 +211,10 @@ fn tries(now: &Now) -> Option<String> {
     match (outcomes.len(), failed) {
         (0, _) => None,
         (all, 0) => Some(format!(
-            "What one encrypts, the others open: {all} of {all} tries in the last minute."
+            "All {all} cross-Region decryption tests passed in the last minute."
         )),
         (all, failed) => Some(format!(
-            "What one encrypts, the others open: {} of {all} tries in the last minute; {failed} \
+            "{} of {all} cross-Region decryption tests passed in the last minute; {failed} \
              failed.",
             all - failed
         )),
@@ -229,7 +230,10 @@ fn costs(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Vec<String> {
     };
     let proven: Vec<&RegionView> = left.iter().filter(opens).copied().collect();
     if !proven.is_empty() {
-        costs.push(format!("What it encrypted opens in {}.", list(&proven)));
+        costs.push(format!(
+            "Its ciphertexts still decrypt in {}.",
+            list(&proven)
+        ));
     }
     let led = now.keys.led_by(name);
     let is_home = now.view.identity_home.as_ref() == Some(name);
@@ -246,9 +250,9 @@ fn costs(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Vec<String> {
     }
     match now.keys.only_in(name) {
         0 => {}
-        1 => costs.push("1 key exists only there, and waits for its return.".into()),
+        1 => costs.push("1 key exists only there, and is unavailable.".into()),
         only => costs.push(format!(
-            "{only} keys exist only there, and wait for its return."
+            "{only} keys exist only there, and are unavailable."
         )),
     }
     costs
@@ -272,7 +276,7 @@ fn next(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option<Step> {
     match successor {
         Some(successor) => Some(Step {
             label: match led {
-                0 => format!("Let {} take over", successor.name),
+                0 => format!("Promote {}", successor.name),
                 1 => format!("Make {} primary for 1 key", successor.name),
                 led => format!("Make {} primary for {led} keys", successor.name),
             },
@@ -290,7 +294,7 @@ fn back(lost: &RegionView) -> Option<Step> {
         Condition::Down | Condition::Stuck(_) => {
             step(format!("Start {name}"), format!("local start {name}"))
         }
-        Condition::Frozen => step(format!("Let {name} run on"), format!("local resume {name}")),
+        Condition::Frozen => step(format!("Resume {name}"), format!("local resume {name}")),
         Condition::Serves | Condition::Hurt(_) | Condition::Silent | Condition::Unheard => None,
     }
 }
@@ -309,7 +313,7 @@ pub(crate) fn faults(view: &View) -> Vec<Fault> {
         let name = region.name.as_str();
         for (process, what, label, verb) in [
             (Process::Killed, "killed", "Start", "start"),
-            (Process::Frozen, "frozen", "Let run on", "resume"),
+            (Process::Frozen, "frozen", "Resume", "resume"),
         ] {
             let is_so = |node: &&Node| node.process == process;
             let nodes: Vec<u64> = region
@@ -342,13 +346,13 @@ pub(crate) fn faults(view: &View) -> Vec<Fault> {
             if node.disk_full {
                 found.push(fault(
                     format!("{target} disk full"),
-                    "Make room",
+                    "Free disk space",
                     format!("local disk-free {target}"),
                 ));
             }
             if node.skew_ms != 0 {
                 let what = format!("{target} clock {}", skew(node.skew_ms));
-                found.push(fault(what, "Set right", format!("local skew {target} 0")));
+                found.push(fault(what, "Reset", format!("local skew {target} 0")));
             }
         }
     }
@@ -357,14 +361,14 @@ pub(crate) fn faults(view: &View) -> Vec<Fault> {
         let what = format!("{} {arrow} {} {}", link.from, link.to, link.what);
         fault(
             what,
-            "Mend",
+            "Heal",
             format!("local heal {} {}", link.from, link.to),
         )
     }));
     found.extend(
         view.calls
             .iter()
-            .map(|call| fault(format!("calls meet {call}"), "End", "local heal".into())),
+            .map(|call| fault(format!("request fault: {call}"), "End", "local heal".into())),
     );
     found
 }
@@ -457,7 +461,7 @@ mod tests {
             region("eu-west-1", &ALIVE),
             region("ap-southeast-2", &ALIVE),
         ]));
-        assert_eq!(story.say, "us-east-1 is down. The other two serve.");
+        assert_eq!(story.say, "us-east-1 is down. The other two are available.");
         assert_eq!(
             story.cost,
             ["Until another Region takes over, users and roles cannot be changed."]
@@ -474,7 +478,7 @@ mod tests {
             region("us-east-1", &DEAD),
             region("eu-west-1", &ALIVE),
         ]));
-        assert_eq!(story.say, "us-east-1 is down. eu-west-1 serves.");
+        assert_eq!(story.say, "us-east-1 is down. eu-west-1 is available.");
         assert_eq!(story.next.unwrap().order, "local start us-east-1");
     }
 
@@ -494,7 +498,7 @@ mod tests {
         let story = tell(&now);
         assert_eq!(
             story.say,
-            "us-east-1 and eu-west-1 cannot hear each other. Both Regions serve."
+            "us-east-1 and eu-west-1 cannot reach each other. Both Regions are available."
         );
         assert_eq!(
             faults(&now.view)[0].end.order,

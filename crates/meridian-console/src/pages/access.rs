@@ -47,8 +47,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
                 div {
                     h1 { "Why was it denied?" }
                     p {
-                        "Paste what the log of the application says. The answer is the statement that \
-                     did it."
+                        "Paste the error message to find the policy statement that caused it."
                     }
                 }
             },
@@ -77,7 +76,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
         section #ask.columns {
             form.card.form method="get" action="/access" {
                 label {
-                    span { "What the log says" }
+                    span { "Error message" }
                     textarea
                         name="said"
                         rows="5"
@@ -89,14 +88,14 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
             (question(shown))
         }
         section #denied {
-            h2 { "Denied lately" }
+            h2 { "Recent denials" }
             div.card {
                 @match &shown.denied {
                     Ok(found) if !found.events.is_empty() => (calls(&found.events, shown.time, true)),
                     Ok(found) if found.is_cut_off => p.hint {
-                        "No call was found, but not all records were searched."
+                        "No denials were found, but not all records were searched."
                     },
-                    Ok(_) => p.hint { "No call, as far as records go back." },
+                    Ok(_) => p.hint { "No denials in the retained audit records." },
                     Err(refusal) => p.hint { "The records could not be searched: " (refusal.to_string()) },
                 }
             }
@@ -121,25 +120,25 @@ fn question(shown: &Shown<'_>) -> Markup {
     html! {
         form.card.form method="get" action="/access" {
             label {
-                span { "May" }
+                span { "Principal" }
                 input
                     name="who"
                     value=(asked.principal)
                     placeholder="arn:aws:iam::000000000000:user/ann";
             }
             label {
-                span { "do" }
+                span { "Action" }
                 input name="what" value=(asked.action) placeholder="kms:Decrypt";
             }
             label {
-                span { "with" }
+                span { "Key" }
                 input
                     name="key"
                     value=(asked.key.as_deref().unwrap_or_default())
                     placeholder="alias/payments";
             }
             label {
-                span { "in" }
+                span { "Region" }
                 select name="in" {
                     @for region in &shown.regions {
                         option selected[shown.region.as_ref() == Some(region)] { (region) }
@@ -147,12 +146,12 @@ fn question(shown: &Shown<'_>) -> Markup {
                 }
             }
             label {
-                span { "when" }
+                span { "Condition keys" }
                 textarea name="context" rows="2" placeholder="kms:EncryptionContext:Tenant=blue" {
                     (context.join("\n"))
                 }
             }
-            button { "Ask" }
+            button { "Evaluate" }
         }
     }
 }
@@ -170,7 +169,7 @@ fn verdict(answer: &Answer) -> Markup {
             return html! {
                 header.story {
                     div {
-                        h1 { "That cannot be answered." }
+                        h1 { "The request could not be evaluated." }
                         p { (refused.0) }
                     }
                 }
@@ -211,12 +210,12 @@ fn verdict(answer: &Answer) -> Markup {
             }
         }
         section #statements {
-            h2 { "Every policy that has a say" }
+            h2 { "Evaluated policies" }
             @for policy in &explanation.policies {
                 (one_policy(answer, policy, explanation.is_allowed))
             }
             @if explanation.policies.is_empty() {
-                p.hint { "None has." }
+                p.hint { "No policy applies." }
             }
         }
     }

@@ -13,7 +13,7 @@ pub(crate) fn page(view: &View, a: Option<&str>, b: Option<&str>) -> Page {
     let (title, main) = match (a, b) {
         (Some(a), Some(b)) => (format!("{a} and {b}"), link(a, b)),
         (Some(a), None) => (a.to_owned(), target(view, a)),
-        (None, _) => ("Break something".to_owned(), whole(view)),
+        (None, _) => ("Inject a fault".to_owned(), whole(view)),
     };
     Page {
         main: html! {
@@ -96,7 +96,7 @@ fn target(view: &View, a: &str) -> Markup {
         .collect();
     html! {
         h2 {
-            @if number.is_some() { "The process" } @else { "Its processes" }
+            @if number.is_some() { "Process" } @else { "Processes" }
         }
         ul.acts {
             @if is(&Process::Killed) || has_died {
@@ -104,16 +104,16 @@ fn target(view: &View, a: &str) -> Markup {
                     act(
                         "Start",
                         &format!("local start {a}"),
-                        "It comes back with what it has on disk.",
+                        "Restarts from the data on disk.",
                     )
                 })
             }
             @if is(&Process::Frozen) {
                 ({
                     act(
-                        "Let it run on",
+                        "Resume",
                         &format!("local resume {a}"),
-                        "As if it had slept.",
+                        "Continues the frozen process.",
                     )
                 })
             }
@@ -122,52 +122,52 @@ fn target(view: &View, a: &str) -> Markup {
                     act(
                         "Kill",
                         &format!("local kill {a}"),
-                        "At once, as a power cut does.",
+                        "Ends immediately, as in a crash.",
                     )
                 })
                 ({
                     act(
                         "Stop",
                         &format!("local stop {a}"),
-                        "As for maintenance: a leader hands over first.",
+                        "Shuts down gracefully, transferring leadership first.",
                     )
                 })
                 ({
                     act(
                         "Freeze",
                         &format!("local pause {a}"),
-                        "It is there and says nothing.",
+                        "Keeps its connections open, but stops responding.",
                     )
                 })
             }
         }
-        h2 { "Its network" }
+        h2 { "Network" }
         ul.acts {
             ({
                 act(
-                    "Cut it off",
+                    "Isolate",
                     &format!("local isolate {a}"),
-                    "It hears nobody but itself. Clients still reach it.",
+                    "Blocks traffic with all other nodes. Clients still reach it.",
                 )
             })
             @for other in &others {
                 ({
                     act(
-                        &format!("Cut from {other}"),
+                        &format!("Partition from {other}"),
                         &format!("local partition {a} {other}"),
-                        "Nothing gets through, in either direction.",
+                        "Blocks traffic in both directions.",
                     )
                 })
             }
         }
-        h2 { "Its disk and its clock" }
+        h2 { "Disk and clock" }
         ul.acts {
             @if nodes.iter().any(|node| node.disk_full) {
                 ({
                     act(
-                        "Make room",
+                        "Free disk space",
                         &format!("local disk-free {a}"),
-                        "It starts again if it had ended.",
+                        "Restarts the node if it has exited.",
                     )
                 })
             } @else {
@@ -175,32 +175,32 @@ fn target(view: &View, a: &str) -> Markup {
                     act(
                         "Fill the disk",
                         &format!("local disk-full {a}"),
-                        "No file can grow. A node that cannot write ends.",
+                        "No file can grow. A node that cannot write exits.",
                     )
                 })
             }
             ({
                 act_with(
-                    "Set the clock wrong",
+                    "Skew the clock",
                     &format!("local skew {a}"),
                     &field("word", "+90s", "by how much"),
-                    "0 sets it right.",
+                    "0 removes the skew.",
                 )
             })
         }
         @if number.is_none() && view.regions.len() > 1 {
-            h2 { "The Region itself" }
+            h2 { "Region" }
             ul.acts {
                 ({
                     act(
-                        "Let another take over",
+                        "Promote another Region",
                         &format!("region promote {name}"),
                         "Another Region becomes primary of its keys. It comes back as a replica.",
                     )
                 })
                 ({
                     act_with(
-                        "Remove for good",
+                        "Remove permanently",
                         &format!("local remove-region {name}"),
                         &field(
                             "--confirm",
@@ -221,57 +221,57 @@ fn link(a: &str, b: &str) -> Markup {
         ul.acts {
             ({
                 act_with(
-                    "Cut",
+                    "Partition",
                     &format!("local partition {both}"),
                     &one_way(),
-                    "Nothing gets through.",
+                    "Blocks all traffic.",
                 )
             })
             ({
                 act_with(
-                    "Slow down",
+                    "Add latency",
                     &format!("local delay {both}"),
                     &html! {
-                        (field("word", "80ms", "how much later")) "± "(field("--jitter",
+                        (field("word", "80ms", "delay")) "± "(field("--jitter",
                         "", "jitter")) (one_way())
                     },
-                    "Everything arrives later.",
+                    "Delays all traffic.",
                 )
             })
             ({
                 act_with(
-                    "Lose",
+                    "Add packet loss",
                     &format!("local loss {both}"),
                     &html! {
-                        (field("word", "5%", "which share")) (one_way())
+                        (field("word", "5%", "percentage")) (one_way())
                     },
-                    "of what is sent. It is sent again.",
+                    "of the traffic is lost and retransmitted.",
                 )
             })
             ({
                 act_with(
-                    "Narrow",
+                    "Limit bandwidth",
                     &format!("local rate {both}"),
                     &html! {
-                        (field("word", "1mbit", "how much passes in a second"))
+                        (field("word", "1mbit", "bandwidth"))
                         (one_way())
                     },
-                    "a second is all that passes.",
+                    "per second.",
                 )
             })
             ({
                 act_with(
-                    "Hold back keys",
+                    "Delay replication",
                     &format!("local slow-replication {both}"),
                     &field("word", "20s", "for how long"),
-                    "before key material is installed: long windows of Creating and Updating.",
+                    "before key material is installed, which prolongs Creating and Updating.",
                 )
             })
             ({
                 act(
-                    "Mend",
+                    "Heal",
                     &format!("local heal {both}"),
-                    "Everything between the two is as it was.",
+                    "Removes all faults from this link.",
                 )
             })
         }
@@ -286,19 +286,18 @@ fn whole(view: &View) -> Markup {
         .collect();
     html! {
         p {
-            "A Region, a node or a link is broken where it is drawn on the map. This is about all \
-             of them."
+            "These faults affect the whole cluster. For one Region, node or link, select it on the map."
         }
-        h2 { "Calls of applications" }
+        h2 { "Client requests" }
         ul.acts {
             li {
                 form method="post" action="/" {
                     input type="hidden" name="word" value="local fail-calls";
-                    button { "Let calls fail" }
+                    button { "Fail requests" }
                     span {
                         "with "
                         (field("--error", "ThrottlingException", "the error"))
-                        "when they are "
+                        "for operations "
                         ({
                             field(
                                 "--operation",
@@ -314,7 +313,7 @@ fn whole(view: &View) -> Markup {
                             }
                         }
                         " "
-                        (field("--share", "20%", "which share of them"))
+                        (field("--share", "20%", "percentage"))
                         "of them, for "
                         (field("--for", "30s", "for how long"))
                         label.box {
@@ -327,7 +326,7 @@ fn whole(view: &View) -> Markup {
             }
             ({
                 act_with(
-                    "Answer late",
+                    "Delay responses",
                     "local fail-calls",
                     &html! {
                         "by "(field("--delay", "3s", "by how much"))
@@ -340,13 +339,13 @@ fn whole(view: &View) -> Markup {
                 form method="post" action="/" {
                     input type="hidden" name="word" value="local fail-calls";
                     input type="hidden" name="--disconnect" value="on";
-                    button { "Hang up" }
+                    button { "Disconnect" }
                     span {
                         (field("--times", "1", "how often"))
                         "times "
                         label.box {
                             input type="checkbox" name="--after" checked;
-                            "after the call has had its effect: a lost answer"
+                            "after the request has taken effect"
                         }
                         code { "meridian local fail-calls --disconnect --after --times 1" }
                     }
@@ -356,23 +355,23 @@ fn whole(view: &View) -> Markup {
                 form method="post" action="/" {
                     input type="hidden" name="word" value="local fail-calls";
                     input type="hidden" name="--silence" value="on";
-                    button { "Say nothing" }
+                    button { "Do not respond" }
                     span {
                         "for "
                         (field("--for", "30s", "for how long"))
-                        "to any call"
+                        "to any request"
                         code { "meridian local fail-calls --silence --for 30s" }
                     }
                 }
             }
         }
-        h2 { "Distances" }
+        h2 { "Latency" }
         ul.acts {
             ({
                 act(
-                    "Put oceans between",
+                    "Add inter-Region latency",
                     "local latency --preset aws",
-                    "Round trips as between AWS's Regions.",
+                    "Uses round-trip times like those between AWS Regions.",
                 )
             })
         }
@@ -400,15 +399,15 @@ fn whole(view: &View) -> Markup {
                         (field("word", "sa-east-1", "its name")) "of "(field("--nodes",
                         "1", "how many nodes")) "nodes"
                     },
-                    ". The others let it in; it has no key until some are replicated.",
+                    ". The new Region starts without keys.",
                 )
             })
         }
-        h2 { "Enough" }
+        h2 { "Recovery" }
         ul.acts {
             ({
                 act(
-                    "Mend everything",
+                    "Heal all faults",
                     "local heal",
                     "Network, calls, disks and clocks. Killed and frozen nodes stay as they are.",
                 )

@@ -14,11 +14,11 @@ use crate::{
 
 /// The figures that people compare, by their names in a report.
 const FIGURES: [(&str, &str); 6] = [
-    ("detection_ms", "noticed after"),
-    ("crypto_rto_ms", "longest gap"),
-    ("promotion_ms", "new primary after"),
-    ("control_rto_ms", "changes again after"),
-    ("catch_up_ms", "level again after"),
+    ("detection_ms", "detection"),
+    ("crypto_rto_ms", "crypto RTO"),
+    ("promotion_ms", "promotion"),
+    ("control_rto_ms", "control RTO"),
+    ("catch_up_ms", "catch-up"),
     ("p99_ms", "p99"),
 ];
 
@@ -34,10 +34,9 @@ pub(crate) fn page(
             Some(run) => (running(now, run)),
             None => header.story {
                 div {
-                    h1 { "Rehearse a failure" }
+                    h1 { "Disaster recovery drills" }
                     p {
-                        "A drill breaks this cluster under load, mends it, and checks every promise: \
-                     that nothing acknowledged is lost, and that everything opens."
+                        "A drill injects faults under load, heals them, and verifies that no data was lost."
                     }
                 }
             },
@@ -73,13 +72,13 @@ fn running(now: &Now, run: &Run) -> Markup {
             div {
                 h1 {
                     (run.name)
-                    " runs: "
+                    " is running: "
                     span.clock { (run.begin.elapsed().as_secs()) " s" }
                 }
-                p { (fault.map_or("It begins.", |line| after_time(line))) }
+                p { (fault.map_or("Starting.", |line| after_time(line))) }
             }
             form method="post" action="/drills" {
-                button name="drill" value="stop" { "Stop and mend" }
+                button name="drill" value="stop" { "Stop and heal" }
             }
         }
         (map::regions(now))
@@ -97,7 +96,7 @@ fn after_time(line: &str) -> &str {
 fn lines(run: &Run) -> Markup {
     html! {
         section #lines {
-            h2 { "What happens" }
+            h2 { "Log" }
             pre.log.card {
                 @for line in run.lines.iter().rev().take(40) {
                     span.step[line.contains("  step ")].bad[line.contains("VIOLATION")] {
@@ -120,16 +119,16 @@ fn ended(run: &Run) -> Markup {
                 h2 {
                     (run.name)
                     ": "
-                    @if end == End::Held { "every promise held" } @else { "something did not hold" }
+                    @if end == End::Held { "all checks passed" } @else { "failed" }
                     ", after "
                     (took.as_secs())
                     " s"
                 }
                 p {
-                    a href={ "/drills/" (run.name) } { "Its report, beside earlier runs" }
+                    a href={ "/drills/" (run.name) } { "Report and run history" }
                 }
                 details open[end == End::Failed] {
-                    summary { "What happened" }
+                    summary { "Log" }
                     pre.log {
                         @for line in &run.lines { (line) "\n" }
                     }
@@ -151,7 +150,7 @@ fn offer(drill: &Drill, last: &[(String, String, Report)]) -> Markup {
             td {
                 @if let Some((name, _, report)) = last {
                     a href={ "/drills/" (name) } {
-                        @if report.passed { "held" } @else { "failed" }
+                        @if report.passed { "passed" } @else { "failed" }
                     }
                     br;
                     small { (minute(&report.started)) }
@@ -165,7 +164,7 @@ fn offer(drill: &Drill, last: &[(String, String, Report)]) -> Markup {
                         name="pace"
                         value="full"
                         title="Holds each failure for as long as the definition says"
-                    { "In full" }
+                    { "Run full length" }
                 }
             }
         }
@@ -195,20 +194,20 @@ pub(crate) fn runs(drill: &str, reports: &[(String, Report)]) -> Page {
         }
         @if let Some((run, report)) = newest {
             section #checks {
-                h2 { "What was checked" }
+                h2 { "Checks" }
                 div.card {
                     ul.checks {
                         @for check in &report.checks { (one_check(check)) }
                     }
                     p.line {
                         a.button href={ "/drills/" (drill) "/" (run) } target="_blank" {
-                            "The whole report"
+                            "Full report"
                         }
                     }
                 }
             }
             section #compare {
-                h2 { "Beside earlier runs" }
+                h2 { "Run history" }
                 div.card.wide {
                     table.list.figures {
                         thead {
@@ -238,9 +237,9 @@ pub(crate) fn runs(drill: &str, reports: &[(String, Report)]) -> Page {
 
 fn verdict(report: &Report) -> String {
     match report.checks.iter().filter(|check| !check.held).count() {
-        0 => "every promise held".into(),
-        1 => "1 promise did not hold".into(),
-        failed => format!("{failed} promises did not hold"),
+        0 => "all checks passed".into(),
+        1 => "1 check failed".into(),
+        failed => format!("{failed} checks failed"),
     }
 }
 
@@ -266,7 +265,7 @@ fn one_run(drill: &str, run: &str, report: &Report, all: &[(String, Report)]) ->
                 a href={ "/drills/" (drill) "/" (run) } target="_blank" { (minute(&report.started)) }
             }
             td.(if report.passed { "ok" } else { "bad" }) {
-                @if report.passed { "held" } @else { "failed" }
+                @if report.passed { "passed" } @else { "failed" }
             }
             @for (name, _) in FIGURES {
                 @let most = all

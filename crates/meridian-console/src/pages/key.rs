@@ -72,7 +72,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
         }
         (regions(now, key))
         @if key.places.len() > 1 {
-            nav.tabs aria-label="As a Region has it" {
+            nav.tabs aria-label="Region" {
                 @for name in in_order(now, key).filter(|name| key.places.contains_key(*name)) {
                     a   href=({
                             address(
@@ -128,7 +128,7 @@ fn first_step(key: &Key, place: &Place, region: &Region) -> Markup {
     let id = &key.id;
     match place.key_state.as_str() {
         "PendingDeletion" | "PendingReplicaDeletion" => {
-            call("Keep this key", "CancelKeyDeletion", region, id, "go")
+            call("Cancel key deletion", "CancelKeyDeletion", region, id, "go")
         }
         "Disabled" => call(
             &format!("Enable in {region}"),
@@ -153,7 +153,7 @@ fn regions(now: &Now, key: &Key) -> Markup {
     let primary = key.primary.as_ref();
     html! {
         section #regions {
-            h2 { "Where it is" }
+            h2 { "Regions" }
             div.card {
                 table.list {
                     tbody {
@@ -182,8 +182,8 @@ fn regions(now: &Now, key: &Key) -> Markup {
                                     }
                                 })
                                 {
-                                    @if is_lost { "does not answer" } @else if here.is_empty() {
-                                        "not seen"
+                                    @if is_lost { "unavailable" } @else if here.is_empty() {
+                                        "unknown"
                                     } @else { (state(here)) }
                                 }
                                 td.do {
@@ -209,7 +209,7 @@ fn regions(now: &Now, key: &Key) -> Markup {
                     form.line method="post" {
                         (about("ReplicateKey", primary, id))
                         label {
-                            "Also in "
+                            "New replica in "
                             select name="ReplicaRegion" {
                                 @for region in &free {
                                     option { (region) }
@@ -221,8 +221,7 @@ fn regions(now: &Now, key: &Key) -> Markup {
                 }
                 @if !is_shared {
                     p.hint {
-                        "It was made for one Region, and cannot be \
-                                           replicated."
+                        "A single-Region key cannot be replicated."
                     }
                 }
             }
@@ -275,7 +274,7 @@ pub(crate) fn calls(events: &[Event], time: Timestamp, has_key: bool) -> Markup 
                                     a href=(why(event)) { "Why?" }
                                 }
                                 Some((code, message)) => span title=(message) { (code) },
-                                None => "done",
+                                None => "succeeded",
                             }
                         }
                         td.wide-only {
@@ -292,17 +291,17 @@ fn used(details: &Details, time: Timestamp) -> Markup {
     html! {
         section #used {
             h2 {
-                "Who used it"
+                "Event history"
                 small { "in " (details.region) }
             }
             div.card {
                 @match &details.calls {
                     Ok(found) if !found.events.is_empty() => (calls(&found.events, time, false)),
                     Ok(found) if found.is_cut_off => p.hint {
-                        "Nobody was found, but not all records were searched: "
+                        "No events were found, but not all records were searched: "
                         code { "meridian audit who" } " says more."
                     },
-                    Ok(_) => p.hint { "Nobody, as far as records go back." },
+                    Ok(_) => p.hint { "No events in the retained audit records." },
                     Err(refusal) => p.hint { "The records could not be searched: " (refusal.to_string()) },
                 }
             }
@@ -317,8 +316,8 @@ fn materials(key: &Key, details: &Details) -> Markup {
         @if let Ok(rotation) = &details.rotation {
             section #materials {
                 h2 {
-                    "Its material over time"
-                    small { "what was encrypted under an earlier one still opens" }
+                    "Key rotation"
+                    small { "earlier key material still decrypts" }
                 }
                 div.card {
                     @if let Err(refusal) = &details.materials {
@@ -331,12 +330,12 @@ fn materials(key: &Key, details: &Details) -> Markup {
                     }
                     div.line {
                         @if rotation.on_demand_rotation_start_date.is_some() {
-                            span.warn { "A rotation is under way. " }
+                            span.warn { "A rotation is in progress. " }
                         }
                         (call("Rotate now", "RotateKeyOnDemand", primary, id, ""))
                         @if rotation.key_rotation_enabled {
                             span {
-                                "By itself every "
+                                "Rotates automatically every "
                                 (rotation.rotation_period_in_days.unwrap_or(365))
                                 " days"
                                 @if let Some(next) = rotation.next_rotation_date {
@@ -345,11 +344,11 @@ fn materials(key: &Key, details: &Details) -> Markup {
                                 }
                                 "."
                             }
-                            (call("Stop that", "DisableKeyRotation", primary, id, ""))
+                            (call("Disable automatic rotation", "DisableKeyRotation", primary, id, ""))
                         } @else {
                             form method="post" {
                                 (about("EnableKeyRotation", primary, id))
-                                button { "Rotate by itself" }
+                                button { "Enable automatic rotation" }
                                 label {
                                     " every "
                                     input
@@ -371,21 +370,21 @@ fn materials(key: &Key, details: &Details) -> Markup {
 fn one_material(material: &Material) -> Markup {
     let is_current = material.key_material_state == "CURRENT";
     let how = match material.rotation_type.as_deref() {
-        Some("ON_DEMAND") => "rotated by hand",
-        Some(_) => "rotated by itself",
-        None => "made with the key",
+        Some("ON_DEMAND") => "on-demand rotation",
+        Some(_) => "automatic rotation",
+        None => "created with the key",
     };
     html! {
         li.current[is_current] {
             b {
                 @match material.rotation_date {
                     Some(at) => (date(at)),
-                    None => "at first",
+                    None => "Initial",
                 }
             }
             span {
                 (how)
-                @if is_current { ", encrypts now" }
+                @if is_current { ", current" }
             }
             code title=(material.key_material_id) { (short(&material.key_material_id)) }
         }
@@ -398,7 +397,7 @@ fn allowed(key: &Key, details: &Details) -> Markup {
     html! {
         section #allowed {
             h2 {
-                "Who may use it"
+                "Key policy and grants"
                 small { "in " (region) }
             }
             div.card {
@@ -409,8 +408,8 @@ fn allowed(key: &Key, details: &Details) -> Markup {
                             pre { (policy) }
                         }
                         p.line {
-                            a.button href=(edit) { "Change the policy" }
-                            span { "It shows what would change before anything does." }
+                            a.button href=(edit) { "Edit policy" }
+                            span { "You can preview the effects before saving." }
                         }
                     }
                     Err(refusal) => p.hint { (refusal.to_string()) },
@@ -428,17 +427,17 @@ fn allowed(key: &Key, details: &Details) -> Markup {
                     Err(refusal) => p.hint { "Grants: " (refusal.to_string()) },
                 }
                 details.form {
-                    summary { "Grant its use to somebody" }
+                    summary { "Create grant" }
                     form method="post" {
                         (about("CreateGrant", region, &key.id))
                         label {
-                            span { "To" }
+                            span { "Grantee" }
                             input
                                 name="GranteePrincipal"
                                 placeholder="arn:aws:iam::000000000000:role/app";
                         }
                         label {
-                            span { "for" }
+                            span { "Operations" }
                             input name="Operations" value="Encrypt, Decrypt";
                         }
                         label {
@@ -487,7 +486,7 @@ fn names(key: &Key, place: &Place, details: &Details) -> Markup {
     html! {
         section #names {
             h2 {
-                "What it is called"
+                "Aliases and tags"
                 small { "in " (region) }
             }
             div.card {
@@ -526,7 +525,7 @@ fn names(key: &Key, place: &Place, details: &Details) -> Markup {
                 form.line method="post" {
                     (about("TagResource", region, id))
                     input name="TagKey" placeholder="tag" aria-label="Tag";
-                    input name="TagValue" placeholder="value" aria-label="Its value";
+                    input name="TagValue" placeholder="value" aria-label="Tag value";
                     button { "Add tag" }
                 }
                 form.line method="post" {
@@ -536,7 +535,7 @@ fn names(key: &Key, place: &Place, details: &Details) -> Markup {
                         value=(place.description)
                         placeholder="description"
                         aria-label="Description";
-                    button { "Describe" }
+                    button { "Save description" }
                 }
             }
         }
@@ -548,7 +547,7 @@ fn deletion(key: &Key, place: &Place, region: &Region) -> Markup {
     html! {
         @if !is_pending {
             section #deletion {
-                h2 { "Delete it" }
+                h2 { "Key deletion" }
                 div.card {
                     form.line method="post" {
                         (about("ScheduleKeyDeletion", region, &key.id))
@@ -559,11 +558,11 @@ fn deletion(key: &Key, place: &Place, region: &Region) -> Markup {
                             input.short name="PendingWindowInDays" value="30" inputmode="numeric";
                             " days"
                         }
-                        button.danger { "Schedule its deletion" }
+                        button.danger { "Schedule key deletion" }
                         span {
-                            "What is encrypted under it never opens again"
-                            @if key.members.len() > 1 { " there" }
-                            ". Until then it can be kept."
+                            "After deletion, its ciphertexts cannot be decrypted"
+                            @if key.members.len() > 1 { " in this Region" }
+                            ". You can cancel during the waiting period."
                         }
                     }
                 }

@@ -17,20 +17,26 @@ use crate::{
 /// What can be made: how it is called here, and in KMS.
 const KINDS: [(&str, &str); 9] = [
     (
-        "encrypts and decrypts (AES-256)",
+        "Encrypt and decrypt (AES-256)",
         "ENCRYPT_DECRYPT SYMMETRIC_DEFAULT",
     ),
-    ("signs (ECDSA P-256)", "SIGN_VERIFY ECC_NIST_P256"),
-    ("signs (ECDSA secp256k1)", "SIGN_VERIFY ECC_SECG_P256K1"),
-    ("signs (Ed25519)", "SIGN_VERIFY ECC_NIST_EDWARDS25519"),
-    ("signs (RSA 3072)", "SIGN_VERIFY RSA_3072"),
-    ("signs (ML-DSA-65)", "SIGN_VERIFY ML_DSA_65"),
-    ("encrypts for others (RSA 3072)", "ENCRYPT_DECRYPT RSA_3072"),
+    ("Sign and verify (ECDSA P-256)", "SIGN_VERIFY ECC_NIST_P256"),
     (
-        "agrees on secrets (ECDH P-256)",
-        "KEY_AGREEMENT ECC_NIST_P256",
+        "Sign and verify (ECDSA secp256k1)",
+        "SIGN_VERIFY ECC_SECG_P256K1",
     ),
-    ("makes MACs (HMAC-SHA-256)", "GENERATE_VERIFY_MAC HMAC_256"),
+    (
+        "Sign and verify (Ed25519)",
+        "SIGN_VERIFY ECC_NIST_EDWARDS25519",
+    ),
+    ("Sign and verify (RSA 3072)", "SIGN_VERIFY RSA_3072"),
+    ("Sign and verify (ML-DSA-65)", "SIGN_VERIFY ML_DSA_65"),
+    ("Encrypt and decrypt (RSA 3072)", "ENCRYPT_DECRYPT RSA_3072"),
+    ("Key agreement (ECDH P-256)", "KEY_AGREEMENT ECC_NIST_P256"),
+    (
+        "Generate and verify MAC (HMAC-SHA-256)",
+        "GENERATE_VERIFY_MAC HMAC_256",
+    ),
 ];
 
 /// The page.
@@ -66,7 +72,7 @@ pub(crate) fn page(now: &Now, found: &KeyPage<'_>) -> Page {
         @for (region, refusal) in &now.keys.unread {
             p.trouble {
                 (region)
-                " does not answer; its keys are as they were last seen. "
+                " could not be read. Its keys are shown as last seen. "
                 small { (refusal.code) }
             }
         }
@@ -222,7 +228,7 @@ fn is_off(place: Option<&Place>) -> bool {
 /// What it does now, in a few words, and whether somebody should look: `ok`, `warn`, `bad`.
 pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
     let Some((_, place)) = key.main() else {
-        return ("not seen".into(), "warn");
+        return ("unknown".into(), "warn");
     };
     let is_lost = |name: &kms_types::Region| {
         let region = now.view.region(name.as_str());
@@ -235,13 +241,13 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
     match (place.key_state.as_str(), &key.primary) {
         _ if !key.members.is_empty() && key.members.iter().all(is_lost) => {
             let names: Vec<&str> = key.members.iter().map(|region| region.as_str()).collect();
-            (format!("waits for {}", names.join(", ")), "bad")
+            (format!("unavailable in {}", names.join(", ")), "bad")
         }
         ("PendingDeletion", _) => {
             let date = place.deletion_date.map(date).unwrap_or_default();
-            (format!("deleted on {date}"), "warn")
+            (format!("pending deletion on {date}"), "warn")
         }
-        ("PendingReplicaDeletion", _) => ("deleted when its replicas are".into(), "warn"),
+        ("PendingReplicaDeletion", _) => ("pending replica deletion".into(), "warn"),
         _ if place.is_loading => ("loading".into(), "ok"),
         ("", _) => ("details unavailable".into(), "warn"),
         (_, Some(primary)) if is_lost(primary) => {
@@ -260,9 +266,9 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
 /// The states of AWS, as words in a sentence.
 pub(crate) fn state(state: &str) -> String {
     match state {
-        "PendingDeletion" => "waiting for its deletion".into(),
-        "PendingReplicaDeletion" => "waiting for the deletion of its replicas".into(),
-        "PendingImport" => "waiting for its material".into(),
+        "PendingDeletion" => "pending deletion".into(),
+        "PendingReplicaDeletion" => "pending replica deletion".into(),
+        "PendingImport" => "pending import".into(),
         other => other.to_lowercase(),
     }
 }
@@ -270,15 +276,15 @@ pub(crate) fn state(state: &str) -> String {
 fn create(regions: &[&RegionView]) -> Markup {
     html! {
         details #create.card.form {
-            summary { "Create a key" }
+            summary { "Create key" }
             form method="post" action="/keys" {
                 input type="hidden" name="call" value="CreateKey";
                 label {
-                    span { "Name" }
+                    span { "Alias" }
                     input name="Alias" placeholder="payments" autocomplete="off";
                 }
                 label {
-                    span { "It" }
+                    span { "Key usage" }
                     select name="Kind" {
                         @for (says, kind) in KINDS {
                             option value=(kind) { (says) }
@@ -286,7 +292,7 @@ fn create(regions: &[&RegionView]) -> Markup {
                     }
                 }
                 label {
-                    span { "in" }
+                    span { "Region" }
                     select name="region" {
                         @for region in regions {
                             option { (region.name) }
@@ -295,7 +301,7 @@ fn create(regions: &[&RegionView]) -> Markup {
                 }
                 @if regions.len() > 1 {
                     fieldset {
-                        legend { "and also in" }
+                        legend { "Replicas" }
                         @for region in regions {
                             label.box {
                                 input type="checkbox" name="Replica" value=(region.name);

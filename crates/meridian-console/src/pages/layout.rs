@@ -66,7 +66,7 @@ pub(crate) fn whole(page: &Page, note: Option<&Note>, who: &str, view: &View) ->
                 script type="module" src={ (SCRIPT.path) "?" (version) } {}
             }
             body {
-                a.skip href="#main" { "Skip to the page" }
+                a.skip href="#main" { "Skip to content" }
                 nav aria-label="Pages" {
                     a.brand href="/" {
                         img src={ (ICON.path) "?" (version) } alt="" width="22" height="22";
@@ -80,14 +80,14 @@ pub(crate) fn whole(page: &Page, note: Option<&Note>, who: &str, view: &View) ->
                     }
                     span
                         .who
-                        title="Calls of this page are made, authorized and recorded as this caller"
+                        title="The console sends its requests as this principal"
                     { (caller_name(who)) }
                 }
                 div #note role="status" {
                     @if let Some(note) = note { (show(note)) }
                 }
                 main #main data-lives[is_alive] { (page.main) }
-                dialog #sheet aria-label="What can be done" {}
+                dialog #sheet aria-label="Actions" {}
             }
         }
     };

@@ -40,7 +40,7 @@ pub(crate) fn page(now: &Now, run: Option<&Run>) -> Page {
         }
         @if let Some(run) = run.filter(|run| run.end.is_none()) {
             p.trouble {
-                "A drill breaks and mends this cluster: "
+                "A drill is running on this cluster: "
                 a href="/drills" { (run.name) }
             }
         }
@@ -110,7 +110,7 @@ fn card(now: &Now, region: &RegionView) -> Markup {
             }
             p.facts {
                 @if region.is_witness {
-                    span { "votes, and holds no key" }
+                    span { "witness: votes, but holds no keys" }
                 } @else {
                     span {
                         b { (held) }
@@ -131,12 +131,12 @@ fn state_of(region: &RegionView, node: &Node) -> (&'static str, String) {
     match &node.process {
         Process::Killed => ("dead", "killed".into()),
         Process::Died(_) => ("dead", "died".into()),
-        Process::Unheard => ("dead", "no answer".into()),
+        Process::Unheard => ("dead", "no response".into()),
         Process::Frozen => ("frozen", "frozen".into()),
         Process::Running if node.disk_full => ("late", "disk full".into()),
         Process::Running if !node.serves => ("late", "not ready".into()),
         Process::Running if node.skew_ms != 0 => ("alive", skew(node.skew_ms)),
-        Process::Running if region.leader == Some(node.number) => ("alive", "leads".into()),
+        Process::Running if region.leader == Some(node.number) => ("alive", "leader".into()),
         Process::Running => ("alive", String::new()),
     }
 }
@@ -211,10 +211,10 @@ impl Link {
             .unwrap_or(0);
         let lost = [a, b].into_iter().find(|region| !region.serves());
         let distance = match lag {
-            _ if lost.is_some() => "nobody there".to_owned(),
-            0 if ends.is_empty() => "not heard".to_owned(),
+            _ if lost.is_some() => "unreachable".to_owned(),
+            0 if ends.is_empty() => "no contact".to_owned(),
             0 if silent > 5 => format!("silent for {silent} s"),
-            0 => "in step".to_owned(),
+            0 => "in sync".to_owned(),
             1 => "1 change behind".to_owned(),
             lag => format!("{lag} changes behind"),
         };
@@ -225,7 +225,7 @@ impl Link {
             _ => "slow",
         };
         // What was done says enough while nothing has come of it.
-        let is_quiet = !faults.is_empty() && distance == "in step";
+        let is_quiet = !faults.is_empty() && distance == "in sync";
         let distance = (!is_quiet).then_some(distance.as_str());
         let says = faults.into_iter().chain(distance);
         Self {
@@ -247,7 +247,7 @@ fn breaking(view: &View) -> Markup {
     html! {
         section #break {
             h2 {
-                "Break something"
+                "Inject a fault"
                 small { "or choose a Region, a node or a link above" }
             }
             div.chips {
@@ -257,7 +257,7 @@ fn breaking(view: &View) -> Markup {
                         (order(&fault.end.label, &fault.end.order, ""))
                     }
                 }
-                @if faults.len() > 2 { (order("Mend everything", "local heal", "")) }
+                @if faults.len() > 2 { (order("Heal all faults", "local heal", "")) }
                 @if let Some(first) = names.first() {
                     ({
                         order(
@@ -277,12 +277,12 @@ fn breaking(view: &View) -> Markup {
                 @if let [first, second, ..] = names.as_slice() {
                     ({
                         order(
-                            "Cut a link",
+                            "Partition a link",
                             &format!("local partition {first} {second}"),
                             "",
                         )
                     })
-                    (order("Put oceans between", "local latency --preset aws", ""))
+                    (order("Add inter-Region latency", "local latency --preset aws", ""))
                 }
                 a.button href="/break" data-sheet { "More…" }
             }
@@ -297,11 +297,11 @@ pub(crate) fn heart(now: &Now) -> Markup {
     html! {
         section #heart {
             h2 {
-                "Does every Region open what another encrypted?"
-                small { "one real try a second, the last minute" }
+                "Cross-Region decryption"
+                small { "one test per second, over the last minute" }
             }
             @if let Some(trouble) = &heart.trouble {
-                p.trouble { "No tries: " (trouble.to_string()) }
+                p.trouble { "Cannot test: " (trouble.to_string()) }
             }
             div.wide {
                 table.heart {
@@ -310,7 +310,7 @@ pub(crate) fn heart(now: &Now) -> Markup {
                             th scope="col" { "encrypted in" }
                             @for region in &regions {
                                 th scope="col" {
-                                    span { "opened in " }
+                                    span { "decrypted in " }
                                     (region)
                                 }
                             }
@@ -322,7 +322,7 @@ pub(crate) fn heart(now: &Now) -> Markup {
                                 th scope="row" {
                                     (from)
                                     @if heart.is_old(from) {
-                                        small { "before it fell silent" }
+                                        small { "before the outage" }
                                     }
                                 }
                                 @for to in &regions {
@@ -355,7 +355,7 @@ fn pulse(cell: Option<&Cell>, beat: u64) -> Markup {
         (Some(trouble), Some(since))
             if trouble.is_silence() || trouble.code.starts_with("ServiceUnavailable") =>
         {
-            format!("no answer for {} s", beat.saturating_sub(since) + 1)
+            format!("no response for {} s", beat.saturating_sub(since) + 1)
         }
         (Some(trouble), _) => trouble.code.clone(),
         (None, _) => median(cell),

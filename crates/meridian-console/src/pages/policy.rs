@@ -32,14 +32,13 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
         header.story {
             div {
                 h1 {
-                    "Who may use "
+                    "Key policy of "
                     a href={ "/keys/" (key.id) "?in=" (region) } { (key.name()) }
                     " in "
                     (region)
                 }
                 p {
-                    "Change the policy, and see beside it what that does. Nothing is changed before \
-                 you put it."
+                    "Edit the policy to preview its effects. Nothing changes until you save."
                 }
             }
         }
@@ -51,8 +50,8 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
                     (text)
                 }
                 div.line {
-                    button.go name="call" value="PutKeyPolicy" { "Put it in force" }
-                    button { "Try it" }
+                    button.go name="call" value="PutKeyPolicy" { "Save policy" }
+                    button { "Preview" }
                 }
             }
             div #effects { (beside(effects)) }
@@ -84,7 +83,7 @@ fn beside(effects: &Result<Effects, Refused>) -> Markup {
                 p.trouble { "Other users and roles were not checked: " (why) "." }
             }
             @if changes.is_empty() {
-                p.hint { "Nobody in this table gains or loses anything." }
+                p.hint { "No permissions change for the principals in this table." }
             } @else {
                 ul.changes {
                     @for change in &changes {
