@@ -4,34 +4,33 @@
 pub const GLOSSARY: &[(&str, &str)] = &[
     (
         "Region",
-        "A group of nodes that stores keys and serves calls by itself.",
+        "A group of nodes that stores keys and serves requests independently.",
     ),
     (
         "crypto RTO",
-        "The longest time in which the clients of a Region were served nowhere, after a fault: \
-         from the fault until all clients are served. A client whose Region does not answer goes \
-         to the next one. Clients call at intervals, so that some milliseconds are there even if \
-         nothing stood still. A wait that begins more than 2 s after the fault counts if it lasts \
-         1 s or longer.",
+        "Recovery time for cryptographic operations: the longest time after a fault in which no \
+         Region served some Region's clients. Clients fail over to the next Region. They send \
+         requests at intervals, so the figure is a few milliseconds even without an outage. A \
+         wait that begins more than 2 s after the fault counts if it lasts 1 s or longer.",
     ),
     (
         "control RTO",
-        "The longest time in which no shared change was acknowledged, after a fault: one is asked \
-         for all the time. If the Region that leads a key is lost, this includes the time until \
-         somebody promotes another one.",
+        "Recovery time for shared changes, which the drill requests continuously: the longest \
+         time after a fault in which none was acknowledged. If a key's primary Region is lost, \
+         this includes the time until another is promoted.",
     ),
     (
         "at the return",
-        "The same, counted from the moment at which a fault was mended: what comes back may \
-         disturb, too.",
+        "The same figures, measured from the end of a fault, because recovery can also cause an \
+         outage.",
     ),
     (
         "detection",
-        "From a fault until the drill's own probes noticed it, or another node led.",
+        "The time from a fault until the drill's probes noticed it, or a new leader was elected.",
     ),
     (
         "promotion",
-        "From the command until another Region led every key.",
+        "The time from the command until another Region was the primary of every key.",
     ),
     (
         "restart",
@@ -39,12 +38,11 @@ pub const GLOSSARY: &[(&str, &str)] = &[
     ),
     (
         "catch-up",
-        "From the end of the last fault until all Regions showed the same of every key.",
+        "The time from the end of the last fault until all Regions agreed on every key.",
     ),
     (
         "p50, p99 of calls",
-        "Half of all calls took no longer, and 99 of 100: what clients waited, going to another \
-         Region included.",
+        "The median and the 99th percentile of client latency, including failover.",
     ),
     (
         "failed calls",
@@ -55,18 +53,21 @@ pub const GLOSSARY: &[(&str, &str)] = &[
         "The failed probes of your application, and its longest time from the start of a probe to \
          the next success. All other figures are those of Meridian's own clients.",
     ),
-    ("RPO", "How many changes were acknowledged and are gone."),
+    (
+        "RPO",
+        "Recovery point: the number of acknowledged changes that were lost.",
+    ),
     (
         "shared change",
-        "A change of what the Regions of a key have in common, such as its rotation. Only the \
-         Region that leads the key, its primary, can make it.",
+        "A change to a property that all replicas of a key share, such as rotation. Only the \
+         key's primary Region can make it.",
     ),
     (
         "target",
-        "The most that a figure may be. A figure without one cannot fail the drill.",
+        "The maximum allowed value of a figure. A figure without a target cannot fail the drill.",
     ),
     (
         "seed",
-        "Repeats the choices of the drill, not the schedule of processes.",
+        "Reproduces the drill's random choices, but not process scheduling.",
     ),
 ];

@@ -231,7 +231,7 @@ fn trend(runs: &[Past]) -> Markup {
     };
     html! {
         section {
-            h2 { "Runs until now" }
+            h2 { "Run history" }
             (table(Some("trend"), &heads, rows))
             p.legend { "times in milliseconds; compare runs under the same conditions only" }
         }
@@ -241,7 +241,7 @@ fn trend(runs: &[Past]) -> Markup {
 fn glossary() -> Markup {
     html! {
         section {
-            h2 { "What the words mean" }
+            h2 { "Glossary" }
             dl.glossary {
                 @for (word, meaning) in GLOSSARY { div { dt { (word) } dd { (meaning) } } }
             }
@@ -280,11 +280,11 @@ fn counts(report: &Report) -> Markup {
     let totals = [
         ("ciphertexts returned", counts.encrypts),
         (
-            "decrypts right after, in another Region",
+            "immediate cross-Region decrypts",
             counts.cross_region_decrypts,
         ),
         (
-            "operations that another Region served than the client's",
+            "operations that failed over to another Region",
             counts.failovers,
         ),
         (
@@ -296,12 +296,12 @@ fn counts(report: &Report) -> Markup {
             counts.unavailable_single_region,
         ),
         (
-            "operations not begun, too many were under way",
+            "operations skipped because too many were in flight",
             counts.skipped_operations,
         ),
-        ("calls repeated", counts.retries),
+        ("retries", counts.retries),
         ("changes acknowledged", report.rpo.acknowledged as u64),
-        ("changes without an answer", report.rpo.unknown as u64),
+        ("changes without a response", report.rpo.unknown as u64),
         ("changes refused", report.rpo.refused),
     ];
     let totals = html! {
@@ -330,7 +330,7 @@ fn counts(report: &Report) -> Markup {
         section {
             h2 { "Counts" }
             (table(None, &[], totals))
-            h3 { "Every ciphertext, every change" }
+            h3 { "Verification of all ciphertexts and changes" }
             (table(None, &heads, checkpoints))
         }
     }

@@ -30,26 +30,27 @@ pub(crate) use describe::{describe, left_out, text};
 /// Commands of `meridian backup`.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Make the key that opens backups. It lies on no node: keep it offline, and twice.
+    /// Create the key pair for backups. Keep two offline copies of the private key, and none on a
+    /// node.
     #[command(after_help = "Examples:
-  meridian backup key backup.key         the private half, and backup.key.pub for who takes backups
-A recovery key of `meridian region recovery-key` serves as well: name its file, and its public half is written.")]
+  meridian backup key backup.key         writes backup.key and the public key backup.key.pub
+To reuse a key from `meridian region recovery-key`, name its file: only the public key is written.")]
     Key(KeyArgs),
-    /// Take a backup of a Region that runs, with everything in it.
+    /// Create a full backup of a running Region.
     #[command(after_help = "Examples:
   meridian backup create --in us-east-1 --recipient backup.key.pub --output /backups --keep 48
   meridian backup create --in us-east-1 --recipient backup.key.pub --output s3://backups/kms
   meridian backup create --operator deployment/operator --output /backups
   meridian backup create --recipient backup.key.pub --recipient second.key.pub --output us-east-1.backup
-Every recipient can open it alone. Nodes make them by themselves with [backup] in their configuration.")]
+Any one recipient can decrypt it. For scheduled backups, add [backup] to the nodes' configuration.")]
     Create(CreateArgs),
-    /// Say what a backup is of, without a key and without proof; or list those of a place.
+    /// Show a backup's header without verifying it, or list the backups in a location.
     #[command(after_help = "Examples:
   meridian backup show us-east-1.backup
   meridian backup show /backups
   meridian backup show s3://backups/kms")]
     Show(ShowArgs),
-    /// Open a backup, all changes that follow it, and every key material.
+    /// Decrypt and check a backup, its incremental changes and all key material.
     #[command(after_help = "Examples:
   meridian backup verify us-east-1.backup --key backup.key
   meridian backup verify /backups --in us-east-1 --key backup.key      the newest one there
@@ -61,7 +62,7 @@ It chooses the state that `meridian restore` would choose.")]
 /// Flags of `backup key`.
 #[derive(Debug, Args)]
 pub struct KeyArgs {
-    /// Where the private half is written, or is already.
+    /// The private key file. It is created if it does not exist.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Print JSON.
@@ -72,7 +73,7 @@ pub struct KeyArgs {
 /// Flags of `backup show`.
 #[derive(Debug, Args)]
 pub struct ShowArgs {
-    /// The backup, or the place.
+    /// A backup file, a directory or `s3://BUCKET/PREFIX`.
     #[arg(value_name = "FILE|DIR|S3")]
     file: Location,
     /// Print JSON.
@@ -83,16 +84,16 @@ pub struct ShowArgs {
 /// Flags of `backup verify`.
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// The backups, or the places that have them. The newest state among them is verified.
+    /// Backup files or locations. The newest state among them is verified.
     #[arg(value_name = "FILE|DIR|S3", required = true)]
     files: Vec<Location>,
     /// Which history to verify, if there are several. The command lists them.
     #[arg(long, value_name = "NAME")]
     history: Option<String>,
-    /// In a place: of which Region [default: the only one there].
+    /// The Region, if the location has backups of several.
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
-    /// The private half of a recipient's key.
+    /// The private key of one of the backup's recipients.
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
     /// Print JSON.
@@ -127,13 +128,10 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
             json!({ "recipient": id.to_string(), "key": args.file, "public": public })
         ),
         false => say!(
-            "recipient {id}: keep `{}` offline. Backups make themselves once `{}` is on each node, \
-             and this in its configuration; restart one node after the other:\n\
-             [backup]\n\
-             to = \"/backups\"\n\
-             recipients = [\"{}\"]\n\
-             For `backup create` alone this line does, at the beginning:\n\
-             backup_recipients = [\"{id}\"]",
+            "recipient {id}: keep `{}` offline. To schedule backups, copy `{}` to each node, add \
+             this to its configuration, and restart the nodes one at a time:\n[backup]\nto = \
+             \"/backups\"\nrecipients = [\"{}\"]\nTo allow only `backup create`, add this line at \
+             the top instead:\nbackup_recipients = [\"{id}\"]",
             args.file.display(),
             public.display(),
             public.file_name().unwrap_or_default().display(),

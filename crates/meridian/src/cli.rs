@@ -42,7 +42,7 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a whole multi-Region cluster on this machine.
+    /// Run a multi-Region cluster on this machine, and inject faults.
     #[command(subcommand)]
     Local(meridian_local::commands::LocalCommand),
     /// Check the health of every Region.
@@ -54,73 +54,73 @@ enum Command {
     /// Run your own program under KMS faults, and report how it fails.
     #[command(after_help = meridian_apptest::EXAMPLES)]
     Test(meridian_apptest::TestArgs),
-    /// Rehearse a failure and check that every promise held.
+    /// Run a disaster recovery drill, and verify the results.
     #[command(subcommand)]
     Drill(meridian_drill::commands::DrillCommand),
-    /// Find out whether an account at AWS would survive the loss of a Region.
+    /// Check whether an AWS account would survive the loss of a Region.
     #[command(subcommand, after_help = meridian_twin::EXAMPLES)]
     Twin(meridian_twin::TwinCommand),
-    /// Look at Regions, let them in and remove them, promote, evict.
+    /// Inspect, add, remove and promote Regions.
     #[command(subcommand)]
     Region(operate::region::RegionCommand),
-    /// Move a key between Regions, and see who would miss it.
+    /// List, check and manage keys across Regions.
     #[command(subcommand)]
     Key(operate::key::KeyCommand),
-    /// See which rotations wait, and for whom.
+    /// Show pending key rotations.
     #[command(subcommand)]
     Rotation(operate::rotation::RotationCommand),
-    /// Add, promote and remove nodes of a Region, move its leadership.
+    /// Add, replace and remove a Region's nodes.
     #[command(subcommand)]
     Node(operate::node::NodeCommand),
-    /// Replace the root key of a Region.
+    /// Seal, unlock and rotate a Region's root key.
     #[command(subcommand)]
     RootKey(operate::root_key::RootKeyCommand),
-    /// Replace the domain key of a Region, which its key material lies under.
+    /// Rotate the domain key that wraps a Region's key material.
     #[command(subcommand)]
     DomainKey(operate::root_key::DomainKeyCommand),
     /// Check what an HSM or a TPM supports.
     #[command(subcommand)]
     Hsm(crate::hsm::HsmCommand),
-    /// Take backups of a Region, and look into them.
+    /// Create, inspect and verify backups.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Begin a lost Region anew, from a backup or from what is left of a node.
+    /// Restore a Region from a backup or a surviving node.
     #[command(after_help = restore::EXAMPLES)]
     Restore(restore::RestoreArgs),
-    /// Convert the data of release 843016f, offline and into a new directory.
+    /// Convert the data of release 843016f into a new directory.
     #[command(after_help = migrate::EXAMPLES)]
     Migrate(migrate::MigrateArgs),
-    /// Make everything that the nodes of a new deployment are started with.
+    /// Generate a new deployment's keys, certificates and configuration.
     #[command(after_help = init::EXAMPLES)]
     Init(init::InitArgs),
-    /// Make and renew the certificates of nodes and operators, and see when they end.
+    /// Issue, renew and revoke node and operator certificates.
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Encrypt a file of any size under a key of KMS.
+    /// Encrypt a file of any size with a KMS key.
     #[command(after_help = commands::ENCRYPT_EXAMPLES)]
     Encrypt(commands::EncryptArgs),
-    /// Decrypt a file that `encrypt` or the AWS Encryption SDK has written.
+    /// Decrypt a file from `encrypt` or the AWS Encryption SDK.
     #[command(after_help = commands::DECRYPT_EXAMPLES)]
     Decrypt(commands::DecryptArgs),
-    /// Give programs on this machine one address of KMS, which outlives the loss of a Region.
+    /// Run a local KMS endpoint that fails over between Regions.
     #[command(after_help = agent::EXAMPLES)]
     Agent(agent::AgentArgs),
-    /// Show a deployment of your own in the browser: Regions, keys, and why calls are denied.
+    /// Serve the web console for a deployment.
     #[command(after_help = operate::console::EXAMPLES)]
     Console(operate::console::ConsoleArgs),
-    /// Encrypt what a Kubernetes API server stores.
+    /// Run the KMS provider that encrypts Kubernetes secrets.
     #[command(after_help = plugin::EXAMPLES)]
     KubernetesPlugin(plugin::PluginArgs),
-    /// Say why a caller may or may not do something.
+    /// Explain why a request is allowed or denied.
     #[command(subcommand)]
     Authz(operate::authz::AuthzCommand),
-    /// Find out who used which key, and what was refused.
+    /// Query and verify the audit log.
     #[command(subcommand)]
     Audit(operate::audit::AuditCommand),
-    /// Measure a cluster of its own on this machine.
+    /// Measure throughput and latency on a temporary cluster.
     #[command(after_help = meridian_bench::EXAMPLES)]
     Bench(meridian_bench::BenchArgs),
-    /// Print a completion script.
+    /// Print a shell completion script.
     #[command(
         after_help = "Examples:\n  meridian completions bash > /etc/bash_completion.d/meridian"
     )]

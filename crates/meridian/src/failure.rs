@@ -67,10 +67,12 @@ pub enum Failure {
     #[error("the console cannot call KMS: {0}")]
     Console(String),
     /// `root-key unlock` with tokens.
-    #[error("nodes ask their tokens themselves: put [[root_key.token]] into their configuration")]
+    #[error(
+        "nodes log in to PKCS#11 tokens themselves: add [[root_key.token]] to their configuration"
+    )]
     TokensOfNodes,
     /// The filter of `--log` does not parse.
-    #[error("`{filter}` is no log filter: {error}")]
+    #[error("`{filter}` is not a valid log filter: {error}")]
     LogFilter {
         /// As it was typed.
         filter: String,
@@ -78,7 +80,7 @@ pub enum Failure {
         error: tracing_subscriber::filter::ParseError,
     },
     /// Files that were named cannot be read.
-    #[error("the files of the audit logs")]
+    #[error("cannot access an audit file")]
     AuditFiles(#[from] std::io::Error),
     /// A directory of records, or of what is remembered of them.
     #[error("cannot read `{}`", directory.display())]
@@ -92,7 +94,7 @@ pub enum Failure {
     #[error("`{}` has no audit files: name `audit` below a node's data directory", .0.display())]
     NoLog(std::path::PathBuf),
     /// A name of no key, as far as Regions answer.
-    #[error("{regions} did not answer, and may have the key; the others say")]
+    #[error("{regions} did not answer, and may have the key; the other Regions report")]
     KeyUnseen {
         /// Those that are silent.
         regions: String,
@@ -100,30 +102,31 @@ pub enum Failure {
         source: Box<Failure>,
     },
     /// Records are not as other Regions remember them, or none does.
-    #[error("the audit records are not proven to be as they were written")]
+    #[error("the integrity of the audit records could not be verified")]
     NotGenuine,
     /// `key safe-to-delete` has another verdict than `safe`.
     #[error("the key is not known to be safe to delete: the verdict is `{0}`")]
     NotSafeToDelete(&'static str),
     /// A file of public keys that has none.
-    #[error("`{}` has no keys of Regions; `meridian audit keys` prints them", .0.display())]
+    #[error("`{}` contains no Region public keys; `meridian audit keys` prints them", .0.display())]
     NoKeys(std::path::PathBuf),
     /// How far a log had come is not signed by those who should have.
-    #[error("what other Regions remember is not signed: {0}")]
+    #[error("the checkpoint is not signed correctly: {0}")]
     Unsigned(String),
     /// An event id of no record.
     #[error("no record `{0}` is in the nodes' logs or their copies; archives are not read")]
     NoRecord(String),
     /// A record that is too new, or that somebody has changed.
     #[error(
-        "no other Region remembers record `{0}` as it stands there; a new one is within seconds"
+        "no other Region remembers record `{0}` in this form: it was altered, or it is new and \
+         you can try again in a few seconds"
     )]
     NotRemembered(String),
     /// The local cluster lacks the Region that is to be commanded.
     #[error("the cluster has no such Region; `meridian local status` lists them")]
     NoRegion,
     /// The node that `--admin` names belongs to another Region.
-    #[error("node at {address} is of `{found}`, not of `{wanted}`")]
+    #[error("the node at {address} belongs to `{found}`, not to `{wanted}`")]
     OtherRegion {
         /// The node's address.
         address: String,
@@ -133,13 +136,15 @@ pub enum Failure {
         wanted: Region,
     },
     /// A node of another release.
-    #[error("the node answers what this program does not know: {0}")]
+    #[error("cannot parse the node's response; check that it runs the same release: {0}")]
     OtherAnswer(String),
     /// None of a Region's nodes could be asked.
-    #[error("no node of `{0}` answers, or the deployment has no such Region")]
+    #[error("no node of `{0}` responds, or the deployment has no such Region")]
     Silent(Region),
     /// There is nobody whose status could be asked for.
-    #[error("there is no node to ask")]
+    #[error(
+        "no node address is known: check nodes.json in the operator directory, or pass --admin"
+    )]
     NoNode,
     /// A root key file that cannot be read or changed.
     #[error(transparent)]
@@ -148,21 +153,22 @@ pub enum Failure {
     #[error(transparent)]
     Keys(#[from] crate::operate::key_error::KeyError),
     /// Only the files of a local cluster are known here.
-    #[error("name your copy of the Region's root key file: --file FILE")]
+    #[error("pass your copy of the Region's root key file with --file FILE")]
     NoRootKeyFile,
     /// The same for all keys of a Region.
     #[error(
-        "name the directory with your copies of the Region's root.key and signing.key: --files DIR"
+        "pass the directory that has your copies of the Region's root.key and signing.key with \
+         --files DIR"
     )]
     NoKeyFiles,
     /// A file that holds no signing key.
-    #[error("`{}` is not a line of 64 hex digits for each signing key", .0.display())]
+    #[error("`{}` must contain one line of 64 hex digits for each signing key", .0.display())]
     NoSigningKey(std::path::PathBuf),
     /// Nodes do not have the next keys yet, or do not answer.
     #[error(
-        "nothing is replaced yet: the next keys are in your files, and these nodes do not say to \
-         have them: {nodes}. Put root.key and signing.key in their places there, and type the \
-         command again. A node that was stolen or is gone has to be removed: meridian node remove"
+        "nothing is replaced yet: the new keys are in your files, but these nodes do not report \
+         having them: {nodes}. Put root.key and signing.key in their places on those nodes, and \
+         run the command again. Remove a stolen or lost node with: meridian node remove"
     )]
     KeysNotOnNodes {
         /// Their numbers.
@@ -170,23 +176,23 @@ pub enum Failure {
     },
     /// Nobody can be asked.
     #[error(
-        "the root key is sealed: name a --passphrase-file, or a --share for each that is needed"
+        "the root key is sealed: pass --passphrase-file, or --share once for each required share"
     )]
     NoPassphrase,
     /// A file that `root-key seal` has not written.
-    #[error("`{}` is no share of a root key", .0.display())]
+    #[error("`{}` is not a root key share", .0.display())]
     NoShare(std::path::PathBuf),
     /// What was typed twice differs.
-    #[error("the two passphrases differ: nothing is sealed")]
+    #[error("the two passphrases differ, so nothing was sealed")]
     Mistyped,
     /// Some nodes are still closed.
     #[error("{0}")]
     StillSealed(String),
     /// Neither a lost Region nor a key was named.
-    #[error("name the lost Region or a --key")]
+    #[error("pass --lost REGION or --key KEY_ID")]
     NothingToPromote,
     /// A file that `region recovery-key` has not written.
-    #[error("`{}` holds no recovery key", .0.display())]
+    #[error("`{}` is not a recovery key; use the file that `meridian region recovery-key` wrote", .0.display())]
     NoRecoveryKey(std::path::PathBuf),
     /// A deployment that cannot be as it was described.
     #[error("{0}")]
@@ -200,20 +206,21 @@ pub enum Failure {
         keys: usize,
     },
     /// The Region goes by the level that it had.
-    #[error("the feature level is not raised")]
+    #[error("the feature level was not raised")]
     NotRaised,
     /// Nodes were never seen at one log entry.
-    #[error("the nodes were not seen at the same log entry: compare them again")]
+    #[error("the nodes were at different log entries and could not be compared: try again")]
     NotCompared,
     /// The worst that a state machine can do.
     #[error(
-        "the nodes of `{0}` have different states: keep their data directories, and report it as a \
-         fault of the program"
+        "the nodes of `{0}` have different states: keep their data directories, and report this \
+         as a bug"
     )]
     StatesDiffer(String),
     /// A file with another certificate, or none.
     #[error(
-        "`{}` holds no certificate of an operator; a node is ended with `meridian node remove`",
+        "`{}` is not an operator certificate; to revoke a node's access, use `meridian node \
+         remove`",
         .0.display()
     )]
     NoOperator(std::path::PathBuf),
@@ -228,8 +235,8 @@ pub enum Failure {
     NotRevoked,
     /// Nobody could open the backup.
     #[error(
-        "a backup needs a --recipient: `meridian backup key backup.key` makes one, and keeps its \
-         private half off the nodes"
+        "a backup needs a --recipient: create a key pair with `meridian backup key backup.key`, \
+         and keep the private key off the nodes"
     )]
     NoRecipient,
     /// A file that `backup key` has not written.
@@ -239,10 +246,10 @@ pub enum Failure {
     #[error(transparent)]
     Archive(#[from] kms_node::backup::ArchiveError),
     /// Later backups than the one that opens.
-    #[error("what is later does not open:\n{0}")]
+    #[error("later backup files cannot be read:\n{0}")]
     LeftOut(String),
     /// There are backups of several Regions, or of none.
-    #[error("`{place}` has backups of {found}: say of which Region by --in")]
+    #[error("`{place}` has backups of {found}: select a Region with --in")]
     WhichRegion {
         /// Where they are.
         place: String,
@@ -275,7 +282,7 @@ pub enum Failure {
         data_dir: std::path::PathBuf,
     },
     /// This process cannot have threads.
-    #[error("cannot start threads for `this process`")]
+    #[error("cannot start worker threads")]
     NoThreads(#[source] std::io::Error),
     /// The node could not run.
     #[error(transparent)]

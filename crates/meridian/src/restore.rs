@@ -40,15 +40,15 @@ pub const EXAMPLES: &str = "Examples:
   meridian restore us-east-1.backup --key backup.key --config /etc/meridian/meridian.toml --confirm us-east-1
   meridian restore us-east-1.backup --key backup.key --config node-1.toml --others node-2.toml --confirm us-east-1
   meridian restore --from-disk /var/lib/meridian.old --config /etc/meridian/meridian.toml    when most nodes are lost
-Without --confirm it says what would come back and what would not, and writes nothing.
+Without --confirm it shows what would be restored and lost, and writes nothing.
 With it, a node refuses the data directory until the command has succeeded. If it fails or is
 interrupted, run it again.";
 
 /// Flags of `restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Backups, each with all changes that follow it, or places that have backups. The newest state
-    /// among them is restored. S3 is reached as [backup] in the configuration says.
+    /// Backup files or locations. The newest state among them is restored, including incremental
+    /// changes. S3 settings come from the backup section of the configuration.
     #[arg(
         value_name = "FILE|DIR|S3",
         requires = "key",
@@ -58,33 +58,34 @@ pub struct RestoreArgs {
     /// Which history to restore, if the backups belong to several. The command lists them.
     #[arg(long, value_name = "NAME", requires = "files")]
     history: Option<String>,
-    /// The private half of a recipient's key.
+    /// The private key of one of the backup's recipients.
     #[arg(long, value_name = "FILE", requires = "files")]
     key: Option<PathBuf>,
-    /// Instead of a backup: the data directory of a node that is left, and does not run.
+    /// Restore from the data directory of a surviving, stopped node instead of a backup.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "history"])]
     from_disk: Option<PathBuf>,
-    /// The root key of that node [default: the one of the configuration].
+    /// The root key of that node [default: the one in the configuration].
     #[arg(long, value_name = "FILE", requires = "from_disk")]
     root_key: Option<PathBuf>,
     #[command(flatten)]
     opener: OpenerArgs,
-    /// The configuration of the node that begins the Region anew, alone.
+    /// The configuration of the restored Region's first node.
     #[arg(long, value_name = "FILE", env = "MERIDIAN_CONFIG")]
     config: PathBuf,
-    /// The configurations of the Region's other nodes, where they are at hand: with --confirm all
-    /// of them, and that of --config, get the Region's new identity. May be repeated.
+    /// The configuration of another node of the Region. --confirm writes the Region's new
+    /// incarnation to it and to --config. May be repeated.
     #[arg(long, value_name = "FILE")]
     others: Vec<PathBuf>,
     #[command(flatten)]
     storage: crate::data_dir::DataDirArgs,
-    /// Bring keys back disabled, until somebody has looked at what was revoked meanwhile.
+    /// Restore keys as disabled, so that you can first repeat any revocations made after the
+    /// backup.
     #[arg(long, visible_alias = "disabled")]
     keys_disabled: bool,
-    /// The name of the Region, typed: what is left of it elsewhere must never run again.
+    /// The Region's name, to confirm the restore. Its old nodes must never run again.
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
-    /// The id that the command has shown without --confirm: fail unless exactly that is restored.
+    /// The plan id from a run without --confirm. Fails unless exactly that state is restored.
     /// Required if later backups are damaged.
     #[arg(long, value_name = "ID")]
     plan: Option<String>,
@@ -198,11 +199,9 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
     let about = found.about();
     let age = now().millis_since(about.region_time) / 1000 * 1000;
     let mut text = format!(
-        "{}; all {materials} key materials open.\n\
-         Nobody remembers what was acknowledged after that, {} ago: keys that were made are \
-         missing, and deletions and revocations are undone. `--disabled` brings keys back \
-         disabled.\n\
-         Other nodes of the earlier `{}` must never run again.",
+        "{}; all {materials} key materials open.\nChanges acknowledged after that time, {} ago, \
+         are lost: newer keys are missing, and deletions and revocations are undone. `--disabled` \
+         restores keys as disabled.\nThe other old nodes of `{}` must never run again.",
         text(about),
         Span::from_ms(age),
         about.region,
@@ -216,7 +215,8 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
     }
     if config.invitation.is_some() {
         text.push_str(
-            "\nIt goes on among the Regions that have invited it, and follows what they agreed on.",
+            "\nIt rejoins the Regions that invited it, and adopts the changes that they agreed \
+             on.",
         );
         return text;
     }
@@ -227,7 +227,7 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
     let others: Vec<String> = others.map(|region| format!("`{region}`")).collect();
     if !others.is_empty() {
         text.push_str(&format!(
-            "\nIt will be the only Region of its deployment. Go on only if {} will never come \
+            "\nIt will be the only Region of its deployment. Continue only if {} will never come \
              back.",
             others.join(" and ")
         ));
@@ -251,7 +251,7 @@ fn done(config: &NodeConfig, restored: &Restored) -> String {
     }
     if restored.scheduled > 0 {
         text.push_str(&format!(
-            "\n{} keys are scheduled for deletion, and wait for their whole window again",
+            "\n{} keys are scheduled for deletion; their waiting periods start again",
             restored.scheduled
         ));
     }

@@ -56,13 +56,13 @@ pub(super) fn section(report: &Report) -> Markup {
     let decades = Decades::of(&report.latency);
     html! {
         section {
-            h2 { "What clients waited" }
+            h2 { "Client latency" }
             p.legend {
                 (swatch("background:var(--p50)", "median"))
                 (swatch("background:var(--max)", "longest"))
                 (swatch("background:var(--bad)", "served by no Region"))
-                (swatch("background:var(--fault);opacity:.2", "a fault is in force"))
-                span { "logarithmic; what a client waited until some Region served it" }
+                (swatch("background:var(--fault);opacity:.2", "fault active"))
+                span { "logarithmic scale; includes failover to another Region" }
             }
             @for series in &report.latency {
                 h3 { "Clients of " (series.region) }

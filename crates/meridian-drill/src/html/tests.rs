@@ -221,7 +221,7 @@ fn page_shows_verdict_seed_command_targets_and_counts() {
         "1.2 s",
         "17 changes acknowledged, 0 missing",
         "at most 1 s: MISSED",
-        "What the words mean",
+        "Glossary",
     ] {
         assert!(page.contains(text), "{text}");
     }

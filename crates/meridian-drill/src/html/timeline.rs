@@ -45,8 +45,7 @@ pub(super) fn section(report: &Report) -> Markup {
             }
         }
     };
-    let gap = "nobody there is served, or no shared change acknowledged, after what the dashed \
-               lines mark";
+    let gap = "outage of client requests or shared changes, after the event at the dashed line";
     html! {
         section {
             h2 { "Timeline" }

@@ -24,7 +24,7 @@ impl Report {
         for (name, value) in self.about() {
             let _ = writeln!(text, "{name:<9}{value}");
         }
-        let _ = writeln!(text, "\nTimeline, from the begin of the drill");
+        let _ = writeln!(text, "\nTimeline, from the start of the drill");
         for event in &self.timeline {
             let _ = writeln!(text, "  t+{:>7} ms  {}", event.at_ms, event.event);
         }
@@ -38,7 +38,7 @@ impl Report {
         if let Some(reason) = &self.stopped {
             let _ = writeln!(text, "\nStopped early: {reason}");
         }
-        let _ = writeln!(text, "\nWhat the words mean");
+        let _ = writeln!(text, "\nGlossary");
         for (word, meaning) in GLOSSARY {
             let _ = writeln!(text, "{}", wrapped(&format!("  {word}: {meaning}"), "    "));
         }

@@ -34,16 +34,16 @@ pub struct CreateArgs {
     /// The Region [default: that of --admin, or a local cluster's first].
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
-    /// The public half of a key that can open the backup. May be repeated [default: that of the
-    /// operator's folder].
+    /// A public key to encrypt the backup for. May be repeated [default: the one in the operator
+    /// directory].
     #[arg(long, value_name = "FILE")]
     recipient: Vec<PathBuf>,
-    /// Where to write it: a new file; or a directory or `s3://BUCKET/PREFIX`, where it gets a name
-    /// by Region and time.
+    /// A new file, a directory or `s3://BUCKET/PREFIX`. In the last two, the backup is named by
+    /// Region and time.
     #[arg(long, value_name = "FILE|DIR|S3")]
     output: Location,
-    /// In a directory or in S3: delete earlier manual backups that this one provably continues,
-    /// until so many are left. Scheduled backups and those of other histories are never deleted.
+    /// How many manual backups to retain in a directory or in S3. Only backups that this one
+    /// provably continues are deleted, never scheduled ones or those of other histories.
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroU32>,
     #[command(flatten)]

@@ -44,11 +44,10 @@ pub struct AccessArgs(AccessFlags);
 struct AccessFlags {
     #[command(flatten)]
     dir: DirArgs,
-    /// The folder that `meridian init` made for operators, instead of a local cluster: with the
-    /// certificate and the addresses of all nodes.
+    /// Connect to a deployment through the operator directory that `meridian init` created.
     #[arg(long, value_name = "DIR", env = "MERIDIAN_OPERATOR")]
     operator: Option<PathBuf>,
-    /// The cluster address of a node of the Region to command, instead of either.
+    /// Connect to one node by its cluster address.
     #[arg(long, value_name = "HOST:PORT", requires_all = ["ca", "cert", "key_file"])]
     admin: Option<String>,
     /// The deployment's certificate authority (PEM).
@@ -78,7 +77,7 @@ impl FromArgMatches for AccessArgs {
         let mut flags = AccessFlags::from_arg_matches(matches)?;
         let typed = ["data_dir", "operator", "admin"].map(is_typed);
         if typed.iter().filter(|typed| **typed).count() > 1 {
-            let message = "name one of --data-dir, --operator and --admin: each says where to go\n";
+            let message = "pass only one of --data-dir, --operator and --admin\n";
             return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
         }
         if is_typed("data_dir") {

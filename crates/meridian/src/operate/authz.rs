@@ -69,13 +69,13 @@ pub struct SimulateArgs {
     /// A file with the key policy.
     #[arg(long, value_name = "FILE")]
     key_policy: Option<PathBuf>,
-    /// A file with an identity policy, instead of all that the caller has; repeat for more.
+    /// A file with an identity policy that replaces all of the caller's. May be repeated.
     #[arg(long, value_name = "FILE")]
     identity_policy: Vec<PathBuf>,
     /// A file with the permissions boundary.
     #[arg(long, value_name = "FILE")]
     boundary: Option<PathBuf>,
-    /// A file with a session policy, instead of all that the caller has; repeat for more.
+    /// A file with a session policy. May be repeated.
     #[arg(long, value_name = "FILE")]
     session_policy: Vec<PathBuf>,
 }

@@ -32,20 +32,20 @@ use crate::{
 pub const EXAMPLES: &str = "Examples:
   meridian console --operator ops --region us-east-1=https://kms.us.internal --region eu-west-1=https://kms.eu.internal
   AWS_PROFILE=auditor meridian console --operator ops --region us-east-1=https://kms.us.internal
-Keys are read and changed with your access key, which is found where AWS's own programs look for one.
+Keys are read and changed with the credentials from your AWS configuration.
 A local cluster has a console already: `meridian local status` prints its address.";
 
 /// Flags of `console`.
 #[derive(Debug, Args)]
 pub struct ConsoleArgs {
-    /// A Region and where its KMS is. Repeat for each.
+    /// A Region and its KMS endpoint. Repeat for each Region.
     #[arg(long = "region", required = true, value_name = "REGION=URL", value_parser = place)]
     regions: Vec<(Region, String)>,
-    /// The port, on this machine alone.
+    /// The port to listen on, on loopback only.
     #[arg(long, default_value_t = 8120)]
     port: u16,
-    /// Try the Regions against each other once a second while somebody looks, under a key that is
-    /// made for it: `alias/meridian-console`.
+    /// While a page is open, test cross-Region decryption once a second. Creates the key
+    /// `alias/meridian-console`.
     #[arg(long)]
     heartbeat: bool,
     #[command(flatten)]

@@ -26,7 +26,7 @@ pub enum KeyCommand {
     #[command(after_help = "Examples:
   meridian key promote mrk-0123... --in eu-west-1
   meridian key promote mrk-0123... --in eu-west-1 --unsafe    only when no majority of Regions can be reached
-While the primary lives, `aws kms update-primary-region` moves it without an operator.")]
+If the primary Region is available, use `aws kms update-primary-region` instead.")]
     Promote(PromoteKeyArgs),
     /// Compare a key's policy, aliases, tags, grants and state between its Regions.
     #[command(after_help = meridian_drift::DIFF_EXAMPLES)]
@@ -34,7 +34,7 @@ While the primary lives, `aws kms update-primary-region` moves it without an ope
     /// Copy a key's policy, aliases, tags and grants from one Region to the others.
     #[command(after_help = meridian_drift::SYNC_EXAMPLES)]
     Sync(meridian_drift::SyncArgs),
-    /// Who used a key last, and what points to it, before somebody deletes it.
+    /// Check a key's recent use, aliases and grants before deleting it.
     #[command(after_help = "Examples:
   meridian key safe-to-delete alias/payments
   meridian key safe-to-delete 1234abcd-... --unused-for 365d --json

@@ -24,27 +24,27 @@ pub enum NodeCommand {
   meridian node add 2 --promote --in eu-west-1    one of the nodes that the Region is configured with
   meridian node add 4 --in eu-west-1 --cluster-address 10.2.0.14:9101 --api-address 10.2.0.14:8101")]
     Add(AddArgs),
-    /// Take a node back whose disk was lost: start it with an empty data directory first.
+    /// Replace a node whose disk was lost. Start it with an empty data directory first.
     #[command(after_help = "Examples:
   meridian node replace 2 --in eu-west-1
-The same as `node remove`, `node add --promote`, at the same address. Repeat it if it breaks off.")]
+The same as `node remove`, `node add --promote`, at the same address. It is safe to repeat.")]
     Replace(RemoveArgs),
     /// Make a learner a voter.
     #[command(after_help = "Examples:\n  meridian node promote 4 --in eu-west-1")]
     Promote(NodeArgs),
-    /// Remove a node, voter or learner. The leader hands over first.
+    /// Remove a voter or learner. A leader transfers leadership first.
     #[command(after_help = "Examples:
   meridian node remove 2 --in eu-west-1
   meridian node remove 2 --in eu-west-1 --confirm eu-west-1/2    although the Region stops without it")]
     Remove(RemoveArgs),
-    /// Move leadership to a node, or to the most advanced voter.
+    /// Transfer leadership to a node, by default the most up-to-date voter.
     #[command(after_help = "Examples:
   meridian node transfer-leader --in eu-west-1
   meridian node transfer-leader 3 --in eu-west-1")]
     TransferLeader(TransferArgs),
-    /// See whether all nodes of a Region have the same state.
+    /// Check that all nodes of a Region have the same state.
     #[command(
-        after_help = "Examples:\n  meridian node compare --in eu-west-1    after an upgrade, say"
+        after_help = "Examples:\n  meridian node compare --in eu-west-1    for example after an upgrade"
     )]
     Compare(RegionArgs),
     /// Make the leader take a snapshot now.
@@ -70,10 +70,10 @@ pub struct RegionArgs {
 pub struct AddArgs {
     /// The new node's number.
     node: NodeId,
-    /// Its address for other nodes [default: what the leader's configuration has for its number].
+    /// Its cluster address [default: the one in the leader's configuration].
     #[arg(long, value_name = "HOST:PORT", requires = "api_address")]
     cluster_address: Option<String>,
-    /// Its API's address.
+    /// Its API address.
     #[arg(long, value_name = "HOST:PORT", requires = "cluster_address")]
     api_address: Option<String>,
     /// Make it a voter as soon as it has caught up.
@@ -106,7 +106,7 @@ pub struct RemoveArgs {
 /// Flags of `node transfer-leader`.
 #[derive(Debug, Args)]
 pub struct TransferArgs {
-    /// The node that is to lead.
+    /// The new leader.
     node: Option<NodeId>,
     #[command(flatten)]
     region: RegionArgs,

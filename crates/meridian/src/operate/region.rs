@@ -34,12 +34,12 @@ use crate::{
 
 /// Of commands about any number of keys.
 const WHY_IT_TAKES_LONG: &str =
-    "Keys are changed some hundred at a time. If this command breaks off, give it again later.";
+    "Updating keys in batches. If this command is interrupted, run it again.";
 
 /// Commands of `meridian region`.
 #[derive(Debug, Subcommand)]
 pub enum RegionCommand {
-    /// What each Region knows of itself and of the others.
+    /// Show each Region's leader, backups, replication lag and alarms.
     #[command(after_help = "Examples:
   meridian region status
   meridian region status --admin 10.0.0.1:9101 --ca ca.pem --cert operator.pem --key-file operator.key --json")]
@@ -47,65 +47,62 @@ pub enum RegionCommand {
     /// Create a new Region on its empty nodes. Needed once, after they have been started.
     #[command(after_help = found::EXAMPLES)]
     Found(found::FoundArgs),
-    /// Make a Region primary of every key of a lost Region, or of one key.
+    /// Move the primary role for all keys of a lost Region, or for one key, to another Region.
     #[command(after_help = "Examples:
   meridian region promote --lost us-east-1 --to eu-west-1
   meridian region promote --lost us-east-1             to the first other data Region
   meridian region promote --key mrk-0123... --to eu-west-1
   meridian region promote --lost us-east-1 --unsafe    only if no majority of Regions is reachable")]
     Promote(PromoteArgs),
-    /// Make the key that opens the secrets of access keys when the identity home is lost. It lies
-    /// on no node: keep it where backups are kept.
+    /// Create the key that recovers access key secrets if the identity home is lost. Store it
+    /// offline, not on a node.
     #[command(after_help = recovery_key::EXAMPLES)]
     RecoveryKey(recovery_key::RecoveryKeyArgs),
-    /// Remove a Region from keys' members, so that rotations no longer wait for it.
+    /// Remove a Region's replicas of keys, so that rotations no longer wait for it.
     #[command(after_help = "Examples:
   meridian region evict us-east-1 --key mrk-0123... --in eu-west-1    (run in the key's primary Region)
   meridian region evict us-east-1 --in eu-west-1                      (from every key whose primary is eu-west-1)
   meridian region evict us-east-1 --in eu-west-1 --confirm us-east-1  (although it is alive and loses them)")]
     Evict(EvictArgs),
-    /// Make the keys and the identity of a Region that is to come in; contacts nobody.
+    /// Generate the keys and identity of a new Region. Works offline.
     #[command(after_help = prepare::EXAMPLES)]
     Prepare(prepare::PrepareArgs),
-    /// Let a prepared Region in, new or as a new incarnation, and write what its nodes are started
-    /// with.
+    /// Add a prepared Region to the deployment, and write the invitation that its nodes need.
     #[command(visible_alias = "add", after_help = change::INVITE_EXAMPLES)]
     Invite(change::InviteArgs),
-    /// Let a Region that was lost go on under a new identity, in its old place among the others.
+    /// Readmit a lost Region as a new incarnation, before restoring it.
     #[command(after_help = renew::EXAMPLES)]
     Renew(renew::RenewArgs),
     /// Replace the signing key, root key and domain key of a Region after a theft, and list the
     /// keys whose material should be rotated.
     #[command(after_help = rekey::EXAMPLES)]
     Rekey(rekey::RekeyArgs),
-    /// Tell all Regions where the nodes of one are reached.
+    /// Announce a Region's new node addresses to all Regions.
     #[command(after_help = "Examples:
   meridian region link eu-west-1 --node 10.2.0.11:9101 --node 10.2.0.12:9101")]
     Link(change::LinkArgs),
-    /// Remove a Region from the deployment: it votes no more, and primaries drop it from their
-    /// keys.
+    /// Remove a Region from the deployment, with its vote and its replicas.
     #[command(after_help = change::REMOVE_EXAMPLES)]
     Remove(change::RemoveArgs),
-    /// End a change of the voting Regions that waits for some of them: an invitation, a removal or
-    /// a new address. What is in force already stays.
+    /// Cancel a pending invitation, removal or address change. A committed change stays.
     #[command(after_help = change::WITHDRAW_EXAMPLES)]
     Withdraw(change::WithdrawArgs),
-    /// Stop the messages between Regions; cryptography goes on. `--in` another Region also ends
-    /// there the sessions that the Region made.
+    /// Stop replication with a Region; cryptographic operations continue. With `--in`, that other
+    /// Region also rejects the sessions that the isolated Region issued.
     #[command(after_help = "Examples:
   meridian region isolate eu-west-1                    eu-west-1 speaks to no other Region
   meridian region isolate eu-west-1 --in us-east-1     us-east-1 does not speak to eu-west-1")]
     Isolate(change::IsolateArgs),
-    /// Resume the messages that `isolate` stopped.
+    /// Resume replication after `isolate`.
     #[command(after_help = "Examples:\n  meridian region return eu-west-1")]
     Return(change::IsolateArgs),
-    /// Show Region time, by which keys are deleted and rotated, and confirm a jump of the clocks.
+    /// Show the Region time that governs key deletion and rotation, or confirm a clock jump.
     #[command(after_help = clock::EXAMPLES)]
     Clock(clock::ClockArgs),
     /// Show which releases a Region's nodes run, and raise its feature level after an upgrade.
     #[command(after_help = upgrade::EXAMPLES)]
     Upgrade(upgrade::UpgradeArgs),
-    /// Show or export what a Region has promised, accepted and learned about multi-Region keys.
+    /// Show or export a Region's consensus state for multi-Region keys.
     #[command(after_help = registers::EXAMPLES)]
     Registers(registers::RegistersArgs),
 }
@@ -115,10 +112,10 @@ pub enum RegionCommand {
 pub struct EvictArgs {
     /// The Region to remove.
     region: Region,
-    /// From this key only [default: every key whose primary is the asked Region].
+    /// Evict from this key only [default: every key whose primary is the Region of --in].
     #[arg(long, value_name = "KEY_ID")]
     key: Option<KeyId>,
-    /// The key's primary Region, which decides.
+    /// The primary Region of the keys.
     #[arg(long = "in", value_name = "REGION")]
     primary: Option<Region>,
     #[command(flatten)]

@@ -14,8 +14,7 @@ use crate::{
 /// Commands of `meridian rotation`.
 #[derive(Debug, Subcommand)]
 pub enum RotationCommand {
-    /// Show rotations, imports and replications that are not complete, and the Regions that they
-    /// wait for.
+    /// Show pending rotations, imports and replications, and the Regions that they wait for.
     #[command(after_help = "Examples:
   meridian rotation status                        every Region of a local cluster
   meridian rotation status --in us-east-1 --json

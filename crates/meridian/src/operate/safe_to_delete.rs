@@ -15,7 +15,7 @@ use crate::{failure::Failure, operate::access::AccessArgs};
 pub struct SafeToDeleteArgs {
     /// Key id, key ARN or alias.
     key: String,
-    /// A key that nobody used for so long is not in use.
+    /// How long the key must have been unused.
     #[arg(long, value_name = "SPAN", default_value = "90d")]
     unused_for: Span,
     /// Accept that the last records of a removed or replaced node may be lost. Without this flag
@@ -154,7 +154,9 @@ impl Report {
         });
         let last = last.unwrap_or_else(|| match self.verdict {
             Verdict::Unknown => "no use was found, but not everything could be checked".to_owned(),
-            Verdict::Safe | Verdict::InUse => "never used, as far as is remembered".to_owned(),
+            Verdict::Safe | Verdict::InUse => {
+                "never used, according to the retained records".to_owned()
+            }
         });
         say!("{}: {last}", self.verdict.name());
         for doubt in &self.doubts {

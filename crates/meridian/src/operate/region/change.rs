@@ -23,21 +23,21 @@ pub(super) const INVITE_EXAMPLES: &str = "Examples:
   meridian region invite ./ap-south-1 --node 10.4.0.11:9101 --node 10.4.0.12:9101 --output invitation.json
   (start its nodes with `invitation = \"invitation.json\"`, then replicate keys to it)";
 pub(super) const REMOVE_EXAMPLES: &str = "Examples:
-  meridian region promote us-east-1 --in eu-west-1            (its keys get another primary first)
+  meridian region promote --lost us-east-1 --to eu-west-1     (its keys get another primary first)
   meridian region remove us-east-1 --in eu-west-1
   meridian region remove us-east-1 --in eu-west-1 --confirm us-east-1    (keys that only it holds are lost with it)
   meridian region remove us-east-1 --in eu-west-1 --unsafe    only when no majority of Regions can be reached
-What is lost is said first. While other Regions do not answer, the removal waits for them: `region withdraw` ends it.";
+Any loss is shown first. The removal waits for unreachable Regions; `region withdraw` cancels it.";
 pub(super) const WITHDRAW_EXAMPLES: &str = "Examples:
-  meridian region status                    (says what waits)
+  meridian region status                    (shows the pending change)
   meridian region withdraw --in eu-west-1";
 
 /// Flags of `region invite`.
 #[derive(Debug, Args)]
 pub struct InviteArgs {
-    /// What `region prepare` wrote: the directory, or its `region.json`.
+    /// The directory that `region prepare` wrote, or its `region.json`.
     prepared: PathBuf,
-    /// The cluster address of one of its nodes; repeat for more.
+    /// The cluster address of one of its nodes. May be repeated.
     #[arg(long = "node", value_name = "HOST:PORT", required = true)]
     nodes: Vec<String>,
     /// Where to write the invitation; without it, it is printed.
@@ -50,9 +50,9 @@ pub struct InviteArgs {
 /// Flags of `region link`.
 #[derive(Debug, Args)]
 pub struct LinkArgs {
-    /// The Region that is reached elsewhere.
+    /// The Region whose addresses have changed.
     region: Region,
-    /// The cluster address of one of its nodes; repeat for more.
+    /// The cluster address of one of its nodes. May be repeated.
     #[arg(long = "node", value_name = "HOST:PORT", required = true)]
     nodes: Vec<String>,
     #[command(flatten)]
@@ -67,8 +67,8 @@ pub struct RemoveArgs {
     /// Proceed without a majority of voting Regions.
     #[arg(long = "unsafe")]
     unsafe_removal: bool,
-    /// Give up the keys that only this Region holds. Always needs the name of the Region, typed or
-    /// in --confirm.
+    /// Accept the loss of the keys that only this Region holds. You must confirm with the Region's
+    /// name.
     #[arg(long, hide = true)]
     lose_keys: bool,
     #[command(flatten)]
@@ -89,8 +89,7 @@ pub struct WithdrawArgs {
 pub struct IsolateArgs {
     /// The Region.
     region: Region,
-    /// The Region that is commanded [default: that of --admin, or the named one in a local
-    /// cluster].
+    /// The Region that applies the change [default: that of --admin, or the named Region].
     #[arg(long = "in", value_name = "REGION")]
     commanded: Option<Region>,
     #[command(flatten)]
@@ -103,8 +102,7 @@ pub struct IsolateArgs {
 /// Whom to ask.
 #[derive(Debug, Args)]
 pub(super) struct AskedArgs {
-    /// The Region that proposes the change [default: that of --admin, or a local cluster's first
-    /// that leads].
+    /// The Region that proposes the change [default: that of --admin, or the first with a leader].
     #[arg(long = "in", value_name = "REGION")]
     proposer: Option<Region>,
     #[command(flatten)]

@@ -9,13 +9,14 @@ use serde_json::json;
 use crate::{failure::Failure, operate::access::AccessArgs};
 
 pub(super) const EXAMPLES: &str = "Examples:
-  meridian region clock --in eu-west-1                        what the clocks show, and what would fall due by them
-  meridian region clock --in eu-west-1 --confirm eu-west-1    they are right: let it fall due";
+  meridian region clock --in eu-west-1                        show the clocks and the affected keys
+  meridian region clock --in eu-west-1 --confirm eu-west-1    confirm that the clocks are correct";
 
 /// Flags of `region clock`.
 #[derive(Debug, Args)]
 pub struct ClockArgs {
-    /// The clocks are right, and what falls due by them may: the name of the Region.
+    /// The Region's name, to confirm that the clocks are correct. Deletions and rotations that are
+    /// due then take effect.
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
     /// The Region [default: that of --admin, or a local cluster's first].
@@ -73,9 +74,9 @@ fn print(reply: &messages::ClockReply) {
         Span::from_ms(held_back_ms)
     );
     match reply.falls_due_count {
-        0 => say!("Nothing would fall due by them."),
-        1 => say!("By them 1 key falls due:"),
-        count => say!("By them {count} keys fall due:"),
+        0 => say!("No key would be affected at that time."),
+        1 => say!("At that time, 1 key falls due:"),
+        count => say!("At that time, {count} keys fall due:"),
     }
     reply.falls_due.iter().for_each(|what| say!("  {what}"));
     let named = u64::try_from(reply.falls_due.len()).unwrap_or(u64::MAX);
@@ -83,7 +84,7 @@ fn print(reply: &messages::ClockReply) {
         say!("  and {more} more");
     }
     let region = &reply.region;
-    say!("If the clocks are wrong, set them right: nothing is lost. If they are right:");
+    say!("If the clocks are wrong, correct them; nothing is lost. If they are correct, run:");
     say!("  meridian region clock --in {region} --confirm {region}");
 }
 

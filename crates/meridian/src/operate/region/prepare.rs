@@ -25,25 +25,24 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian region prepare ap-south-1 --output /etc/meridian/ap-south-1
   meridian region prepare eu-central-1 --witness --output ./witness
   meridian region prepare ap-south-1 --output ./ap-south-1 --ca-dir ./pki --nodes 3    certificates too
-A Region that lost everything, or whose disks went back to an earlier state, is prepared anew, for an empty data directory.";
+If a Region lost its data or was rolled back, prepare it again and use empty data directories.";
 
 /// Flags of `region prepare`.
 #[derive(Debug, Args)]
 pub struct PrepareArgs {
     /// The Region.
     region: Region,
-    /// A witness: it votes and holds no key material.
+    /// Prepare a witness, which votes but holds no key material.
     #[arg(long)]
     witness: bool,
-    /// Where to write `region.json`, `signing.key`, and for a data Region `root.key`. Must not hold
-    /// any of them.
+    /// The directory for `region.json`, `signing.key` and a data Region's `root.key`. None of them
+    /// may exist yet.
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
-    /// The directory with `ca.pem` and `ca.key` of the deployment: certificates of the nodes are
-    /// written too.
+    /// Also issue node certificates, with the `ca.pem` and `ca.key` in this directory.
     #[arg(long, value_name = "DIR", requires = "nodes")]
     ca_dir: Option<PathBuf>,
-    /// How many nodes.
+    /// The number of nodes.
     #[arg(long, requires = "ca_dir")]
     nodes: Option<NodeId>,
     /// Print JSON.
@@ -114,7 +113,7 @@ pub(super) fn run(args: &PrepareArgs) -> Result<(), Failure> {
     marker.clear()?;
     say::answer(args.json, &prepared, || {
         say!(
-            "{} is prepared in `{}`: `meridian region invite` lets it in",
+            "{} is prepared in `{}`: add it with `meridian region invite`",
             args.region,
             args.output.display()
         );

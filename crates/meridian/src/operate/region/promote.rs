@@ -53,18 +53,18 @@ pub struct PromoteKeyArgs {
 /// What both kinds of promotion leave to choose.
 #[derive(Debug, Args)]
 struct HowArgs {
-    /// The Region that becomes primary [default: a local cluster's first data Region that is not
-    /// lost].
+    /// The Region that becomes primary [default: the first data Region that is not lost].
     #[arg(long = "in", visible_alias = "to", value_name = "REGION")]
     candidate: Option<Region>,
-    /// Proceed without a majority of voting Regions. What the lost Regions acknowledged last may be
-    /// missing. Also resolves keys whose lost primary had begun to remove their last replica.
+    /// Proceed without a majority of voting Regions. The last changes that the lost Regions
+    /// acknowledged may be missing. Also resolves keys whose lost primary had begun to remove their
+    /// last replica.
     #[arg(long = "unsafe")]
     unsafe_promotion: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
-    /// The recovery key, when the lost Region is the identity home: without it access keys end
-    /// after 90 days. A local cluster uses its own.
+    /// The recovery key, needed if the lost Region is the identity home. Without it, access keys
+    /// stop working after 90 days. A local cluster uses its own.
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
     #[command(flatten)]

@@ -22,7 +22,7 @@ use crate::{
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region recovery-key --output recovery.key
-  meridian region promote us-east-1 --recovery-key recovery.key    when the identity home is lost
+  meridian region promote --lost us-east-1 --recovery-key recovery.key    when the identity home is lost
 A new key replaces the one before: make one after each use, and when somebody may have copied it.";
 
 /// Flags of `region recovery-key`.

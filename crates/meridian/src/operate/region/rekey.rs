@@ -34,9 +34,9 @@ use crate::{
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region rekey us-east-1                          a Region of a local cluster
-  meridian node remove 2 --in us-east-1 ...                elsewhere the stolen machine goes first
+  meridian node remove 2 --in us-east-1 ...                in a deployment, remove the stolen node first
   meridian region rekey us-east-1 --files ./us-east-1 ...  makes keys in your copies, and says where to put them
-  meridian region rekey us-east-1 --files ./us-east-1 ...  once they are on the nodes: the rest
+  meridian region rekey us-east-1 --files ./us-east-1 ...  again, once the files are on the nodes
   meridian region rekey us-east-1 --list ...               the keys whose material is still to be rotated";
 
 /// Nodes look at their files every second.
@@ -221,17 +221,13 @@ async fn keys_to_rotate(leader: &mut AdminClient) -> Result<Vec<messages::KeyToR
 
 fn print_exposed(keys: &[messages::KeyToRotate]) {
     if keys.is_empty() {
-        return say!("No key seals with material from before.");
+        return say!("No key still encrypts with material from before the rekey.");
     }
     say!(
-        "Whoever had the disk and the root key could read the material of {} keys. What they seal \
-         from",
+        "Anyone with the disk and the root key could read the material of {} keys. Rotate them",
         keys.len()
     );
-    say!(
-        "now on is safe once their material is replaced; what they have sealed has to be encrypted \
-         again:"
-    );
+    say!("to protect new data, and re-encrypt the existing data:");
     for key in keys.iter().take(SHOWN) {
         say!("  {}  {}", key.arn, key.what);
     }

@@ -12,7 +12,7 @@ use super::{change::write_invitation, prepare::PreparedRegion};
 use crate::{failure::Failure, operate::access::AccessArgs};
 
 pub(super) const EXAMPLES: &str = "Examples:
-  meridian region promote us-east-1 --in eu-west-1            (its keys get another primary first)
+  meridian region promote --lost us-east-1 --to eu-west-1     (its keys get another primary first)
   meridian region prepare us-east-1 --output ./us-east-1
   meridian region renew ./us-east-1 --in eu-west-1 --node 10.1.0.11:9101 --output invitation.json --confirm us-east-1
   (restore its first node with `invitation = \"invitation.json\"`: docs/operate/backup.md)
@@ -21,22 +21,22 @@ pub(super) const EXAMPLES: &str = "Examples:
 /// Flags of `region renew`.
 #[derive(Debug, Args)]
 pub struct RenewArgs {
-    /// What `region prepare` wrote: the directory, or its `region.json`.
+    /// The directory that `region prepare` wrote, or its `region.json`.
     prepared: PathBuf,
     /// Another Region, which proposes the change.
     #[arg(long = "in", value_name = "REGION")]
     proposer: Region,
-    /// The cluster address of one of its nodes; repeat for more.
+    /// The cluster address of one of its nodes. May be repeated.
     #[arg(long = "node", value_name = "HOST:PORT", required = true)]
     nodes: Vec<String>,
-    /// Where to write the invitation that its nodes are started with.
+    /// Where to write the invitation that its nodes need.
     #[arg(long, value_name = "FILE")]
     output: PathBuf,
-    /// The name of the renewed Region, typed: what is left of it must never run again.
+    /// The renewed Region's name, to confirm. Its old nodes must never run again.
     #[arg(long, value_name = "REGION")]
     confirm: Option<String>,
-    /// Proceed although other Regions hold keys that it leads: it leads them again, as its backup
-    /// and the others have them. For keys that `region promote` finds no other primary for.
+    /// Proceed although the Region is still the primary of keys with replicas. It stays their
+    /// primary. Use this if `region promote` finds no other primary for them.
     #[arg(long)]
     stays_primary: bool,
     /// Proceed without a majority of voting Regions.

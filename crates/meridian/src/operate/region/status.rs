@@ -11,7 +11,7 @@ use crate::{failure::Failure, operate::access::AccessArgs};
 /// Flags of `region status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Show this Region alone.
+    /// Show only this Region.
     #[arg(long = "in", value_name = "REGION")]
     pub(super) region: Option<Region>,
     #[command(flatten)]
@@ -192,11 +192,11 @@ fn print_directory(directory: &DirectoryView) {
         ),
         (
             !directory.votes,
-            "this Region came in and has no vote before it has read the others".to_owned(),
+            "this Region is new, and votes once it has synchronized with the others".to_owned(),
         ),
         (
             directory.reading,
-            "reading what was agreed on before the last change".to_owned(),
+            "synchronizing the records from before the last membership change".to_owned(),
         ),
         (
             !directory.isolated.is_empty(),

@@ -97,8 +97,9 @@ impl RegionSummary {
             self.alarms.insert("no majority of nodes responds".into());
         }
         for peer in &view.peers {
-            let describe = |alarm| format!("link to {}: {alarm}", peer.region);
-            self.alarms.extend(peer.alarms.iter().map(describe));
+            // Nodes keep these after their cause has gone.
+            let describe = |alarm| format!("earlier alarm about {}: {alarm}", peer.region);
+            self.warnings.extend(peer.alarms.iter().map(describe));
             if peer
                 .canary_age_ms
                 .is_some_and(|ms| ms > MAX_REPLICATION_LAG_MS)

@@ -11,13 +11,13 @@ use crate::{failure::Failure, operate::access::AccessArgs};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region upgrade --in eu-west-1                        which releases its nodes run, and what comes next
-  meridian region upgrade --in eu-west-1 --confirm eu-west-1    no node goes back to the release before
-Until then each node can be started with the release before, at any time.";
+  meridian region upgrade --in eu-west-1 --confirm eu-west-1    raise the level; this cannot be undone
+Until you raise the level, any node can be downgraded to the previous release.";
 
 /// Flags of `region upgrade`.
 #[derive(Debug, Args)]
 pub struct UpgradeArgs {
-    /// Use what the release has new, and end the way back: the name of the Region.
+    /// The Region's name, to raise its feature level. After that, no node can be downgraded.
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
     /// The Region [default: that of --admin, or the first].
@@ -87,16 +87,17 @@ fn print(reply: &messages::UpgradeReply) {
         }
     }
     if silent(reply).next().is_some() {
-        say!("The level can be raised once every node answers: start them, or remove them.");
+        say!(
+            "The level can be raised once every node responds: start or remove the missing nodes."
+        );
     } else if next_level > level {
         say!(
-            "Every node knows level {next_level}. To use it, and to end the way back to the \
-             release before:"
+            "Every node knows level {next_level}. To enable it, which rules out a downgrade, run:"
         );
         say!("  meridian region upgrade --in {region} --confirm {region}");
     } else if nodes.iter().any(|node| node.knows_level > *level) {
         say!("Some nodes run a later release than others: upgrade those as well.");
     } else {
-        say!("That is the newest that its nodes know.");
+        say!("That is the newest level that its nodes support.");
     }
 }
