@@ -44,10 +44,10 @@ pub enum Failure {
     Migrate(#[from] meridian_migrate::Error),
     /// Keys could not be listed.
     #[error(transparent)]
-    KeyList(#[from] crate::operate::key_list::ListError),
+    KeyList(#[from] crate::operate::query_error::ListError),
     /// An audit event cannot be explained.
     #[error(transparent)]
-    Event(#[from] crate::operate::authz::EventError),
+    Event(#[from] crate::operate::query_error::EventError),
     /// `meridian status` has another verdict than `healthy`.
     #[error("the deployment's status is `{0}`; `meridian region status` shows more detail")]
     NotHealthy(&'static str),

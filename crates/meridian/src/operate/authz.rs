@@ -3,8 +3,6 @@
 
 mod recorded;
 
-pub use recorded::EventError;
-
 use clap::{Args, Subcommand};
 use kms_admin::admin_messages as messages;
 use kms_os::{error::io_error, say, table::escape_text};
@@ -12,7 +10,10 @@ use kms_types::Region;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{
+    failure::Failure,
+    operate::{access::AccessArgs, query_error::EventError},
+};
 use recorded::RecordedRequest;
 
 /// Commands of `meridian authz`.
@@ -95,6 +96,9 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
         Some(id) => RecordedRequest::find(&question.access, id).await?,
         None => RecordedRequest::default(),
     };
+    if recorded.lacks_key() && question.key.is_none() {
+        return Err(EventError::UnknownKey.into());
+    }
     let request = messages::ExplainRequest {
         principal: question.principal.clone().unwrap_or(recorded.principal),
         action: question.action.clone().unwrap_or(recorded.action),

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     failure::Failure,
-    operate::{access::AccessArgs, patience::patiently},
+    operate::{access::AccessArgs, patience::patiently, query_error::ListError},
 };
 
 const CONCURRENT_REQUESTS: usize = 16;
@@ -45,23 +45,6 @@ pub struct ListArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-}
-
-/// Why keys could not be listed.
-#[derive(Debug, thiserror::Error)]
-pub enum ListError {
-    /// The AWS configuration is invalid.
-    #[error(transparent)]
-    Client(#[from] kms_client::ClientError),
-    /// This command never falls back to AWS's own endpoint.
-    #[error("no KMS endpoint is configured: pass --endpoint-url, or set AWS_ENDPOINT_URL_KMS")]
-    NoEndpoint,
-    /// Neither a flag nor the AWS configuration names a Region.
-    #[error("no Region is configured: pass --region, or set AWS_REGION")]
-    NoRegion,
-    /// Some Regions or keys could not be read.
-    #[error("the list is incomplete because of the errors above")]
-    Incomplete,
 }
 
 /// The endpoint and credentials to list with.

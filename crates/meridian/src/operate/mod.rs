@@ -13,6 +13,7 @@ pub mod key_stop;
 pub mod node;
 mod patience;
 mod progress_marker;
+pub mod query_error;
 pub mod region;
 pub mod root_key;
 pub mod rotation;

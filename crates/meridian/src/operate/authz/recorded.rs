@@ -10,6 +10,7 @@ use crate::{
     operate::{
         access::AccessArgs,
         audit::{Asked, Place},
+        query_error::EventError,
     },
 };
 
@@ -45,28 +46,6 @@ const CONDITIONS: [(&str, &str); 13] = [
     ("/requestParameters/wrappingKeySpec", "kms:WrappingKeySpec"),
 ];
 
-/// Why an event cannot be explained.
-#[derive(Debug, thiserror::Error)]
-pub enum EventError {
-    /// Every log was searched.
-    #[error(
-        "no retained audit record has the event id `{0}`; `meridian audit denied --json` shows ids"
-    )]
-    NotFound(String),
-    /// The record may be in a log that could not be read.
-    #[error(
-        "event `{0}` was not found, but some audit records could not be searched; `meridian audit \
-         tail` says which"
-    )]
-    IncompleteSearch(String),
-    /// The request succeeded, failed for another reason, or went to another service.
-    #[error(
-        "event `{0}` is not a KMS request that a policy denied; describe the request with \
-         --principal, --action and --key instead"
-    )]
-    NotADenial(String),
-}
-
 /// The parts of a denied request that policies can test.
 #[derive(Debug, Default)]
 pub(super) struct RecordedRequest {
@@ -78,6 +57,12 @@ pub(super) struct RecordedRequest {
 }
 
 impl RecordedRequest {
+    /// Returns `true` if the request used a key that only its ciphertext or grant token named.
+    pub(super) fn lacks_key(&self) -> bool {
+        let actions = ["kms:Decrypt", "kms:ReEncryptFrom", "kms:RetireGrant"];
+        self.key.is_none() && actions.contains(&self.action.as_str())
+    }
+
     /// Searches the audit logs of all Regions.
     pub(super) async fn find(access: &AccessArgs, event_id: &str) -> Result<Self, Failure> {
         let id = event_id.trim().to_lowercase();
