@@ -169,6 +169,12 @@ def test_a_key_is_made_disabled_and_described(own, browser):
     browser.click("Rotate now")
     browser.sees("on-demand rotation")
     browser.shot("key")
+    browser.size(390, 844)
+    browser.shot("key-phone")
+    right_edges = "[...document.querySelectorAll('main :is(td, button)')].map((it) => it.getBoundingClientRect().right)"
+    widest = browser.run(f"Math.max(document.documentElement.scrollWidth, ...{right_edges})")
+    browser.size()
+    assert widest <= 390
 
 
 def test_from_a_denied_call_to_its_statement(own, browser, payments):
