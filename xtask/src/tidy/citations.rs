@@ -38,12 +38,12 @@ struct Known {
 }
 
 impl Known {
-    /// `KMS:CreateKey` resolves through the entry `KMS:<Operation>`, if there is such an operation.
+    /// `KMS:CreateKey` resolves through the entry `KMS:{Operation}`, if there is such an operation.
     fn has(&self, key: &str) -> bool {
         let operation = key
             .strip_prefix("KMS:")
             .is_some_and(|name| self.operations.contains(name));
-        self.keys.contains(key) || (operation && self.keys.contains("KMS:<Operation>"))
+        self.keys.contains(key) || (operation && self.keys.contains("KMS:{Operation}"))
     }
 }
 
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn an_operation_resolves_by_its_name_only() {
         let files = [
-            (REFERENCES, "- **[KMS:<Operation>]** the operation's page\n"),
+            (REFERENCES, "- **[KMS:{Operation}]** the operation's page\n"),
             (OPERATIONS, "operations! { CreateKey, Encrypt }"),
             ("a.rs", "// [KMS:CreateKey] [KMS:CreateKeys]\n"),
         ];
