@@ -1,24 +1,15 @@
 """The manual lists all its pages, and its commands and flags exist."""
 
-import functools
 import re
+import shutil
 import subprocess
 
+import pytest
 from harness import settings
+from reference.commands import help_text, subcommands
 
 DOCS = settings.ROOT / "docs"
 PAGES = sorted(DOCS.rglob("*.md"))
-
-
-@functools.cache
-def help_text(*command: str) -> str:
-    result = subprocess.run([settings.BINARY, *command, "--help"], capture_output=True, text=True, check=True)
-    return result.stdout
-
-
-def subcommands(*command: str) -> list[str]:
-    listing = re.search(r"^Commands:\n((?:  .*\n)+)", help_text(*command), re.MULTILINE)
-    return re.findall(r"^  (\S+)", listing[1], re.MULTILINE) if listing else []
 
 
 def unknown_words(arguments: list[str]) -> list[str]:
@@ -45,6 +36,20 @@ def invocations(page: str) -> list[list[str]]:
 def test_the_table_of_contents_lists_every_page():
     listed = set(re.findall(r"\]\((.*?)\)", (DOCS / "SUMMARY.md").read_text()))
     assert listed == {str(page.relative_to(DOCS)) for page in PAGES} - {"SUMMARY.md"}
+
+
+@pytest.mark.full
+def test_mdbook_builds_a_searchable_site(tmp_path):
+    home = settings.ROOT / "target" / "mdbook"
+    program = shutil.which("mdbook") or shutil.which(home / "bin" / "mdbook")
+    if not program:
+        if not shutil.which("micromamba"):
+            pytest.skip("--full needs mdbook or micromamba for this")
+        subprocess.run(["micromamba", "create", "-y", "-q", "-p", home, "-c", "conda-forge", "mdbook"], check=True)
+        program = home / "bin" / "mdbook"
+    built = subprocess.run([program, "build", settings.ROOT, "-d", tmp_path], capture_output=True, text=True)
+    assert built.returncode == 0 and "WARN" not in built.stderr, built.stderr
+    assert "reference/commands.html#meridian-status" in next(tmp_path.glob("searchindex*.js")).read_text()
 
 
 def test_a_misspelled_command_or_flag_is_found(binary):
