@@ -8,7 +8,7 @@ import subprocess
 import sysconfig
 
 import pytest
-from harness import settings
+from harness import programs, settings
 from harness.cluster import Cluster
 
 README = (settings.ROOT / "README.md").read_text()
@@ -25,11 +25,23 @@ def blocks(language: str, text: str = GUIDE) -> list[str]:
 BLOCKS = blocks("sh")
 
 
-def test_the_first_two_commands():
-    first, second = blocks("sh", README)[:2]
-    assert first == "cargo run --profile quick -p meridian -- drill region-loss\n"
-    assert second == "./tests/run\n"
+def test_the_first_screen_installs_runs_and_tests():
+    install, run, test = blocks("sh", "\n".join(README.splitlines()[:30]))
+    assert install == "cargo install --locked --profile quick --path crates/meridian\n"
+    assert re.findall(r"(?m)^(.*?) +#", run) == ["meridian drill region-loss", "meridian local up"]
+    assert test == "./tests/run\n"
     assert "exec ./tests/run" in (settings.ROOT / ".ci" / "run").read_text()
+
+
+@pytest.mark.full
+def test_the_example_has_the_weaknesses_that_the_readme_shows(binary, tmp_path):
+    _, *arguments = next(block for block in blocks("sh", README) if block.startswith("meridian test")).split()
+    environment = programs.environment(tmp_path)
+    result = subprocess.run(
+        [binary, *arguments], cwd=settings.ROOT, env=environment, capture_output=True, text=True, timeout=600
+    )
+    assert result.returncode == 1, result.stderr
+    assert set(blocks("text", README)[0].splitlines()) <= set(result.stdout.splitlines())
 
 
 def test_the_quick_start(binary, tmp_path):
