@@ -5,6 +5,7 @@ import shutil
 import subprocess
 
 import pytest
+
 from harness import settings
 from reference.commands import help_text, subcommands
 
