@@ -1,5 +1,6 @@
 """Fixtures for both test folders; their conftest.py imports them."""
 
+import fcntl
 import os
 import shutil
 
@@ -25,20 +26,27 @@ def serve(cluster: Cluster, *flags):
         panics = cluster.panics()
         assert not panics, "\n".join(panics)
     finally:
-        keep_logs(cluster)
-        cluster.end()
+        try:
+            keep_logs(cluster)
+        finally:
+            cluster.end()
 
 
 def keep_logs(cluster: Cluster):
     """Copies the logs to target/test-logs, where they outlive the cluster; the newest run replaces the last."""
     worker = os.environ.get("PYTEST_XDIST_WORKER", "")
     name = cluster.data_dir.parent.name.rstrip("0123456789")
-    kept = settings.ROOT / "target" / "test-logs" / worker / name
-    shutil.rmtree(kept, ignore_errors=True)
-    for path in cluster.log_files():
-        copy = kept / path.relative_to(cluster.data_dir)
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(path, copy)
+    logs = settings.ROOT / "target" / "test-logs"
+    kept = logs / worker / name
+    logs.mkdir(parents=True, exist_ok=True)
+    # Another pytest process may be replacing the same directory.
+    with (logs / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        shutil.rmtree(kept, ignore_errors=True)
+        for path in cluster.log_files():
+            copy = kept / path.relative_to(cluster.data_dir)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(path, copy)
 
 
 @pytest.fixture(scope="session")
