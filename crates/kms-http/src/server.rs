@@ -217,7 +217,7 @@ impl Connections {
         self.closing.send_replace(true);
         let all_end = async { while self.running.join_next().await.is_some() {} };
         if timeout(limit, all_end).await.is_err() {
-            tracing::warn!("calls under way were cut off at shutdown");
+            tracing::warn!("in-flight requests were aborted at shutdown");
         }
         // Aborts what is left and waits for it, so that no task uses the service after this
         // returns.
@@ -266,7 +266,7 @@ impl Server {
         let slot = Arc::new(slot);
         let ended = tokio::select! {
             ended = self.talk(stream, address, &slot, closing) => ended,
-            () = slot.closed() => Err("another connection needed its slot".into()),
+            () = slot.closed() => Err("closed to free a slot for another connection".into()),
         };
         if let Err(error) = ended {
             tracing::debug!(%address, %error, "connection ended");

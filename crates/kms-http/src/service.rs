@@ -106,7 +106,7 @@ pub struct AuditFailure;
 
 /// The caller's account has used up a request rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the account has used up its rate of such requests")]
+#[error("the account has exceeded its request rate")]
 pub struct Throttled;
 
 /// Where a request came from, as far as the connection and unsigned headers tell.

@@ -9,7 +9,7 @@ const PREFIX: &str = "TrentService.";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
     /// Absent, repeated, or not an operation of the KMS API.
-    #[error("the target names no operation")]
+    #[error("the target is not a known operation")]
     Unknown,
     /// An operation of the API that Meridian does not implement yet.
     #[error("{0} is not implemented")]

@@ -111,7 +111,7 @@ pub(crate) fn blob<'a>(
         return match (dry_run, key_id) {
             (true, Some(_)) => Ok(Blob::Ignored),
             (true, None) => Err(Error::Validation(
-                "IGNORE_CIPHERTEXT requires the key to be named.".into(),
+                "IGNORE_CIPHERTEXT requires a key ID.".into(),
             )),
             (false, _) => Err(Error::Validation("DryRunModifiers requires DryRun.".into())),
         };

@@ -25,7 +25,7 @@ pub enum Error {
         input: String,
     },
     /// NotFoundException `Invalid arn <region>`: an ARN of another Region than this one.
-    #[error("the ARN names Region `{region}`, which is not this one")]
+    #[error("the ARN is for a different Region, `{region}`")]
     ForeignRegion {
         /// The Region in the ARN.
         region: String,
@@ -68,7 +68,7 @@ pub enum Error {
         operation: Operation,
     },
     /// InvalidKeyUsageException `Algorithm <algorithm> is incompatible with key spec <spec>.`
-    #[error("algorithm {algorithm} does not fit key spec {spec}")]
+    #[error("algorithm {algorithm} is incompatible with key spec {spec}")]
     IncompatibleAlgorithm {
         /// The algorithm asked for, as the API spells it.
         algorithm: &'static str,
@@ -77,20 +77,20 @@ pub enum Error {
     },
     /// IncorrectKeyException
     /// `The key ID in the request does not identify a CMK that can perform this operation.`
-    #[error("the ciphertext was made with another key than the one in the request")]
+    #[error("the ciphertext was not encrypted with the key in the request")]
     IncorrectKey,
     /// InvalidCiphertextException, without a message.
-    #[error("the ciphertext does not open")]
+    #[error("cannot decrypt the ciphertext")]
     InvalidCiphertext,
     /// KMSInvalidSignatureException, without a message.
-    #[error("the signature is not one of this key for this message")]
+    #[error("the signature is not valid for this key and message")]
     InvalidSignature,
     /// KMSInvalidMacException, without a message.
-    #[error("the MAC is not one of this key for this message")]
+    #[error("the MAC is not valid for this key and message")]
     InvalidMac,
     /// ValidationException without a message: the peer's public key of DeriveSharedSecret is not a
     /// point of the key's curve, or not a public key at all.
-    #[error("the peer's public key does not fit the key")]
+    #[error("the peer's public key is incompatible with the key")]
     UnusablePeerKey,
     /// UnsupportedOperationException
     /// `<arn> key spec is <spec> which is not valid for this operation.`
@@ -102,7 +102,7 @@ pub enum Error {
         spec: KeySpec,
     },
     /// AccessDeniedException; section 1.6 has the texts.
-    #[error("`{caller}` may not {action}: {reason:?}")]
+    #[error("`{caller}` is not authorized to perform {action}: {reason:?}")]
     AccessDenied {
         /// The caller's ARN.
         caller: String,
@@ -153,14 +153,14 @@ pub enum Error {
     #[error("{0}")]
     Validation(String),
     /// AlreadyExistsException `An alias with the name <arn> already exists`.
-    #[error("alias `{arn}` exists already")]
+    #[error("alias `{arn}` already exists")]
     AliasExists {
         /// The alias.
         arn: AliasArn,
     },
     /// AlreadyExistsException
     /// `You can create only one replica of each primary key in each AWS Region.`
-    #[error("key `{arn}` has a member in `{region}` already")]
+    #[error("key `{arn}` already exists in `{region}`")]
     ReplicaExists {
         /// The primary.
         arn: KeyArn,
@@ -199,7 +199,7 @@ pub enum Error {
     },
     /// MalformedPolicyDocumentException
     /// `The new key policy will not allow you to update the key policy in the future.`
-    #[error("the policy would lock its author out")]
+    #[error("the policy would prevent the caller from updating it")]
     PolicyLockout,
     /// InvalidAliasNameException: not `alias/` and 1 to 250 of `a-zA-Z0-9:/_-`, or reserved.
     #[error("`{name}` is not an alias name")]
@@ -210,10 +210,10 @@ pub enum Error {
         rule: AliasRule,
     },
     /// InvalidMarkerException.
-    #[error("the marker is not one that this operation gave out")]
+    #[error("the marker was not returned by this operation")]
     InvalidMarker,
     /// The same of ListResourceTags, which says it in its own words.
-    #[error("`{marker}` is not a marker that ListResourceTags gave out")]
+    #[error("marker `{marker}` was not returned by ListResourceTags")]
     InvalidTagMarker {
         /// As it was sent.
         marker: String,
@@ -259,7 +259,7 @@ pub enum Error {
         arn: KeyArn,
     },
     /// InvalidImportTokenException: not a token of this Region's, or one for another key.
-    #[error("the import token is not one for this key")]
+    #[error("the import token was not issued for this key")]
     InvalidImportToken,
     /// ExpiredImportTokenException.
     #[error("the import token expired at {}", expired_at.to_rfc3339())]
@@ -268,7 +268,7 @@ pub enum Error {
         expired_at: Timestamp,
     },
     /// IncorrectKeyMaterialException; [`ImportFault`] has the texts.
-    #[error("the material for key `{arn}` is not what is expected: {fault}")]
+    #[error("incorrect key material for key `{arn}`: {fault}")]
     IncorrectKeyMaterial {
         /// The key.
         arn: KeyArn,
@@ -279,7 +279,8 @@ pub enum Error {
     /// `New key material (id: <id>) cannot be imported into KMS key <arn>, because another key
     /// material (id: <id>) is pending rotation.`
     #[error(
-        "material `{pending}` of key `{arn}` is pending rotation, `{material}` cannot come yet"
+        "material `{pending}` of key `{arn}` is pending rotation, so `{material}` cannot be \
+         imported yet"
     )]
     MaterialPending {
         /// The key.
@@ -312,10 +313,10 @@ pub enum Error {
         material: MaterialId,
     },
     /// UnrecognizedClientException: the credential was taken away while the call was decided.
-    #[error("the credential is not valid any more")]
+    #[error("the credential is no longer valid")]
     CredentialGone,
     /// DryRunOperationException `The request would have succeeded, but the DryRun option is set.`
-    #[error("the call would have succeeded, it was a dry run")]
+    #[error("the request would have succeeded, but DryRun is set")]
     DryRun,
     /// ConflictException: a rotation of the key is under way, or about to begin.
     #[error("a rotation of key `{arn}` is under way or about to begin")]
@@ -381,19 +382,19 @@ impl Denial {
 pub enum ImportFault {
     /// Not material of the key's spec: a wrong length, another kind of key, or parts that do not
     /// belong together.
-    #[error("it is no material of a {spec} key")]
+    #[error("it is not valid material for a {spec} key")]
     NotOfSpec {
         /// The key's spec.
         spec: KeySpec,
     },
     /// Said to be existing, and another one than the key knows, or than the request names.
-    #[error("the key does not know it")]
+    #[error("it is not associated with the key")]
     Unknown {
         /// The material that would fit; none when the key has none yet.
         expected: Option<MaterialId>,
     },
     /// Said to be new, and the key knows it.
-    #[error("the key knows it already")]
+    #[error("it is already associated with the key")]
     Known,
 }
 
@@ -425,7 +426,7 @@ pub enum Quota {
         limit: u64,
     },
     /// A policy document above 32 KiB.
-    #[error("the policy has {length_bytes} bytes, at most {most_bytes} fit")]
+    #[error("the policy is {length_bytes} bytes long; the limit is {most_bytes}")]
     Policy {
         /// Its length.
         length_bytes: usize,
@@ -477,7 +478,7 @@ pub enum AliasRule {
 /// UnsupportedOperationException for what AWS offers in its China Regions only.
 pub(crate) fn china_only(member: &str, value: &str) -> Error {
     Error::Unsupported(format!(
-        "{member} {value} is available in China Regions only, which this service has none of."
+        "{member} {value} is available in China Regions only, which this service does not support."
     ))
 }
 

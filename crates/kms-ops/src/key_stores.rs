@@ -114,7 +114,7 @@ pub(crate) fn seal_secret(
     let domain = env.keyring.current_domain_key().ok_or(NO_DOMAIN_KEY)?;
     domain
         .seal_access_secret(store, secret, env.entropy)
-        .map_err(|_| Error::Internal("sealing failed"))
+        .map_err(|_| Error::Internal("encryption failed"))
 }
 
 /// The store's PIN or secret access key; none on a node that lacks the domain key.

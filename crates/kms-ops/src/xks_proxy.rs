@@ -151,13 +151,15 @@ impl ProxyRequest {
         let under = xks_key(env, key, id)?;
         facts.key_material_id = Some(id);
         let sealed = under.seal(&self.aad, plaintext, env.entropy);
-        let sealed = sealed.map_err(|_| Error::Internal("sealing failed"))?;
+        let sealed = sealed.map_err(|_| Error::Internal("encryption failed"))?;
         // The hash first, then the trial: in the other order a fault between them would be vouched
         // for [XKS].
         let integrity = sealed.integrity_value(&self.aad);
         match under.open(&self.aad, &sealed) {
             Some(opened) if *opened == plaintext => Ok(ProxyAnswer::Sealed(sealed, integrity)),
-            _ => Err(Error::Internal("what was sealed does not open")),
+            _ => Err(Error::Internal(
+                "the new ciphertext failed its decryption check",
+            )),
         }
     }
 

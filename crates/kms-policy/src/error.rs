@@ -2,7 +2,7 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MalformedPolicy {
     /// Longer than [`kms_types::limits::MAX_POLICY_BYTES`].
-    #[error("the document has {length_bytes} bytes, at most {most_bytes} fit")]
+    #[error("the document is {length_bytes} bytes long; the limit is {most_bytes}")]
     TooLong {
         /// Its length.
         length_bytes: usize,
@@ -10,7 +10,7 @@ pub enum MalformedPolicy {
         most_bytes: usize,
     },
     /// Not JSON.
-    #[error("not JSON at line {line} column {column}")]
+    #[error("invalid JSON at line {line} column {column}")]
     NotJson {
         /// Where, from 1.
         line: usize,
@@ -34,7 +34,7 @@ pub enum MalformedPolicy {
         place: &'static str,
     },
     /// A member that policies of this kind do not have.
-    #[error("`{element}` has no place in {place} of this kind of policy")]
+    #[error("`{element}` is not allowed in {place} of this kind of policy")]
     Prohibited {
         /// The member.
         element: &'static str,
@@ -58,13 +58,13 @@ pub enum MalformedPolicy {
         expected: &'static str,
     },
     /// A Sid that occurs twice, where each names one statement.
-    #[error("the Sid `{sid}` names two statements")]
+    #[error("the Sid `{sid}` is used by more than one statement")]
     RepeatedSid {
         /// The Sid.
         sid: String,
     },
     /// A policy variable where none may stand.
-    #[error("a policy variable stands before the sixth field of the resource `{resource}`")]
+    #[error("a policy variable is not allowed before the sixth field of the resource `{resource}`")]
     MisplacedVariable {
         /// The resource.
         resource: String,
@@ -89,7 +89,7 @@ pub enum MalformedPolicy {
         operator: String,
     },
     /// A condition value that the operator cannot compare.
-    #[error("`{value}` is not a value for `{operator}`")]
+    #[error("`{value}` is not a valid value for `{operator}`")]
     InvalidValue {
         /// The operator.
         operator: String,

@@ -138,7 +138,7 @@ impl Grammar {
     fn actions(self, json: &Json) -> Parsed<Vec<Template>> {
         let action = |action: &str| match (is_action(action), self.kind) {
             (true, PolicyKind::Trust) if !action.to_ascii_lowercase().starts_with("sts:") => Err(
-                unexpected(action, "an action of sts, the only ones of a trust policy"),
+                unexpected(action, "an sts action, as a trust policy requires"),
             ),
             // Actions have no variables (section 9.9).
             (true, _) => Ok(Template::parse(

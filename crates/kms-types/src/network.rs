@@ -36,7 +36,7 @@ impl FromStr for Network {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let rule = "an IP address, or one with the length of its prefix, such as 10.0.0.0/8";
+        let rule = "an IP address or a CIDR block, such as 10.0.0.0/8";
         let error = || ParseError::new("network", rule, text);
         let (address, prefix) = match text.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix)),

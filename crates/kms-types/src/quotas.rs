@@ -9,17 +9,17 @@ use crate::limits;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quotas {
-    /// Customer managed keys of one account.
+    /// Maximum number of customer managed keys per account.
     pub keys_per_account: usize,
-    /// Aliases of one key.
+    /// Maximum number of aliases per key.
     pub aliases_per_key: usize,
-    /// Grants on one key.
+    /// Maximum number of grants per key.
     pub grants_per_key: usize,
-    /// Tags on one key.
+    /// Maximum number of tags per key.
     pub tags_per_key: usize,
-    /// Length of a key policy, in bytes.
+    /// Maximum size of a key policy, in bytes.
     pub policy_bytes: usize,
-    /// On-demand rotations in a key's life.
+    /// Maximum number of on-demand rotations over a key's lifetime.
     pub on_demand_rotations: u32,
 }
 
@@ -39,7 +39,7 @@ impl Default for Quotas {
 /// A quota that does not exist, or a value that is none.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is no quota: write NAME=NUMBER with a name of [{names}]",
+    "invalid quota `{0}`: use NAME=NUMBER, where NAME is one of [{names}]",
     names = Quotas::NAMES.join(", ")
 )]
 pub struct QuotaError(pub String);

@@ -54,7 +54,9 @@ impl From<&IamError> for ApiError {
             E::NotHome { home: Some(home) } => of(
                 503,
                 "ServiceUnavailable",
-                format!("Identities are changed in Region {home}. Send this request there."),
+                format!(
+                    "Identities can be changed only in Region {home}. Send this request there."
+                ),
             ),
             E::NotHome { home: None } => of(
                 503,
@@ -84,11 +86,11 @@ fn lookup_fault(fault: LookupFault) -> ApiError {
         ),
         LookupFault::NextToken => (
             "InvalidNextTokenException",
-            "The token is not one of this list, or other parameters have changed since.",
+            "The token is invalid, or was returned for a request with different parameters.",
         ),
         LookupFault::EventCategory => (
             "InvalidEventCategoryException",
-            "The only category that can be named is insight.",
+            "The only valid event category is insight.",
         ),
     };
     ApiError::client(code, text)

@@ -49,7 +49,8 @@ fn in_use(conflict: KeyStoreConflict) -> ApiError {
             "VPC endpoint service",
         ),
         KeyStoreConflict::Quota => {
-            let text = format!("An account has at most {MAX_CUSTOM_KEY_STORES} custom key stores.");
+            let text =
+                format!("An account can have at most {MAX_CUSTOM_KEY_STORES} custom key stores.");
             return ApiError::client("LimitExceededException", text);
         }
     };

@@ -175,7 +175,7 @@ impl From<&Error> for ApiError {
             Error::DependencyTimeout { arn, version: None } => Self::server(
                 "DependencyTimeoutException",
                 format!(
-                    "The other Regions of {arn} did not answer in time and nothing was changed. \
+                    "The other Regions of {arn} did not respond in time and nothing was changed. \
                      You can retry the request."
                 ),
             ),
@@ -361,7 +361,8 @@ fn quota_text(quota: &Quota) -> String {
         // CreateCustomKeyStore has no error for "not supported". A limit of 0 is as true, and
         // clients know the code.
         Quota::KeyStoresBeforeUpgrade => {
-            "Custom key stores quota in this region is 0 until `meridian region upgrade`.".into()
+            "Custom key stores quota in this region is 0 until you run `meridian region upgrade`."
+                .into()
         }
         Quota::OnDemandRotations { arn } => format!(
             "The on-demand rotations limit has been reached for the given keyId. No more on-demand \

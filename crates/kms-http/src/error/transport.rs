@@ -16,16 +16,16 @@ pub enum TransportError {
     #[error("the body did not arrive in time")]
     TooSlow,
     /// Too many long bodies are under way on other connections.
-    #[error("there is no room for the body")]
+    #[error("not enough memory to buffer the request body")]
     Busy,
     /// A `transfer-encoding` header: the API's clients always state the length.
     #[error("transfer encodings are not accepted")]
     TransferEncoding,
     /// The audit record of a call could not be written (invariant G1, failure case 28).
-    #[error("the call could not be recorded")]
+    #[error("cannot write the request to the audit log")]
     AuditFailed,
     /// The caller's account has used up a request rate.
-    #[error("too many requests of the account")]
+    #[error("the account has exceeded its request rate")]
     Throttled,
 }
 

@@ -17,7 +17,7 @@ pub(super) const MAX_SHORT_BYTES: usize = 256 * 1024;
 
 /// The client went away in the middle of its request: nobody is left to answer.
 #[derive(Debug, thiserror::Error)]
-#[error("the client went away in the middle of its request")]
+#[error("the client disconnected before completing its request")]
 pub(super) struct Disconnected;
 
 /// A whole body, with its place in the budget.

@@ -279,7 +279,7 @@ async fn answer(
         Ok(Err(error)) => {
             // The client gets a general text; the operator finds the reason by the request id.
             if let Error::Internal(reason) = &error {
-                tracing::error!(request_id = %id, reason, "a call failed");
+                tracing::error!(request_id = %id, reason, "request failed");
             }
             failure(&ApiError::from(&error))
         }
@@ -324,7 +324,7 @@ fn query_answer(
         ),
         Ok(Err(error)) => {
             if let IamError::Internal(reason) = &error {
-                tracing::error!(request_id = %id, reason, "a call failed");
+                tracing::error!(request_id = %id, reason, "request failed");
             }
             told(api, &ApiError::from(&error), id)
         }

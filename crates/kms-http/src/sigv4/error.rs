@@ -7,7 +7,7 @@ use kms_types::Timestamp;
 pub enum SignatureError {
     #[error("no authorization header and no presigned query")]
     MissingToken,
-    #[error("the query has the parameter `{name}` more than once, or it is none of a signature")]
+    #[error("the query parameter `{name}` is repeated or is not a signature parameter")]
     QueryParameter { name: String },
     #[error("the presigned query lacks `{name}`")]
     MissingQueryParameter { name: &'static str },
@@ -15,13 +15,13 @@ pub enum SignatureError {
     ExpiresRange,
     #[error("the presigned request has expired")]
     PresignedExpired { request: Timestamp, now: Timestamp },
-    #[error("the session of the token is over")]
+    #[error("the session token has expired")]
     ExpiredToken,
     #[error("the header `{name}` is only for services, or is malformed")]
     ServiceHeader { name: String },
     #[error("credentials both in the authorization header and in the query")]
     TwoCredentials,
-    #[error("the authorization header names another algorithm")]
+    #[error("the authorization header uses an unsupported algorithm")]
     Algorithm,
     #[error("the authorization header is not a list of `key=value` pairs")]
     Malformed { header_sha256: String },
@@ -36,15 +36,15 @@ pub enum SignatureError {
     InvalidDate { value: String },
     #[error("the credential is not `access-key/date/region/service/aws4_request`")]
     CredentialForm,
-    #[error("the credential scope ends in another word than `aws4_request`")]
+    #[error("the credential scope does not end in `aws4_request`")]
     Terminator,
     #[error("the credential scope is for another service")]
     Service,
     #[error("the credential scope is for another Region")]
     Region,
-    #[error("the credential scope's date `{scope}` is not that of `{request}`")]
+    #[error("the credential scope's date `{scope}` does not match `{request}`")]
     ScopeDate { scope: String, request: String },
-    #[error("signed too long ago")]
+    #[error("the signature has expired")]
     Expired { request: Timestamp, now: Timestamp },
     #[error("signed in the future")]
     NotYetCurrent { request: Timestamp, now: Timestamp },

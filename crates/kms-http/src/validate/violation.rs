@@ -43,7 +43,7 @@ pub enum SerializationError {
         most: usize,
     },
     /// A name twice in one object: parsers disagree on which counts, so neither does.
-    #[error("an object of the body names a member twice")]
+    #[error("a JSON object in the body has a duplicate member")]
     DuplicateMember,
     /// The body is JSON and not an object.
     #[error("the body is not an object")]

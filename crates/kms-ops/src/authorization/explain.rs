@@ -81,7 +81,7 @@ pub enum ExplainError {
     #[error("there is no key `{0}` in this Region")]
     NoKey(String),
     /// A supposed document does not parse.
-    #[error("the supposed {0:?} policy is malformed: {1}")]
+    #[error("the hypothetical {0:?} policy is malformed: {1}")]
     Malformed(PolicyKind, MalformedPolicy),
 }
 
@@ -368,10 +368,11 @@ fn value(name: &str, text: &str) -> Value {
 fn reason(decision: &Decision<'_>) -> String {
     let found = &decision.findings;
     match decision.verdict {
-        Verdict::ExplicitDeny(_) => format!("{} denies", statement(found.deny)),
+        Verdict::ExplicitDeny(_) => format!("{} denies the request", statement(found.deny)),
         Verdict::ImplicitDeny(source) => missing(source, decision),
         Verdict::Undecided => format!(
-            "the policies take more than {MOST_STEPS} steps to evaluate, and one of them might deny"
+            "the policies take more than {MOST_STEPS} steps to evaluate, so an explicit deny \
+             cannot be ruled out"
         ),
         Verdict::Allow(Ground::ResourcePolicy) => {
             format!(
@@ -381,13 +382,13 @@ fn reason(decision: &Decision<'_>) -> String {
         }
         // A caller of another account needs both, also where the key policy names it directly.
         Verdict::Allow(Ground::ResourceAndIdentityPolicy) => format!(
-            "{} opens the key to identity policies, and {}",
+            "{} delegates access to identity policies, and {}",
             statement(found.direct.or(found.role).or(found.delegated)),
             consent(found.identity)
         ),
         Verdict::Allow(Ground::Grant) => match &found.grant {
-            Some(grant) => format!("grant `{}` allows", grant.grant_id),
-            None => "a grant allows".into(),
+            Some(grant) => format!("grant `{}` allows the request", grant.grant_id),
+            None => "a grant allows the request".into(),
         },
         Verdict::Allow(Ground::IdentityPolicy) => consent(found.identity),
     }
@@ -402,22 +403,22 @@ fn missing(source: PolicySource, decision: &Decision<'_>) -> String {
         PolicySource::Identity => match found.direct.or(found.role).or(found.delegated) {
             Some(opened) => {
                 format!(
-                    "{} opens the key to identity policies, and none allows",
+                    "{} delegates access to identity policies, but none allows the request",
                     statement(Some(opened))
                 )
             }
-            None => "no identity policy allows".into(),
+            None => "no identity policy allows the request".into(),
         },
-        PolicySource::Boundary => "the permissions boundary does not allow".into(),
-        PolicySource::Session => "no session policy allows".into(),
+        PolicySource::Boundary => "the permissions boundary does not allow the request".into(),
+        PolicySource::Session => "no session policy allows the request".into(),
     }
 }
 
 fn consent(consent: Consent<'_>) -> String {
     match consent {
-        Consent::By(found) => format!("{} allows", statement(Some(found))),
+        Consent::By(found) => format!("{} allows the request", statement(Some(found))),
         Consent::Unlimited => "a root user needs no identity policy".into(),
-        Consent::Missing => "no identity policy allows".into(),
+        Consent::Missing => "no identity policy allows the request".into(),
     }
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn make<P>(
         end_dry_run(dry_run)?;
     }
     let pair = key_pair::generate(spec, env.entropy)
-        .map_err(|_| Error::Internal("drawing a key pair failed"))?;
+        .map_err(|_| Error::Internal("key pair generation failed"))?;
     let (material, blob) = material::seal(env, key, encryption_context, &pair.private_key)?;
     facts.key_material_id = Some(material);
     Ok(DataKeyPair {

@@ -26,7 +26,7 @@ pub(crate) fn wrap(
     let wrapped = domain.wrap(key, &id, material, env.entropy);
     let public_key = material
         .public_key()
-        .map_err(|_| Error::Internal("a key has no public half"))?;
+        .map_err(|_| Error::Internal("the key has no public key"))?;
     Ok(NewMaterial {
         id,
         commitment: commitment(key, material),
@@ -59,7 +59,7 @@ pub(crate) fn seal<P>(
         ciphertext::seal(&request, &material, plaintext, env.entropy).map_err(
             |error| match error {
                 CryptoError::PlaintextTooLong { .. } => too_long(),
-                _ => Error::Internal("sealing failed"),
+                _ => Error::Internal("encryption failed"),
             },
         )?;
     Ok((id, blob))
@@ -77,9 +77,9 @@ pub(crate) fn current<'k>(key: &'k Key, arn: &KeyArn) -> Result<&'k MaterialInfo
 /// The public half of the current material of an asymmetric key.
 pub(crate) fn public_key<'a, P>(key: &Usable<'a, P>) -> Result<&'a [u8], Error> {
     let info = current(key.key(), key.arn())?;
-    info.public_key
-        .as_deref()
-        .ok_or(Error::Internal("an asymmetric material has no public key"))
+    info.public_key.as_deref().ok_or(Error::Internal(
+        "the asymmetric key material has no public key",
+    ))
 }
 
 /// The current material, in the clear.
@@ -168,7 +168,7 @@ fn unwrap_key(
         .ok_or_else(unavailable)?;
     domain
         .unwrap_key(&key.id, key.spec, material, wrapped)
-        .map_err(|_| Error::Internal("stored material does not unwrap under its domain key"))
+        .map_err(|_| Error::Internal("cannot unwrap stored key material with its domain key"))
 }
 
 /// What a blob belongs to: a single-Region blob to its Region, a multi-Region blob to its owner

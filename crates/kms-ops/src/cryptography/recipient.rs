@@ -26,9 +26,8 @@ pub(crate) fn attested(
         return Ok(None);
     };
     let root = env.settings.attestation_root.as_deref().ok_or_else(|| {
-        let text =
-            "Recipient is not supported: this service has no root certificate of attestation \
-             documents.";
+        let text = "Recipient is not supported: no root certificate for attestation documents is \
+                    configured.";
         Error::Unsupported(text.into())
     })?;
     let (Some(_), Some(document)) = (

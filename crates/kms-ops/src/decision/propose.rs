@@ -270,7 +270,7 @@ fn refused(refusal: &Refusal) -> RespondError {
         | Refusal::RootKeyRetired(_)
         | Refusal::DomainKeyNeeded(_)
         | Refusal::Record(_) => {
-            Error::Internal("the state machine refused a checked proposal").into()
+            Error::Internal("the state machine rejected a validated proposal").into()
         }
     }
 }
@@ -280,5 +280,5 @@ pub(crate) fn key_after(view: &State, account: AccountId, key: &KeyId) -> Result
     view.key(key)
         .filter(|found| found.account == account)
         .map(|found| (**found).clone())
-        .ok_or(Error::Internal("the key is gone again"))
+        .ok_or(Error::Internal("the key no longer exists after the update"))
 }

@@ -128,7 +128,7 @@ fn bounded(pairs: &EncryptionContext) -> Result<EncryptionContext, Error> {
     match pairs.pairs().len() <= most_pairs && chars <= most_chars {
         true => Ok(pairs.clone()),
         false => Err(Error::Validation(format!(
-            "An encryption context constraint has at most {most_pairs} pairs and {most_chars} \
+            "An encryption context constraint can have at most {most_pairs} pairs and {most_chars} \
              characters."
         ))),
     }

@@ -38,7 +38,7 @@ pub(crate) fn read(
             .any(|wrapped| wrapped.version == version) =>
         {
             Err(Error::Internal(
-                "the node could not open the domain key of a grant token",
+                "the node cannot unwrap the domain key for a grant token",
             ))
         }
         // Clients keep tokens for as long as they like, and nobody can tell any more who made this

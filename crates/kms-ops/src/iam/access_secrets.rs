@@ -63,7 +63,7 @@ pub(super) fn sealed(
     ) else {
         return Err(unready);
     };
-    let failed = |_| Error::Internal("the secret of an access key cannot be sealed");
+    let failed = |_| Error::Internal("cannot encrypt the secret access key");
     let today = access_key_day(view);
     let last_day = today.saturating_add(DAYS_AHEAD);
     let mut regions = BTreeMap::new();

@@ -58,7 +58,7 @@ impl IamPending {
                 Err(IamError::NotHome { home: home.clone() })
             }
             Outcome::Refused(_) => Err(IamError::Internal(
-                "the state machine refused a checked proposal",
+                "the state machine rejected a validated proposal",
             )),
             _ => Ok(Some(self.answer)),
         }
@@ -154,8 +154,8 @@ fn require_own_session(credential: &CredentialRef, region: &Region) -> Result<()
     match session.vouchers.keys().find(|voucher| *voucher != region) {
         None => Ok(()),
         Some(other) => Err(IamError::Forbidden(format!(
-            "IAM takes sessions that were made in Region {region}, and this one rests on {other}. \
-             Call STS in {region}."
+            "IAM accepts only sessions issued in Region {region}, but this one derives from \
+             credentials verified in {other}. Call STS in {region}."
         ))),
     }
 }

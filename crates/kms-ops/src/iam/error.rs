@@ -47,13 +47,13 @@ pub enum IamError {
     #[error("{0:?} of LookupEvents is invalid")]
     InvalidLookup(LookupFault),
     /// Throttling, 400.
-    #[error("the account has used up its rate of such requests")]
+    #[error("the account has exceeded its request rate")]
     Throttled,
     /// InvalidAction, 400: no such action of this service and version.
     #[error("`{0}` is not an action of this service")]
     InvalidAction(String),
     /// AccessDenied, 403.
-    #[error("`{caller}` may not {action}: {reason:?}")]
+    #[error("`{caller}` is not authorized to perform {action}: {reason:?}")]
     AccessDenied {
         /// The caller's ARN.
         caller: String,
@@ -68,15 +68,15 @@ pub enum IamError {
     #[error("{0}")]
     Forbidden(String),
     /// InvalidClientTokenId, 403: the credential was taken away while the call was decided.
-    #[error("the credential is not valid any more")]
+    #[error("the credential is no longer valid")]
     CredentialGone,
     /// InvalidClientTokenId, 403: IAM takes no session of GetSessionToken or GetFederationToken.
-    #[error("sessions of a user or root do not call IAM without a second factor")]
+    #[error("sessions of an IAM user or root user cannot call IAM without MFA")]
     SessionWithoutFactor,
     /// ServiceUnavailable, 503: identity records are changed in another Region.
     #[error(
-        "identity records are changed in {}",
-        .home.as_ref().map_or("no Region at present", |home| home.as_str())
+        "identities can be changed only in their home Region ({})",
+        .home.as_ref().map_or("currently none", |home| home.as_str())
     )]
     NotHome {
         /// The home, when there is one.

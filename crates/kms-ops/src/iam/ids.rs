@@ -49,7 +49,7 @@ pub(super) fn given_or_drawn(
     match id.starts_with(prefix) && is_plain && is_free {
         true => Ok(id.to_owned()),
         false => Err(IamError::InvalidInput(format!(
-            "UniqueId must begin with {prefix}, have letters and digits only, and be nobody's."
+            "UniqueId must begin with {prefix}, contain only letters and digits, and not be in use."
         ))),
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn create(context: &IamContext<'_>) -> Result<Decided, IamError> {
         .filter(|url| !url.is_empty() && !url.starts_with('/') && !url.contains(['?', '#', '@']));
     let url = url.ok_or_else(|| {
         IamError::Validation(
-            "Invalid Open ID Connect Provider URL: it begins with https:// and has no query."
+            "Invalid Open ID Connect Provider URL: it must begin with https:// and have no query."
                 .into(),
         )
     })?;
@@ -94,7 +94,7 @@ fn check_client_id(id: &str) -> Result<(), IamError> {
     match (1..=255).contains(&id.chars().count()) {
         true => Ok(()),
         false => Err(IamError::Validation(
-            "A client id has 1 to 255 characters.".into(),
+            "A client ID must have 1 to 255 characters.".into(),
         )),
     }
 }
@@ -110,7 +110,7 @@ fn thumbprints(context: &IamContext<'_>) -> Result<Vec<String>, IamError> {
     let is_sha1 = |text: &&str| text.len() == 40 && text.bytes().all(|b| b.is_ascii_hexdigit());
     if given.len() > MOST_THUMBPRINTS || !given.iter().all(is_sha1) {
         return Err(IamError::Validation(format!(
-            "Thumbprints have 40 hexadecimal digits, and there are at most {MOST_THUMBPRINTS}."
+            "Specify at most {MOST_THUMBPRINTS} thumbprints, each of 40 hexadecimal digits."
         )));
     }
     Ok(given.into_iter().map(str::to_owned).collect())

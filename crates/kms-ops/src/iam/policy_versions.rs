@@ -122,7 +122,7 @@ pub(super) fn get(context: &IamContext<'_>) -> Result<Decided, IamError> {
             let version = policy
                 .versions
                 .get(&number)
-                .ok_or(IamError::Internal("a version is gone"))?;
+                .ok_or(IamError::Internal("a policy version is missing"))?;
             shown(policy, number, version, true)
         }
     };

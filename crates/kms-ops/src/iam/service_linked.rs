@@ -102,7 +102,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
     let service = params.get("AWSServiceName").unwrap_or_default();
     let name = name_of(service).ok_or_else(|| {
         IamError::InvalidInput(format!(
-            "{} is not a service with a service-linked role here.",
+            "Service-linked roles are not supported for {}.",
             service.chars().take(128).collect::<String>()
         ))
     })?;

@@ -72,7 +72,7 @@ pub(super) fn assume_role(
 ) -> Result<Decided, IamError> {
     let Principal::WebIdentity(identity) = &context.call.caller else {
         return Err(IamError::Forbidden(
-            "AssumeRoleWithWebIdentity is called without a signature: its token says who asks."
+            "AssumeRoleWithWebIdentity requests must be unsigned: the token identifies the caller."
                 .into(),
         ));
     };

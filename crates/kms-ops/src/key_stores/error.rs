@@ -8,7 +8,7 @@ use kms_types::{ConnectionErrorCode, ConnectionState, KeyArn};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyStoreError {
     /// No answer to a caller: decide the call again where waiting for a store holds up nobody.
-    #[error("the call has to wait for custom key store `{store}`")]
+    #[error("the request must wait for custom key store `{store}`")]
     WouldBlock {
         /// The store's id.
         store: String,
@@ -16,22 +16,22 @@ pub enum KeyStoreError {
         backend: String,
     },
     /// The store cannot be beside another.
-    #[error("the store conflicts with others: {0:?}")]
+    #[error("the key store conflicts with existing key stores: {0:?}")]
     Conflict(KeyStoreConflict),
     /// CustomKeyStoreInvalidStateException.
-    #[error("the store is {0}")]
+    #[error("the key store is {0}")]
     InvalidState(ConnectionState),
     /// CustomKeyStoreHasCMKsException.
-    #[error("the store has keys")]
+    #[error("the key store still contains keys")]
     HasKeys,
     /// CloudHsmClusterNotRelatedException.
-    #[error("the cluster has another trust anchor than the store")]
+    #[error("the cluster and the key store have different trust anchors")]
     ClusterNotRelated,
     /// XksKeyAlreadyInUseException.
-    #[error("another key of the store stands for this external key")]
+    #[error("another key in the key store already uses this external key")]
     XksKeyInUse,
     /// ThrottlingException: the store's request rate is used up.
-    #[error("too many requests for the store")]
+    #[error("the key store's request rate was exceeded")]
     Throttled,
     /// In CreateCustomKeyStore or UpdateCustomKeyStore.
     #[error("{0}")]
@@ -54,27 +54,27 @@ pub enum KeyStoreError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "each variant has its sentence")]
 pub enum StoreFault {
-    #[error("the configuration of the nodes has no such [[hsm_cluster]] for this account")]
+    #[error("the node configuration has no matching [[hsm_cluster]] for this account")]
     ClusterNotFound,
-    #[error("the trust anchor certificate is not that of the cluster")]
+    #[error("the trust anchor certificate does not match the cluster's")]
     WrongTrustAnchor,
-    #[error("no node finds a token of the cluster")]
+    #[error("no node can find a PKCS#11 token of the cluster")]
     NoToken,
     #[error("no node can communicate with the cluster")]
     ClusterUnreachable,
-    #[error("the cluster has refused the password: disconnect the store and update it")]
+    #[error("the cluster rejected the password; disconnect the key store and update its password")]
     WrongPin,
-    #[error("the cluster's user is locked, or would be by one more wrong password")]
+    #[error("the cluster's user is locked, or one more wrong password would lock it")]
     UserLocked,
-    #[error("the cluster has no user")]
+    #[error("the cluster's user is not initialized")]
     UserNotFound,
     #[error("another user is logged in to the cluster")]
     UserLoggedIn,
-    #[error("the cluster's PKCS#11 module cannot be used; the log of the nodes says why")]
+    #[error("the cluster's PKCS#11 module cannot be used; see the node logs for the cause")]
     Module,
-    #[error("the configuration of the nodes has no such [[xks_endpoint]] for this account")]
+    #[error("the node configuration has no matching [[xks_endpoint]] for this account")]
     UnknownEndpoint,
-    #[error("no [[xks_endpoint]] of the nodes has this VPC endpoint service")]
+    #[error("no [[xks_endpoint]] in the node configuration has this VPC endpoint service")]
     VpcServiceNotFound,
     #[error("the VPC endpoint service belongs to another endpoint")]
     VpcServiceInvalid,
@@ -98,15 +98,17 @@ pub enum StoreFault {
     AccessDenied,
     #[error("the external key store proxy does not support the operation")]
     Unsupported,
-    #[error("the external key is no enabled AES-256 key that encrypts and decrypts")]
+    #[error(
+        "the external key is not an enabled AES-256 key that supports encryption and decryption"
+    )]
     KeyUnfit,
     #[error("the key was not found in the custom key store")]
     KeyNotFound,
     #[error("the ciphertext or the encryption context is corrupted, missing or invalid")]
     InvalidCiphertext,
-    #[error("this node cannot open the secret of the custom key store")]
+    #[error("this node cannot decrypt the credentials of the custom key store")]
     Sealed,
-    #[error("too many calls wait for the custom key store")]
+    #[error("too many requests are waiting for the custom key store")]
     Busy,
 }
 

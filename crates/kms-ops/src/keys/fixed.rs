@@ -50,24 +50,26 @@ pub(crate) fn of(
 }
 
 fn id(context: &DecisionContext<'_>, text: &str, is_multi_region: bool) -> Result<KeyId, Error> {
-    let refused = |reason: String| Err(Error::Validation(format!("The tag {ID}: {reason}")));
+    let refused = |reason: String| Err(Error::Validation(format!("Invalid tag {ID}: {reason}")));
     let id: KeyId = match text.parse() {
         Ok(id) => id,
         Err(error) => return refused(format!("{error}.")),
     };
     if id.is_multi_region() != is_multi_region {
-        return refused("ids of multi-Region keys, and no others, begin with mrk-.".into());
+        return refused(
+            "a key ID must begin with mrk- if and only if the key is multi-Region.".into(),
+        );
     }
     // Other Regions would not believe that this one made the key; those of a twin do.
     if is_multi_region && context.settings.twin.is_none() && !is_made_by(&id, context.region) {
         return refused(format!(
-            "a multi-Region id says by its last 12 digits which Region made the key, and this one \
-             is none of {}. Take an id that CreateKey has given in this Region.",
+            "the last 12 digits of a multi-Region key ID identify the Region that created it, and \
+             these do not match {}. Use an ID that CreateKey returned in this Region.",
             context.region
         ));
     }
     match context.view.key(&id) {
-        Some(_) => refused(format!("a key with the id {id} exists.")),
+        Some(_) => refused(format!("a key with the ID {id} already exists.")),
         None => Ok(id),
     }
 }
@@ -78,7 +80,7 @@ fn material(text: &str, spec: KeySpec) -> Result<KeyMaterial, Error> {
     // Never repeats the value.
     material.ok_or_else(|| {
         Error::Validation(format!(
-            "The tag {MATERIAL}: no material of a {spec} key in base64."
+            "Invalid tag {MATERIAL}: the value must be base64-encoded {spec} key material."
         ))
     })
 }

@@ -136,7 +136,9 @@ fn run(
                 }
                 .into())
             }
-            _ => Err(Error::Internal("the state machine made no grant")),
+            _ => Err(Error::Internal(
+                "the state machine did not create the grant",
+            )),
         },
     ))
 }

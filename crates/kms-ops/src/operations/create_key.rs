@@ -181,9 +181,9 @@ fn check_custom_key_store(request: &Request, spec: KeySpec) -> Result<(), Error>
     let is_external = request.origin == Some(KeyOrigin::ExternalKeyStore);
     let names_external = request.xks_key_id.is_some();
     let text = if (is_in_store || names_external) && request.custom_key_store_id.is_none() {
-        "A key outside of KMS requires a CustomKeyStoreId."
+        "A key in a custom key store requires a CustomKeyStoreId."
     } else if is_external != names_external {
-        "XksKeyId is required with the Origin EXTERNAL_KEY_STORE, and valid with no other."
+        "XksKeyId is required if Origin is EXTERNAL_KEY_STORE, and is not allowed otherwise."
     } else if is_in_store && (request.multi_region || spec != KeySpec::SymmetricDefault) {
         let text = "Custom key stores support only single-Region symmetric encryption keys.";
         return Err(Error::Unsupported(text.into()));

@@ -62,7 +62,7 @@ fn of_token(
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
     if store.backend.kind() == CustomKeyStoreType::ExternalKeyStore {
         return Err(Error::Unsupported(
-            "External key stores generate no random bytes.".into(),
+            "External key stores do not support GenerateRandom.".into(),
         ));
     }
     key_stores::check_state(store, &[ConnectionState::Connected])?;

@@ -71,7 +71,7 @@ fn run(
         .keyring
         .current_domain_key()
         .ok_or(Error::Internal("this node holds no domain key"))?;
-    let failed = |_| Error::Internal("a wrapping key could not be made");
+    let failed = |_| Error::Internal("wrapping key generation failed");
     // Not from `env.entropy`: the library draws RSA primes from a generator of its own (ADR 0007).
     let wrapping_key = WrappingKey::generate(terms).map_err(failed)?;
     Ok(Response {

@@ -60,7 +60,7 @@ fn an_explanation_names_the_statement_and_what_was_missing() {
     assert!(!night.allowed);
     assert_eq!(
         night.reason,
-        "statement 2 (`Not at night`) of key policy `default` denies"
+        "statement 2 (`Not at night`) of key policy `default` denies the request"
     );
     let list = ask(&f, "kms:ListKeys", None, &[]);
     assert_eq!(
@@ -89,7 +89,8 @@ fn an_explanation_says_that_the_steps_ran_out() {
     assert!(!found.allowed);
     assert_eq!(
         found.reason,
-        "the policies take more than 500000 steps to evaluate, and one of them might deny"
+        "the policies take more than 500000 steps to evaluate, so an explicit deny cannot be ruled \
+         out"
     );
     let misses = &found.policies[0].statements;
     assert_eq!(
@@ -168,7 +169,10 @@ fn supposed_policies_take_the_place_of_those_in_force() {
         },
     )
     .unwrap();
-    assert_eq!(answer.reason, "the permissions boundary does not allow");
+    assert_eq!(
+        answer.reason,
+        "the permissions boundary does not allow the request"
+    );
     let other = r#"{"Statement":{"Effect":"Allow","Principal":{"AWS":"999988887777"},"Action":"*","Resource":"*"}}"#;
     let closed = Documents {
         key: Some(other.into()),

@@ -64,8 +64,8 @@ fn what_cannot_be_fixed_is_refused() {
     assert!(refused(&[("_custom_id_", "x")], false).contains("not a valid key id"));
     assert!(refused(&[("_custom_id_", ID)], true).contains("mrk-"));
     let foreign = format!("mrk-{}", "a".repeat(32));
-    assert!(refused(&[("_custom_id_", &foreign)], true).contains("which Region made"));
-    assert!(refused(&[("_custom_key_material_", "c2VjcmV0")], false).contains("no material"));
+    assert!(refused(&[("_custom_id_", &foreign)], true).contains("Region that created"));
+    assert!(refused(&[("_custom_key_material_", "c2VjcmV0")], false).contains("base64"));
 }
 
 /// Elsewhere they are tags, as in AWS KMS: nobody who may tag a key chooses its material.

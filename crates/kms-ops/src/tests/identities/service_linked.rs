@@ -34,7 +34,7 @@ fn a_key_policy_can_name_the_role_of_a_service() {
     assert!(
         refused(&mut f, "nobody.example", None)
             .to_string()
-            .contains("not a service")
+            .contains("not supported")
     );
 }
 
