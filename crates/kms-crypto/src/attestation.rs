@@ -44,7 +44,7 @@ pub enum AttestationFault {
     #[error("document is malformed")]
     Malformed,
     /// The certificates do not lead to the root at this time.
-    #[error("certificates do not lead to the root")]
+    #[error("certificate chain does not lead to the trusted root")]
     Certificates,
     /// The signature is not the leaf certificate's.
     #[error("signature does not verify")]

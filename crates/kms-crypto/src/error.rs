@@ -10,10 +10,10 @@ use crate::{RecipientId, attestation::AttestationFault};
 pub enum CryptoError {
     /// Any failure to read or open a ciphertext blob: one variant, so that nothing tells the causes
     /// apart (E3).
-    #[error("ciphertext does not open")]
+    #[error("cannot decrypt the ciphertext")]
     InvalidCiphertext,
     /// A plaintext above the format's limit.
-    #[error("plaintext has {length_bytes} bytes, at most {most_bytes} fit")]
+    #[error("plaintext is {length_bytes} bytes long; the limit is {most_bytes}")]
     PlaintextTooLong {
         /// The plaintext's length.
         length_bytes: usize,
@@ -22,10 +22,10 @@ pub enum CryptoError {
     },
     /// A wrapped material or domain key that does not unwrap: altered, or bound to another key,
     /// material or version.
-    #[error("wrapped key does not unwrap")]
+    #[error("cannot unwrap the key")]
     InvalidWrappedKey,
     /// A material that another version of the domain key wraps.
-    #[error("material is wrapped under domain key version {wrapped}, this is version {held}")]
+    #[error("key material is wrapped under domain key version {wrapped}, not version {held}")]
     WrongDomainVersion {
         /// The version that wraps the material.
         wrapped: u32,
@@ -33,7 +33,7 @@ pub enum CryptoError {
         held: u32,
     },
     /// A domain key that another root key wraps.
-    #[error("domain key is wrapped for {wrapped:?}, this root key is {held:?}")]
+    #[error("domain key is wrapped for {wrapped:?}, but this root key is {held:?}")]
     WrongRecipient {
         /// The root key that opens it.
         wrapped: RecipientId,
@@ -41,10 +41,10 @@ pub enum CryptoError {
         held: RecipientId,
     },
     /// An envelope that does not open for this receiver under this binding (F2).
-    #[error("envelope does not open")]
+    #[error("cannot decrypt the envelope")]
     InvalidEnvelope,
     /// An envelope whose content is not the material that its binding names (C4, failure case 22).
-    #[error("material differs from its id or commitment")]
+    #[error("key material does not match its id or commitment")]
     MaterialMismatch,
     /// Bytes that are not a receiver's public key.
     #[error("not a receiver public key")]
@@ -62,13 +62,13 @@ pub enum CryptoError {
         length_bytes: usize,
     },
     /// A key spec that this service does not offer.
-    #[error("key spec `{spec}` is not offered")]
+    #[error("key spec `{spec}` is not supported")]
     UnsupportedSpec {
         /// The spec.
         spec: KeySpec,
     },
     /// An algorithm that keys of this spec do not have.
-    #[error("algorithm `{algorithm}` does not go with key spec `{spec}`")]
+    #[error("algorithm `{algorithm}` is incompatible with key spec `{spec}`")]
     WrongAlgorithm {
         /// The key's spec.
         spec: KeySpec,
@@ -76,7 +76,7 @@ pub enum CryptoError {
         algorithm: &'static str,
     },
     /// A message type that the signing algorithm does not take.
-    #[error("message type `{message_type}` does not go with algorithm `{algorithm}`")]
+    #[error("message type `{message_type}` is incompatible with algorithm `{algorithm}`")]
     WrongMessageType {
         /// The algorithm.
         algorithm: SigningAlgorithm,
@@ -85,16 +85,16 @@ pub enum CryptoError {
     },
     /// Bytes that are no material of this spec, or a private key whose parts do not belong
     /// together.
-    #[error("not the material of a `{spec}` key")]
+    #[error("invalid key material for key spec `{spec}`")]
     InvalidKeyMaterial {
         /// The spec.
         spec: KeySpec,
     },
     /// Bytes that are no public key of the kind that is needed.
-    #[error("not a public key of the right kind")]
+    #[error("public key is invalid or of the wrong type")]
     InvalidPublicKey,
     /// A wrapping algorithm or wrapping key spec that is not offered.
-    #[error("wrapping with `{algorithm}` under a `{wrapping_key_spec}` key is not offered")]
+    #[error("wrapping with `{algorithm}` under a `{wrapping_key_spec}` key is not supported")]
     UnsupportedWrapping {
         /// The algorithm.
         algorithm: WrappingAlgorithm,
@@ -105,14 +105,14 @@ pub enum CryptoError {
     #[error("not an import token of this domain key")]
     InvalidImportToken,
     /// An attestation document that proves nothing.
-    #[error("attestation document is refused")]
+    #[error("invalid attestation document")]
     InvalidAttestation {
         /// What is wrong with it.
         #[source]
         fault: AttestationFault,
     },
     /// A message that is empty or longer than the API admits.
-    #[error("message has {length_bytes} bytes")]
+    #[error("invalid message length of {length_bytes} bytes")]
     MessageLength {
         /// The message's length.
         length_bytes: usize,

@@ -12,7 +12,7 @@ pub struct KeyPin([u8; 32]);
 
 /// A text that is no pin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not the SHA-256 of a public key: 64 hex digits")]
+#[error("`{0}` is not the SHA-256 of a public key: expected 64 hex digits")]
 pub struct NotAPin(String);
 
 impl KeyPin {

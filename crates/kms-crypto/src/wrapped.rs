@@ -84,7 +84,7 @@ impl FromStr for RecipientId {
 
 /// A text that names no recipient.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not the name of a recipient: 32 hex digits")]
+#[error("`{0}` is not a recipient id: expected 32 hex digits")]
 pub struct NotARecipient(String);
 
 impl fmt::Debug for Commitment {

@@ -9,22 +9,22 @@ pub enum TokenError {
     #[error("{0}")]
     Module(String),
     /// No slot has a token with the label.
-    #[error("the token is not there")]
+    #[error("the token is not present")]
     NoToken,
     /// Session, device or process are gone; a new [`Token`](crate::Token) may do.
-    #[error("the session is lost: {0}")]
+    #[error("the session was lost: {0}")]
     Lost(String),
     /// The library hangs, and its process is ended.
-    #[error("the module does not answer")]
+    #[error("the PKCS#11 module did not respond")]
     TimedOut,
     /// The token counts these, and locks its user after a few.
-    #[error("the PIN was refused")]
+    #[error("the PIN was rejected")]
     WrongPin,
     /// Or has one try left, which is kept for a person.
-    #[error("the token's user is locked, or has one try left")]
+    #[error("the token's user is locked, or has one PIN attempt left")]
     UserLocked,
     /// No PIN was ever set.
-    #[error("the token has no user")]
+    #[error("the token's user PIN is not initialized")]
     UserNotFound,
     /// The token lets in one at a time.
     #[error("another user is logged in")]
@@ -33,7 +33,7 @@ pub enum TokenError {
     #[error("the token does not have the key")]
     KeyNotFound,
     /// Whatever is wrong with it (E3).
-    #[error("the ciphertext does not open")]
+    #[error("cannot decrypt the ciphertext")]
     InvalidCiphertext,
 }
 
@@ -53,7 +53,7 @@ impl From<Error> for TokenError {
         let Error::Pkcs11(code, function) = error else {
             return Self::Module(error.to_string());
         };
-        let said = format!("C_{function:?} answers {code:?}");
+        let said = format!("C_{function:?} returned {code:?}");
         match code {
             Rv::PinIncorrect | Rv::PinInvalid | Rv::PinLenRange | Rv::PinExpired => Self::WrongPin,
             Rv::PinLocked => Self::UserLocked,

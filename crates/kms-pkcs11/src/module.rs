@@ -164,7 +164,7 @@ fn attach(address: &TokenAddress) -> Result<(Pkcs11, Slot, Mechanisms), TokenErr
         [slot] => *slot,
         _ => {
             return Err(TokenError::Module(
-                "several tokens have the label: name a `slot`".into(),
+                "several tokens have this label: set `slot`".into(),
             ));
         }
     };

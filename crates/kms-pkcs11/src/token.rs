@@ -105,7 +105,9 @@ impl Token {
         };
         match timeout(limit, exchange).await {
             Ok(Some(reply)) => reply,
-            Ok(None) => Err(TokenError::Lost("the module's process has ended".into())),
+            Ok(None) => Err(TokenError::Lost(
+                "the PKCS#11 module's process exited".into(),
+            )),
             Err(_) => {
                 // A thread in a foreign library cannot be stopped; its process can.
                 self.conversation.abort();

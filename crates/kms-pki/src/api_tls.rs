@@ -31,18 +31,18 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsFiles {
-    /// PEM file with the certificate, followed by those between it and its authority.
+    /// PEM file with the certificate, followed by any intermediate certificates.
     pub cert: PathBuf,
-    /// PEM file with its private key.
+    /// PEM file with the certificate's private key.
     pub key: PathBuf,
-    /// PEM file with authorities: only clients with a certificate of one of them can connect.
+    /// PEM file with CA certificates. If set, clients need a certificate from one of these CAs.
     #[serde(default)]
     pub client_ca: Option<PathBuf>,
-    /// Host names of which a client's certificate must have one: a public authority certifies
-    /// everybody. Any without them.
+    /// A client certificate must match one of these host names. If empty, any name is accepted. Set
+    /// this if `client_ca` is a public CA, which issues certificates to anyone.
     #[serde(default)]
     pub client_names: Vec<String>,
-    /// Serve HTTP without TLS as well, on the same port.
+    /// Also serve plain HTTP on the same port.
     #[serde(default)]
     pub plain_http: bool,
 }
@@ -60,7 +60,7 @@ pub enum ApiTlsError {
         source: io::Error,
     },
     /// A file holds no PEM text of the expected kind.
-    #[error("`{}` holds no {what} in PEM", path.display())]
+    #[error("`{}` contains no {what} in PEM format", path.display())]
     Pem {
         /// The file.
         path: PathBuf,
@@ -142,7 +142,7 @@ impl ApiTls {
         let connection = stream.get_ref().1;
         if !self.files.client_names.is_empty() && !self.is_named_client(connection) {
             return Err(io::Error::other(
-                "the client's certificate has none of `client_names`",
+                "the client certificate matches none of `client_names`",
             ));
         }
         let session = TlsSession::of(connection);
@@ -256,7 +256,7 @@ fn trusting(
     let (usable, _) = roots.add_parsable_certificates(found);
     if usable == 0 {
         return Err(rustls::Error::General(
-            "there is no certificate of an authority".to_owned(),
+            "there is no CA certificate".to_owned(),
         ));
     }
     Ok(ClientConfig::builder_with_provider(provider())

@@ -42,10 +42,10 @@ pub enum PkiError {
         source: io::Error,
     },
     /// The certificate to renew is nobody's.
-    #[error("the file holds no certificate of a node or an operator")]
+    #[error("the file contains no node or operator certificate")]
     Nobody,
     /// A certificate and the key beside it are not a pair.
-    #[error("`{}` is not the key of the certificate beside it", .0.display())]
+    #[error("`{}` does not match the certificate in the same directory", .0.display())]
     KeyMismatch(PathBuf),
     /// The directory has no key of an API authority.
     #[error(
@@ -67,7 +67,7 @@ pub enum PkiError {
     )]
     NotPermitted(webpki::Error),
     /// The time is outside what a certificate can say.
-    #[error("`{0}` is not a date that a certificate can carry")]
+    #[error("`{0}` is not a valid date for a certificate")]
     Date(String),
 }
 

@@ -34,16 +34,16 @@ pub enum TlsError {
     #[error("the {0} is not valid PEM")]
     Pem(&'static str),
     /// The certificate names no party of a deployment.
-    #[error("own certificate: {0}")]
+    #[error("invalid local certificate: {0}")]
     Identity(#[from] TlsPeerError),
     /// Certificate and key do not belong together, or are of a kind that TLS does not know.
     #[error("certificate and key cannot be used: {0}")]
     Unusable(#[from] rustls::Error),
     /// Nobody can be certified by this authority.
-    #[error("the authority cannot be used: {0}")]
+    #[error("the CA certificate cannot be used: {0}")]
     Authority(#[from] VerifierBuilderError),
     /// The file of the certificate has that of another party.
-    #[error("the new certificate is that of {new}, and this is {own}")]
+    #[error("the new certificate identifies {new}, but this is {own}")]
     OtherPeer {
         /// Whose it is.
         new: TlsPeer,
@@ -52,8 +52,8 @@ pub enum TlsError {
     },
     /// The certificate was made for a new key.
     #[error(
-        "the new certificate has another key, and the Region knows its nodes by their keys: renew \
-         it for the same one"
+        "the new certificate has a different key, but the Region identifies nodes by their keys: \
+         renew it with the existing key"
     )]
     OtherKey,
 }

@@ -35,13 +35,13 @@ pub enum TlsPeerError {
     #[error("the peer presented no certificate")]
     NoCertificate,
     /// The certificate does not parse.
-    #[error("the peer's certificate does not parse: {0}")]
+    #[error("cannot parse the peer's certificate: {0}")]
     Malformed(String),
     /// No name in it is a node's or an operator's.
-    #[error("the certificate names no node and no operator")]
+    #[error("the certificate does not identify a node or an operator")]
     Nobody,
     /// Two names in it contradict each other.
-    #[error("the certificate names more than one peer")]
+    #[error("the certificate identifies more than one peer")]
     Ambiguous,
 }
 

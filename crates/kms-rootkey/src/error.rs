@@ -19,8 +19,7 @@ pub enum RootKeyError {
     },
     /// Others than the owner have permissions on the file.
     #[error(
-        "root key file `{}` has mode {mode:04o}, so others than its owner may use it; run `chmod \
-         600 {}`",
+        "root key file `{}` has mode {mode:04o}, so other users can access it; run `chmod 600 {}`",
         path.display(), path.display()
     )]
     OpenToOthers {
@@ -31,7 +30,8 @@ pub enum RootKeyError {
     },
     /// A symbolic link leads to a file of somebody else than the link's owner.
     #[error(
-        "root key file `{}` is a link of user {link_owner} to a file of user {file_owner}",
+        "root key file `{}` is a symbolic link owned by user {link_owner}, but its target is owned \
+         by user {file_owner}",
         path.display()
     )]
     ForeignLink {
@@ -50,7 +50,7 @@ pub enum RootKeyError {
     },
     /// The file is sealed, and nobody has opened it.
     #[error(
-        "root key file `{}` is sealed: a passphrase, shares or a token open it",
+        "root key file `{}` is sealed: unsealing it requires a passphrase, shares or a token",
         path.display()
     )]
     Sealed {
@@ -58,15 +58,15 @@ pub enum RootKeyError {
         path: PathBuf,
     },
     /// What was tried does not open it.
-    #[error("this passphrase, or these shares, do not open root key file `{}`", path.display())]
+    #[error("wrong passphrase or shares for root key file `{}`", path.display())]
     NotOpened {
         /// The file.
         path: PathBuf,
     },
     /// For nobody, or for a number of shares that makes no sense.
     #[error(
-        "root key file `{}` cannot be sealed so: name a passphrase, shares like 3/5, or up to 16 \
-         tokens",
+        "cannot seal root key file `{}` with these options: specify a passphrase, shares such as \
+         3/5, or up to 16 tokens",
         path.display()
     )]
     NoRecipient {
@@ -74,7 +74,7 @@ pub enum RootKeyError {
         path: PathBuf,
     },
     /// Its loss would be that of the Region.
-    #[error("one token is not enough: name a second one, or a passphrase or shares beside it")]
+    #[error("one token is not enough: add a second token, a passphrase or shares")]
     OneToken,
     /// The tokens of the configuration do not do what they are asked.
     #[error("{0}")]
@@ -97,10 +97,10 @@ pub enum RootKeyError {
         cause: EncodingError,
     },
     /// The passphrase is not in a supported encoding.
-    #[error("the passphrase: {0}")]
+    #[error("cannot read the passphrase: {0}")]
     PassphraseEncoding(EncodingError),
     /// Anybody could open the file.
-    #[error("the new passphrase is empty: nothing is sealed")]
+    #[error("the new passphrase is empty: nothing was sealed")]
     EmptyPassphrase,
     /// The file does not have the keys that were just written to it, or would not have them.
     #[error(
@@ -113,7 +113,8 @@ pub enum RootKeyError {
     },
     /// The content is not a root key.
     #[error(
-        "root key file `{}` is not a line `{header}` and a line of 64 hex digits for each key",
+        "root key file `{}` is malformed: expected the line `{header}`, then one line of 64 hex \
+         digits for each key",
         path.display()
     )]
     Malformed {

@@ -351,7 +351,7 @@ impl WrittenShare {
 
 /// A text that is no share.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("not a share that `meridian root-key seal` has written")]
+#[error("not a share written by `meridian root-key seal`")]
 pub struct NotAShare;
 
 impl FromStr for WrittenShare {
