@@ -20,7 +20,7 @@ pub enum ArchiveError {
     },
     /// What is left on the disk belongs to others, the node's log among them.
     #[error(
-        "the disk of `{}` is nearly full: its last {} MiB are not for backups",
+        "the disk of `{}` is nearly full: backups must leave {} MiB free",
         path.display(),
         reserve_bytes >> 20
     )]
@@ -40,7 +40,7 @@ pub enum ArchiveError {
         source: io::Error,
     },
     /// S3 answered something else than was asked for.
-    #[error("`{endpoint}` refuses {what}: {code} ({status}) {message}")]
+    #[error("`{endpoint}` rejected {what}: {code} ({status}) {message}")]
     Refused {
         /// The endpoint.
         endpoint: String,
@@ -60,10 +60,10 @@ pub enum ArchiveError {
     #[error("no credentials for S3: {0}")]
     Credentials(String),
     /// A file of this name exists, and is not replaced.
-    #[error("`{0}` exists already and is not overwritten; try again")]
+    #[error("`{0}` already exists and was not overwritten; try again")]
     AlreadyExists(String),
     /// The backup could not be made, or is not what was written.
-    #[error("the backup is refused")]
+    #[error("cannot create or verify the backup")]
     Content(#[source] BoxError),
 }
 

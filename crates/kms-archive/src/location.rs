@@ -27,8 +27,8 @@ pub enum Location {
 /// A text that names no place.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` names no place in S3: write s3://BUCKET/PREFIX, with letters and digits and `-._~/` \
-     alone"
+    "`{0}` is not a valid S3 location: use s3://BUCKET/PREFIX, with only alphanumeric characters \
+     and `-._~/`"
 )]
 pub struct NotALocation(String);
 

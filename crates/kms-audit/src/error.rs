@@ -29,7 +29,7 @@ pub enum AuditError {
         path: PathBuf,
     },
     /// A record that does not encode; it was not written, the log is well.
-    #[error("audit record does not encode")]
+    #[error("cannot encode the audit record")]
     Encode {
         /// The encoder's answer.
         #[source]
@@ -37,7 +37,7 @@ pub enum AuditError {
     },
     /// The disk has no room beside what is reserved for other files. Nothing was written; the log
     /// takes records again once there is room.
-    #[error("no room for audit records")]
+    #[error("not enough disk space for audit records")]
     Full {
         /// The operating system's answer.
         #[source]

@@ -323,7 +323,7 @@ fn index_of(path: &Path, lines: &mut dyn Lines, reserve_bytes: u64) -> io::Resul
     let bytes = builder.encode();
     // Without room, or in a folder that is only read, it is made anew the next time.
     if let Err(error) = write_index(&beside, &bytes, reserve_bytes) {
-        tracing::debug!(%error, path = %beside.display(), "an index of the audit log is not kept");
+        tracing::debug!(%error, path = %beside.display(), "cannot save an audit index");
     }
     // Retention may have deleted the records meanwhile.
     if !full_file::exists(path) {

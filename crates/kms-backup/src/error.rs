@@ -11,7 +11,7 @@ pub enum BackupError {
     #[error("cannot read or write the backup")]
     Io(#[from] io::Error),
     /// The file begins with something else.
-    #[error("this is no backup of Meridian")]
+    #[error("this is not a Meridian backup")]
     NotABackup,
     /// What the backup says of itself does not decode.
     #[error("the header of the backup is damaged")]
@@ -21,7 +21,7 @@ pub enum BackupError {
     NoRecipient,
     /// The key is that of nobody it was sealed for.
     #[error(
-        "the backup is sealed for {}, and this key is {held}",
+        "the backup is encrypted for {}, but this key is {held}",
         names(recipients)
     )]
     OtherRecipients {
@@ -38,9 +38,7 @@ pub enum BackupError {
 /// A chunk that does not open. Travels as the cause of an [`io::Error`], because whoever reads the
 /// content reads bytes.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "the backup was changed or cut short, or its header was changed: chunk {number} does not open"
-)]
+#[error("the backup or its header was modified or truncated: cannot decrypt chunk {number}")]
 pub(crate) struct ChunkRefused {
     pub(crate) number: u64,
 }

@@ -44,7 +44,7 @@ pub enum NoteError {
     #[error("not a signed note: {0}")]
     Malformed(&'static str),
     /// A known key has not made the signature that bears its name.
-    #[error("the signature of `{0}` is wrong")]
+    #[error("the signature of `{0}` is invalid")]
     Forged(String),
 }
 
@@ -195,7 +195,7 @@ impl FromStr for Note {
 }
 
 fn line(text: &str) -> Result<Line, NoteError> {
-    let malformed = NoteError::Malformed("a line is no signature");
+    let malformed = NoteError::Malformed("invalid signature line");
     let parts = text
         .strip_prefix(DASH)
         .and_then(|text| text.split_once(' '));

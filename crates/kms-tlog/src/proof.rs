@@ -51,7 +51,7 @@ impl FromStr for Proof {
         let (head, checkpoint) = text.split_once("\n\n").ok_or(malformed("no checkpoint"))?;
         let mut lines = head.lines();
         if lines.next() != Some(FORMAT) {
-            return Err(malformed("no proof of a record"));
+            return Err(malformed("not an inclusion proof"));
         }
         // What others add means nothing here.
         let mut lines = lines.skip_while(|line| line.starts_with(EXTRA));
@@ -62,7 +62,7 @@ impl FromStr for Proof {
         let path = path.filter(|path| path.len() <= MOST_HASHES);
         Ok(Self {
             index: index.ok_or(malformed("no index"))?,
-            path: path.ok_or(malformed("a line is no hash"))?,
+            path: path.ok_or(malformed("invalid hash line"))?,
             checkpoint: checkpoint.parse()?,
         })
     }

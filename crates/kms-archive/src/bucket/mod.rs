@@ -204,7 +204,7 @@ impl Bucket {
         if checked.is_err()
             && let Err(error) = self.remove(name).await
         {
-            tracing::warn!(name, %error, "a backup that cannot be read back is still there");
+            tracing::warn!(name, %error, "cannot delete a backup that failed verification");
         }
         Ok(Kept {
             content: checked?,
@@ -239,7 +239,7 @@ impl Bucket {
         let answer = self.send(&call).await?;
         // The whole object again would look like a damaged one.
         if from_byte > 0 && answer.status() != StatusCode::PARTIAL_CONTENT {
-            let ignored = io::Error::other("the download broke off, and cannot be resumed");
+            let ignored = io::Error::other("the download was interrupted and cannot be resumed");
             return Err(self.unreachable(ignored));
         }
         Ok(answer)

@@ -134,7 +134,7 @@ impl<'a> Upload<'a> {
             ..self.call(Method::POST)
         };
         let answer = self.bucket.text(&call).await?;
-        let none = || ArchiveError::Settings("S3 has begun an upload without an id".to_owned());
+        let none = || ArchiveError::Settings("S3 did not return an upload id".to_owned());
         Ok(Parts {
             upload_id: xml::element(&answer, "UploadId").ok_or_else(none)?,
             tags: Vec::new(),
@@ -198,7 +198,7 @@ impl<'a> Upload<'a> {
             tracing::warn!(
                 name = self.name,
                 %error,
-                "parts of a backup that broke off are still in S3"
+                "cannot delete the parts of a failed upload from S3"
             );
         }
     }

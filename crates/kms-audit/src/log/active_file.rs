@@ -290,7 +290,7 @@ impl ActiveFile {
         // Only after the rename is durable: before it, this would count the active file twice.
         let start = self.path.with_extension(START);
         if let Err(error) = self.lock_tree().save_start(&start) {
-            tracing::warn!(%error, "cannot save where the active audit file begins");
+            tracing::warn!(%error, "cannot save the start position of the active audit file");
         }
         self.length_bytes = 0;
         self.inode = self.file.metadata()?.ino();
@@ -342,7 +342,7 @@ fn index_full_files(files: Vec<PathBuf>, reserve_bytes: u64) {
         let _ = rustix::process::nice(INDEXING_NICENESS);
         for path in files.iter().rev() {
             if let Err(error) = index_full_file(path, reserve_bytes) {
-                tracing::debug!(%error, path = %path.display(), "an audit file is not indexed");
+                tracing::debug!(%error, path = %path.display(), "cannot index an audit file");
             }
         }
     };
@@ -350,7 +350,7 @@ fn index_full_files(files: Vec<PathBuf>, reserve_bytes: u64) {
         .name("audit-index".to_owned())
         .spawn(work);
     if let Err(error) = started {
-        tracing::debug!(%error, "audit files are indexed when they are searched");
+        tracing::debug!(%error, "cannot start the indexer; audit files are indexed on demand");
     }
 }
 
@@ -403,7 +403,7 @@ fn restore(path: &Path, journaled: &Journaled) -> io::Result<()> {
     let is_same = |(found, journaled): (&u8, &u8)| found == journaled || *found == 0;
     if !is_foreign && length_bytes >= *offset && found.iter().zip(lines).all(is_same) {
         if found != *lines {
-            tracing::warn!(path = %path.display(), "records come back from the audit journal");
+            tracing::warn!(path = %path.display(), "recovering records from the audit journal");
         }
         // Also where they are found: after a barrier that failed, the cache alone has them.
         return file.write_all_at(lines, *offset);
@@ -412,7 +412,8 @@ fn restore(path: &Path, journaled: &Journaled) -> io::Result<()> {
     tracing::warn!(
         path = %path.display(),
         side = %side.display(),
-        "the audit journal is another node's, or the log was changed; its records are kept beside"
+        "the audit journal belongs to another node, or the log was modified; saved its records to \
+         a separate file"
     );
     Ok(())
 }
@@ -448,7 +449,7 @@ fn set_aside(path: &Path, file: &mut File, offset: u64) -> io::Result<()> {
         path = %path.display(),
         side = %side.display(),
         bytes,
-        "cut a torn end off the audit log"
+        "truncated an incomplete write at the end of the audit log"
     );
     Ok(())
 }

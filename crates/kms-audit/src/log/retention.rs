@@ -49,7 +49,9 @@ impl Retention {
             Ok(newest_s) => u64::from(newest_s) < oldest_s,
             Err(error) => {
                 let file = file.name();
-                tracing::warn!(%error, file, "audit files from this one on do not go by their age");
+                tracing::warn!(%error, file,
+                    "age-based retention skips this audit file and later ones"
+                );
                 false
             }
         };

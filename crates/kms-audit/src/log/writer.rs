@@ -30,7 +30,7 @@ pub(crate) fn run(mut file: ActiveFile, shared: &Shared) {
             tracing::error!(
                 error = %error,
                 path = %file.path().display(),
-                "audit log cannot be written, node refuses calls"
+                "audit log cannot be written; rejecting requests"
             );
             return;
         }
@@ -38,7 +38,9 @@ pub(crate) fn run(mut file: ActiveFile, shared: &Shared) {
         file.update_watermark();
     }
     if let Err(error) = file.checkpoint() {
-        tracing::warn!(%error, "the next start completes the audit log from its journal");
+        tracing::warn!(%error,
+            "cannot checkpoint the audit log; the next start replays its journal"
+        );
     }
 }
 

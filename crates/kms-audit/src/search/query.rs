@@ -387,7 +387,8 @@ pub(super) fn uses(segments: &[Segment], filter: &Filter) -> io::Result<Uses> {
         }
         if tally.len() > MOST_USES {
             return Err(io::Error::other(format!(
-                "more than {MOST_USES} callers and keys: name one of them, or a shorter time"
+                "more than {MOST_USES} combinations of caller and key: filter by caller or key, or \
+                 use a shorter time range"
             )));
         }
     }

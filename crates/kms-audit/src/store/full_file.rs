@@ -132,9 +132,9 @@ pub(crate) fn buffered(lines: impl Read) -> impl BufRead {
 fn open_compressed(path: &Path) -> io::Result<Decompressor> {
     Decompressor::open(File::open(path)?).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => io::Error::other(format!(
-            "`{}` is damaged at its end, or no node has compressed it: put the copy that another \
-             node has below `audit-copies` in its place. Without one, put what `zstdcat` prints \
-             of it beside it as `.jsonl`, then move it away",
+            "`{}` is damaged at its end, or was not compressed by a node. Replace it with the copy \
+             in another node's `audit-copies` directory. If there is none, save its `zstdcat` \
+             output next to it as `.jsonl`, then move the damaged file away",
             path.display()
         )),
         _ => error,
@@ -274,7 +274,7 @@ fn check_same(plain: &Path, compressed: &Path) -> io::Result<()> {
     match has_same_bytes(File::open(plain)?, open_compressed(compressed)?)? {
         true => Ok(()),
         false => Err(io::Error::other(format!(
-            "`{}` has other records than `{}`: move the wrong one out of the folder",
+            "`{}` and `{}` contain different records: move the incorrect file out of the directory",
             compressed.display(),
             name_of(plain)
         ))),

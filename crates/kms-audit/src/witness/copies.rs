@@ -61,16 +61,16 @@ pub struct Part<'a> {
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
     /// Nobody's log has such a file.
-    #[error("`{0}` is no file of that node's audit log")]
+    #[error("`{0}` is not a file of that node's audit log")]
     NotItsFile(String),
     /// The disk is for other things.
-    #[error("there is no room for copies")]
+    #[error("not enough disk space for audit log copies")]
     NoRoom,
     /// No more logs of one node are kept.
-    #[error("there are copies of {MOST_LOGS} logs of that node already")]
+    #[error("reached the limit of {MOST_LOGS} copied audit logs for that node")]
     TooManyLogs,
     /// The disk failed.
-    #[error("a copy of an audit file")]
+    #[error("cannot access a copy of an audit file")]
     Io(#[from] io::Error),
 }
 

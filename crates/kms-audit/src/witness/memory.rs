@@ -50,28 +50,30 @@ struct Known {
 #[derive(Debug, thiserror::Error)]
 pub enum MemoryError {
     /// More is remembered already.
-    #[error("{size} records are remembered already")]
+    #[error("hashes of {size} records are already stored")]
     Behind {
         /// How many; to be continued from there.
         size: u64,
     },
     /// The records up to here are others than those that are remembered.
-    #[error("the first {size} records are not those that are remembered")]
+    #[error("the first {size} records do not match their stored hashes")]
     Rewritten {
         /// How many are remembered.
         size: u64,
     },
     /// The signed checkpoint is not that of the records.
-    #[error("the checkpoint is of other records")]
+    #[error("the checkpoint does not match the records")]
     OtherCheckpoint,
     /// A node has begun more logs than it may.
-    #[error("too many logs of this node are remembered: delete those that it has lost")]
+    #[error(
+        "hashes are stored for too many logs of this node: delete those of logs that it has lost"
+    )]
     TooManyLogs,
     /// The disk is for other things.
-    #[error("there is no room for hashes of other Regions' records")]
+    #[error("not enough disk space for hashes of other Regions' audit records")]
     NoRoom,
     /// The disk failed.
-    #[error("what is remembered of audit logs")]
+    #[error("cannot access the stored audit record hashes")]
     Io(#[from] io::Error),
 }
 

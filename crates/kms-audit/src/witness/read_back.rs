@@ -69,7 +69,10 @@ impl LogText {
             let path = file.path.clone();
             let Some(of) = node_of(&path) else {
                 let path = stored_path(&path);
-                let why = format!("`{}` is of no node, and questions read it", path.display());
+                let why = format!(
+                    "`{}` does not belong to any node, but audit queries read it",
+                    path.display()
+                );
                 text.unreadable.push(why);
                 continue;
             };
@@ -139,7 +142,7 @@ impl RememberedLog {
         }
         let newest = parts
             .first()
-            .ok_or_else(|| invalid("nothing is remembered"))?;
+            .ok_or_else(|| invalid("no record hashes are stored"))?;
         let mut tree = newest.before.clone();
         let oldest = parts.last();
         let first = oldest.map_or(0, |part| part.before.size());
@@ -150,7 +153,7 @@ impl RememberedLog {
         tree.extend(newest.leaves.iter().take(covered).copied());
         if (tree.size(), tree.root()) != (signed.size, signed.root) {
             return Err(invalid(
-                "the records that are remembered are not those that were signed",
+                "the stored record hashes do not match the signed checkpoint",
             ));
         }
         let before = oldest.map_or_else(Frontier::default, |part| part.before.clone());

@@ -119,7 +119,7 @@ fn a_file_that_is_half_unpacked_replaces_nothing() {
     let (file, lines) = compressed(directory.path());
     fs::write(&file.path, &lines[..500]).unwrap();
     let refused = file.replace_plain().unwrap_err().to_string();
-    assert!(refused.contains("has other records"), "{refused}");
+    assert!(refused.contains("contain different records"), "{refused}");
     assert!(file.path.exists());
     let read = crate::LogText::read(directory.path(), 7).unwrap();
     assert_eq!((read.leaves.len(), read.unreadable), (1, vec![refused]));
