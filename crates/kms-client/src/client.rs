@@ -33,7 +33,7 @@ pub struct Client {
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// There was no valid response, so a change may or may not have been made.
-    #[error("{service} in {region} at `{endpoint}` does not answer")]
+    #[error("{service} in {region} at `{endpoint}` did not respond")]
     Unreachable {
         /// The name of the service.
         service: &'static str,
@@ -47,7 +47,7 @@ pub enum CallError {
     },
     /// The service responded with an error.
     #[error(
-        "{service} in {region} refuses {operation}: {code}{}",
+        "{service} in {region} rejected {operation}: {code}{}",
         after_colon(message)
     )]
     Refused {
@@ -83,7 +83,7 @@ impl CallError {
 
     /// The error of an operation for which no Region is configured.
     pub fn no_region(operation: &str) -> Self {
-        ClientError::Settings(format!("no Region to ask for {operation}")).into()
+        ClientError::Settings(format!("no Region is configured for {operation}")).into()
     }
 }
 
@@ -166,7 +166,12 @@ impl Client {
         input: &Value,
         limit: Duration,
     ) -> Result<T, CallError> {
-        let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no answer in {limit:?}"));
+        let late = || {
+            io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("no response within {limit:?}"),
+            )
+        };
         let result = timeout(limit, Box::pin(self.attempt(operation, input))).await;
         result.unwrap_or_else(|_| Err(self.unreachable(late())))
     }

@@ -151,7 +151,10 @@ impl Credentials {
             let shared = self.0.clone();
             tokio::spawn(async move {
                 if let Err(error) = shared.look_up(now, freshness).await {
-                    tracing::warn!(error, "cannot renew the AWS credentials; the old ones stay");
+                    tracing::warn!(
+                        error,
+                        "cannot renew the AWS credentials; keeping the old ones"
+                    );
                 }
             });
         }

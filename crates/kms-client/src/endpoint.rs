@@ -53,7 +53,7 @@ impl Endpoint {
     /// Parses `https://HOST[:PORT]` or `http://HOST[:PORT]`. `environment` supplies the proxy and
     /// the trusted authorities.
     pub fn parse(text: &str, environment: &AwsEnvironment) -> Result<Self, ClientError> {
-        let none = || ClientError::Settings(format!("`{text}` is no https:// or http:// address"));
+        let none = || ClientError::Settings(format!("`{text}` is not an https:// or http:// URL"));
         let uri: Uri = text.parse().map_err(|_| none())?;
         let (port, tls) = match uri.scheme_str() {
             Some("https") => (443, Some(tls(environment)?)),
@@ -152,7 +152,7 @@ pub fn read_endpoint(text: &str) -> Result<(Option<String>, String), String> {
             Ok((Some(region.to_owned()), url.to_owned()))
         }
         _ if text.contains("://") => Ok((None, text.to_owned())),
-        _ => Err("write https://HOST or REGION=https://HOST".to_owned()),
+        _ => Err("use https://HOST or REGION=https://HOST".to_owned()),
     }
 }
 
@@ -194,8 +194,7 @@ fn tls(environment: &AwsEnvironment) -> Result<Arc<ClientConfig>, ClientError> {
     // Whoever names a file means that one and no other.
     let mut readable = found.filter(|(path, text)| Some(*path) == named || text.is_ok());
     let none = || {
-        let none =
-            "no file with the authorities that this system trusts: name one by AWS_CA_BUNDLE";
+        let none = "cannot find the system's CA certificates: set AWS_CA_BUNDLE to a PEM file";
         ClientError::Settings(none.to_owned())
     };
     let (path, text) = readable.next().ok_or_else(none)?;

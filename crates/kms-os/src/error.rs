@@ -29,7 +29,7 @@ pub enum FileError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// It was written by another version of this program.
-    #[error("`{}` has version {found}, this program reads version {known}", path.display())]
+    #[error("`{}` has version {found}, but this program reads version {known}", path.display())]
     UnknownVersion {
         /// The file.
         path: PathBuf,

@@ -81,7 +81,9 @@ impl Slots {
         let count = self.closed.fetch_add(1, Relaxed) + 1;
         // Told ever more rarely: who fills the connections must not fill the log as well.
         if count.is_power_of_two() {
-            tracing::warn!(%network, count, "no connection is free: closed a stranger's");
+            tracing::warn!(%network, count,
+                "connection limit reached; closed an unauthenticated connection"
+            );
         }
     }
 }

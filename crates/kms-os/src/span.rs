@@ -77,7 +77,8 @@ impl FromStr for Span {
     fn from_str(text: &str) -> Result<Self, String> {
         let invalid = || {
             format!(
-                "`{text}` is no span of time; write for example `400d`, `36h`, `90m` or `1d12h`"
+                "`{text}` is not a valid duration; use, for example, `400d`, `36h`, `90m` or \
+                 `1d12h`"
             )
         };
         parse_duration(text)

@@ -13,7 +13,7 @@ pub(crate) enum Unknown {
     #[error(transparent)]
     Signature(#[from] SignatureError),
     /// The scope has no Region's name.
-    #[error("the request is signed for no Region")]
+    #[error("the request's credential scope has no valid Region")]
     Region,
 }
 

@@ -17,10 +17,10 @@ use crate::{
 /// Examples of the command.
 pub const EXAMPLES: &str = "Examples:
   meridian agent --region us-east-1=https://kms.us.internal --region eu-west-1=https://kms.eu.internal
-  export AWS_ENDPOINT_URL_KMS=http://127.0.0.1:8110      for the programs on this machine, which change nothing else
+  export AWS_ENDPOINT_URL_KMS=http://127.0.0.1:8110      the only change that local programs need
   meridian agent --region us-east-1 --region eu-west-1   in front of AWS KMS itself
-Programs sign with an access key that the agent finds as well, where AWS's own programs look for one.
-docs/integrate/agent.md says which calls move, and what they see.";
+Programs must sign with an access key that the agent can also find in the standard AWS credential sources.
+docs/integrate/agent.md describes which requests fail over, and the responses that they get.";
 
 /// Flags of `agent`.
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ pub struct AgentArgs {
         value_parser = upstream
     )]
     regions: Vec<(Region, Option<String>)>,
-    /// Where programs call, on this machine alone.
+    /// The loopback address to listen on.
     #[arg(
         long,
         value_name = "ADDRESS:PORT",

@@ -6,12 +6,13 @@ use std::{io, net::SocketAddr};
 pub enum Error {
     /// A Region's endpoint is the agent's own address.
     #[error(
-        "the endpoint of {0} is the agent itself ({1}); name the Region's KMS: --region {0}=URL"
+        "the endpoint of {0} is the agent itself ({1}); pass the Region's KMS endpoint with \
+         --region {0}=URL"
     )]
     ForwardsToItself(kms_types::Region, std::net::SocketAddr),
     /// Nobody else may hear what programs send to it.
     #[error(
-        "`{0}` can be reached by other machines, and the agent speaks plain HTTP: name a loopback \
+        "`{0}` is reachable from other machines, but the agent serves plain HTTP: use a loopback \
          address"
     )]
     NotLoopback(SocketAddr),
@@ -25,7 +26,7 @@ pub enum Error {
         source: io::Error,
     },
     /// One Region, two addresses.
-    #[error("Region `{0}` is named twice")]
+    #[error("Region `{0}` is specified twice")]
     Twice(kms_types::Region),
     /// A Region cannot be asked.
     #[error(transparent)]

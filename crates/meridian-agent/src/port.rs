@@ -127,7 +127,7 @@ impl Agent {
         let body = timeout(ARRIVAL, Limited::new(body, MAX_REQUEST_BYTES).collect()).await;
         let Ok(Ok(body)) = body else {
             let status = StatusCode::PAYLOAD_TOO_LARGE;
-            let text = "the request is too long, or did not arrive";
+            let text = "the request is too large or incomplete";
             return refusal(status, "RequestEntityTooLargeException", text);
         };
         self.pass_on(&head, body.to_bytes(), slot).await

@@ -24,10 +24,10 @@ pub(crate) struct Regions {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoAnswer {
     /// The Region of its signature is none of the agent's.
-    #[error("the request is signed for `{0}`, and the agent knows {1}")]
+    #[error("the request is signed for `{0}`, but the agent is configured for {1}")]
     NotKnown(Region, String),
     /// The intended Region does not respond to an operation that never fails over.
-    #[error("Region {0} does not answer ({1}), and this call is for that Region alone")]
+    #[error("Region {0} did not respond ({1}), and this request cannot fail over")]
     Unreachable(Region, io::Error),
     /// Neither the intended Region nor a fallback can serve the call.
     #[error(transparent)]

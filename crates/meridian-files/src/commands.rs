@@ -34,22 +34,22 @@ pub const ENCRYPT_EXAMPLES: &str = "Examples:
   meridian encrypt ledger.db --key alias/files                          writes ledger.db.encrypted
   meridian encrypt ledger.db --key arn:aws:kms:us-east-1:... --key arn:aws:kms:eu-west-1:...
   tar c data | meridian encrypt --key alias/files --context of=backup --output data.tar.encrypted
-Where KMS is, and who asks, is found as AWS's own programs find it: AWS_ENDPOINT_URL_KMS, AWS_REGION, AWS_ACCESS_KEY_ID,
+The endpoint and credentials are resolved as in the AWS CLI: AWS_ENDPOINT_URL_KMS, AWS_REGION, AWS_ACCESS_KEY_ID,
 AWS_PROFILE and so on; `eval \"$(meridian local env)\"` sets them for a local cluster.";
 
 /// Examples of `decrypt`.
 pub const DECRYPT_EXAMPLES: &str = "Examples:
   meridian decrypt ledger.db.encrypted --key alias/files                writes ledger.db
   meridian decrypt data.tar.encrypted --any-key --context of=backup --output - | tar x
-What goes to standard output may be used only when the command has ended well: the signature comes last.";
+Trust data on standard output only after the command succeeds: the signature is verified last.";
 
 /// Flags of `encrypt`.
 #[derive(Debug, Args)]
 pub struct EncryptArgs {
-    /// The key: its ARN, id or alias. With several, each of them opens the file alone.
+    /// The key ARN, ID or alias. If repeated, any one of the keys can decrypt the file.
     #[arg(long, required = true, value_name = "KEY")]
     key: Vec<String>,
-    /// Leave the signature out: then whoever can decrypt could have written the file.
+    /// Do not sign the file. Anyone who can decrypt it can then also forge its contents.
     #[arg(long)]
     no_signature: bool,
     #[command(flatten)]
@@ -59,10 +59,10 @@ pub struct EncryptArgs {
 /// Flags of `decrypt`.
 #[derive(Debug, Args)]
 pub struct DecryptArgs {
-    /// The key that may open it: its ARN, id or alias. Of a multi-Region key any Region's.
+    /// The ARN, ID or alias of the key to decrypt with. Any replica of a multi-Region key works.
     #[arg(long, value_name = "KEY")]
     key: Vec<String>,
-    /// Open it with whichever key the file itself names.
+    /// Decrypt with any key listed in the file.
     #[arg(long, conflicts_with = "key")]
     any_key: bool,
     /// Also decrypt format version 1. It has no key commitment, so its writer could have made it
@@ -75,34 +75,34 @@ pub struct DecryptArgs {
 
 #[derive(Debug, Args)]
 struct CommonArgs {
-    /// The file; standard input without it.
+    /// The input file. Defaults to standard input.
     #[arg(value_name = "FILE", default_value = "-", hide_default_value = true)]
     input: PathBuf,
-    /// Where the result goes, `-` for standard output [default: beside the file].
+    /// The output file, or `-` for standard output [default: next to the input file].
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Replace the output if it exists; write into it if it is a pipe or a device.
     #[arg(long, short)]
     force: bool,
-    /// A pair of the encryption context, which is readable in the file: given to the key's policy
-    /// and the audit log, and asked for when it is opened. `decrypt` also needs the pairs of a
+    /// An encryption context pair, stored unencrypted in the file and visible to key policies and
+    /// the audit log. `decrypt` verifies that the file has it, and also needs the pairs of a
     /// required encryption context, which a file does not store. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = read_pair)]
     context: Vec<(String, String)>,
-    /// Where KMS is, for all Regions or for one. May be repeated.
+    /// The KMS endpoint, for all Regions or for one. May be repeated.
     #[arg(long, value_name = "[REGION=]URL", value_parser = read_endpoint)]
     endpoint: Vec<(Option<String>, String)>,
 }
 
 fn read_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
-        Some((name, _)) if name.starts_with(RESERVED) => Err(format!(
-            "names that begin with `{RESERVED}` are the format's"
-        )),
+        Some((name, _)) if name.starts_with(RESERVED) => {
+            Err(format!("names that begin with `{RESERVED}` are reserved"))
+        }
         Some((name, value)) if !name.is_empty() && !value.is_empty() => {
             Ok((name.to_owned(), value.to_owned()))
         }
-        _ => Err("write NAME=VALUE".to_owned()),
+        _ => Err("expected NAME=VALUE".to_owned()),
     }
 }
 
@@ -116,12 +116,14 @@ pub async fn encrypt(args: EncryptArgs, environment: AwsEnvironment) -> Result<(
     let output = common.open_output(Some(beside.into()), &input)?;
     let signer = match args.no_signature {
         true => None,
-        false => Some(Signer::generate().ok_or(Error::Process("no key pair can be made"))?),
+        false => {
+            Some(Signer::generate().ok_or(Error::Process("cannot generate a signing key pair"))?)
+        }
     };
     let mut context: BTreeMap<String, String> = common.context.iter().cloned().collect();
     if let Some(signer) = &signer {
         let public_key = signer.public_key();
-        let public_key = public_key.ok_or(Error::Process("no key pair can be made"))?;
+        let public_key = public_key.ok_or(Error::Process("cannot generate a signing key pair"))?;
         context.insert(PUBLIC_KEY.to_owned(), public_key);
     }
     let keys = common.keys(environment);
@@ -300,5 +302,7 @@ async fn run(
     work: impl FnOnce(Input) -> Result<(), Error> + Send + 'static,
 ) -> Result<(), Error> {
     let done = spawn_blocking(move || work(input)).await;
-    done.unwrap_or(Err(Error::Process("the work broke off")))
+    done.unwrap_or(Err(Error::Process(
+        "the worker thread stopped unexpectedly",
+    )))
 }

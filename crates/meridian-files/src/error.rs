@@ -17,16 +17,19 @@ pub enum Error {
         source: io::Error,
     },
     /// The output is there, and nobody said that it may go.
-    #[error("`{}` exists: --force writes over it", .0.display())]
+    #[error("`{}` already exists: pass --force to overwrite it", .0.display())]
     Exists(PathBuf),
     /// The output would be written into the file that is being read.
     #[error("the output is the input file itself: write to another file with --output")]
     OutputIsInput,
     /// Without a name for the output.
-    #[error("name the output: --output FILE, or `-` for standard output")]
+    #[error("specify the output with --output FILE, or `--output -` for standard output")]
     NoOutput,
     /// The key's name does not say in which Region it is.
-    #[error("in which Region is `{0}`? Name its ARN, or set AWS_REGION or `region` in the profile")]
+    #[error(
+        "cannot determine the Region of `{0}`: pass its ARN, or set AWS_REGION or `region` in the \
+         profile"
+    )]
     NoRegion(String),
     /// No KMS can be asked.
     #[error(transparent)]
@@ -35,18 +38,20 @@ pub enum Error {
     #[error(transparent)]
     Call(#[from] CallError),
     /// What KMS answered does not belong to the question.
-    #[error("KMS answered with {0}")]
+    #[error("KMS returned {0}")]
     Answer(&'static str),
     /// Whose keys may open the file is the reader's to say.
     #[error(
-        "name the key that may open it: --key ARN. --any-key takes whichever the file itself names"
+        "specify the decryption key with --key ARN, or pass --any-key to accept any key listed in \
+         the file"
     )]
     NoKey,
     /// None of the reader's keys opens the file.
-    #[error("none of these keys opens it{}", tried(.0))]
+    #[error("none of these keys can decrypt the file{}", tried(.0))]
     NotOpened(Vec<CallError>),
     /// The file has no data key under any of the reader's keys.
-    #[error("none of these keys opens it; it is encrypted under:\n  {}", .0.join("\n  "))]
+    #[error(
+        "none of these keys can decrypt the file; it is encrypted under:\n  {}", .0.join("\n  "))]
     OtherKeys(Vec<String>),
     /// The data key is bound to another encryption context. KMS cannot tell that from damage.
     #[error(
@@ -56,10 +61,10 @@ pub enum Error {
     )]
     ContextMismatch(#[source] Option<Box<CallError>>),
     /// The file's context is another than the reader expects.
-    #[error("its encryption context does not have {0}")]
+    #[error("the file's encryption context does not contain {0}")]
     OtherContext(String),
     /// The message itself.
-    #[error("`{name}` is refused")]
+    #[error("cannot process `{name}`")]
     Message {
         /// The input.
         name: String,
@@ -94,13 +99,13 @@ pub enum MessageError {
     #[error("it cannot be read or written")]
     Io(#[from] io::Error),
     /// It ends in its middle.
-    #[error("it is cut off")]
+    #[error("it is truncated")]
     Truncated,
     /// Bytes of another format.
-    #[error("it is no message of the AWS Encryption SDK")]
+    #[error("it is not an AWS Encryption SDK message")]
     Foreign,
     /// Text where bytes belong.
-    #[error("it is a message in base64: decode it first (`base64 -d`)")]
+    #[error("it is base64-encoded: decode it first (`base64 -d`)")]
     Base64,
     /// A message of a format that commits to no key.
     #[error(
@@ -109,16 +114,16 @@ pub enum MessageError {
     )]
     Uncommitted,
     /// What this reader does not know.
-    #[error("it uses {0}, which is not known here")]
+    #[error("it uses {0}, which is not supported")]
     Unknown(&'static str),
     /// Against the format.
-    #[error("it breaks the format: {0}")]
+    #[error("it is malformed: {0}")]
     Malformed(&'static str),
     /// The data key is another one than the message was written with.
-    #[error("the data key is not the one that it was written with")]
+    #[error("it was not encrypted with this data key")]
     OtherKey,
     /// Some byte is another one than was written.
-    #[error("it was changed: {0}")]
+    #[error("it was modified: {0}")]
     Changed(&'static str),
     /// More encrypted data keys than are tried.
     #[error("it has {count} encrypted data keys, and the limit is {max}")]

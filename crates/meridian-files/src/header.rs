@@ -144,7 +144,7 @@ impl Header {
         // A message is signed exactly when it names the key for that.
         if context.contains_key(PUBLIC_KEY) != suite.curve().is_some() {
             return Err(MessageError::Malformed(
-                "a signature without its key, or a key without signature",
+                "its algorithm suite and the presence of a public key do not match",
             ));
         }
         let header = Self {
@@ -198,12 +198,16 @@ fn read_context(pairs: &[u8]) -> Result<BTreeMap<String, String>, MessageError> 
         let name = text(input.field()?)?;
         let value = text(input.field()?)?;
         if context.insert(name, value).is_some() {
-            return Err(MessageError::Malformed("a name twice in its context"));
+            return Err(MessageError::Malformed(
+                "duplicate name in its encryption context",
+            ));
         }
     }
     match input.read.len() == pairs.len() {
         true => Ok(context),
-        false => Err(MessageError::Malformed("bytes after its context")),
+        false => Err(MessageError::Malformed(
+            "trailing bytes after its encryption context",
+        )),
     }
 }
 

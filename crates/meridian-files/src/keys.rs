@@ -219,7 +219,7 @@ impl Keys {
         let response: Answer = self.ask(arn, "Decrypt", &request).await?;
         match response.key_id == arn {
             true => data_key(&response),
-            false => Err(Error::Answer("another key than was asked for")),
+            false => Err(Error::Answer("a different key than was requested")),
         }
     }
 

@@ -33,7 +33,7 @@ impl LegacySuite {
             0x0214 => (16, Derivation::HkdfSha256, Some(Curve::P256)),
             0x0346 => (24, Derivation::HkdfSha384, Some(Curve::P384)),
             0x0378 => (32, Derivation::HkdfSha384, Some(Curve::P384)),
-            _ => return Err(MessageError::Unknown("another algorithm suite")),
+            _ => return Err(MessageError::Unknown("an unknown algorithm suite")),
         };
         Ok(Self {
             id,

@@ -159,11 +159,11 @@ impl Opened {
             read_exact(&mut input, &mut signature)?;
             public_key
                 .verify_digest(&transcript.finish(), &signature)
-                .map_err(|_| MessageError::Changed("its signature does not fit"))?;
+                .map_err(|_| MessageError::Changed("its signature is invalid"))?;
         }
         match input.read(&mut [0])? {
             0 => Ok(()),
-            _ => Err(MessageError::Malformed("bytes after its end")),
+            _ => Err(MessageError::Malformed("trailing bytes after the message")),
         }
     }
 }

@@ -53,7 +53,7 @@ impl Suite {
         let known = [Self::Signed, Self::Unsigned].into_iter();
         let mut same = known.filter(|suite| suite.bytes() == bytes);
         same.next()
-            .ok_or(MessageError::Unknown("another algorithm suite"))
+            .ok_or(MessageError::Unknown("an unknown algorithm suite"))
     }
 }
 
@@ -89,7 +89,7 @@ impl MessageKey {
                 let mut commitment = vec![0; KEY_BYTES];
                 hkdf.expand_multi_info(&[&suite.bytes(), b"DERIVEKEY"], &mut *key)
                     .and_then(|()| hkdf.expand(b"COMMITKEY", &mut commitment))
-                    .map_err(|_| MessageError::Malformed("no key can be derived"))?;
+                    .map_err(|_| MessageError::Malformed("key derivation failed"))?;
                 Ok((Self::new(&*key, id)?, commitment))
             }
             _ => Err(MessageError::OtherKey),
@@ -137,7 +137,7 @@ impl MessageKey {
         let result = self.key.open_in_place(nonce, Aad::from(header), &mut tag);
         result
             .map(drop)
-            .map_err(|_| MessageError::Changed("its header"))
+            .map_err(|_| MessageError::Changed("its header failed authentication"))
     }
 
     pub(crate) fn seal_frame(
@@ -165,7 +165,7 @@ impl MessageKey {
             .open_in_place(Nonce::assume_unique_for_key(iv), about, sealed);
         opened
             .map(|data| &*data)
-            .map_err(|_| MessageError::Changed("its content"))
+            .map_err(|_| MessageError::Changed("its content failed authentication"))
     }
 
     fn seal(
@@ -179,7 +179,9 @@ impl MessageKey {
             .seal_in_place_separate_tag(nonce(number), Aad::from(about), data)
             .map_err(|_| MessageError::TooLong)?;
         let tag = tag.as_ref().first_chunk().copied();
-        tag.ok_or(MessageError::Malformed("a short tag"))
+        tag.ok_or(MessageError::Malformed(
+            "the authentication tag is too short",
+        ))
     }
 
     /// What is authenticated beside a frame: its message, its kind, its place and its length.

@@ -124,7 +124,7 @@ fn other_files_are_told_apart() {
     let said = |bytes: &[u8]| open(bytes, &[0; 32]).unwrap_err().to_string();
     assert!(said(b"AgV4AAAA").contains("base64 -d"));
     assert!(said(b"\x01\x80rest").contains("algorithm suite"));
-    assert!(said(b"A text").contains("no message"));
-    assert!(said(b"PK").contains("no message"));
-    assert!(said(b"").contains("cut off"));
+    assert!(said(b"A text").contains("not an AWS Encryption SDK message"));
+    assert!(said(b"PK").contains("not an AWS Encryption SDK message"));
+    assert!(said(b"").contains("truncated"));
 }

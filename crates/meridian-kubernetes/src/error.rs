@@ -26,22 +26,22 @@ pub enum Error {
     #[error("`{0}` is not a key ARN. Write arn:aws:kms:REGION:ACCOUNT:key/KEY_ID")]
     NotAKeyArn(String),
     /// Another one answers there.
-    #[error("another plugin serves `{}`", .0.display())]
+    #[error("another plugin is listening on `{}`", .0.display())]
     InUse(PathBuf),
     /// Keys that cannot stand in for each other.
     #[error(
-        "`{0}` is not the ARN of the same key in another Region. Name the ARNs of one multi-Region \
-         key, or of a single key"
+        "`{0}` is not the ARN of the same key in another Region. Pass the ARNs of one multi-Region \
+         key, or a single ARN"
     )]
     Key(String),
     /// KMS cannot be asked.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// Serving ended.
-    #[error("the plugin does not serve any more")]
+    #[error("the plugin stopped serving")]
     Serving(#[source] tonic::transport::Error),
     /// A file of another program, or a damaged one.
-    #[error("`{}` is not what this plugin has written", .0.display())]
+    #[error("`{}` is damaged or was not written by this plugin", .0.display())]
     NotOurs(PathBuf),
 }
 

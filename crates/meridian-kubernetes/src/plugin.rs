@@ -27,7 +27,7 @@ docs/integrate/kubernetes.md has the configuration of the API server.";
 /// Flags of `kubernetes-plugin`.
 #[derive(Debug, Args)]
 pub struct PluginArgs {
-    /// The ARN of the key; of a multi-Region key one for each Region, the nearest first.
+    /// The key ARN. For a multi-Region key, repeat with the ARN in each Region, nearest first.
     #[arg(
         long,
         required = true,
@@ -36,7 +36,7 @@ pub struct PluginArgs {
         value_delimiter = ','
     )]
     key: Vec<String>,
-    /// Where the API server finds the plugin.
+    /// The Unix socket that the API server connects to.
     #[arg(
         long,
         value_name = "FILE",
@@ -44,7 +44,7 @@ pub struct PluginArgs {
         env = "MERIDIAN_KUBERNETES_SOCKET"
     )]
     socket: PathBuf,
-    /// What the cluster is called in the encryption context: key policies and the audit log see it.
+    /// The cluster name in the encryption context, visible to key policies and the audit log.
     #[arg(
         long,
         value_name = "NAME",
@@ -52,7 +52,7 @@ pub struct PluginArgs {
         env = "MERIDIAN_KUBERNETES_CLUSTER"
     )]
     cluster: String,
-    /// The file with the names that the API server was given, which must outlive a restart.
+    /// The file that stores the key IDs reported to the API server. It must survive restarts.
     #[arg(
         long,
         value_name = "FILE",
@@ -60,7 +60,7 @@ pub struct PluginArgs {
         env = "MERIDIAN_KUBERNETES_STATE"
     )]
     state: PathBuf,
-    /// Where KMS is, for all Regions or for one. May be repeated.
+    /// The KMS endpoint, for all Regions or for one. May be repeated.
     #[arg(
         long,
         value_name = "[REGION=]URL",

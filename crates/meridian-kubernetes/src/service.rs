@@ -98,12 +98,12 @@ impl Plugin {
         let health = match timeout(LOOK_LIMIT, self.look()).await {
             Ok(Ok(())) => "ok".to_owned(),
             Ok(Err(why)) => why,
-            Err(_) => "KMS does not answer in time".to_owned(),
+            Err(_) => "KMS did not respond in time".to_owned(),
         };
         if last.as_ref().is_none_or(|look| look.health != health) {
             match health.as_str() {
-                "ok" => tracing::info!("KMS serves the key"),
-                why => tracing::error!(why, "the API server hears that this plugin is not well"),
+                "ok" => tracing::info!("the KMS key is available"),
+                why => tracing::error!(why, "reporting an unhealthy status to the API server"),
             }
         }
         *last = Some(Look {
@@ -119,7 +119,7 @@ impl Plugin {
         described?;
         match decrypted.map_err(|error| said(&error))? == PROBE {
             true => Ok(()),
-            false => Err("KMS decrypts to something else than it encrypted".to_owned()),
+            false => Err("KMS decrypted the test ciphertext to the wrong plaintext".to_owned()),
         }
     }
 
@@ -246,10 +246,12 @@ impl KeyManagementService for Plugin {
         // Before the key is asked for: what is encrypted meanwhile is at most newer than its name.
         let key_id = self.key_id();
         if key_id.is_empty() {
-            return Err(Status::unavailable("ask for the status first"));
+            return Err(Status::unavailable(
+                "the key ID is not known yet: call Status first",
+            ));
         }
         let ciphertext = self.seal(&plaintext).await.map_err(|error| {
-            tracing::warn!(uid, %error, "not encrypted");
+            tracing::warn!(uid, %error, "encryption failed");
             status(&error)
         })?;
         let cluster = self.0.cluster.clone().into_bytes();
@@ -266,13 +268,14 @@ impl KeyManagementService for Plugin {
     ) -> Result<Response<DecryptResponse>, Status> {
         let request = request.into_inner();
         let key = key_of(&request.key_id)
-            .ok_or_else(|| Status::invalid_argument("this plugin never gave out that key_id"))?;
+            .ok_or_else(|| Status::invalid_argument("this plugin did not issue that key_id"))?;
         let cluster = request.annotations.get(CLUSTER);
         let cluster = cluster.map_or(Ok(self.0.cluster.as_str()), |name| str::from_utf8(name));
-        let cluster = cluster.map_err(|_| Status::invalid_argument("the annotation is no text"))?;
+        let cluster =
+            cluster.map_err(|_| Status::invalid_argument("the annotation is not valid UTF-8"))?;
         let plaintext = self.open(key, &request.ciphertext, cluster).await;
         let plaintext = plaintext.map_err(|error| {
-            tracing::warn!(uid = request.uid, %error, "not decrypted");
+            tracing::warn!(uid = request.uid, %error, "decryption failed");
             status(&error)
         })?;
         Ok(Response::new(DecryptResponse { plaintext }))

@@ -121,10 +121,10 @@ pub enum Error {
 
     #[error(transparent)]
     RootKey(#[from] kms_rootkey::RootKeyError),
-    #[error("the configured {what} is not the one of `{region}`: check the path in --config")]
+    #[error("the configured {what} does not belong to `{region}`: check the path in --config")]
     WrongKey { region: Region, what: &'static str },
     #[error(
-        "a material of key `{key}` in `{region}` does not decrypt: use an intact copy of the data \
+        "cannot decrypt the material of key `{key}` in `{region}`: use an intact copy of the data \
          directories"
     )]
     Material { region: Region, key: KeyId },
@@ -166,7 +166,7 @@ pub enum Error {
         expected: &'static str,
     },
     #[error(
-        "`{}` and the input `{}` lie inside one another: choose a path beside the input",
+        "`{}` and the input `{}` overlap: choose a path outside the input",
         output.display(),
         input.display()
     )]

@@ -218,7 +218,7 @@ impl<'a> MigratedRegion<'a> {
         match is_same {
             true => Ok(()),
             false => Err(Error::Verification(format!(
-                "node {node} of `{}` reads another state than was written",
+                "the state read back from node {node} of `{}` differs from what was written",
                 self.source.name
             ))),
         }
