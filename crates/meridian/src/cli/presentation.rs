@@ -3,7 +3,7 @@
 use clap::Command;
 
 /// The sections of the top-level help. Commands that are not named here are listed last.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Testing", &["local", "test", "drill", "twin", "bench"]),
     (
         "Deployment",
@@ -11,13 +11,14 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "status", "init", "server", "node", "region", "cert", "console",
         ],
     ),
-    ("Key", &["key", "rotation", "root-key", "domain-key"]),
+    ("Key", &["key", "rotation", "root-key", "domain-key", "hsm"]),
     ("Recovery", &["backup", "restore", "migrate"]),
     ("Access and audit", &["authz", "audit"]),
     (
         "Client",
         &["encrypt", "decrypt", "agent", "kubernetes-plugin"],
     ),
+    ("Utility", &["completions", "man", "version"]),
 ];
 
 /// Lists the subcommands by task. clap itself can only group flags.
@@ -28,6 +29,9 @@ pub(super) fn group_by_task(command: Command) -> Command {
     let literal = command.get_styles().get_literal();
     let mut listing = String::new();
     let mut add_section = |title: &str, members: Vec<&Command>| {
+        if members.is_empty() {
+            return;
+        }
         listing += &format!("{header}{title} commands:{header:#}\n");
         for member in members {
             let name = member.get_name();
