@@ -28,7 +28,7 @@ pub enum Error {
         error: CallFailure,
     },
     /// An answer without what it must have. The answer is not repeated: it may hold a plaintext.
-    #[error("the benchmark stopped: no {0} in an answer")]
+    #[error("the benchmark stopped: no {0} in a response")]
     NoMember(String),
     /// More than one call in a hundred failed.
     #[error("the benchmark stopped: {case}: {failed} of {calls} calls failed")]

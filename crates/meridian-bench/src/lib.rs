@@ -54,15 +54,14 @@ pub struct BenchArgs {
     /// How long each measurement takes, in seconds.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// Connections at once, one call at a time on each.
+    /// The numbers of concurrent connections. Each sends one request at a time.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 8, 64])]
     connections: Vec<usize>,
-    /// Another server of the KMS API, such as an emulator, that gets the same calls in turn. It
-    /// must take the credentials of a local cluster; keys that are created stay there.
+    /// Also measure another KMS server, such as an emulator, with the same requests. It must accept
+    /// a local cluster's credentials. Keys created there are not deleted.
     #[arg(long, value_name = "URL")]
     against: Option<Uri>,
-    /// Where the cluster of the benchmark lives while it runs; its disk is the one that is
-    /// measured.
+    /// The directory for the temporary cluster. Its disk is the one that is measured.
     #[arg(long, value_name = "DIR", default_value = ".meridian")]
     data_dir: PathBuf,
     /// Print JSON.
@@ -76,7 +75,7 @@ enum BenchCommand {
     /// Compare every cryptographic operation's request with its library call.
     #[command(after_help = operations::EXAMPLES)]
     Operations(operations::OperationsArgs),
-    /// Lose every disk of a Region of many keys, and say how long it is away.
+    /// Measure the time to back up and restore a Region with many keys.
     #[command(after_help = restore::EXAMPLES)]
     Restore(restore::RestoreArgs),
 }
@@ -102,7 +101,7 @@ async fn throughput(args: &BenchArgs) -> Result<(), Error> {
         || args.connections.iter().any(|n| !(1..=1024).contains(n))
     {
         return Err(Error::Range(
-            "--seconds is 0.05 to 600, --connections are 1 to 1024 each",
+            "--seconds must be 0.05 to 600, and each of --connections 1 to 1024",
         ));
     }
     let other = match &args.against {

@@ -45,7 +45,7 @@ pub(super) struct OperationsArgs {
     /// Only rows whose name contains this, for example `Sign`, `RSA_4096` or `ML_DSA`.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
-    /// Where the cluster of the benchmark lives while it runs.
+    /// The directory for the temporary cluster.
     #[arg(long, value_name = "DIR", default_value = ".meridian")]
     data_dir: PathBuf,
     /// Print JSON.
@@ -56,7 +56,7 @@ pub(super) struct OperationsArgs {
 /// Measures on a Region of three nodes of its own.
 pub(super) async fn run(args: &OperationsArgs) -> Result<(), Error> {
     if !(0.02..=600.0).contains(&args.seconds) {
-        return Err(Error::Range("--seconds is 0.02 to 600"));
+        return Err(Error::Range("--seconds must be 0.02 to 600"));
     }
     let plans = wanted(args.only.as_deref())?;
     let region: Region = crate::REGION.parse().map_err(broken)?;

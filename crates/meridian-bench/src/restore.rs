@@ -44,10 +44,10 @@ pub(crate) struct RestoreArgs {
     /// How many keys the Region has.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     keys: u64,
-    /// Clients that call while the backup is taken.
+    /// The number of clients that send requests during the backup.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     clients: u64,
-    /// Where the cluster of the benchmark lives while it runs.
+    /// The directory for the temporary cluster.
     #[arg(long, value_name = "DIR", default_value = ".meridian")]
     data_dir: PathBuf,
     /// Print JSON.
@@ -85,10 +85,9 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), Error> {
         return Ok(());
     }
     say!(
-        "{} keys, {} clients that encrypt\n\
-         backup   {:.1} s, {} KiB; {:.0} calls a second meanwhile, {:.0} before\n\
-         restore  {:.1} s from the loss of the last disk to the first answer\n\
-         missing  {} keys; {} ciphertexts do not open",
+        "{} keys, {} clients that encrypt\nbackup   {:.1} s, {} KiB; {:.0} calls a second \
+         meanwhile, {:.0} before\nrestore  {:.1} s from the loss of the last disk to the first \
+         response\nmissing  {} keys; {} ciphertexts do not decrypt",
         figures.keys,
         figures.clients,
         figures.backup_seconds,
@@ -145,7 +144,9 @@ async fn measure(
     restore_first(&environment.dir, lost, &Source::Backup(backup), until).await?;
     environment.refresh()?;
     let kms = caller(environment, region).await?;
-    let (_, first) = sealed.first().ok_or(Error::Range("--keys is at least 1"))?;
+    let (_, first) = sealed
+        .first()
+        .ok_or(Error::Range("--keys must be at least 1"))?;
     while !opens(&kms, first).await {
         if Instant::now() > until {
             return Err(Error::NoLeader(region.clone()));

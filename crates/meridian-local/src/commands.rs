@@ -30,10 +30,10 @@ use crate::{error::Error, node_fault::NodeFault, protocol::Action, user_command:
 /// Commands of `meridian local`.
 #[derive(Debug, Subcommand)]
 pub enum LocalCommand {
-    /// Start a cluster: Regions of real nodes, one gateway port for all.
+    /// Start a cluster, with one gateway port for all Regions.
     #[command(after_help = UP_EXAMPLES)]
     Up(up::UpArgs),
-    /// Print what to `eval` so that AWS tools use the cluster.
+    /// Print the environment variables that point AWS tools at the cluster.
     #[command(after_help = ENV_EXAMPLES)]
     Env(env::EnvArgs),
     /// Show Regions, leaders, terms, applied indexes, members and lag.
@@ -42,58 +42,58 @@ pub enum LocalCommand {
     /// Print the nodes' logs.
     #[command(after_help = LOGS_EXAMPLES)]
     Logs(logs::LogsArgs),
-    /// End nodes at once with SIGKILL; they stay down until `start`.
+    /// Kill nodes with SIGKILL; they stay down until `start`.
     #[command(after_help = FAULT_EXAMPLES)]
     Kill(processes::FaultArgs),
-    /// Ask nodes to end with SIGTERM; they stay down until `start`.
+    /// Stop nodes gracefully with SIGTERM; they stay down until `start`.
     #[command(after_help = FAULT_EXAMPLES)]
     Stop(processes::FaultArgs),
     /// Freeze nodes with SIGSTOP.
     #[command(after_help = FAULT_EXAMPLES)]
     Pause(processes::FaultArgs),
-    /// Let frozen nodes run on.
+    /// Resume paused nodes.
     #[command(after_help = FAULT_EXAMPLES)]
     Resume(processes::FaultArgs),
     /// Start nodes that are down.
     #[command(after_help = FAULT_EXAMPLES)]
     Start(processes::FaultArgs),
-    /// Hold everything between two sides, as a cable that is out does.
+    /// Block all traffic between two sides.
     #[command(after_help = network::PARTITION_EXAMPLES)]
     Partition(network::PartitionArgs),
-    /// Cut Regions or nodes off from everybody else.
+    /// Partition Regions or nodes from the rest of the cluster.
     #[command(after_help = network::ISOLATE_EXAMPLES)]
     Isolate(network::IsolateArgs),
-    /// Deliver everything between two sides later.
+    /// Add latency between two sides.
     #[command(after_help = network::DELAY_EXAMPLES)]
     Delay(network::DelayArgs),
-    /// Lose a share of what is sent between two sides.
+    /// Add packet loss between two sides.
     #[command(after_help = network::LOSS_EXAMPLES)]
     Loss(network::LossArgs),
-    /// Let only so much pass between two sides.
+    /// Limit the bandwidth between two sides.
     #[command(after_help = network::RATE_EXAMPLES)]
     Rate(network::RateArgs),
-    /// Let key material between two sides take longer: long windows of `Creating` and `Updating`.
+    /// Delay the replication of key material, to prolong `Creating` and `Updating`.
     #[command(after_help = network::SLOW_REPLICATION_EXAMPLES)]
     SlowReplication(network::SlowReplicationArgs),
     /// Set the round-trip times between Regions.
     #[command(after_help = latency::EXAMPLES)]
     Latency(latency::LatencyCommandArgs),
-    /// Fill the disks of nodes: none of their files can grow.
+    /// Simulate full disks: none of the nodes' files can grow.
     #[command(after_help = node_faults::DISK_EXAMPLES)]
     DiskFull(node_faults::DiskArgs),
-    /// Make room again on the disks of nodes.
+    /// Undo `disk-full`.
     #[command(after_help = node_faults::DISK_EXAMPLES)]
     DiskFree(node_faults::DiskArgs),
-    /// Set clocks of nodes wrong.
+    /// Skew the clocks of nodes.
     #[command(after_help = node_faults::SKEW_EXAMPLES)]
     Skew(node_faults::SkewArgs),
-    /// Let calls of clients fail, wait or go unanswered.
+    /// Inject errors, delays or lost responses into client requests.
     #[command(after_help = calls::EXAMPLES)]
     FailCalls(calls::FailCallsArgs),
-    /// List the faults in force.
+    /// List the active faults.
     #[command(after_help = network::FAULTS_EXAMPLES)]
     Faults(network::ListArgs),
-    /// End faults of the network and of calls, full disks and wrong clocks.
+    /// Remove network, request, disk and clock faults.
     #[command(after_help = network::HEAL_EXAMPLES)]
     Heal(network::HealArgs),
     /// List the KMS requests that clients have sent, with their results.
@@ -105,16 +105,16 @@ pub enum LocalCommand {
     /// Return to the snapshot: later keys, faults and time are discarded.
     #[command(after_help = snapshot::EXAMPLES)]
     Reset(snapshot::ResetArgs),
-    /// Show Region time, or move it forward: what falls due happens at once.
+    /// Show Region time, or advance it to trigger rotations and deletions.
     #[command(subcommand)]
     Clock(clock::ClockCommand),
-    /// Let a Region into the running cluster: a data Region, or a witness.
+    /// Add a data Region or a witness to the running cluster.
     #[command(after_help = regions::ADD_EXAMPLES)]
     AddRegion(regions::AddRegionArgs),
     /// Remove a Region from the running cluster, with its data.
     #[command(after_help = regions::REMOVE_EXAMPLES)]
     RemoveRegion(regions::RemoveRegionArgs),
-    /// Print the lines of a hosts file that bring AWS's names to the cluster.
+    /// Print hosts file entries that point AWS's host names at the cluster.
     #[command(after_help = serving::HOSTS_EXAMPLES)]
     Hosts(serving::HostsArgs),
     /// Stop the cluster; its data stays for the next `up`.
@@ -147,12 +147,12 @@ const STATUS_EXAMPLES: &str = "Examples:
   meridian local status --json | jq '.regions[].leader'";
 const LOGS_EXAMPLES: &str = "Examples:
   meridian local logs                    the last lines of every node
-  meridian local logs eu-west-1/2 -f     one node, as it writes
+  meridian local logs eu-west-1/2 -f     follow one node's log
   meridian local logs eu-west-1 -n 200";
 const FAULT_EXAMPLES: &str = "Examples (kill, stop, pause, resume and start alike):
   meridian local kill eu-west-1            a whole Region
   meridian local pause eu-west-1/2         one node
-  meridian local kill eu-west-1/leader     whoever leads now
+  meridian local kill eu-west-1/leader     the current leader
   meridian local start eu-west-1";
 const DOWN_EXAMPLES: &str = "Examples:
   meridian local down

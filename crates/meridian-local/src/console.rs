@@ -102,7 +102,7 @@ fn listen(place: Place, known: Option<&Address>) -> Result<TcpListener, Error> {
         let taken = |_| SpecError::PortTaken {
             port,
             what: "the console".into(),
-            remedy: "name another with --console-port PORT",
+            remedy: "choose another with --console-port PORT",
         };
         return Ok(bind(port).map_err(taken)?);
     }

@@ -63,7 +63,7 @@ pub enum SnapshotError {
     #[error("not every node serves; run `meridian local heal --all` before a snapshot")]
     NotServing,
     /// A killed node has not ended.
-    #[error("the nodes have not ended; start them again with `meridian local heal --all`")]
+    #[error("the nodes have not stopped; start them again with `meridian local heal --all`")]
     NodesStay,
 }
 
@@ -104,16 +104,16 @@ pub enum SpecError {
     #[error("a local cluster has at most 16 Regions of 9 nodes")]
     TooLarge,
     /// Some Regions have a number of nodes, others none.
-    #[error("name one number of nodes for all Regions, or one for each of the {0}: --nodes 3,1,1")]
+    #[error("give one number of nodes for all Regions, or one for each of the {0}: --nodes 3,1,1")]
     NodeCounts(usize),
     /// A Region without nodes, or with too many.
-    #[error("a Region has one to nine nodes")]
+    #[error("a Region must have one to nine nodes")]
     NodeCount,
     /// One name for two Regions.
     #[error("Region {0} is named twice")]
     NamedTwice(Region),
     /// The block of ports would end above the highest.
-    #[error("{count} ports from --port {base} on do not fit below 65536")]
+    #[error("{count} ports starting at --port {base} do not fit below 65536")]
     PortsTooHigh {
         /// How many are needed.
         count: u16,
@@ -132,9 +132,8 @@ pub enum SpecError {
     },
     /// A port that only root may listen on.
     #[error(
-        "port {port} ({what}) is for privileged programs: `sudo sysctl \
-         net.ipv4.ip_unprivileged_port_start={port}` lets others have it, or name another with \
-         --gateway-port PORT"
+        "port {port} ({what}) is privileged: allow it with `sudo sysctl \
+         net.ipv4.ip_unprivileged_port_start={port}`, or choose another with --gateway-port PORT"
     )]
     PortForbidden {
         /// The port.
@@ -143,13 +142,15 @@ pub enum SpecError {
         what: String,
     },
     /// Not an address of this machine.
-    #[error("`{address}` is no address of this machine: --listen 0.0.0.0 stands for all of them")]
+    #[error(
+        "`{address}` is not an address of this machine; --listen 0.0.0.0 listens on all addresses"
+    )]
     NoSuchAddress {
         /// The address.
         address: std::net::IpAddr,
     },
     /// No block of free ports was found.
-    #[error("no {0} free ports in a row: name a base with --port")]
+    #[error("cannot find {0} consecutive free ports: choose the first with --port")]
     NoFreePorts(u16),
     /// An existing cluster was asked to be another one.
     #[error(
@@ -241,10 +242,10 @@ pub enum ClusterError {
     #[error("{0}")]
     SupervisorRefused(String),
     /// The supervisor answered something else than was asked.
-    #[error("unexpected answer of the supervisor: {0}")]
+    #[error("unexpected response from the supervisor: {0}")]
     UnexpectedReply(String),
     /// The supervisor is there and says nothing.
-    #[error("the supervisor does not answer")]
+    #[error("the supervisor does not respond")]
     SupervisorSilent,
     /// The supervisor was told to stop and still runs.
     #[error("the supervisor did not stop in time; see its log")]
@@ -287,15 +288,13 @@ pub enum RequestError {
     #[error("`{0}` is the cluster's only data Region")]
     OnlyDataRegion(Region),
     /// Nobody is between the nodes who could disturb them.
-    #[error(
-        "the nodes connect directly: `meridian local up` without --direct can disturb the network"
-    )]
+    #[error("the nodes connect directly: network faults need `meridian local up` without --direct")]
     DirectLinks,
     /// Both sides of a fault are the same node.
-    #[error("there is no way from a node to itself")]
+    #[error("there is no link from a node to itself")]
     OneNode,
     /// Both sides of a fault are the same nodes.
-    #[error("`{a}` and `{b}` are the same: there is nothing between them")]
+    #[error("`{a}` and `{b}` are the same: there is no link between them")]
     SameSides {
         /// The one side, as written.
         a: String,
@@ -303,7 +302,7 @@ pub enum RequestError {
         b: String,
     },
     /// There is nobody on the other side.
-    #[error("`{0}` is the whole cluster: there is nobody to cut it off from")]
+    #[error("`{0}` is the whole cluster: there is nothing to isolate it from")]
     WholeCluster(String),
     /// The fault itself makes no sense.
     #[error(transparent)]
@@ -331,7 +330,7 @@ pub enum RequestError {
     #[error("no two Regions of the cluster are in the list of latencies")]
     NoRoundTrips,
     /// A log is a node's, whoever leads.
-    #[error("logs are of a node, not of whoever leads: write REGION/NODE")]
+    #[error("logs cannot be selected by `leader`: write REGION/NODE")]
     LogOfLeader,
 }
 
@@ -346,13 +345,13 @@ pub enum RegionError {
     TooMany(usize),
     /// Something of an earlier Region is in its directory.
     #[error(
-        "`{}` is there already, and a Region that comes in begins without a past",
+        "`{}` already exists, but a new Region must start empty: move it away",
         .0.display()
     )]
     HasPast(PathBuf),
     /// Its keys are made, and the others have not let it in.
     #[error(
-        "{}\n`{region}` is prepared and not let in: the same command takes it up again",
+        "{}\n`{region}` is prepared but has not joined: run the same command again to resume",
         cause.explain()
     )]
     NotLetIn {
@@ -362,7 +361,7 @@ pub enum RegionError {
         cause: Box<Error>,
     },
     /// It is let in, and something is still missing.
-    #[error("`{region}` is let in and {what}: `meridian local status` shows how it goes on")]
+    #[error("`{region}` has joined but {what}: `meridian local status` shows its progress")]
     NotReady {
         /// The Region.
         region: Region,
@@ -370,10 +369,10 @@ pub enum RegionError {
         what: &'static str,
     },
     /// Only other data Regions can agree on it.
-    #[error("there is no other data Region that could decide about `{0}`")]
+    #[error("there is no other data Region to propose the membership change for `{0}`")]
     NobodyDecides(Region),
     /// The others are there and do not answer.
-    #[error("no other Region answers that could decide about `{0}`")]
+    #[error("cannot change the membership of `{0}`: no other Region responds")]
     NobodyAnswers(Region),
     /// `meridian restore` ended with a failure.
     #[error("`{region}` is not restored: {why}")]
@@ -384,7 +383,7 @@ pub enum RegionError {
         why: String,
     },
     /// A killed process is still there.
-    #[error("{node} has not ended after {after:?}")]
+    #[error("{node} has not exited after {after:?}")]
     StillRuns {
         /// Its node.
         node: NodeKey,

@@ -176,7 +176,10 @@ impl Exit {
         let address = self.listener.local_addr();
         address
             .map(|address| (self.node.clone(), address))
-            .map_err(io_error("look at a port of", Path::new("this cluster")))
+            .map_err(io_error(
+                "read a listening address of",
+                Path::new("this cluster"),
+            ))
     }
 }
 

@@ -37,7 +37,7 @@ impl FromStr for Skew {
         };
         let span: Span = span
             .parse()
-            .map_err(|_| format!("`{text}` is no offset of a clock: write +90s, -5m or 0"))?;
+            .map_err(|_| format!("`{text}` is not a clock offset: write +90s, -5m or 0"))?;
         i64::try_from(span.as_ms())
             .map(|ms| Self { ms: sign * ms })
             .map_err(|error| error.to_string())

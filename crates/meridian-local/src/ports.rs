@@ -46,7 +46,7 @@ fn given(base: u16, count: u16) -> Result<std::ops::Range<u16>, SpecError> {
             let remedy = "choose another base with --port BASE";
             Err(SpecError::PortTaken {
                 port,
-                what: format!("one of {count} from --port {base} on"),
+                what: format!("one of {count} starting at --port {base}"),
                 remedy,
             })
         }
@@ -93,7 +93,7 @@ fn claim(block: &std::ops::Range<u16>) -> bool {
 
 /// Refuses a cluster any of whose ports is in use, naming the first.
 pub fn check(cluster: &Cluster) -> Result<(), SpecError> {
-    let moved = "name another with --gateway-port PORT";
+    let moved = "choose another with --gateway-port PORT";
     let fixed = "start another cluster with --data-dir DIR (its --port BASE chooses the ports)";
     let gateway = std::iter::once((cluster.gateway, "the gateway".to_owned(), moved));
     let regions = cluster
@@ -136,7 +136,7 @@ pub fn cannot_listen(place: std::net::SocketAddr, what: &str, error: &std::io::E
         _ => SpecError::PortTaken {
             port: place.port(),
             what,
-            remedy: "name another with --gateway-port PORT",
+            remedy: "choose another with --gateway-port PORT",
         },
     }
 }

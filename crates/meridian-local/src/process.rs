@@ -167,7 +167,7 @@ async fn attend(
 async fn write_line(stdin: Option<&mut ChildStdin>, line: &str) {
     let Some(stdin) = stdin else { return };
     if let Err(error) = stdin.write_all(format!("{line}\n").as_bytes()).await {
-        tracing::warn!(%error, "cannot tell a node what is wrong with it");
+        tracing::warn!(%error, "cannot send injected faults to a node");
     }
 }
 
@@ -204,7 +204,7 @@ pub fn end_leftover(dir: &DataDir, node: &NodeKey) {
         .filter(|pid| runs_config(*pid, &dir.node_config(node)))
         .and_then(Pid::from_raw)
     {
-        tracing::warn!(%node, "ending a node that outlived its supervisor");
+        tracing::warn!(%node, "killing a node that outlived its supervisor");
         let _ = kill_process(pid, Signal::KILL);
     }
     let _ = fs::remove_file(&path);

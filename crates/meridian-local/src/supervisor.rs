@@ -316,7 +316,7 @@ impl Supervisor {
         }
         if slot.state != ProcessState::Killed {
             let how = status.map_or_else(|error| error.to_string(), how_it_ended);
-            tracing::warn!(%node, %how, "a node died by itself");
+            tracing::warn!(%node, %how, "a node exited unexpectedly");
             slot.state = ProcessState::Exited { how };
             if slot.died_of_full_disk() {
                 return self.start_again(node);
@@ -358,7 +358,7 @@ impl Supervisor {
 
     fn start_again(&mut self, node: &NodeKey) {
         if let Err(error) = self.start(node) {
-            tracing::error!(%node, error = error.explain(), "cannot start a node again");
+            tracing::error!(%node, error = error.explain(), "cannot restart a node");
         }
     }
 

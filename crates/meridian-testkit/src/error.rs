@@ -45,7 +45,7 @@ pub enum Error {
     },
     /// A command printed something else than was expected: another version of `meridian`.
     #[error(
-        "`meridian {arguments}` printed what this testkit does not understand ({why}): is it \
+        "`meridian {arguments}` printed output that this testkit cannot parse ({why}): is it \
          another version?"
     )]
     Unreadable {

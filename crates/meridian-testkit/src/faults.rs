@@ -112,7 +112,7 @@ impl Cluster {
             format!("{one} {other} {}\n", as_words(*time))
         };
         let text: String = round_trips.iter().map(line).collect();
-        let action = "write a matrix of latencies";
+        let action = "write the latency matrix";
         // Deleted when the function returns, and by then the command has read it.
         let file = tempfile::NamedTempFile::new().map_err(io_error(action))?;
         std::fs::write(file.path(), text).map_err(io_error(action))?;

@@ -54,7 +54,7 @@ impl Supervisor {
         environment: &[(OsString, OsString)],
     ) -> Result<(Self, Announced), Error> {
         let dir = tempfile::Builder::new().prefix("meridian-").tempdir();
-        let dir = dir.map_err(io_error("make a temporary directory"))?;
+        let dir = dir.map_err(io_error("create a temporary directory"))?;
         let keep = env::var_os(KEEP).is_some();
         let mut command = Command::new(binary);
         command
@@ -130,7 +130,7 @@ impl Drop for Supervisor {
             std::thread::sleep(END_POLL);
         }
         if !self.has_ended() {
-            eprintln!("meridian-testkit: the cluster did not end within {END_LIMIT:?}: killed");
+            eprintln!("meridian-testkit: the cluster did not stop within {END_LIMIT:?}: killed");
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -140,7 +140,7 @@ impl Drop for Supervisor {
 }
 
 fn kept(dir: TempDir) -> Option<TempDir> {
-    eprintln!("meridian-testkit: keeps `{}`", dir.keep().display());
+    eprintln!("meridian-testkit: keeping `{}`", dir.keep().display());
     None
 }
 

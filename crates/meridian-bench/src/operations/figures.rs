@@ -117,10 +117,10 @@ impl Figures {
 }
 
 const NOTES: &str = "
-library   the function of kms-crypto, with the material at hand
-opening   unwrapping the material and parsing it: what a cache of open keys could save, at most
-request   what one client waits for
-beside    request less library
+library   the function of kms-crypto, with the material already unwrapped
+opening   unwrapping the material and parsing it: the most that a key cache could save
+request   the latency of one client
+beside    request minus library
 ratio     request / library
 ";
 

@@ -53,7 +53,7 @@ pub fn operation(text: &str) -> Result<String, String> {
         .any(|operation| known(operation.name()))
     {
         true => Ok(text.to_owned()),
-        false => Err(format!("no operation of the KMS API is called `{text}`")),
+        false => Err(format!("the KMS API has no operation `{text}`")),
     }
 }
 

@@ -19,47 +19,47 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("outcome").required(true))]
 pub struct FailCallsArgs {
-    /// Answer with this error of the API, for example `ThrottlingException`.
+    /// Respond with this API error, for example `ThrottlingException`.
     #[arg(long, value_name = "CODE", group = "outcome")]
     error: Option<String>,
-    /// Answer so much later: `500ms`.
+    /// Delay the response by this duration, such as `500ms`.
     #[arg(long, value_name = "TIME", group = "outcome")]
     delay: Option<Latency>,
-    /// Close the connection without an answer.
+    /// Close the connection without a response.
     #[arg(long, group = "outcome")]
     disconnect: bool,
-    /// Do not answer for as long as the client waits.
+    /// Keep the connection open and never respond.
     #[arg(long, group = "outcome")]
     silence: bool,
-    /// Only once the call has had its effect: a lost answer. Otherwise nothing has happened.
+    /// Inject the fault after the request has taken effect, instead of before.
     #[arg(long)]
     after: bool,
     /// Calls to these services of `local up --services`, such as `s3` [default: kms]. With a KMS
     /// operation or a key, the KMS calls that they make.
     #[arg(long = "service", value_name = "NAME,...", value_delimiter = ',', value_parser = crate::service_name)]
     services: Vec<String>,
-    /// Operations of KMS or of those services; `Generate*` stands for all that begin so.
+    /// Operations of KMS or of those services; `Generate*` matches by prefix.
     #[arg(long = "operation", value_name = "NAME,...", value_delimiter = ',')]
     operations: Vec<String>,
     /// Calls to these Regions.
     #[arg(long = "region", value_name = "REGION,...", value_delimiter = ',')]
     regions: Vec<Region>,
-    /// Calls about these keys: ids, ARNs or aliases, as the calls name them.
+    /// Calls for these keys: ids, ARNs or aliases, as written in the request.
     #[arg(long = "key", value_name = "KEY,...", value_delimiter = ',')]
     keys: Vec<String>,
     /// Calls signed with these access key ids.
     #[arg(long = "caller", value_name = "ID,...", value_delimiter = ',')]
     callers: Vec<String>,
-    /// Which share of the calls, drawn for each.
+    /// The percentage of matching calls to affect, chosen at random.
     #[arg(long, value_name = "SHARE", default_value = "100%")]
     share: Share,
-    /// Lets so many of these calls pass first.
+    /// Let this many matching calls through first.
     #[arg(long, value_name = "NUMBER")]
     skip: Option<u64>,
-    /// Ends after so many calls.
+    /// Remove the fault after it has affected this many calls.
     #[arg(long, value_name = "NUMBER")]
     times: Option<u64>,
-    /// Ends after this time: `30s`.
+    /// Remove the fault after this duration, such as `30s`.
     #[arg(long = "for", value_name = "TIME")]
     lasts: Option<Span>,
     #[command(flatten)]
@@ -70,11 +70,11 @@ pub struct FailCallsArgs {
 pub(super) const EXAMPLES: &str = "Examples:
   meridian local fail-calls --error ThrottlingException --operation 'Generate*' --share 20%
   meridian local fail-calls --delay 3s --region eu-west-1 --for 30s
-  meridian local fail-calls --disconnect --after --operation CreateKey --times 1      the key is made, and nobody told
+  meridian local fail-calls --disconnect --after --operation CreateKey --times 1      creates the key, but loses the response
   meridian local fail-calls --error ThrottlingException --skip 4 --times 1            only the fifth call
   meridian local fail-calls --error SlowDown --service s3 --operation PutObject
-  meridian local heal                                                                 ends them all
-Calls meet it at the endpoints that `meridian local env` prints, and not at a node's own port.";
+  meridian local heal                                                                 removes all faults
+Faults apply at the endpoints that `meridian local env` prints, and not at a node's own port.";
 
 impl FailCallsArgs {
     fn fault(&self) -> CallFault {

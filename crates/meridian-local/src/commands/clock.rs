@@ -20,13 +20,13 @@ pub enum ClockCommand {
         after_help = "Examples:\n  meridian local clock show\n  meridian local clock show --json"
     )]
     Show(ShowArgs),
-    /// Move the time of every Region forward and wait until what falls due has happened.
+    /// Advance every Region's time, and wait for the rotations and deletions that become due.
     #[command(after_help = "Examples:
   meridian local clock advance 400d              rotations and deletions of the next 400 days
   meridian local clock advance 1d12h
-  meridian local clock advance 400d --step 30d   everything in between happens in its order
-  meridian local clock advance 8d --confirm local    although keys in their waiting period are deleted then
-  meridian local clock advance 0s                brings a Region level that was away before
+  meridian local clock advance 400d --step 30d   processes the events in order
+  meridian local clock advance 8d --confirm local    even if this deletes keys that are pending deletion
+  meridian local clock advance 0s                catches up a Region that missed an advance
 
 MERIDIAN_LOCAL_ASSUME_YES=1 accepts the deletion of keys without --confirm.")]
     Advance(AdvanceArgs),
@@ -47,10 +47,10 @@ pub struct ShowArgs {
 pub struct AdvanceArgs {
     /// How far, for example `400d`, `36h`, `90m`, `1d12h`.
     by: Span,
-    /// Go in steps of this length, and let what falls due happen after each.
+    /// Advance in steps of this length, and process due events after each.
     #[arg(long, value_name = "SPAN")]
     step: Option<Span>,
-    /// How long one step may take until everything that fell due has happened, in seconds.
+    /// How long to wait for the due events of one step, in seconds.
     #[arg(long, value_name = "SECS", default_value_t = 120)]
     wait: u64,
     #[command(flatten)]

@@ -19,16 +19,16 @@ use crate::{
 pub struct EnvArgs {
     #[command(flatten)]
     dir: DirArgs,
-    /// The shell that reads the lines.
+    /// The shell syntax to print.
     #[arg(long, value_enum, default_value_t = Shell::Bash)]
     shell: Shell,
-    /// The Region to set as default; the cluster's first unless named.
+    /// The default Region to set. Without this flag, the cluster's first.
     #[arg(long)]
     region: Option<kms_types::Region>,
-    /// Call the cluster by this name or address, as a container does: `host.docker.internal`.
+    /// The host name or address for the endpoints, such as `host.docker.internal` for a container.
     #[arg(long, value_name = "HOST")]
     host: Option<String>,
-    /// Call the cluster by https: for clients that speak nothing else.
+    /// Use HTTPS endpoints, for clients that require TLS.
     #[arg(long)]
     https: bool,
     /// Print a JSON object instead.

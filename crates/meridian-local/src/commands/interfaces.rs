@@ -14,10 +14,10 @@ use crate::{
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct InterfaceArgs {
-    /// The port of the console, a page in the browser [default: as before, or a free one].
+    /// The port of the web console [default: as before, or a free one].
     #[arg(long, value_name = "PORT")]
     console_port: Option<u16>,
-    /// Serve no console.
+    /// Disable the console.
     #[arg(long, conflicts_with = "console_port")]
     no_console: bool,
     /// Where the HTTP control API listens. Port 0 is a free port. Its bearer token is

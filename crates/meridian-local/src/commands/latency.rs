@@ -20,11 +20,11 @@ use crate::{
 /// Flags of `local latency`.
 #[derive(Debug, Args)]
 pub struct LatencyCommandArgs {
-    /// A file with a line per pair of Regions: `us-east-1 eu-west-1 80ms`. The times are of round
-    /// trips.
+    /// A file with a line per pair of Regions: `us-east-1 eu-west-1 80ms`. These are round-trip
+    /// times.
     #[arg(required_unless_present = "preset")]
     file: Option<PathBuf>,
-    /// Round-trip times that others measured.
+    /// Use published round-trip times.
     #[arg(long, value_enum, conflicts_with = "file")]
     preset: Option<Preset>,
     #[command(flatten)]
@@ -37,7 +37,7 @@ pub(super) struct LatencyArgs {
     /// Round-trip times between Regions, as `local latency FILE` sets them.
     #[arg(long = "latency", value_name = "FILE", conflicts_with = "preset")]
     file: Option<PathBuf>,
-    /// Round-trip times between Regions that others measured.
+    /// Use published round-trip times between Regions.
     #[arg(long = "latency-preset", value_enum, value_name = "PRESET")]
     preset: Option<Preset>,
 }
@@ -51,7 +51,7 @@ A file:
   # round-trip times
   us-east-1 eu-west-1       80ms
   us-east-1 ap-southeast-2 200ms
-Half of a time is spent each way. `meridian local heal` ends it.";
+Each direction gets half of the round-trip time. `meridian local heal` removes the latency.";
 
 /// Runs the command.
 pub(super) async fn run(args: &LatencyCommandArgs) -> Result<(), Error> {

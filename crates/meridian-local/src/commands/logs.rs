@@ -29,7 +29,7 @@ pub struct LogsArgs {
     target: Option<Target>,
     #[command(flatten)]
     dir: DirArgs,
-    /// Go on printing what is written.
+    /// Keep printing new lines until interrupted.
     #[arg(short, long)]
     follow: bool,
     /// How many of the last lines of each log to print.

@@ -17,7 +17,7 @@ use crate::{
 /// Between whom.
 #[derive(Debug, Args)]
 pub(super) struct BetweenArgs {
-    /// The one side: `eu-west-1`, `eu-west-1/2`, `eu-west-1/leader`, or several separated by
+    /// The first side: `eu-west-1`, `eu-west-1/2`, `eu-west-1/leader`, or several separated by
     /// commas.
     a: Side,
     /// The other side.
@@ -39,8 +39,8 @@ pub struct PartitionArgs {
 /// Flags of `local isolate`.
 #[derive(Debug, Args)]
 pub struct IsolateArgs {
-    /// Whom to cut off from everybody else: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`, or
-    /// several separated by commas.
+    /// The nodes to isolate: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`, or several separated
+    /// by commas.
     side: Side,
     #[command(flatten)]
     output: OutputArgs,
@@ -49,7 +49,7 @@ pub struct IsolateArgs {
 /// Flags of `local heal`.
 #[derive(Debug, Args)]
 pub struct HealArgs {
-    /// The one side; without sides, everything is healed.
+    /// The first side. Without sides, all faults are removed.
     #[arg(requires = "b")]
     a: Option<Side>,
     /// The other side.
@@ -66,10 +66,10 @@ pub struct HealArgs {
 pub struct DelayArgs {
     #[command(flatten)]
     between: BetweenArgs,
-    /// How much later everything arrives, in each direction: `80ms`. A round trip takes twice that
-    /// longer; `0ms` ends it.
+    /// The delay in each direction, such as `80ms`. A round trip is delayed twice. `0ms` removes
+    /// it.
     delay: Latency,
-    /// Up to so much more or less, at random.
+    /// Vary the delay at random by up to this duration.
     #[arg(long, value_name = "TIME", default_value = "0ms")]
     jitter: Latency,
 }
@@ -79,7 +79,7 @@ pub struct DelayArgs {
 pub struct LossArgs {
     #[command(flatten)]
     between: BetweenArgs,
-    /// Which share of segments is lost at each try: `5%`; `0%` ends it.
+    /// The percentage of segments lost on each transmission, such as `5%`. `0%` removes the loss.
     loss: Share,
 }
 
@@ -88,8 +88,8 @@ pub struct LossArgs {
 pub struct SlowReplicationArgs {
     #[command(flatten)]
     between: BetweenArgs,
-    /// How long key material waits before it is installed, and a Region before it takes over a key:
-    /// `20s`; `0s` ends it.
+    /// The delay before key material is installed or a Region becomes a key's primary, such as
+    /// `20s`. `0s` removes it.
     delay: Latency,
 }
 
@@ -105,25 +105,25 @@ pub struct ListArgs {
 pub struct RateArgs {
     #[command(flatten)]
     between: BetweenArgs,
-    /// What passes per second in each direction, all connections together: `1mbit`.
+    /// The bandwidth per second in each direction, shared by all connections, such as `1mbit`.
     rate: BitRate,
 }
 
 /// Examples of the commands.
 pub(super) const PARTITION_EXAMPLES: &str = "Examples:
-  meridian local partition us-east-1 eu-west-1              two Regions cannot hear each other
-  meridian local partition us-east-1 eu-west-1 --one-way    eu-west-1 does not hear us-east-1
+  meridian local partition us-east-1 eu-west-1              two Regions cannot reach each other
+  meridian local partition us-east-1 eu-west-1 --one-way    eu-west-1 receives nothing from us-east-1
   meridian local partition us-east-1/leader us-east-1       a leader and the rest of its Region
   meridian local partition us-east-1/1,us-east-1/2 eu-west-1/3
-Bytes are held, not refused, as by a cable that is out; `heal` delivers them. Clients and operators still reach every node.";
+Connections stall, as with an unplugged cable; `heal` delivers the queued data. Clients and operators still reach every node.";
 /// See [`PARTITION_EXAMPLES`].
 pub(super) const ISOLATE_EXAMPLES: &str = "Examples:
-  meridian local isolate eu-west-1           its nodes hear each other and nobody else
-  meridian local isolate eu-west-1/leader    one node hears nobody";
+  meridian local isolate eu-west-1           its nodes reach only each other
+  meridian local isolate eu-west-1/leader    one node reaches no other node";
 /// See [`PARTITION_EXAMPLES`].
 pub(super) const HEAL_EXAMPLES: &str = "Examples:
   meridian local heal                          everything, everywhere
-  meridian local heal --all                    and nodes that are killed or paused serve again
+  meridian local heal --all                    also starts killed nodes and resumes paused ones
   meridian local heal us-east-1 eu-west-1      every fault between the two, in both directions";
 /// See [`PARTITION_EXAMPLES`].
 pub(super) const DELAY_EXAMPLES: &str = "Examples:
@@ -208,7 +208,7 @@ pub(super) async fn list(args: &ListArgs) -> Result<(), Error> {
         })
         .collect();
     let text = if lines.is_empty() {
-        "no fault is in force".to_owned()
+        "no active faults".to_owned()
     } else {
         lines.join("\n")
     };

@@ -16,8 +16,7 @@ use crate::{
 /// Flags of `local disk-full|disk-free`.
 #[derive(Debug, Args)]
 pub struct DiskArgs {
-    /// Whose disk: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`, or several separated by
-    /// commas.
+    /// The nodes: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`, or several separated by commas.
     side: Side,
     #[command(flatten)]
     output: OutputArgs,
@@ -26,10 +25,9 @@ pub struct DiskArgs {
 /// Flags of `local skew`.
 #[derive(Debug, Args)]
 pub struct SkewArgs {
-    /// Whose clock: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`, or several separated by
-    /// commas.
+    /// The nodes: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`, or several separated by commas.
     side: Side,
-    /// How far it is ahead of the machine's, or behind: `+90s`, `-5m`; `0` ends it.
+    /// The offset from this machine's clock, such as `+90s` or `-5m`. `0` removes it.
     #[arg(allow_hyphen_values = true)]
     skew: Skew,
     #[command(flatten)]
@@ -38,11 +36,11 @@ pub struct SkewArgs {
 
 /// Examples of the commands.
 pub(super) const DISK_EXAMPLES: &str = "Examples (disk-full and disk-free alike):
-  meridian local disk-full eu-west-1/2       a node that cannot write ends; the others go on
-  meridian local disk-free eu-west-1/2       and is started again if it ended";
+  meridian local disk-full eu-west-1/2       a node that cannot write exits; the others keep serving
+  meridian local disk-free eu-west-1/2       restarts the node if it exited";
 /// See [`DISK_EXAMPLES`].
 pub(super) const SKEW_EXAMPLES: &str = "Examples:
-  meridian local skew eu-west-1/2 +90s       one wrong clock of three moves nothing
+  meridian local skew eu-west-1/2 +90s       one wrong clock of three does not affect Region time
   meridian local skew eu-west-1 -5m          Region time stands still for five minutes
   meridian local skew eu-west-1 0";
 

@@ -31,7 +31,7 @@ const DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Flags of `local kill|stop|pause|resume|start`.
 #[derive(Debug, Args)]
 pub struct FaultArgs {
-    /// What to aim at: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`.
+    /// The nodes: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`.
     target: Target,
     #[command(flatten)]
     dir: DirArgs,
@@ -117,8 +117,8 @@ pub(super) async fn down(args: &DownArgs) -> Result<(), Error> {
         // Otherwise real work would fail, or end up under the keys of the next cluster.
         if !serving::hosts_lines(&cluster).is_empty() {
             say!(
-                "if /etc/hosts brings AWS's names to it, take them out: sudo sed -i '/# meridian \
-                 local$/d' /etc/hosts"
+                "if /etc/hosts points AWS's host names at it, remove those entries: sudo sed -i \
+                 '/# meridian local$/d' /etc/hosts"
             );
         }
     }
@@ -137,7 +137,7 @@ async fn cost_of_wipe(dir: &DataDir, cluster: &Cluster) -> Result<Cost, Error> {
             Some(1) => Some(format!("`{}` has 1 key", region.name)),
             Some(keys) => Some(format!("`{}` has {keys} keys", region.name)),
             None => Some(format!(
-                "`{}` does not answer, so that nobody knows which keys it has",
+                "`{}` does not respond, and may have keys",
                 region.name
             )),
         }

@@ -26,7 +26,7 @@ pub struct AddRegionArgs {
     /// How many nodes [default: as many as the first data Region has].
     #[arg(long)]
     nodes: Option<NodeId>,
-    /// How long it may take until the Region serves and votes, in seconds.
+    /// How long to wait until the Region serves and votes, in seconds.
     #[arg(long, value_name = "SECS", default_value_t = 60)]
     wait: u64,
     #[command(flatten)]
@@ -49,15 +49,15 @@ pub struct RemoveRegionArgs {
 
 /// Examples of the commands.
 pub(super) const ADD_EXAMPLES: &str = "Examples:
-  meridian local add-region sa-east-1                  nodes are started, the others let it in, it votes
+  meridian local add-region sa-east-1                  starts its nodes and adds it as a voter
   meridian local add-region eu-central-1 --witness     the third vote of two data Regions
-  aws kms replicate-key --key-id \"$key\" --replica-region sa-east-1     (a Region that came in has no key yet)";
+  aws kms replicate-key --key-id \"$key\" --replica-region sa-east-1     (a new Region has no keys)";
 /// See [`ADD_EXAMPLES`].
 pub(super) const REMOVE_EXAMPLES: &str = "Examples:
   meridian region promote sa-east-1 --in us-east-1     (its keys get another primary first)
-  meridian local remove-region sa-east-1               the others remove it, its nodes end, its data is deleted
-  meridian local remove-region sa-east-1 --confirm sa-east-1     although some of its keys are nowhere else
-  meridian local remove-region sa-east-1 && meridian local add-region sa-east-1     a new history under its name";
+  meridian local remove-region sa-east-1               stops its nodes and deletes its data
+  meridian local remove-region sa-east-1 --confirm sa-east-1     even if some keys exist only there
+  meridian local remove-region sa-east-1 && meridian local add-region sa-east-1     recreates it empty";
 
 /// Runs `local add-region`.
 pub(super) async fn add(args: &AddRegionArgs) -> Result<(), Error> {
@@ -96,7 +96,7 @@ pub(super) async fn add(args: &AddRegionArgs) -> Result<(), Error> {
         format!("its {} nodes serve", nodes.len())
     };
     let text = format!(
-        "{} is in: {serves}, and it votes with the others",
+        "{} was added: {serves}, and it votes with the others",
         plan.name
     );
     args.output.print(
@@ -122,7 +122,7 @@ pub(super) async fn remove(args: &RemoveRegionArgs) -> Result<(), Error> {
             error => error,
         })?;
     let text = format!(
-        "{} is removed; its nodes have ended and its data is deleted",
+        "{} is removed; its nodes have stopped and its data is deleted",
         args.region
     );
     args.output.print(&text, json!({ "removed": args.region }));

@@ -18,20 +18,20 @@ const HTTPS_PORT: u16 = 443;
 /// How clients reach the cluster. What is not named stays as it was at the last `up`.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct ServingArgs {
-    /// Let containers and other machines call the API, at this address of the machine or at all
-    /// with `0.0.0.0`. They need the credential that `local env` prints then; `127.0.0.1` ends it.
+    /// Serve the API to containers and other machines on this address, or on all with `0.0.0.0`.
+    /// They need the credentials that `local env` then prints. `127.0.0.1` disables remote access.
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<IpAddr>,
-    /// A name or address that clients call this machine by over https, for example
-    /// `host.docker.internal`; repeat for more.
+    /// Another name or address for the HTTPS certificate, such as `host.docker.internal`. May be
+    /// repeated.
     #[arg(long = "name", value_name = "HOST", value_parser = host)]
     names: Vec<String>,
-    /// Answer to AWS's own names, `kms.eu-west-1.amazonaws.com` and so on, on port 443: for
-    /// programs that take no endpoint. `local hosts` prints what the machine has to know for it.
+    /// Serve AWS's host names, such as `kms.eu-west-1.amazonaws.com`, on port 443, for programs
+    /// without an endpoint setting. `local hosts` prints the required hosts file entries.
     #[arg(long)]
     aws_names: bool,
-    /// Take tokens of an OpenID Connect provider for AssumeRoleWithWebIdentity; FILE has its keys
-    /// as a JSON Web Key Set. Repeat for more.
+    /// Accept tokens from an OpenID Connect provider for AssumeRoleWithWebIdentity; FILE has its
+    /// keys as a JSON Web Key Set. May be repeated.
     #[arg(long = "oidc-issuer", value_name = "URL=FILE", value_parser = issuer)]
     oidc_issuers: Vec<OidcIssuer>,
     /// Add any Region when a request from this machine first names it.
@@ -142,8 +142,8 @@ pub struct HostsArgs {
 pub(super) const HOSTS_EXAMPLES: &str = "Examples:
   meridian local up --detach --aws-names
   meridian local hosts | sudo tee -a /etc/hosts                   this machine's calls to AWS KMS go to the cluster
-  sudo sed -i '/# meridian local$/d' /etc/hosts                   and to AWS again: before anything real is encrypted
-Programs have to trust the authority in AWS_CA_BUNDLE of `meridian local env`, which can vouch for no other name.";
+  sudo sed -i '/# meridian local$/d' /etc/hosts                   undo that before you encrypt real data
+Programs have to trust the authority in AWS_CA_BUNDLE of `meridian local env`, which is valid only for the cluster's names.";
 
 /// Prints the lines for the hosts file. Never writes them.
 pub(super) fn hosts(args: &HostsArgs) -> Result<(), Error> {
@@ -151,7 +151,10 @@ pub(super) fn hosts(args: &HostsArgs) -> Result<(), Error> {
     let lines = hosts_lines(&cluster);
     let marked = lines.iter().map(|line| format!("{line} # meridian local"));
     let text = match lines.is_empty() {
-        true => "# the cluster has no names of AWS: `meridian local up --aws-names`".to_owned(),
+        true => {
+            "# the cluster does not serve AWS's host names; use `meridian local up --aws-names`"
+                .to_owned()
+        }
         false => marked.collect::<Vec<_>>().join("\n"),
     };
     args.output.print(&text, json!({ "hosts": lines }));

@@ -26,7 +26,7 @@ pub(super) fn render(status: &ClusterStatus) -> String {
         render_services(&mut text, services);
     }
     if !status.faults.is_empty() {
-        text.push_str("\nfaults in force\n");
+        text.push_str("\nactive faults\n");
         for fault in &status.faults {
             let _ = writeln!(text, "  {fault}");
         }
@@ -117,14 +117,14 @@ fn render_node(table: &mut Table, node: &NodeStatus, members: &[u64]) {
         format!("{}{member}{restarts}", node.api),
     ]);
     if let Some(why) = raft.and_then(|view| view.not_admitted.as_ref()) {
-        table.note(&format!("takes no part: {why}"));
+        table.note(&format!("not participating: {why}"));
     }
 }
 
 fn render_peer(text: &mut String, peer: &PeerView) {
     let heard = peer.last_heard_ms.map_or_else(
-        || "never heard".to_owned(),
-        |ms| format!("heard {ms} ms ago"),
+        || "no contact yet".to_owned(),
+        |ms| format!("last contact {ms} ms ago"),
     );
     let _ = writeln!(
         text,
@@ -141,7 +141,7 @@ fn render_peer(text: &mut String, peer: &PeerView) {
             .map(|more| format!(" and {more} more"));
         let _ = writeln!(
             text,
-            "    rotations held up: {}{}",
+            "    rotations blocked: {}{}",
             peer.rotations_held_up.join(", "),
             more.unwrap_or_default()
         );

@@ -54,27 +54,27 @@ pub struct UpArgs {
     latency: LatencyArgs,
     #[command(flatten)]
     interfaces: InterfaceArgs,
-    /// Make the keys of this file, as far as they are not there: TOML with a [[key]] for each, see
+    /// Create the keys in this TOML file, one for each [[key]], unless they exist. See
     /// docs/test/local-cluster.md.
     #[arg(long, value_name = "FILE")]
     seed: Option<PathBuf>,
-    /// Let nodes connect directly: no faults of the network, and nothing between nodes that takes
-    /// time.
+    /// Connect nodes directly, without the proxy. This avoids its overhead, but disables network
+    /// faults.
     #[arg(long, conflicts_with_all = ["file", "preset"])]
     direct: bool,
-    /// Return once every Region serves; the cluster runs on in the background.
+    /// Return once every Region serves; the cluster keeps running in the background.
     #[arg(long)]
     detach: bool,
-    /// Start nodes again that die by themselves (nodes ended by `local kill` stay down).
+    /// Restart nodes that crash. Nodes killed with `local kill` stay down.
     #[arg(long)]
     restart: bool,
     /// Stop when standard input ends, as it does when the program that started this one dies.
     #[arg(long, conflicts_with = "detach")]
     stop_on_stdin_eof: bool,
-    /// Delete the cluster when it stops; its nodes are killed, not asked. Only for a new cluster.
+    /// On exit, kill the nodes and delete the cluster. Only for a new cluster.
     #[arg(long, conflicts_with = "detach")]
     wipe: bool,
-    /// How long every node may take to serve, in seconds.
+    /// How long to wait for all nodes to be ready, in seconds.
     #[arg(long, value_name = "SECS", default_value_t = 60)]
     wait: u64,
     /// Print JSON.
@@ -85,7 +85,7 @@ pub struct UpArgs {
 /// What a new cluster is to be; an existing one must agree with what is named.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct ShapeArgs {
-    /// The data Regions of a new cluster, the first is the default of `env` [default:
+    /// The data Regions of a new cluster. The first is the default of `env` [default:
     /// us-east-1,eu-west-1,ap-southeast-2].
     #[arg(long, value_delimiter = ',', value_name = "REGION,...")]
     pub regions: Vec<Region>,
@@ -173,7 +173,7 @@ impl ShapeArgs {
             .unwrap_or(1)
             .saturating_sub(1);
         match self.port.filter(|asked| *asked != base) {
-            Some(asked) => differs(format!("ports from {base} on"), asked.to_string()),
+            Some(asked) => differs(format!("base port {base}"), asked.to_string()),
             None => Ok(()),
         }
     }
@@ -345,7 +345,7 @@ fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {
     say!("  eval \"$(meridian local env {flag})\"     points the AWS CLI and SDKs at it");
     say!("  meridian local status {flag}");
     if let Some(address) = console_address::address(dir) {
-        say!("  {address}     shows it, and breaks it");
+        say!("  {address}     the console, for status and fault injection");
     }
     if let Some(control) = control {
         say!(
@@ -357,7 +357,7 @@ fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {
         say!("  {url}     serves the other AWS services, behind the same port");
     }
     if !serving::hosts_lines(cluster).is_empty() {
-        say!("  meridian local hosts {flag}     prints what brings AWS's names here");
+        say!("  meridian local hosts {flag}     prints hosts file entries for AWS's names");
     }
 }
 

@@ -146,7 +146,7 @@ pub(super) fn command(
         let unsupported = || {
             Rejection(
                 StatusCode::METHOD_NOT_ALLOWED,
-                format!("{path} has no {method}"),
+                format!("{path} does not support {method}"),
             )
         };
         &with_path

@@ -154,7 +154,7 @@ fn error(code: &str) -> InjectedError<'_> {
         "ServiceUnavailableException" | "ServiceUnavailable" => {
             (503, "The service is unavailable.")
         }
-        _ => (400, "A fault of `meridian local fail-calls`."),
+        _ => (400, "Injected by `meridian local fail-calls`."),
     };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
     InjectedError {

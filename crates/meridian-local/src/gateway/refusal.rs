@@ -22,22 +22,22 @@ pub(super) enum Refusal {
     #[error("no node of `{0}` can be reached")]
     NoNode(Region),
     /// More body than a node would take, or one that broke off.
-    #[error("the request body is longer than a request may be, or broke off")]
+    #[error("the request body is too long or incomplete")]
     BodyTooLong,
     /// A secret that everybody knows, from another machine.
     #[error(
-        "the access key `{0}` is good on the machine of the cluster only; `meridian local env` \
-         there prints one for others"
+        "the access key `{0}` is valid only on the cluster's machine; `meridian local env` there \
+         prints one for remote clients"
     )]
     PublicSecret(String),
     /// A Region that a request names could not be added on demand.
     #[error("cannot add `{region}` to the cluster: {reason}")]
     RegionNotAdded { region: Region, reason: String },
     /// The cluster has no data Region.
-    #[error("there is no Region to ask")]
+    #[error("no Region is available for this request")]
     NoRegion,
     /// A node took the request and did not answer; it may have had an effect.
-    #[error("a node of `{0}` stopped answering; the outcome of the call is not known")]
+    #[error("a node of `{0}` stopped responding; the outcome of the call is not known")]
     NoAnswer(Region),
 }
 

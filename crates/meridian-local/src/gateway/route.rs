@@ -11,8 +11,8 @@ use kms_types::Region;
 pub(super) enum Unroutable {
     /// Neither an Authorization header nor a signed query.
     #[error(
-        "this endpoint serves all Regions by the Region in the SigV4 credential scope, and the \
-         request is not signed"
+        "this endpoint routes by the Region in the SigV4 credential scope, and the request is not \
+         signed"
     )]
     NotSigned,
     /// A signature in no known form.

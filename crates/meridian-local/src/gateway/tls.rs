@@ -32,7 +32,7 @@ impl GatewayTls {
             client_names: Vec::new(),
             plain_http: true,
         };
-        let what = "the TLS of the gateway";
+        let what = "the gateway's TLS configuration";
         let authority = fs::read(dir.api_ca()).map_err(io_error("read", &dir.api_ca()))?;
         Ok(Self {
             server: ApiTls::load(files).await.map_err(cannot_create(what))?,

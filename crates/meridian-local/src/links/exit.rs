@@ -36,7 +36,7 @@ impl Exit {
                 Err(error) => {
                     // Mostly for want of file descriptors: without a pause the next attempt would
                     // fail at once.
-                    tracing::warn!(%error, node = %self.node, "way out of a node");
+                    tracing::warn!(%error, node = %self.node, "outbound proxy of a node");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }

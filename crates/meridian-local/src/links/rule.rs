@@ -56,16 +56,16 @@ pub enum LinkFault {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FaultError {
     /// Jitter that would deliver before sending.
-    #[error("jitter is at most as long as the delay")]
+    #[error("the jitter cannot exceed the delay")]
     Jitter,
     /// A delay nobody waits for.
-    #[error("a delay is at most an hour; a partition holds everything")]
+    #[error("a delay is at most an hour; use a partition to block all traffic")]
     Delay,
     /// Everything lost for ever.
-    #[error("a loss is below 100%; a partition loses everything")]
+    #[error("the loss must be below 100%; use a partition to block all traffic")]
     Loss,
     /// No rate.
-    #[error("a rate is at least 8 bits per second; a partition stops everything")]
+    #[error("a rate is at least 8 bits per second; use a partition to block all traffic")]
     Rate,
 }
 

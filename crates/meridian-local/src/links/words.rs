@@ -7,7 +7,7 @@ use super::rule::LinkFault;
 
 /// Not a quantity of the kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no {kind}: write it like {like}")]
+#[error("`{text}` is not a valid {kind}: write it like {like}")]
 pub struct WordError {
     text: String,
     kind: &'static str,

@@ -14,7 +14,7 @@ def pytest_addoption(parser):
     group = parser.getgroup("meridian", "multi-Region KMS clusters")
     for flag, text in [
         ("binary", "the `meridian` program [MERIDIAN_BINARY, else PATH, else the source tree's newest build]"),
-        ("regions", f"data Regions of the cluster, with commas [{','.join(REGIONS)}]"),
+        ("regions", f"data Regions of the cluster, separated by commas [{','.join(REGIONS)}]"),
         ("nodes", "nodes per Region [1]"),
         ("witness", "a Region that votes and holds no key material [none]"),
         ("services", "URL of an emulator whose services are to obey their KMS keys [none]"),
