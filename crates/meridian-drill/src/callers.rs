@@ -88,7 +88,7 @@ impl Callers {
         body: Value,
     ) -> Result<Value, CallFailure> {
         let Some(client) = self.by_region.get(region) else {
-            let message = format!("the drill has no caller of `{region}`");
+            let message = format!("the drill has no client for `{region}`");
             return Err(CallFailure {
                 status: 0,
                 code: "InvalidRequest".into(),

@@ -21,15 +21,15 @@ use run::RunFlags;
 /// Commands of `meridian drill`.
 #[derive(Debug, Subcommand)]
 pub enum DrillCommand {
-    /// List the drills that come with the program.
+    /// List the built-in drills.
     #[command(after_help = "Examples:\n  meridian drill list\n  meridian drill list --json")]
     List(ListArgs),
-    /// Print a drill's definition, to read or to start one's own from.
+    /// Print a drill's definition, to read or to use as a template.
     #[command(after_help = "Examples:
   meridian drill show region-loss
   meridian drill show leader-loss > our-drill.toml && meridian drill run our-drill.toml")]
     Show(NameArgs),
-    /// Run a drill: one that comes with the program, or a file.
+    /// Run a built-in drill or a definition file.
     #[command(after_help = RUN_EXAMPLES)]
     Run(RunArgs),
     /// Show how the figures of a drill have changed from run to run.
@@ -44,8 +44,8 @@ pub enum DrillCommand {
 }
 
 const RUN_EXAMPLES: &str = "Examples:
-  meridian drill run leader-loss                       on a cluster of its own, which is removed afterwards
-  meridian drill run leader-loss --use-running         on the local cluster that runs now
+  meridian drill run leader-loss                       on a temporary cluster
+  meridian drill run leader-loss --use-running         on the running local cluster
   meridian drill run our-drill.toml --rto 5s --rpo 0   exit code 1 if a target is missed
   meridian drill run primary-failover --part first=eu-west-1 --part second=us-east-1
   meridian drill run region-loss --setup ./make-keys --probe http://127.0.0.1:8080/check -- ./service
@@ -55,10 +55,10 @@ const RUN_EXAMPLES: &str = "Examples:
 The reports are STORE/NAME/TIME/report.html, report.json, junit.xml and timeline.txt; STORE/NAME/latest links to the
 newest.";
 const REGION_LOSS_EXAMPLES: &str = "Examples:
-  meridian drill region-loss                          on a cluster of its own, which is removed afterwards
-  meridian drill region-loss --use-running            on the local cluster that runs now
+  meridian drill region-loss                          on a temporary cluster
+  meridian drill region-loss --use-running            on the running local cluster
   meridian drill region-loss --lost eu-west-1 --seed 7 --rate 50 --duration 60
-  meridian drill region-loss --rto 5s --json          exit code 1 if calls stood still for longer
+  meridian drill region-loss --rto 5s --json          exit code 1 if an outage lasted longer
   meridian drill region-loss --use-running --probe http://127.0.0.1:8080/check      tests your application too
   meridian drill region-loss --quick --repeat 100     RTO p50 and p99 over the runs
 
@@ -97,7 +97,7 @@ pub struct TrendArgs {
     /// The name of the drill.
     #[arg(value_name = "NAME")]
     drill: String,
-    /// Only so many runs, the newest.
+    /// Show only this many of the most recent runs.
     #[arg(long, value_name = "N", default_value_t = 20)]
     last: usize,
     /// Where reports are kept.

@@ -85,7 +85,7 @@ pub struct Topology {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(
     untagged,
-    expecting = "a number that counts the data Regions from 1, or the name of a Region"
+    expecting = "a data Region's number, starting at 1, or a Region name"
 )]
 pub enum Part {
     /// The data Region of this number, from 1.
@@ -190,7 +190,7 @@ impl Definition {
         }
         if !is_name(&self.name) {
             return whole(format!(
-                "`{}` is no name: write lower-case words joined by `-`",
+                "`{}` is not a valid name: write lower-case words joined by `-`",
                 self.name
             ));
         }
@@ -213,8 +213,8 @@ impl Definition {
             // A part with the name of a Region would leave open which of the two a step means.
             if !is_name(name) || name.parse::<Region>().is_ok() {
                 return Err(DefinitionError::Whole(format!(
-                    "`{name}` is no name for a part: write lower-case words joined by `-`, and no \
-                     Region"
+                    "`{name}` is not a valid part name: write lower-case words joined by `-`, and \
+                     not a Region name"
                 )));
             }
             if *part == Part::Number(0) {

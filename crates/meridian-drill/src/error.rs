@@ -23,7 +23,7 @@ pub enum Error {
         known: String,
     },
     /// A file is no drill.
-    #[error("`{name}` is no drill: {source}")]
+    #[error("`{name}` is not a valid drill: {source}")]
     NotADrill {
         /// The file or the name.
         name: String,
@@ -43,7 +43,7 @@ pub enum Error {
     #[error("the drill stopped: {0}")]
     Report(serde_json::Error),
     /// The drill ended with checks that did not hold; its report has been printed.
-    #[error("{0} of the drill's checks did not hold")]
+    #[error("{0} of the drill's checks failed")]
     ChecksFailed(usize),
     /// A signal ended it.
     #[error("interrupted")]
@@ -73,7 +73,7 @@ pub enum SetupError {
         line: usize,
     },
     /// A file that describes no deployment.
-    #[error("`{}` describes no deployment: {why}", path.display())]
+    #[error("`{}` is not a valid deployment file: {why}", path.display())]
     Site {
         /// The file.
         path: std::path::PathBuf,
@@ -81,7 +81,7 @@ pub enum SetupError {
         why: String,
     },
     /// A deployment is for other things than drills.
-    #[error("step {number} (line {line}) cannot be done there: {why}")]
+    #[error("step {number} (line {line}) cannot run on this deployment: {why}")]
     NotOnSite {
         /// The step, from 1.
         number: usize,
@@ -92,7 +92,7 @@ pub enum SetupError {
     },
     /// A drill begins with everything well.
     #[error(
-        "the drill stopped: the running cluster does not serve as a whole; `meridian local status` \
+        "the drill stopped: part of the running cluster is not serving; `meridian local status` \
          or `region status` shows why"
     )]
     NotServing,
@@ -146,7 +146,7 @@ pub enum KeyError {
         error: CallFailure,
     },
     /// CreateKey answered without a key id.
-    #[error("the drill stopped: CreateKey in {region} named no key: {answer}")]
+    #[error("the drill stopped: CreateKey in {region} returned no key: {answer}")]
     NoId {
         /// Where.
         region: Region,
@@ -178,7 +178,7 @@ pub enum StepError {
     #[error("there is no `{0}`")]
     NoNode(Aim),
     /// The operator has given no command for it.
-    #[error("nobody has allowed to {0} machines of this deployment")]
+    #[error("the drill is not allowed to {0} machines of this deployment")]
     NotAllowed(&'static str),
     /// An operator's own command went wrong.
     #[error("`{command}`: {why}")]
@@ -200,7 +200,7 @@ pub enum StepError {
     #[error("no disk of `{0}` is full")]
     NoFullDisk(Aim),
     /// Both sides of a fault are the same nodes.
-    #[error("`{a}` and `{b}` are the same: there is nothing between them")]
+    #[error("`{a}` and `{b}` are the same: there is no link between them")]
     SameSides {
         /// The one side.
         a: Aim,
@@ -243,7 +243,7 @@ pub enum StepError {
         within: Time,
     },
     /// A Region that must serve nothing serves, or is down.
-    #[error("{region} serves, or does not run, after {within}")]
+    #[error("{region} is not excluded after {within}: it still serves, or is not running")]
     NotExcluded {
         /// The Region.
         region: Region,
@@ -259,7 +259,7 @@ pub enum StepError {
         within: Time,
     },
     /// A Region never lost a key to another.
-    #[error("nothing was taken from {0}: there is nothing to step down from")]
+    #[error("{0} cannot step down: no other Region took over its keys")]
     NothingTaken(Region),
     /// A former primary does not show itself as a replica.
     #[error("{region} has not stepped down after {within}")]
@@ -302,7 +302,7 @@ pub enum StepError {
         within: Time,
     },
     /// A key has another primary than it should have.
-    #[error("`{key}` is not led by {region}: {said:?}")]
+    #[error("the primary of `{key}` is not {region}: {said:?}")]
     NotPromoted {
         /// The key id.
         key: String,
@@ -312,7 +312,7 @@ pub enum StepError {
         said: Option<String>,
     },
     /// The same after UpdatePrimaryRegion.
-    #[error("`{key}` is not led by {region} in time: {said}")]
+    #[error("the primary of `{key}` did not change to {region} in time: {said}")]
     NotUpdated {
         /// The key id.
         key: String,
@@ -322,7 +322,7 @@ pub enum StepError {
         said: String,
     },
     /// A promotion that had to be refused.
-    #[error("`{0}` was promoted, and had to be refused")]
+    #[error("`{0}` was promoted, but the step expected a refusal")]
     Promoted(String),
     /// A promotion was refused with other words.
     #[error("the refusal does not say `{expected}`: {said}")]
@@ -366,7 +366,7 @@ pub enum StepError {
     #[error("one node is replaced at a time")]
     OneNodeOnly,
     /// `restore` without `snapshot`.
-    #[error("there is no copy of {0}: a `snapshot` step comes first")]
+    #[error("there is no copy of {0}: add a `snapshot` step before this one")]
     NoSnapshot(NodeKey),
     /// A call that had to be served.
     #[error("{target} does not serve {operation} after {within}: {said}")]
@@ -397,16 +397,16 @@ pub enum StepError {
     #[error("there is no ciphertext yet: `hold` for a while")]
     NoCiphertext,
     /// A Region that leads no key cannot show whether it changes any.
-    #[error("{0} leads no key and led none")]
+    #[error("{0} is not the current or former primary of any key")]
     LedNothing(Region),
     /// A check found ciphertexts that nobody can open.
-    #[error("{0} ciphertexts do not open")]
+    #[error("{0} ciphertexts do not decrypt")]
     Undecryptable(usize),
     /// A check found that acknowledged changes are gone.
     #[error("{0} acknowledged changes are missing")]
     ChangesMissing(usize),
     /// The supervisor did not mend everything in time.
-    #[error("mending took longer than {0:?}")]
+    #[error("healing the faults took longer than {0:?}")]
     NotMended(Duration),
     /// A key could not be stopped, resumed or bounded.
     #[error(transparent)]

@@ -134,7 +134,7 @@ pub fn table(drill: &str, runs: &[Past]) -> String {
         table.row(cells.into_iter().chain([conditions(run)]));
     }
     format!(
-        "Drill {drill}, runs from the oldest on: {}; milliseconds\n\n",
+        "Drill {drill}, runs (oldest first): {}; milliseconds\n\n",
         runs.len()
     ) + &table.to_string()
 }

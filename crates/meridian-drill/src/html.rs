@@ -360,7 +360,7 @@ fn events(report: &Report) -> Markup {
         section {
             h2 { "Log" }
             details {
-                summary { "Everything that happened, " (report.timeline.len()) " lines" }
+                summary { "Full timeline, " (report.timeline.len()) " lines" }
                 (table(Some("events"), &[], rows))
             }
         }

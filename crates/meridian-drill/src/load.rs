@@ -230,8 +230,10 @@ impl HomeClient {
                 }
                 Err(Unopened::Call(error)) => self.judge(region, "Decrypt", &error, draw),
                 Err(Unopened::WrongPlaintext) => {
-                    let text =
-                        format!("{region} opened a ciphertext of {sealed_in} to another plaintext");
+                    let text = format!(
+                        "{region} decrypted a ciphertext from {sealed_in} to the wrong \
+                             plaintext"
+                    );
                     return self.callers.observer.violation(text);
                 }
             }

@@ -53,8 +53,8 @@ impl Display for Plan<'_> {
         let keys = load.keys.max(1) + 1 + regions;
         writeln!(
             f,
-            "First {keys} keys are made. From then on clients use them in {regions} Regions, {} \
-             times a second in each.",
+            "First {keys} keys are created. From then on clients use them in {regions} Regions, \
+             {} times a second in each.",
             load.rate
         )?;
         for (purpose, command) in self.definition.application.commands() {
@@ -69,12 +69,12 @@ impl Display for Plan<'_> {
         let StopConditions { time_limit, .. } = stop;
         writeln!(
             f,
-            "The steps end early after {time_limit}, when a ciphertext does not open, when an \
+            "The steps end early after {time_limit}, when a ciphertext does not decrypt, when an \
              acknowledged change is missing, and with Ctrl-C."
         )?;
         write!(
             f,
-            "However they end, machines that the drill has stopped are started again, and its keys \
+            "In every case, machines that the drill has stopped are started again, and its keys \
              are scheduled for deletion. No other key is changed"
         )
     }

@@ -271,7 +271,7 @@ impl Site {
             .output();
         let limit = self.commands.within;
         let output = tokio::time::timeout(limit.duration(), output).await;
-        let output = output.map_err(|_| failed(format!("no end after {limit}")))?;
+        let output = output.map_err(|_| failed(format!("timed out after {limit}")))?;
         let output = output.map_err(|error| failed(error.to_string()))?;
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
@@ -325,13 +325,13 @@ impl Site {
                 ..
             }) => Err("an unsafe promotion can lose changes".to_owned()),
             Step::WaitUntil(wait) if wait.condition == Condition::Excluded => {
-                Err("it waits for a Region that is set back".to_owned())
+                Err("it waits for a Region that is rolled back".to_owned())
             }
             Step::Probe(probe) if probe.at.nodes != Selector::All => {
-                Err("single nodes are not called there, only Regions".to_owned())
+                Err("only Regions can be probed there, not single nodes".to_owned())
             }
             Step::Probe(probe) if probe.call == Call::CreateKey => {
-                Err("its key would stay".to_owned())
+                Err("it would leave a key behind".to_owned())
             }
             Step::Hold(_)
             | Step::TransferLeader(_)

@@ -41,7 +41,7 @@ impl StopConditions {
             .filter(|limit| counts.failed_operations >= *limit)
         {
             return Some(format!(
-                "{} operations were served by no Region, and {limit} end the drill",
+                "{} operations were served by no Region, and the drill stops at {limit}",
                 counts.failed_operations
             ));
         }

@@ -59,7 +59,7 @@ pub async fn sweep(callers: &Callers, sealed: Vec<Arc<Sealed>>, live: &[Region])
         sweep.decrypts += 1;
         callers
             .observer
-            .doing(format!("; opening {} of {all}", sweep.decrypts));
+            .doing(format!("; decrypting {} of {all}", sweep.decrypts));
         if let Err(failure) = result {
             sweep.failed += 1;
             sweep.failures.push(failure);

@@ -48,11 +48,11 @@ const QUICK_KEYS: usize = 2;
 /// Flags of every drill.
 #[derive(Debug, Args)]
 pub(super) struct RunFlags {
-    /// Use the local cluster that runs in --data-dir instead of one of the drill's own.
+    /// Use the running local cluster in --data-dir instead of a temporary one.
     #[arg(long)]
     use_running: bool,
-    /// Run on a deployment that applications may use: this file says where it is and what the drill
-    /// may do there. See docs/test/drills.md.
+    /// Run on a live deployment. This file has its addresses and the actions that the drill may
+    /// take. See docs/test/drills.md.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "data_dir", "fresh"])]
     on: Option<PathBuf>,
     /// Forward the application's other AWS services to this emulator, and make them obey their KMS
@@ -64,12 +64,12 @@ pub(super) struct RunFlags {
     dry_run: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
-    /// The directory of the cluster to use, or to make [default: below the report].
+    /// The directory of the cluster to use, or to create [default: below the report].
     #[arg(long, value_name = "DIR", env = "MERIDIAN_DATA_DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     shape: Shape,
-    /// Which Region has a part, in the place of what the definition says; may be repeated.
+    /// Assign a Region to a part, overriding the definition. May be repeated.
     #[arg(long, value_name = "PART=REGION", value_parser = part)]
     part: Vec<(String, Region)>,
     /// How long the `hold` steps last together, in seconds [default: as the definition says].
@@ -81,19 +81,18 @@ pub(super) struct RunFlags {
     /// Operations per second in each Region.
     #[arg(long)]
     rate: Option<u32>,
-    /// Multi-Region keys whose primary is the Region that the definition chose to lead.
+    /// The number of multi-Region keys whose primary is the definition's `led-by` Region.
     #[arg(long, value_name = "N")]
     keys: Option<usize>,
     /// How many rotations a `rotate-under-faults` step makes.
     #[arg(long, value_name = "N")]
     rotations: Option<usize>,
-    /// Seed of every choice [default: the definition's, or random, and reported].
+    /// The random seed [default: the definition's, or random, and reported].
     #[arg(long)]
     seed: Option<u64>,
     #[command(flatten)]
     targets: TargetArgs,
-    /// Run it so many times on one cluster, with seeds that count up; the first run that fails is
-    /// the last.
+    /// Run this many times on one cluster, with consecutive seeds. Stops at the first failure.
     #[arg(long, value_name = "N")]
     repeat: Option<u32>,
     /// With --repeat: a fresh cluster for each run.
@@ -102,7 +101,7 @@ pub(super) struct RunFlags {
     /// Where reports are kept.
     #[arg(long, value_name = "DIR", default_value = "store")]
     store: PathBuf,
-    /// Keep the data of the drill's own cluster even if every check held.
+    /// Keep the data of the drill's own cluster even if every check passed.
     #[arg(long)]
     keep: bool,
     /// Print the report as JSON; progress goes to standard error either way.
@@ -151,9 +150,9 @@ struct Shape {
 }
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Targets (in the place of the definition's)")]
+#[command(next_help_heading = "Targets (override the definition)")]
 struct TargetArgs {
-    /// Fail if calls or shared changes stood still for longer than this, `5s`.
+    /// Fail if an outage of calls or shared changes lasts longer than this, such as `5s`.
     #[arg(long, value_name = "TIME")]
     rto: Option<Time>,
     /// Fail if more acknowledged changes than this are missing.
@@ -162,10 +161,10 @@ struct TargetArgs {
     /// Fail if probes noticed the fault later than this.
     #[arg(long, value_name = "TIME")]
     detection: Option<Time>,
-    /// Fail if no Region served more operations than this.
+    /// Fail if more than this many operations could not be served by any Region.
     #[arg(long, value_name = "N")]
     failed_calls: Option<u64>,
-    /// Fail if the 99th percentile of what clients waited is above this.
+    /// Fail if the 99th percentile of client latency is above this.
     #[arg(long, value_name = "TIME")]
     p99: Option<Time>,
     /// Fail if more probes of your application failed [default: 0, unless --app-rto is set].

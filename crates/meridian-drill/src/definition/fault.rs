@@ -259,7 +259,7 @@ impl JumpClocks {
         match self.by.0.ms > SHORTEST_WINDOW_MS {
             true => Ok(()),
             false => Err(format!(
-                "nothing falls due by {}: let the clocks jump by more than seven days",
+                "a jump of {} reaches no deadline: the clocks must jump by more than seven days",
                 self.by.0
             )),
         }
@@ -270,10 +270,10 @@ impl JumpClocks {
 pub(super) fn check_link(between: &[Aim; 2], fault: LinkFault) -> Result<(), String> {
     let [a, b] = between;
     if a == b {
-        return Err(format!("there is nothing between `{a}` and itself"));
+        return Err(format!("there is no link between `{a}` and itself"));
     }
     if fault.is_nothing() {
-        return Err("a fault of nothing is none; `heal` ends one".into());
+        return Err("a fault of zero has no effect; use `heal` to remove a fault".into());
     }
     fault.check().map_err(|error| error.to_string())
 }
@@ -304,7 +304,7 @@ impl Latencies {
                 jitter_us: 0,
             };
             match a == b {
-                true => Err(format!("`{a}` has no way to itself")),
+                true => Err(format!("`{a}` has no link to itself")),
                 false => fault.check().map_err(|error| error.to_string()),
             }
         })

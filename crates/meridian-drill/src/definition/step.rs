@@ -456,9 +456,9 @@ impl Promote {
 impl WaitUntil {
     fn check(&self) -> Result<(), String> {
         match (self.condition.needs_region(), &self.region) {
-            (true, None) => Err("this condition is one of a Region: add `in = \"...\"`".into()),
+            (true, None) => Err("this condition applies to one Region: add `in = \"...\"`".into()),
             (false, Some(region)) => Err(format!(
-                "this condition is one of all Regions: leave `in = \"{region}\"` out"
+                "this condition applies to all Regions: leave `in = \"{region}\"` out"
             )),
             _ => Ok(()),
         }

@@ -45,7 +45,7 @@ fn everything_but_name_and_steps_has_a_default() {
 #[test]
 fn error_of_a_value_names_line_and_column() {
     for (step, says) in [
-        ("{ hold = \"soon\" }", "`soon` is no time"),
+        ("{ hold = \"soon\" }", "`soon` is not a duration"),
         ("{ kill = \"lost/first\" }", "PART/NODE"),
         ("{ explode = \"lost\" }", "unknown variant `explode`"),
         (
@@ -130,7 +130,7 @@ fn error_of_meaning_names_the_line_of_the_step() {
         ("{ check = \" \" }", "needs a name"),
         (
             "{ partition = { between = [\"lost/1\", \"lost/1\"] } }",
-            "nothing between `lost/1` and itself",
+            "no link between `lost/1` and itself",
         ),
         (
             "{ partition = { between = [\"lost\", \"loser/2\"] } }",
@@ -139,15 +139,15 @@ fn error_of_meaning_names_the_line_of_the_step() {
         ("{ isolate = \"loser/leader\" }", "`loser` is neither"),
         (
             "{ delay = { between = [\"lost\", \"successor\"], by = \"0s\" } }",
-            "`heal` ends one",
+            "use `heal`",
         ),
         (
             "{ delay = { between = [\"lost\", \"successor\"], by = \"1ms\", jitter = \"2ms\" } }",
-            "jitter is at most as long",
+            "jitter cannot exceed",
         ),
         (
             "{ loss = { between = [\"lost\", \"successor\"], share = \"100%\" } }",
-            "a partition loses everything",
+            "must be below 100%",
         ),
         (
             "{ rate = { between = [\"lost\", \"successor\"], at = \"7bit\" } }",
@@ -160,7 +160,7 @@ fn error_of_meaning_names_the_line_of_the_step() {
         ("{ latency = { round-trips = [] } }", "is empty"),
         (
             "{ latency = { round-trips = [[\"lost\", \"lost\", \"1ms\"]] } }",
-            "no way to itself",
+            "no link to itself",
         ),
         (
             "{ latency = { round-trips = [[\"lost\", \"far\", \"1ms\"]] } }",
@@ -207,12 +207,12 @@ fn file_as_a_whole_is_judged() {
         ),
         (
             format!("{}{steps}", HEAD.replace("mine", "../mine")),
-            "no name",
+            "not a valid name",
         ),
         (format!("{HEAD}steps = []\n"), "no steps"),
         (
             format!("{HEAD}{steps}[parts]\nus-east-1 = 1\n"),
-            "no name for a part",
+            "not a valid part name",
         ),
         (format!("{HEAD}{steps}[parts]\na = 0\n"), "counted from 1"),
         (format!("{HEAD}{steps}[parts]\na = true\n"), "line 6"),

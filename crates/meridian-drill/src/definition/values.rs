@@ -33,8 +33,9 @@ impl FromStr for Time {
 
     /// A number without a unit is in seconds, as flags have always been.
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid =
-            || format!("`{text}` is no time: write for example `250ms`, `20s`, `1.5s` or `10m`");
+        let invalid = || {
+            format!("`{text}` is not a duration: write for example `250ms`, `20s`, `1.5s` or `10m`")
+        };
         let time = parse_duration(text).or_else(|| {
             let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
             parse_duration(&format!("{text}s")).filter(|_| is_number)
@@ -120,7 +121,8 @@ impl TryFrom<String> for Aim {
     fn try_from(text: String) -> Result<Self, String> {
         let error = || {
             format!(
-                "`{text}` is no aim: write PART, PART/NODE or PART/leader, for example `lost/2`"
+                "`{text}` is not a target: write PART, PART/NODE or PART/leader, for example \
+                 `lost/2`"
             )
         };
         let (place, node) = text

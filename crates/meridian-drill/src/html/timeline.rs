@@ -142,7 +142,7 @@ fn rows(report: &Report) -> Vec<(String, Vec<Bar>)> {
             let found = calls.find(|(name, _)| name.as_str() == region);
             found.map(|(_, standstill)| *standstill)
         };
-        let about = format!("clients of {region} were served nowhere");
+        let about = format!("no Region served the clients of {region}");
         rows.push((region.clone(), standstills(report, felt, &about)));
     }
     let about = "no shared change was acknowledged";
@@ -192,7 +192,7 @@ fn standstills(
 fn final_checks(report: &Report) -> Option<Bar> {
     let from_ms = report.steps.last()?.to_ms;
     let title = format!(
-        "mended, and checked in the end ({})",
+        "recovery and final checks ({})",
         time(report.end_ms.saturating_sub(from_ms))
     );
     let label = vec!["the end".to_owned(), String::new()];

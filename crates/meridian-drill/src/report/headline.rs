@@ -10,15 +10,20 @@ impl Report {
         let all = self.checks.len();
         let held = all - self.failed().count();
         match self.verdict {
-            Verdict::Passed => format!("All {all} checks held. {}{}", self.targets(), self.scope()),
+            Verdict::Passed => format!(
+                "All {all} checks passed. {}{}",
+                self.targets(),
+                self.scope()
+            ),
             Verdict::Failed => format!(
-                "{held} of {all} checks held. {}{}",
+                "{held} of {all} checks passed. {}{}",
                 self.targets(),
                 self.scope()
             ),
             Verdict::Interrupted => {
                 format!(
-                    "A signal ended it. {held} checks had held by then; the others were not made."
+                    "A signal interrupted the drill. {held} checks had passed; the others were \
+                     not run."
                 )
             }
         }

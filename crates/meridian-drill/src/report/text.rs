@@ -119,13 +119,13 @@ impl Report {
             format!("{word}, at {at:.1} s: {}", moment.what)
         };
         match (phase, all.as_slice()) {
-            (Phase::Throughout, _) => "All the time".to_owned(),
-            (_, []) => "Of single steps".to_owned(),
+            (Phase::Throughout, _) => "Whole run".to_owned(),
+            (_, []) => "Individual steps".to_owned(),
             (Phase::Fault, [only]) if only.moment.kind == Kind::Planned => one("Change", only),
             (Phase::Fault, [only]) => one("Fault", only),
-            (Phase::Return, [only]) => one("Mended", only),
+            (Phase::Return, [only]) => one("Healed", only),
             (Phase::Fault, all) => format!("Faults and changes, the longest of {}", all.len()),
-            (Phase::Return, all) => format!("Mended, the longest of {}", all.len()),
+            (Phase::Return, all) => format!("Healed, the longest of {}", all.len()),
         }
     }
 
@@ -160,12 +160,12 @@ impl Report {
         );
         let _ = writeln!(
             text,
-            "  not served: {} under multi-Region keys, {} under single-Region keys; {} not begun",
+            "  not served: {} under multi-Region keys, {} under single-Region keys; {} skipped",
             counts.failed_operations, counts.unavailable_single_region, counts.skipped_operations
         );
         let _ = writeln!(
             text,
-            "  changes: {} acknowledged, {} without an answer, {} refused",
+            "  changes: {} acknowledged, {} without a response, {} refused",
             self.rpo.acknowledged, self.rpo.unknown, self.rpo.refused
         );
         for checkpoint in &self.checkpoints {

@@ -26,7 +26,7 @@ impl Context<'_> {
         }
         let sealed = self.observer.every_sealed();
         let text = format!(
-            "{name}: opening {} ciphertexts in {} Regions",
+            "{name}: decrypting {} ciphertexts in {} Regions",
             sealed.len(),
             live.len()
         );

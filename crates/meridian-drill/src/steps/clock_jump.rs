@@ -51,7 +51,7 @@ impl Context<'_> {
         self.faults.flawed(what, &nodes, Flaw::Skewed, at_ms);
         let jumped = self.falls_due(&region, wanted.within).await?;
         self.observer.event(format!(
-            "{region} dates by its clocks; {} keys would fall due",
+            "{region} reports the skewed time; {} keys would become due",
             jumped.falls_due_count
         ));
         tokio::time::sleep(LONG_ENOUGH).await;
@@ -59,7 +59,7 @@ impl Context<'_> {
         self.judge_deadlines(&region, &before, &after);
         let right_ms = self
             .observer
-            .event(format!("{region}: every clock set right"));
+            .event(format!("{region}: every clock corrected"));
         self.flaw(NodeFault::Skew { skew_ms: 0 }, &nodes).await?;
         self.faults.cured(
             |node, flaw| flaw == Flaw::Skewed && nodes.contains(node),
@@ -113,7 +113,7 @@ impl Context<'_> {
             format!("no deadline in {region} follows clocks that jump"),
             passed_ms < clocks_ms / 2 && after.due == 0,
             format!(
-                "Region time went on by {} s, the clocks by {} days",
+                "Region time advanced by {} s, the clocks by {} days",
                 passed_ms / 1_000,
                 clocks_ms / 86_400_000
             ),
@@ -146,7 +146,7 @@ impl Context<'_> {
             Ok(answer) => {
                 let plaintext = BASE64_STANDARD.encode(PLAINTEXT);
                 let is_same = text(answer, "/Plaintext") == Some(&plaintext);
-                (is_same, format!("`{}` opens what it sealed", key.id))
+                (is_same, format!("`{}` decrypts its ciphertext", key.id))
             }
             Err(error) => (false, error.to_string()),
         };

@@ -64,7 +64,7 @@ impl Context<'_> {
         self.disturbance_begins();
         let at_ms = self
             .observer
-            .event(format!("{} goes back to the copy", self.named(&nodes)));
+            .event(format!("rolling {} back to the copy", self.named(&nodes)));
         self.act(Action::Kill, &nodes).await?;
         self.faults.nodes(
             format!("{}: restored", self.named(&nodes)),
@@ -107,10 +107,8 @@ impl Context<'_> {
                 tokio::time::sleep(POLL).await;
             }
         }
-        self.observer.event(format!(
-            "{region} is no member of {} keys any more",
-            keys.len()
-        ));
+        self.observer
+            .event(format!("{region} is evicted from {} keys", keys.len()));
         Ok(())
     }
 

@@ -122,7 +122,7 @@ impl Context<'_> {
         if !self.faults.any() {
             return Ok(());
         }
-        self.observer.event("mending what is still broken");
+        self.observer.event("healing the remaining faults");
         let limit = match self.environment {
             Ground::Local(_) => MEND_TIMEOUT,
             // Frozen machines first, then those that are down.
@@ -239,7 +239,7 @@ impl Context<'_> {
             let mended = self.mend().await;
             let detail = mended
                 .as_ref()
-                .map_or_else(Error::explain, |()| "nothing is broken any more".into());
+                .map_or_else(Error::explain, |()| "all faults are healed".into());
             self.findings
                 .checks
                 .add("what the drill broke is mended", mended.is_ok(), detail);

@@ -41,7 +41,7 @@ impl Context<'_> {
         }
         let at_ms = self
             .observer
-            .event(format!("{}: room on the disk again", self.named(&nodes)));
+            .event(format!("{}: disk space freed", self.named(&nodes)));
         self.flaw(NodeFault::DiskFree, &nodes).await?;
         for node in &nodes {
             self.ready(node).await?;
@@ -89,7 +89,7 @@ impl Context<'_> {
         let nodes = self.nodes(&wanted.of).await?;
         let skew = wanted.by.0;
         let what = match skew.ms {
-            0 => format!("{}: clock set right", self.named(&nodes)),
+            0 => format!("{}: clock corrected", self.named(&nodes)),
             _ => format!("{}: clock {skew}", self.named(&nodes)),
         };
         if skew.ms != 0 {

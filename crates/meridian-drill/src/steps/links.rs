@@ -43,8 +43,8 @@ impl Context<'_> {
     pub(super) async fn partition(&mut self, wanted: &Partition) -> Result<(), Error> {
         let between = self.between(&wanted.between).await?;
         let what = match way(wanted.one_way) {
-            Way::OneWay => format!("{} does not hear {}", between.b, between.a),
-            Way::Both => format!("{} cannot hear each other", between.named(Way::Both)),
+            Way::OneWay => format!("{} receives nothing from {}", between.b, between.a),
+            Way::Both => format!("{} cannot reach each other", between.named(Way::Both)),
         };
         self.disturb(
             what,
@@ -61,14 +61,14 @@ impl Context<'_> {
         let jitter = wanted
             .jitter
             .map_or_else(String::new, |jitter| format!(" ± {jitter}"));
-        let what = format!("{}: {}{jitter} apart", between.named(way), wanted.by);
+        let what = format!("{}: delay of {}{jitter}", between.named(way), wanted.by);
         self.disturb(what, wanted.fault(), between.sides, way).await
     }
 
     pub(super) async fn loss(&mut self, wanted: &Loss) -> Result<(), Error> {
         let between = self.between(&wanted.between).await?;
         let way = way(wanted.one_way);
-        let what = format!("{}: {} is lost", between.named(way), wanted.share.0);
+        let what = format!("{}: {} packet loss", between.named(way), wanted.share.0);
         self.disturb(what, wanted.fault(), between.sides, way).await
     }
 
@@ -146,7 +146,7 @@ impl Context<'_> {
             .map(|(key, _)| key)
             .filter(|key| !from.contains(key))
             .collect();
-        let what = format!("{} is cut off from everybody else", self.side_name(&from));
+        let what = format!("{} is isolated", self.side_name(&from));
         self.disturb(what, LinkFault::Partition, Sides { from, to }, Way::Both)
             .await
     }
@@ -229,7 +229,9 @@ impl Context<'_> {
     /// waited for.
     pub(super) async fn heal_all(&mut self) -> Result<(), Error> {
         faults::mend(self.environment.dir()?, None).await?;
-        let at_ms = self.observer.event("every link, disk and clock is mended");
+        let at_ms = self
+            .observer
+            .event("all network, disk and clock faults are healed");
         self.faults.calls_pass(at_ms);
         self.faults.healed(|_| true, at_ms);
         self.faults.cured(|_, _| true, at_ms);
@@ -258,7 +260,7 @@ impl Context<'_> {
             .collect();
         let at_ms = self
             .observer
-            .event(format!("mended: {a} and {}", names.join(", ")));
+            .event(format!("healed: {a} and {}", names.join(", ")));
         self.faults.healed(
             |link| others.iter().any(|b| *link == Link::between(a, b)),
             at_ms,

@@ -166,7 +166,7 @@ impl Context<'_> {
             let succession = self.succession(&region, Some(leader))?;
             self.successions.insert(region.clone(), succession);
         }
-        self.planned(format!("the leader of {region} hands over"));
+        self.planned(format!("the leader of {region} transfers leadership"));
         let mut client = operator.connect_leader(&plan).await?;
         let request = messages::TransferLeaderRequest { node: None };
         let reply = client

@@ -55,7 +55,7 @@ impl Context<'_> {
         let plan = let_in(self.environment.dir()?, newcomer).await?;
         self.environment.refresh()?;
         self.observer.event(format!(
-            "{region} is let in as incarnation {}, serves and votes",
+            "{region} has joined as incarnation {}, serves and votes",
             plan.incarnation
         ));
         Ok(())

@@ -46,9 +46,8 @@ impl Context<'_> {
         let mut region = self.plan_of(&old.region)?;
         region.nodes.push(plan.clone());
         self.set_region(&region).await?;
-        self.observer.event(format!(
-            "{new} starts with an empty disk, in the place of {old}"
-        ));
+        self.observer
+            .event(format!("{new} starts with an empty disk, replacing {old}"));
         self.change_members(old, &new, &plan).await?;
         region.nodes.retain(|node| node.id != old.id);
         self.serves_in_place_of(old, &new, &plan).await?;

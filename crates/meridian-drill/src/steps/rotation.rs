@@ -102,8 +102,7 @@ fn acknowledged(rotated: usize, keys: usize, took: &str) -> String {
     match keys.saturating_sub(rotated) {
         0 => format!("all {keys} keys, {took}"),
         pending => format!(
-            "{rotated} keys, {took}; the other {pending} had a rotation under way already, which \
-             goes on"
+            "{rotated} keys, {took}; the other {pending} already had a rotation in progress"
         ),
     }
 }

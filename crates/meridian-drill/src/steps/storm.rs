@@ -128,7 +128,7 @@ impl Context<'_> {
             }
             2 => {
                 self.cut(
-                    format!("{a} and {b} cannot hear each other"),
+                    format!("{a} and {b} cannot reach each other"),
                     &a,
                     &[b],
                     Way::Both,
@@ -136,8 +136,13 @@ impl Context<'_> {
                 .await
             }
             _ => {
-                self.cut(format!("{b} does not hear {a}"), &a, &[b], Way::OneWay)
-                    .await
+                self.cut(
+                    format!("{b} receives nothing from {a}"),
+                    &a,
+                    &[b],
+                    Way::OneWay,
+                )
+                .await
             }
         }
     }

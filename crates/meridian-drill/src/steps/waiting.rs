@@ -55,7 +55,7 @@ impl Context<'_> {
         })?;
         let after = self.detected(since);
         self.observer.event(format!(
-            "{region} is lost: none of its nodes answers probes{after}"
+            "{region} is lost: none of its nodes responds to probes{after}"
         ));
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Context<'_> {
             tokio::time::sleep(POLL).await;
         }
         self.observer.event(format!(
-            "{region} runs and serves nothing: its peers do not take it for what it was"
+            "{region} is running but excluded: its peers detected the rollback"
         ));
         // From now on the checks do without it.
         self.excluded.insert(region.clone());
@@ -245,7 +245,7 @@ impl Context<'_> {
     fn caught_up(&mut self, seen: Option<(u64, Instant)>) {
         if let Some((from_ms, since)) = seen {
             let stretch = Stretch {
-                from: "the last fault is mended".to_owned(),
+                from: "the last fault is healed".to_owned(),
                 from_ms,
                 to_ms: self.observer.at_ms(since),
             };
