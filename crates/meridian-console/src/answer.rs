@@ -325,7 +325,7 @@ impl Answers {
             .deployment
             .explain(region, vec![question.clone()])
             .await;
-        let none = || Refused("there is no answer".into());
+        let none = || Refused("there is no response".into());
         let explanation = asked.and_then(|mut answers| answers.pop().ok_or_else(none)?);
         let texts = match &explanation {
             Ok(explanation) => questions::texts(&self.watch.caller, region, explanation).await,

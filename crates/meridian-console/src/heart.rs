@@ -192,7 +192,7 @@ pub(crate) async fn row(
             true => Ok(us),
             false => Err(Refusal {
                 code: "WrongPlaintext".into(),
-                message: "it decrypts to something else".into(),
+                message: "it decrypts to the wrong plaintext".into(),
             }),
         };
         (region.clone(), answer.and_then(is_right))

@@ -157,10 +157,13 @@ impl Port {
                 }
                 None => text(
                     StatusCode::PAYLOAD_TOO_LARGE,
-                    "the form is too long, or did not arrive",
+                    "the form is too long or incomplete",
                 ),
             },
-            _ => text(StatusCode::METHOD_NOT_ALLOWED, "only GET and POST"),
+            _ => text(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "only GET and POST are supported",
+            ),
         }
     }
 

@@ -207,7 +207,7 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
                 "left_out": left_out(&backup) })
         ),
         false => say!(
-            "{}\nunchanged and whole; all {materials} key materials open",
+            "{}\nintact and complete; all {materials} key materials decrypt",
             text(backup.about())
         ),
     }

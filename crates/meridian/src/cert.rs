@@ -30,57 +30,57 @@ const DAY_MS: u64 = 86_400_000;
 /// Commands of `meridian cert`.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// Make the authority of a new deployment.
+    /// Create the certificate authority of a new deployment.
     #[command(after_help = "Examples:
   meridian cert authority --output ./pki     ca.pem goes to every node, ca.key to none")]
     Authority(AuthorityArgs),
-    /// Make the certificate of one more node.
+    /// Issue a node certificate.
     #[command(after_help = "Examples:
   meridian cert node eu-west-1 4 --ca-dir ./pki --output ./eu-west-1     node-4.pem and node-4.key
 A node that has a certificate keeps its key: use `meridian cert renew`.")]
     Node(NodeArgs),
-    /// Make the issuer of a Region, with which its nodes renew their own certificates.
+    /// Create a Region's intermediate CA, with which its nodes renew their own certificates.
     #[command(after_help = "Examples:
   meridian cert issuer eu-west-1 --ca-dir ./pki --output ./eu-west-1     issuer.pem and issuer.key, for each of its nodes
 Name it in their configuration: [tls] issuer = \"issuer.pem\". `meridian init` does that.")]
     Issuer(IssuerArgs),
-    /// Make the certificate of one more operator.
+    /// Issue an operator certificate.
     #[command(after_help = "Examples:
   meridian cert operator ann --ca-dir ./pki --output ./ann     ann.pem and ann.key")]
     Operator(OperatorArgs),
-    /// Make a certificate for a node's API port.
+    /// Issue a certificate for a node's API port.
     #[command(after_help = "Examples:
   meridian cert api 10.1.0.14 kms.example.com --ca-dir ./authority --output ./four     api.pem and api.key")]
     Api(ApiArgs),
-    /// Make an authority for API certificates, limited to the given hosts and names below them.
+    /// Create a CA for API certificates, limited to the given hosts and their subdomains.
     #[command(after_help = "Examples:
   meridian cert api-authority 10.1.0.14 example.com --output ./authority     api-ca.pem and api-ca.key
 `meridian init` makes one for its hosts. Clients must trust the new api-ca.pem before a node uses it.")]
     ApiAuthority(ApiAuthorityArgs),
-    /// Renew certificates for the keys that they have. A running node takes a new one up by itself.
+    /// Renew certificates, keeping their keys. Running nodes reload them automatically.
     #[command(after_help = "Examples:
   meridian cert renew ./eu-west-1/node-4.pem --ca-dir ./pki     its key is node-4.key beside it
   meridian cert renew ./us-east-1-node-1/api.pem --ca-dir ./authority")]
     Renew(RenewArgs),
-    /// End an operator's certificate in every Region, at once and for ever: its key was copied, or
-    /// its holder has left. A node is removed instead: `meridian node remove`.
+    /// Permanently revoke an operator's certificate in every Region. To revoke a node's access, use
+    /// `meridian node remove`.
     #[command(after_help = "Examples:
-  meridian cert revoke ann.pem                               in every Region of the operators' folder, or local cluster
+  meridian cert revoke ann.pem                               in every Region of the operator directory or local cluster
   meridian cert revoke ann.pem --admin 10.0.0.1:9101 ...     in the Region of that node
-A Region that does not answer is named: repeat the command when it does.")]
+Unreachable Regions are listed: repeat the command when they are back.")]
     Revoke(RevokeArgs),
-    /// Show whose certificates these are and when they end.
+    /// Show the owners and expiry dates of certificates.
     #[command(after_help = "Examples:
   meridian cert status ./pki ./eu-west-1
   meridian cert status node.pem --json
-Nodes warn 60 days before: `meridian region status`, `/metrics` and the log.")]
+Nodes warn 60 days before expiry, in `meridian region status`, `/metrics` and the log.")]
     Status(StatusArgs),
 }
 
 /// Flags of `cert authority`.
 #[derive(Debug, Args)]
 pub struct AuthorityArgs {
-    /// Where to write `ca.pem` and `ca.key`. Must hold neither.
+    /// Where to write `ca.pem` and `ca.key`. Neither may exist yet.
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
     /// Print JSON.
@@ -94,7 +94,7 @@ struct IssueArgs {
     /// The directory with `ca.pem` and `ca.key` of the deployment.
     #[arg(long, value_name = "DIR")]
     ca_dir: PathBuf,
-    /// Where to write certificate and key. Nothing there is written over.
+    /// Where to write the certificate and its key. Existing files are never overwritten.
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
     /// Print JSON.
@@ -125,7 +125,7 @@ pub struct IssuerArgs {
 /// Flags of `cert operator`.
 #[derive(Debug, Args)]
 pub struct OperatorArgs {
-    /// What the files are called. Every operator may do the same.
+    /// The base name of the files. All operators have the same permissions.
     #[arg(default_value = "operator")]
     name: String,
     #[command(flatten)]
@@ -141,7 +141,7 @@ pub struct ApiArgs {
     /// The directory with `api-ca.pem` and `api-ca.key`.
     #[arg(long, value_name = "DIR")]
     ca_dir: PathBuf,
-    /// Where to write `api.pem` and `api.key`. Must hold neither.
+    /// Where to write `api.pem` and `api.key`. Neither may exist yet.
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
     /// Print JSON.
@@ -155,7 +155,7 @@ pub struct ApiAuthorityArgs {
     /// The addresses and domains that it may certify.
     #[arg(required = true, value_name = "HOST", value_parser = api_host)]
     hosts: Vec<String>,
-    /// Where to write `api-ca.pem` and `api-ca.key`. Must hold neither.
+    /// Where to write `api-ca.pem` and `api-ca.key`. Neither may exist yet.
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
     /// Print JSON.
@@ -205,7 +205,7 @@ pub struct RevokeArgs {
 /// Flags of `cert status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Certificates, or directories with some.
+    /// Certificate files, or directories that contain them.
     #[arg(required = true)]
     paths: Vec<PathBuf>,
     /// Print JSON.
@@ -311,7 +311,10 @@ fn renew(ca_dir: &Path, path: &Path) -> Result<(), Failure> {
         Some(_) => load(ca_dir)?.renew(&earlier, now()),
         None => HostAuthority::load(ca_dir).and_then(|authority| authority.renew(&earlier, now())),
     };
-    let renewed = renewed.map_err(cannot_create(format!("`{}` anew", path.display())))?;
+    let renewed = renewed.map_err(cannot_create(format!(
+        "a replacement for `{}`",
+        path.display()
+    )))?;
     Ok(replace_private(path, renewed.certificate_pem.as_bytes())?)
 }
 
@@ -355,7 +358,7 @@ async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
         for (region, done) in &done {
             match done {
                 Ok(summary) => say!("{summary}"),
-                Err(why) => say!("`{region}` STILL LISTENS to this operator: {why}"),
+                Err(why) => say!("`{region}` STILL ACCEPTS this operator: {why}"),
             }
         }
     });
@@ -413,7 +416,7 @@ impl View {
             0 => "less than a day".to_owned(),
             days => format!("{days} days"),
         };
-        format!("{file}  {owner}  ends {}, {left} left", self.ends)
+        format!("{file}  {owner}  expires {}, {left} left", self.ends)
     }
 }
 

@@ -63,7 +63,7 @@ enum Command {
     /// Inspect, add, remove and promote Regions.
     #[command(subcommand)]
     Region(operate::region::RegionCommand),
-    /// List, check and manage keys across Regions.
+    /// List, compare, stop and manage keys across Regions.
     #[command(subcommand)]
     Key(operate::key::KeyCommand),
     /// Show pending key rotations.
@@ -114,7 +114,7 @@ enum Command {
     /// Explain why a request is allowed or denied.
     #[command(subcommand)]
     Authz(operate::authz::AuthzCommand),
-    /// Query and verify the audit log.
+    /// Query, watch and verify the audit log.
     #[command(subcommand)]
     Audit(operate::audit::AuditCommand),
     /// Measure throughput and latency on a temporary cluster.
@@ -140,7 +140,7 @@ enum Command {
     /// Print the version.
     #[command(after_help = "Examples:\n  meridian version --json\n  meridian version --crypto")]
     Version(version::VersionArgs),
-    /// Hold a PKCS#11 module for the process that has started this one.
+    /// Host a PKCS#11 module for the parent process.
     #[command(name = kms_pkcs11::MODULE_COMMAND, hide = true)]
     Pkcs11Module,
 }

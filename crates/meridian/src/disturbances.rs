@@ -27,11 +27,11 @@ fn obey(lines: impl BufRead, sender: &watch::Sender<Disturbance>, limit: impl Fn
         let Ok(line) = line else { return };
         match serde_json::from_str::<Disturbance>(&line) {
             Ok(disturbance) => {
-                tracing::warn!(?disturbance, "disturbed on purpose");
+                tracing::warn!(?disturbance, "injected faults changed");
                 limit(&disturbance);
                 sender.send_replace(disturbance);
             }
-            Err(error) => tracing::warn!(%error, "standard input says nothing that a node knows"),
+            Err(error) => tracing::warn!(%error, "ignoring an invalid fault on standard input"),
         }
     }
 }

@@ -94,7 +94,7 @@ pub enum Failure {
     #[error("`{}` has no audit files: name `audit` below a node's data directory", .0.display())]
     NoLog(std::path::PathBuf),
     /// A name of no key, as far as Regions answer.
-    #[error("{regions} did not answer, and may have the key; the other Regions report")]
+    #[error("{regions} did not respond, and may have the key; the other Regions report")]
     KeyUnseen {
         /// Those that are silent.
         regions: String,
@@ -118,7 +118,7 @@ pub enum Failure {
     NoRecord(String),
     /// A record that is too new, or that somebody has changed.
     #[error(
-        "no other Region remembers record `{0}` in this form: it was altered, or it is new and \
+        "no other Region stores a matching hash of record `{0}`: it was altered, or it is new and \
          you can try again in a few seconds"
     )]
     NotRemembered(String),

@@ -48,20 +48,19 @@ pub const EXAMPLES: &str = "Examples:
       --region eu-west-1=10.2.0.11,10.2.0.12,10.2.0.13 --witness eu-central-1=10.3.0.11
   meridian init --output ./deployment --region us-east-1=10.1.0.11,10.1.0.12,10.1.0.13 \\
       --api-name kms.example.com --api-port 8443 --backup-to s3://backups/kms
-  meridian server --config us-east-1-node-1/meridian.toml     on 10.1.0.11, with this folder
+  meridian server --config us-east-1-node-1/meridian.toml     on 10.1.0.11, with this directory
   meridian region found --operator deployment/operator        once, when all nodes run";
 
 /// Flags of `init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// A Region with keys, and its machines by address or name; repeat for more. Identities begin
-    /// in the first.
+    /// A data Region and its hosts. May be repeated. The first Region is the identity home.
     #[arg(long = "region", value_name = "REGION=HOST,...", required = true, value_parser = site)]
     regions: Vec<Site>,
     /// A Region that votes between the others and holds no key material.
     #[arg(long, value_name = "REGION=HOST", value_parser = site)]
     witness: Option<Site>,
-    /// Where to write the folders. Nothing there is written over.
+    /// The output directory. Existing files are never overwritten.
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
     /// Where nodes keep their data. A relative path is under /var/lib/meridian with the systemd
@@ -228,7 +227,7 @@ fn check(args: &InitArgs) -> Result<(), Failure> {
         .find(|host| !hosts.insert(*host))
     {
         Some(host) => Err(Failure::Description(format!(
-            "host {host} is named twice: a machine is one node"
+            "host {host} is named twice: each node needs its own host"
         ))),
         None => Ok(()),
     }
@@ -302,7 +301,7 @@ fn operators(
 /// The key that opens backups, without which none can be taken; the name by which nodes know it.
 fn backup_key(output: &Path, entropy: &mut dyn Entropy) -> Result<String, Failure> {
     let seed = Zeroizing::new(entropy.array::<32>());
-    let key = RecoveryKey::from_seed(&seed).map_err(cannot_create("the key that opens backups"))?;
+    let key = RecoveryKey::from_seed(&seed).map_err(cannot_create("the backup key"))?;
     let secret = Zeroizing::new(hex::encode(seed.as_slice()));
     write_private(
         &output.join("authority").join("backup.key"),
@@ -503,7 +502,7 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
         "          meridian region status --operator {}",
         args.output.join("operator").display()
     );
-    say!("authority  makes more certificates and opens backups: keep it offline, and on no node");
+    say!("authority  issues certificates and decrypts backups: keep it offline, and on no node");
     say!(
         "Once all nodes run, found the Regions: meridian region found --operator {}",
         args.output.join("operator").display()

@@ -16,7 +16,7 @@ type SetFilter = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Syn
 /// The form of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,
@@ -65,10 +65,13 @@ impl LogLevels {
     /// Goes by the configuration of now; what that changed, in words.
     pub fn configure(&self, configured: Option<&str>) -> Result<String, Failure> {
         if self.typed {
-            return Ok("levels stay those of --log".to_owned());
+            return Ok("log levels are unchanged, because --log is set".to_owned());
         }
         (self.set)(parse(configured)?).map_err(|error| Failure::Server(error.into()))?;
-        Ok(format!("levels are `{}`", configured.unwrap_or(DEFAULT)))
+        Ok(format!(
+            "log levels are `{}`",
+            configured.unwrap_or(DEFAULT)
+        ))
     }
 }
 

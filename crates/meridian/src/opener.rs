@@ -21,14 +21,14 @@ use crate::{failure::Failure, toml_file};
 /// How to open a root key file that is sealed.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OpenerArgs {
-    /// A file with the passphrase of the root key, where that is sealed for one
-    /// [default: asked for].
+    /// A file with the passphrase of a sealed root key [default: prompt for it].
     #[arg(long, value_name = "FILE", conflicts_with = "shares")]
     passphrase_file: Option<PathBuf>,
     /// A file with a share of the root key; repeat it for as many as are needed.
     #[arg(long = "share", value_name = "FILE")]
     shares: Vec<PathBuf>,
-    /// A node's configuration, or any file with [[root_key.token]] entries, whose tokens open it.
+    /// A node's configuration, or any file with [[root_key.token]] entries, whose tokens unlock the
+    /// root key.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["shares", "passphrase_file"])]
     tokens: Option<PathBuf>,
 }
@@ -109,5 +109,5 @@ pub fn ask(question: &str) -> Result<Zeroizing<String>, Failure> {
 }
 
 fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(error: E) -> Failure {
-    cannot_create("a question at the terminal")(error).into()
+    cannot_create("a terminal prompt")(error).into()
 }

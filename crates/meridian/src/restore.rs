@@ -199,9 +199,10 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
     let about = found.about();
     let age = now().millis_since(about.region_time) / 1000 * 1000;
     let mut text = format!(
-        "{}; all {materials} key materials open.\nChanges acknowledged after that time, {} ago, \
-         are lost: newer keys are missing, and deletions and revocations are undone. `--disabled` \
-         restores keys as disabled.\nThe other old nodes of `{}` must never run again.",
+        "{}; all {materials} key materials decrypt.\nChanges acknowledged after that time, {} \
+         ago, are lost: newer keys are missing, and deletions and revocations are undone. \
+         `--disabled` restores keys as disabled.\nThe other old nodes of `{}` must never run \
+         again.",
         text(about),
         Span::from_ms(age),
         about.region,
@@ -245,7 +246,7 @@ fn done(config: &NodeConfig, restored: &Restored) -> String {
     );
     for path in &restored.made {
         text.push_str(&format!(
-            "\n`{}` was missing and is made anew: the other nodes need it too",
+            "\n`{}` was missing and has been generated: the other nodes need it too",
             path.display()
         ));
     }

@@ -47,7 +47,7 @@ pub struct ServerArgs {
     /// The node's configuration.
     #[arg(long, value_name = "FILE", env = "MERIDIAN_CONFIG")]
     pub config: PathBuf,
-    /// Where log, state and audit files live; overrides the file.
+    /// The directory for the Raft log, state and audit files; overrides the file.
     #[arg(long, value_name = "DIR", env = "MERIDIAN_NODE_DATA_DIR")]
     pub node_data_dir: Option<PathBuf>,
     /// How the file's data directory is located and checked.
@@ -56,7 +56,7 @@ pub struct ServerArgs {
     /// Where to serve the KMS API; overrides the file.
     #[arg(long, value_name = "ADDR", env = "MERIDIAN_LISTEN_API")]
     pub listen_api: Option<SocketAddr>,
-    /// Where to serve health and metrics alone; overrides the file.
+    /// The address that serves only health checks and metrics; overrides the file.
     #[arg(long, value_name = "ADDR", env = "MERIDIAN_LISTEN_HEALTH")]
     pub listen_health: Option<SocketAddr>,
     /// Where to serve other nodes and operators; overrides the file.
@@ -70,8 +70,8 @@ pub struct ServerArgs {
         value_delimiter = ','
     )]
     pub quota: Vec<String>,
-    /// Whether accounts may send only so many requests: `off`, or `aws` for AWS's default rates;
-    /// overrides the file.
+    /// Request rate limits per account: `off`, or `aws` for AWS's default rates; overrides the
+    /// file.
     #[arg(long, value_name = "MODE", env = "MERIDIAN_REQUEST_RATES", value_enum)]
     pub request_rates: Option<RateModeArg>,
     /// A request rate, `CLASS=PER_SECOND`; overrides the file.
@@ -99,10 +99,10 @@ pub struct ServerArgs {
     /// to those of the configuration.
     #[arg(long, value_name = "FILE", env = "MERIDIAN_KEY_STORES")]
     pub key_stores: Option<PathBuf>,
-    /// A file with the passphrase that the root key is sealed for; overrides the file.
+    /// A file with the passphrase of the sealed root key; overrides the file.
     #[arg(long, value_name = "FILE", env = "MERIDIAN_ROOT_KEY_PASSPHRASE_FILE")]
     pub root_key_passphrase_file: Option<PathBuf>,
-    /// The passphrase itself, for the environment: other users see what is typed here.
+    /// The passphrase itself. Use the environment variable: other users can see the command line.
     #[arg(
         long,
         hide = true,
@@ -110,12 +110,12 @@ pub struct ServerArgs {
         hide_env_values = true
     )]
     pub root_key_passphrase: Option<String>,
-    /// Where the Region keeps backups that it makes by itself: a folder that exists, or
-    /// `s3://BUCKET/PREFIX`; overrides the file.
+    /// The location for scheduled backups: an existing directory, or `s3://BUCKET/PREFIX`;
+    /// overrides the file.
     #[arg(long, value_name = "DIR|S3", env = "MERIDIAN_BACKUP_TO")]
     pub backup_to: Option<Location>,
-    /// The public half of a key that can open them; instead of those of the file. Repeat it, or
-    /// separate several by commas.
+    /// A public key to encrypt backups for; overrides the file. Repeat it, or separate several by
+    /// commas.
     #[arg(
         long,
         value_name = "FILE",
@@ -123,38 +123,37 @@ pub struct ServerArgs {
         value_delimiter = ','
     )]
     pub backup_recipient: Vec<PathBuf>,
-    /// Time between two whole backups, in seconds; overrides the file.
+    /// Time between full backups, in seconds; overrides the file.
     #[arg(long, value_name = "SECONDS", env = "MERIDIAN_BACKUP_EVERY_S")]
     pub backup_every_s: Option<u64>,
-    /// How many whole backups are kept; overrides the file.
+    /// How many full backups to retain; overrides the file.
     #[arg(long, value_name = "N", env = "MERIDIAN_BACKUP_KEEP")]
     pub backup_keep: Option<NonZeroU32>,
-    /// Whether calls that follow each other within 20 ms go without a round trip to a majority. Say
-    /// `false` on a virtual machine that may be paused, saved or migrated; overrides the file.
+    /// Use leases, so that requests within 20 ms of each other skip the quorum round trip. Set it
+    /// to `false` on a virtual machine that may be paused, saved or migrated; overrides the file.
     #[arg(long, value_name = "BOOL", env = "MERIDIAN_SERVING_LEASES")]
     pub serving_leases: Option<bool>,
-    /// How much of the audit log to keep, in MiB, the newest of it; overrides the file. Everything
-    /// is kept without it.
+    /// Audit log retention by size, in MiB; overrides the file. There is no size limit by default.
     #[arg(long, value_name = "MIB", env = "MERIDIAN_AUDIT_KEEP_MIB")]
     pub audit_keep_mib: Option<u64>,
-    /// For how many days at most to keep a full audit file; overrides the file.
+    /// The maximum retention of a completed audit file, in days; overrides the file.
     #[arg(long, value_name = "DAYS", env = "MERIDIAN_AUDIT_KEEP_DAYS")]
     pub audit_keep_days: Option<u32>,
-    /// When an audit file is full, in MiB; overrides the file.
+    /// The size at which an audit file is rotated, in MiB; overrides the file.
     #[arg(long, value_name = "MIB", env = "MERIDIAN_AUDIT_FILE_MIB")]
     pub audit_file_mib: Option<u64>,
-    /// Whether full audit files are compressed, as they are unless this says `false`; overrides the
-    /// file.
+    /// Whether to compress completed audit files, which is the default; overrides the file.
     #[arg(long, value_name = "BOOL", env = "MERIDIAN_AUDIT_COMPRESS")]
     pub audit_compress: Option<bool>,
-    /// Where full audit files are kept as well, a folder or s3://BUCKET/PREFIX; overrides the file.
+    /// Archive completed audit files to this directory or s3://BUCKET/PREFIX; overrides the file.
     #[arg(long, value_name = "PLACE", env = "MERIDIAN_AUDIT_ARCHIVE")]
     pub audit_archive: Option<Location>,
-    /// Who is told what single calls went through: a collector of OpenTelemetry, for example
-    /// http://collector:4318; overrides the file.
+    /// The OpenTelemetry collector for request traces, for example http://collector:4318; overrides
+    /// the file.
     #[arg(long, value_name = "URL", env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
     pub traces_to: Option<String>,
-    /// Headers for the collector. Meant for the environment: other users see what is typed here.
+    /// Headers for the collector. Use the environment variable: other users can see the command
+    /// line.
     #[arg(
         long,
         hide = true,
@@ -165,8 +164,7 @@ pub struct ServerArgs {
     /// Stop when standard input ends, as it does when the process that started this one is gone.
     #[arg(long)]
     pub stop_on_stdin_eof: bool,
-    /// What is wrong with the node from its start on, in JSON: for `meridian local`, whose nodes
-    /// alone obey it.
+    /// Faults to inject at startup, in JSON. Only nodes of `meridian local` apply them.
     #[arg(long, value_name = "JSON", hide = true)]
     pub disturbance: Option<String>,
     /// The process has started itself again.
@@ -175,7 +173,7 @@ pub struct ServerArgs {
     /// What to log: a level, or levels per module; overrides the file, which SIGHUP reads again.
     #[arg(long, value_name = "FILTER", env = "MERIDIAN_LOG")]
     pub log: Option<String>,
-    /// How to log.
+    /// The log format.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
 }
@@ -183,7 +181,7 @@ pub struct ServerArgs {
 /// `off` or `aws`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RateModeArg {
-    /// Nothing is refused for its rate.
+    /// No rate limits.
     Off,
     /// AWS's default rates.
     Aws,
@@ -319,7 +317,7 @@ fn override_settings(
             .split_once('=')
             .and_then(|(class, rate)| Some((class, rate.parse().ok()?)));
         let (class, rate) =
-            rate.ok_or_else(|| format!("`{text}` is no rate: write CLASS=PER_SECOND"))?;
+            rate.ok_or_else(|| format!("`{text}` is not a rate: write CLASS=PER_SECOND"))?;
         config
             .request_rates
             .per_second
@@ -382,7 +380,7 @@ fn override_backup(
     let Some(backup) = &mut config.backup else {
         let says_more = args.backup_every_s.is_some() || args.backup_keep.is_some();
         return match says_more || !recipients.is_empty() {
-            true => Err("backups need a place: name one by --backup-to".into()),
+            true => Err("backups need a location: pass --backup-to".into()),
             false => Ok(()),
         };
     };
@@ -525,8 +523,8 @@ fn reload(args: &ServerArgs, levels: &LogLevels) {
     let read = read_config(&args.config, &args.storage).map_err(Failure::Server);
     match read.and_then(|config| levels.configure(config.log.as_deref())) {
         Ok(changed) => tracing::info!(
-            "SIGHUP: {changed}; renewed certificates are taken up within seconds, anything else at \
-             the next start"
+            "SIGHUP: {changed}; renewed certificates are reloaded within seconds, anything else \
+             at the next start"
         ),
         Err(failure) => tracing::warn!("SIGHUP: nothing is changed: {}", failure.explain()),
     }

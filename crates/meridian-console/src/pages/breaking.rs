@@ -318,7 +318,7 @@ fn whole(view: &View) -> Markup {
                         (field("--for", "30s", "for how long"))
                         label.box {
                             input type="checkbox" name="--after";
-                            "after they have had their effect"
+                            "after they have taken effect"
                         }
                         code { "meridian local fail-calls --error … --operation … --share …" }
                     }
@@ -385,7 +385,9 @@ fn whole(view: &View) -> Markup {
                         "by "(field("word", "30d", "by how much")) (field("--confirm",
                         "", "the name of the cluster, if keys are deleted meanwhile"))
                     },
-                    "Rotations and deletions that fall due happen now. If keys are deleted meanwhile, the answer says what to type in the second field. Time never goes back.",
+                    "Rotations and deletions that fall due happen now. If keys are deleted \
+                     meanwhile, the response says what to type in the second field. Time never \
+                     goes back.",
                 )
             })
         }

@@ -188,7 +188,7 @@ pub(crate) fn runs(drill: &str, reports: &[(String, Report)]) -> Page {
                             code { (report.command) }
                         }
                     }
-                    None => p { "It has not been run from this folder." },
+                    None => p { "It has not been run from this directory." },
                 }
             }
         }

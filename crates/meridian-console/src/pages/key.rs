@@ -299,7 +299,7 @@ fn used(details: &Details, time: Timestamp) -> Markup {
                     Ok(found) if !found.events.is_empty() => (calls(&found.events, time, false)),
                     Ok(found) if found.is_cut_off => p.hint {
                         "No events were found, but not all records were searched: "
-                        code { "meridian audit who" } " says more."
+                        code { "meridian audit who" } " shows details."
                     },
                     Ok(_) => p.hint { "No events in the retained audit records." },
                     Err(refusal) => p.hint { "The records could not be searched: " (refusal.to_string()) },

@@ -222,12 +222,15 @@ async fn who(args: &WhoArgs) -> Result<(), Failure> {
     });
     escape::answer(args.place.json, &answer, || {
         match uses.uses.is_empty() {
-            true => say!("No record of {} among those that were seen.", args.what),
+            true => say!(
+                "No record of {} among those that could be searched.",
+                args.what
+            ),
             false => table::uses(&uses.uses, is_key, asked.now_s),
         }
         if args.what.contains("alias/") && !asked.keys.is_empty() {
             let keys = asked.keys.join(", ");
-            say!("About what the alias names now, by whatever name it was used: {keys}.");
+            say!("Showing all use of the alias's current target, under any name: {keys}.");
         }
         table::coverage(&uses.coverage, &unseen);
     });
@@ -425,7 +428,7 @@ impl Asked {
         let unseen = silent.map(|region| Unseen {
             region,
             node: None,
-            why: "no node there was asked, or none answers".to_owned(),
+            why: "none of its nodes was queried, or none responds".to_owned(),
             former: false,
             copied_until_s: None,
         });
@@ -589,7 +592,7 @@ impl Asked {
             .nodes
             .iter()
             .map(|(_, _, address)| self.ask_node(address, request(question, key)));
-        let why = "Waiting for nodes; a first question has them index files that have no index.";
+        let why = "Waiting for nodes; the first query builds any missing indexes.";
         patiently(join_all(asked), why).await
     }
 

@@ -35,7 +35,7 @@ The same as `node remove`, `node add --promote`, at the same address. It is safe
     /// Remove a voter or learner. A leader transfers leadership first.
     #[command(after_help = "Examples:
   meridian node remove 2 --in eu-west-1
-  meridian node remove 2 --in eu-west-1 --confirm eu-west-1/2    although the Region stops without it")]
+  meridian node remove 2 --in eu-west-1 --confirm eu-west-1/2    even if the Region stops without it")]
     Remove(RemoveArgs),
     /// Transfer leadership to a node, by default the most up-to-date voter.
     #[command(after_help = "Examples:

@@ -62,7 +62,7 @@ pub enum RegionCommand {
     #[command(after_help = "Examples:
   meridian region evict us-east-1 --key mrk-0123... --in eu-west-1    (run in the key's primary Region)
   meridian region evict us-east-1 --in eu-west-1                      (from every key whose primary is eu-west-1)
-  meridian region evict us-east-1 --in eu-west-1 --confirm us-east-1  (although it is alive and loses them)")]
+  meridian region evict us-east-1 --in eu-west-1 --confirm us-east-1  (even if it is running; it loses the replicas)")]
     Evict(EvictArgs),
     /// Generate the keys and identity of a new Region. Works offline.
     #[command(after_help = prepare::EXAMPLES)]
@@ -90,8 +90,8 @@ pub enum RegionCommand {
     /// Stop replication with a Region; cryptographic operations continue. With `--in`, that other
     /// Region also rejects the sessions that the isolated Region issued.
     #[command(after_help = "Examples:
-  meridian region isolate eu-west-1                    eu-west-1 speaks to no other Region
-  meridian region isolate eu-west-1 --in us-east-1     us-east-1 does not speak to eu-west-1")]
+  meridian region isolate eu-west-1                    eu-west-1 replicates with no other Region
+  meridian region isolate eu-west-1 --in us-east-1     us-east-1 does not replicate with eu-west-1")]
     Isolate(change::IsolateArgs),
     /// Resume replication after `isolate`.
     #[command(after_help = "Examples:\n  meridian region return eu-west-1")]

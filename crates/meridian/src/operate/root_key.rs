@@ -36,27 +36,27 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Commands of `meridian root-key`.
 #[derive(Debug, Subcommand)]
 pub enum RootKeyCommand {
-    /// Make another root key for a Region. Earlier ones open it until `retire`.
+    /// Create a new root key for a Region. Earlier keys remain valid until `retire`.
     #[command(after_help = "Examples:
-  meridian root-key rotate --in us-east-1       a Region of a local cluster: all of it
-  meridian root-key rotate --file root.key      adds a key to the file; put that on every node then, and go on with
+  meridian root-key rotate --in us-east-1       the whole rotation, in a local cluster
+  meridian root-key rotate --file root.key      adds a key to the file; copy the file to every node, then run
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Rotate(RotateArgs),
-    /// End that earlier root keys open a Region, once every node has the newest in its file. Also
+    /// Retire a Region's earlier root keys, once every node has the newest in its file. Also
     /// enrolls a key from a file without any of the Region's keys, which nodes do not do by
     /// themselves.
     #[command(after_help = "Examples:
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Retire(RetireArgs),
-    /// Seal a root key file for a passphrase, shares, PKCS#11 tokens, or several of these: each
-    /// of them opens it alone.
+    /// Encrypt a root key file with a passphrase, shares or PKCS#11 tokens. If you combine these
+    /// methods, any one of them unlocks it.
     #[command(after_help = "Examples:
   meridian root-key seal --file root.key                             asks for the passphrase
   meridian root-key seal --file root.key --new-shares 3/5 --output ./shares
   meridian root-key seal --file root.key --new-tokens meridian.toml  for its [[root_key.token]] entries
-Put the file on every node then; a node that starts has to be unlocked, or has `passphrase_file` or tokens under [root_key].")]
+Then copy the file to every node. A node must be unlocked after each start, unless it has `passphrase_file` or tokens under [root_key].")]
     Seal(SealArgs),
-    /// Open the sealed root key on the nodes of a Region that have started without it.
+    /// Unlock the sealed root key on a Region's locked nodes.
     #[command(after_help = "Examples:
   meridian root-key unlock --in us-east-1                                   asks for the passphrase
   meridian root-key unlock --share ann.share --share bob.share --share eve.share --admin 10.1.0.11:9101 ...")]
@@ -66,10 +66,10 @@ Put the file on every node then; a node that starts has to be unlocked, or has `
 /// Commands of `meridian domain-key`.
 #[derive(Debug, Subcommand)]
 pub enum DomainKeyCommand {
-    /// Put new key material under another domain key, and move the rest while the Region serves.
+    /// Create a new domain key, and rewrap existing key material while the Region keeps serving.
     #[command(after_help = "Examples:
   meridian domain-key rotate --in us-east-1
-  meridian region status                        how many materials are still to be moved")]
+  meridian region status                        how many materials are still to be rewrapped")]
     Rotate(RegionArgs),
 }
 
@@ -92,11 +92,10 @@ pub struct SealArgs {
     /// The root key file; it is replaced.
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
-    /// A file with the passphrase to seal it for [default: asked for, unless there are shares
-    /// or tokens].
+    /// A file with the new passphrase [default: prompt for it, unless there are shares or tokens].
     #[arg(long, value_name = "FILE")]
     new_passphrase_file: Option<PathBuf>,
-    /// How many shares open it, of how many that are made.
+    /// The number of shares needed to unlock it, and the total number, such as 3/5.
     #[arg(long, value_name = "M/N", value_parser = share_count, requires = "output")]
     new_shares: Option<ShareCount>,
     /// A node's configuration, or any file with [[root_key.token]] entries. Each token gets a new
@@ -132,13 +131,13 @@ fn share_count(text: &str) -> Result<ShareCount, String> {
     // With one share for each person, one alone would be a passphrase.
     let makes_sense = |count: &ShareCount| (2..=count.made).contains(&count.needed);
     let count = count.filter(makes_sense);
-    count.ok_or_else(|| "write for instance 3/5: any 3 of 5 shares open it".to_owned())
+    count.ok_or_else(|| "write for instance 3/5: any 3 of 5 shares unlock it".to_owned())
 }
 
 /// Flags of `root-key rotate`.
 #[derive(Debug, Args)]
 pub struct RotateArgs {
-    /// A copy of the root key file that the Region's nodes have. Nobody is contacted [default: the
+    /// A copy of the root key file that the Region's nodes have. No node is contacted [default: the
     /// file of a Region of a local cluster].
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -151,8 +150,8 @@ pub struct RotateArgs {
 /// Flags of `root-key retire`.
 #[derive(Debug, Args)]
 pub struct RetireArgs {
-    /// Your copy of the root key file: its newest key stays, so that you have it whatever happens
-    /// to the nodes.
+    /// Your copy of the root key file. Its newest key is the one that stays valid, so that you have
+    /// a copy off the nodes.
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -213,10 +212,9 @@ fn prepare(path: &Path, file: &FileProvider, as_json: bool) -> Result<(), Failur
         );
         return Ok(());
     }
-    say!("`{path}` begins with root key {name}, and has the earlier one behind it.");
+    say!("`{path}` begins with root key {name}, followed by the earlier one.");
     say!(
-        "Put it in the place of the root key file of every node of the Region, in any order: nodes \
-         take it up"
+        "Copy it over the root key file of every node of the Region, in any order: nodes reload it"
     );
     say!(
         "within a second, and may restart at any time. Keep a copy off the nodes. When all have it:"
@@ -262,7 +260,7 @@ async fn retire(args: &RetireArgs) -> Result<(), Failure> {
     print_change(&reply, args.region.json);
     if !args.region.json {
         say!(
-            "`{}` has that key alone now. On the nodes the earlier one opens nothing any more.",
+            "`{}` now contains only that key. The earlier key no longer unlocks the nodes.",
             args.file.display()
         );
     }
@@ -290,7 +288,7 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
         (None, None) if args.new_tokens.is_some() => None,
         (None, None) => {
             let typed = ask("New passphrase: ")?;
-            if ask("Once more: ")? != typed {
+            if ask("Repeat it: ")? != typed {
                 return Err(Failure::Mistyped);
             }
             Some(typed)
@@ -324,16 +322,19 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
         );
         for (_, secret) in &recipients.tokens {
             say!(
-                "Token `{}` opens it with its key `{}`.",
+                "Token `{}` unlocks it with its key `{}`.",
                 secret.token,
                 secret.key
             );
         }
-        say!("Copies from before open the Region until `meridian root-key rotate` and `retire`.");
+        say!(
+            "Older copies can unlock the Region until you run `meridian root-key rotate` and \
+             `retire`."
+        );
         if let (Some(count), Some(output)) = (args.new_shares, &args.output) {
             say!(
-                "Give each person one of the {} shares in `{}`, and delete them here: any {} open \
-                 it.",
+                "Give each person one of the {} shares in `{}`, and delete them here: any {} \
+                 unlock it.",
                 count.made,
                 output.display(),
                 count.needed
@@ -452,7 +453,7 @@ pub(super) async fn drop_retired_keys(
     keep: RecipientId,
 ) -> Result<(), Failure> {
     if leader_status(access, region).await?.root_keys != [keep.to_string()] {
-        return Err(KeyError::Unverified("another root key still opens the Region").into());
+        return Err(KeyError::Unverified("another root key still unlocks the Region").into());
     }
     Ok(file.keep_only(keep, &mut OsEntropy)?)
 }

@@ -101,7 +101,7 @@ fn as_json((region, reply): &Answer) -> Value {
 fn print((region, reply): &Answer) {
     match reply {
         Err(error) => say!("{region}  {}", error.explain()),
-        Ok(reply) if reply.waiting.is_empty() => say!("{region}  nothing waits"),
+        Ok(reply) if reply.waiting.is_empty() => say!("{region}  nothing is pending"),
         Ok(reply) => reply.waiting.iter().for_each(|waiting| {
             let regions = waiting.regions.join(", ");
             // Everybody has acknowledged, and only the next record is missing (rule 4).

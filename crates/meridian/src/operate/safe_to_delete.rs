@@ -104,10 +104,10 @@ impl Report {
                     unseen.region, unseen.why
                 ),
                 Some(node) => format!(
-                    "node {node} of {} was not seen: {}",
+                    "node {node} of {} could not be checked: {}",
                     unseen.region, unseen.why
                 ),
-                None => format!("{} was not seen: {}", unseen.region, unseen.why),
+                None => format!("{} could not be checked: {}", unseen.region, unseen.why),
             })
             .collect();
         let gaps = found.uses.coverage.gaps.iter();
@@ -115,7 +115,7 @@ impl Report {
         doubts.extend(gaps.map(describe_gap));
         let is_known = found.keys.iter().any(|reply| reply.is_there);
         if !is_known {
-            doubts.push("no Region that was asked has this key".to_owned());
+            doubts.push("no Region that was queried has this key".to_owned());
         }
         let verdict = match last_s.is_some_and(|last| last >= earliest_s) {
             true => Verdict::InUse,
@@ -181,7 +181,7 @@ impl Report {
             say!("  {} points to it", aliases.join(", "));
         }
         if self.grants > 0 {
-            say!("  {} grants would go with it", self.grants);
+            say!("  {} grants would be deleted with it", self.grants);
         }
         if let Some(since) = since(&found.uses.coverage) {
             say!("  records go back to {since}");

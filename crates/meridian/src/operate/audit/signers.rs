@@ -55,11 +55,11 @@ impl Keys {
         }
         if regions.first().is_none_or(|first| first != owner) {
             return Err(unsigned(format!(
-                "`{owner}` has not signed it with the key that is given"
+                "`{owner}` has not signed it with the given key"
             )));
         }
         match regions.len() {
-            1 => Err(unsigned("no other Region has".to_owned())),
+            1 => Err(unsigned("no other Region has signed it".to_owned())),
             _ => Ok(Signers { regions }),
         }
     }

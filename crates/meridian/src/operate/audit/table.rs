@@ -103,7 +103,7 @@ pub(super) fn coverage(coverage: &Coverage, unseen: &[Unseen]) {
         say!("{gap}");
     }
     match super::since(coverage) {
-        Some(since) => say!("{} records, the oldest of {since}.", coverage.records),
+        Some(since) => say!("{} records, the oldest from {since}.", coverage.records),
         None if unseen.is_empty() => say!("There are no records."),
         None => {}
     }
@@ -115,8 +115,8 @@ pub(super) fn gaps(coverage: &Coverage, unseen: &[Unseen]) -> Vec<String> {
         |Unseen {
              region, node, why, ..
          }| match node {
-            Some(node) => format!("Not seen: what node {node} of {region} has recorded ({why})."),
-            None => format!("Not seen: what {region} has recorded ({why})."),
+            Some(node) => format!("Not searched: the records of node {node} of {region} ({why})."),
+            None => format!("Not searched: the records of {region} ({why})."),
         },
     );
     let mut gaps: Vec<String> = of_unseen.collect();

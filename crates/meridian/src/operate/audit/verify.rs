@@ -123,19 +123,21 @@ impl Report {
         self.judged.iter().for_each(print);
         for directory in &self.not_remembered {
             let directory = directory.display();
-            say!("Not checked: `{directory}` has a log that no other Region remembers.");
+            say!("Not checked: `{directory}` has a log for which no other Region stores hashes.");
         }
         for directory in &self.absent {
             let directory = directory.display();
-            say!("Not checked: `{directory}` has no log, and no other Region remembers one.");
+            say!(
+                "Not checked: `{directory}` has no log, and no other Region stores hashes of one."
+            );
         }
         for log in &self.unseen {
-            say!("Not seen: the log {log}, which another Region remembers.");
+            say!("Not checked: the log {log}, whose hashes another Region stores.");
         }
         for log in &self.missing {
             say!(
-                "The log {log} is not here, and another Region remembers it. If it is elsewhere, \
-                 or went with its node's disk, say so: --lost {log}"
+                "The log {log} is missing, but another Region stores its hashes. If it is \
+                 elsewhere, or was lost with its node's disk, pass --lost {log}"
             );
         }
     }
@@ -211,11 +213,11 @@ fn print(log: &Judged) {
     let name = name.writer();
     let all = remembered.leaves.len();
     say!(
-        "{name}: {genuine} of {all} remembered records are as they were; {not_covered} newer ones \
+        "{name}: {genuine} of {all} records match their stored hashes; {not_covered} newer ones \
          are not covered yet"
     );
     if *forgotten > 0 {
-        say!("  {forgotten} older ones are not remembered any more, and were not checked");
+        say!("  {forgotten} older ones no longer have stored hashes, and were not checked");
     }
     if *deleted_until > remembered.first {
         say!("  the log says that the node has deleted the records before {deleted_until}");
@@ -223,7 +225,7 @@ fn print(log: &Judged) {
     if *deleted_until < text.said_deleted_until() {
         let until = text.said_deleted_until();
         say!(
-            "  no other Region remembers its deletion of the records before {until}: if it was \
+            "  no other Region has recorded its deletion of the records before {until}: if it was \
              cut off from them, verify again when it is back"
         );
     }

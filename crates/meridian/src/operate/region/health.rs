@@ -49,9 +49,10 @@ impl Report {
             );
             match member.last_heard_ms {
                 Some(ms) if ms < HEARD_WITHIN_MS => warnings.push(format!(
-                    "{what} to this command and was not checked; the leader heard it {ms} ms ago"
+                    "{what} to this command and was not checked; the leader had contact with it \
+                     {ms} ms ago"
                 )),
-                Some(ms) => alarms.push(format!("{what}; last heard {} s ago", ms / 1_000)),
+                Some(ms) => alarms.push(format!("{what}; last contact {} s ago", ms / 1_000)),
                 None => alarms.push(what),
             }
         }

@@ -83,7 +83,7 @@ fn has_voter(view: &NodeView, region: &Region) -> bool {
 
 fn refusal(view: &NodeView) -> Option<String> {
     let why = view.not_admitted.as_ref()?;
-    Some(format!("takes no part in its Region: {why}"))
+    Some(format!("is not participating in its Region: {why}"))
 }
 
 fn print_report(Report { view, warnings, .. }: &Report) {
@@ -100,7 +100,7 @@ fn print_report(Report { view, warnings, .. }: &Report) {
     );
     if view.knows_level > view.level {
         say!(
-            "  feature level {}, and node {} knows {}: `meridian region upgrade --in {}`",
+            "  feature level {}, and node {} supports {}: `meridian region upgrade --in {}`",
             view.level,
             view.node,
             view.knows_level,
@@ -142,14 +142,14 @@ fn print_own_keys(view: &NodeView) {
     {
         let waiting: u64 = earlier.iter().map(|key| key.materials).sum();
         say!(
-            "  domain key {}  {} materials, {waiting} to be moved",
+            "  domain key {}  {} materials, {waiting} to be rewrapped",
             newest.version,
             newest.materials
         );
     }
     if view.root_keys.len() > 1 {
         say!(
-            "  {} root keys open the Region: `meridian root-key retire` ends that",
+            "  {} root keys can unlock the Region: `meridian root-key retire` retires the old ones",
             view.root_keys.len()
         );
     }
@@ -159,7 +159,7 @@ fn print_backup(backup: &BackupView) {
     // Whole seconds: it is about what would be lost.
     let span = |ms| Span::from_ms(ms / 1_000 * 1_000);
     say!(
-        "  backup  {} old  {} KiB  in {}, whole {} ago",
+        "  backup  {} old  {} KiB  in {}, full backup {} ago",
         span(backup.age_ms),
         backup.bytes.div_ceil(1_024),
         backup.place,
@@ -179,8 +179,8 @@ fn print_directory(directory: &DirectoryView) {
     }
     if let Some(pending) = &directory.pending {
         say!(
-            "    {} as soon as enough Regions answer: {} has proposed it, and `meridian region \
-             withdraw` ends it",
+            "    {} as soon as enough Regions respond: {} has proposed it, and `meridian region \
+             withdraw` cancels it",
             pending.change,
             pending.proposer
         );
@@ -200,7 +200,7 @@ fn print_directory(directory: &DirectoryView) {
         ),
         (
             !directory.isolated.is_empty(),
-            format!("messages stopped with {}", directory.isolated.join(", ")),
+            format!("replication stopped with {}", directory.isolated.join(", ")),
         ),
     ];
     notes
@@ -208,17 +208,14 @@ fn print_directory(directory: &DirectoryView) {
         .filter(|(applies, _)| *applies)
         .for_each(|(_, note)| say!("    {note}"));
     if let Some(peer) = &directory.rolled_back_by {
-        say!(
-            "    this Region went back to an earlier state, as {peer} found out, and does not \
-             serve: rebuild it"
-        );
+        say!("    this Region was rolled back, as {peer} detected, and does not serve: rebuild it");
     }
 }
 
 fn print_peer(peer: &PeerView) {
     let heard = peer.last_heard_ms.map_or_else(
-        || "never heard".to_owned(),
-        |ms| format!("heard {ms} ms ago"),
+        || "no contact yet".to_owned(),
+        |ms| format!("last contact {ms} ms ago"),
     );
     let lag = peer
         .lag

@@ -78,12 +78,12 @@ fn print(reply: &messages::UpgradeReply) {
     for node in nodes {
         match node.silence.as_str() {
             "" => say!(
-                "  node {}  release {}, knows levels up to {}",
+                "  node {}  release {}, supports levels up to {}",
                 node.node,
                 node.version,
                 node.knows_level
             ),
-            why => say!("  node {}  does not say what it runs: {why}", node.node),
+            why => say!("  node {}  release unknown: {why}", node.node),
         }
     }
     if silent(reply).next().is_some() {
@@ -92,11 +92,12 @@ fn print(reply: &messages::UpgradeReply) {
         );
     } else if next_level > level {
         say!(
-            "Every node knows level {next_level}. To enable it, which rules out a downgrade, run:"
+            "Every node supports level {next_level}. To enable it, which rules out a downgrade, \
+             run:"
         );
         say!("  meridian region upgrade --in {region} --confirm {region}");
     } else if nodes.iter().any(|node| node.knows_level > *level) {
-        say!("Some nodes run a later release than others: upgrade those as well.");
+        say!("Some nodes run a later release than others: upgrade the others as well.");
     } else {
         say!("That is the newest level that its nodes support.");
     }
