@@ -21,7 +21,7 @@ pub enum BootstrapError {
     #[error("the history id cannot be stored: {0}")]
     History(std::io::Error),
     /// The identity key cannot be made.
-    #[error("the identity key cannot be made: {0}")]
+    #[error("cannot create the identity key: {0}")]
     IdentityKey(String),
     /// The first entry was refused.
     #[error("the Region cannot be bootstrapped: {0}")]

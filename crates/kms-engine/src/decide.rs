@@ -31,7 +31,7 @@ const REGIONS_DEADLINE: Duration = Duration::from_secs(8);
 /// What a caller hears from a node that takes no part in its Region; why is in the node's log and
 /// status.
 pub const NOT_ADMITTED: &str =
-    "This node takes no part in its Region. Send the request to another node.";
+    "This node is not admitted to its Region. Send the request to another node.";
 
 /// Attaches a request's audit record to the change that the request proposes. `T` is what the
 /// decision adds to the record.
@@ -131,7 +131,7 @@ impl Decider {
                         Ok(response) => return Ok(response),
                         Err(RespondError::Failed(error)) => return Err(error),
                         Err(RespondError::Retry(refusal)) => {
-                            tracing::debug!(%refusal, "deciding the call again");
+                            tracing::debug!(%refusal, "re-evaluating the request");
                             if let Some(audit) = &mut audit {
                                 audit.before_retry();
                             }
@@ -141,7 +141,7 @@ impl Decider {
             }
         }
         Err(Error::Internal(
-            "the key changes faster than the call can be decided; retry",
+            "the key kept changing while the request was evaluated; retry",
         ))
     }
 
@@ -167,12 +167,12 @@ impl Decider {
                     if let Some(answer) = pending.respond(&outcome)? {
                         return Ok(answer);
                     }
-                    tracing::debug!("deciding the call again");
+                    tracing::debug!("re-evaluating the request");
                 }
             }
         }
         Err(IamError::Internal(
-            "the records change faster than the call can be decided; retry",
+            "the identity records kept changing while the request was evaluated; retry",
         ))
     }
 
@@ -192,8 +192,8 @@ impl Decider {
     /// A linearizable view of the Region (invariant B1).
     pub async fn view(&self) -> Result<State, Error> {
         let view = self.group.leased_view().await.map_err(|error| {
-            tracing::warn!(%error, "no linearizable view");
-            Error::Internal("the Region has no leader that a majority confirms; retry")
+            tracing::warn!(%error, "linearizable read failed");
+            Error::Internal("the Region has no leader with a quorum; retry")
         })?;
         let state = self.group.with_stop_lease(view.state);
         // What is decided in this view may need a domain key that came with it.
@@ -221,7 +221,7 @@ impl Decider {
     }
 
     async fn prepare_heavy(&self, call: &Call, facts: &mut AuditFacts) -> Result<Decision, Error> {
-        let given_up = |GivenUp| Error::Internal("the computation was given up; retry");
+        let given_up = |GivenUp| Error::Internal("the computation was aborted; retry");
         let place = self.heavy.place().await.map_err(given_up)?;
         let call = call.clone();
         let view = self.view().await?;
@@ -244,7 +244,7 @@ impl Decider {
         (store, backend): (&str, &str),
         facts: &mut AuditFacts,
     ) -> Result<Decision, Error> {
-        let given_up = Error::Internal("this node reaches no custom key store");
+        let given_up = Error::Internal("this node cannot reach the custom key store");
         let stores = self.key_stores.clone().ok_or(given_up.clone())?;
         let permit = stores.permit(store, backend).await?;
         // No older than the view that this call was admitted in (B1).
@@ -286,7 +286,7 @@ impl Decider {
     ) -> Result<Committed, &'static str> {
         if let Some(audit) = &mut audit {
             proposal = audit.before_proposal(proposal, details).map_err(|error| {
-                tracing::error!(%error, "a change is not proposed");
+                tracing::error!(%error, "cannot propose a change");
                 "the audit record of the change cannot be encoded"
             })?;
         }
@@ -297,8 +297,8 @@ impl Decider {
         committed.map_err(|error| {
             // Not decided again: if this one is committed after all, the change would be made twice
             // (B4).
-            tracing::warn!(%error, "proposal without a known outcome");
-            "the outcome of the change is unknown; look before you retry"
+            tracing::warn!(%error, "the outcome of a proposal is unknown");
+            "the outcome of the change is unknown; check whether it took effect before you retry"
         })
     }
 
@@ -326,9 +326,10 @@ impl Decider {
         // Another view than the one it was decided in: the answer shows what the change has made.
         let after = self.group.view_from(committed.index).await;
         let after = after.map_err(|error| {
-            tracing::warn!(%error, "no view of a change that is in force");
+            tracing::warn!(%error, "cannot read back a committed change");
             Error::Internal(
-                "the change is in force, and this node has not seen it; look before you retry",
+                "the change is committed, but this node has not applied it yet; check its result \
+                 before you retry",
             )
         })?;
         pending.respond(&after.state, committed.outcome)

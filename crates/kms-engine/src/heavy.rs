@@ -15,7 +15,7 @@ pub struct Place(OwnedSemaphorePermit);
 
 /// A computation that did not end: it panicked, or the runtime is shutting down.
 #[derive(Debug, thiserror::Error)]
-#[error("a computation was given up")]
+#[error("a computation was aborted")]
 pub struct GivenUp;
 
 impl HeavyPool {
@@ -55,7 +55,7 @@ impl Place {
             done
         });
         task.await.map_err(|error| {
-            tracing::error!(%error, "a computation was given up");
+            tracing::error!(%error, "a computation was aborted");
             GivenUp
         })
     }

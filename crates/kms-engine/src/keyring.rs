@@ -58,7 +58,7 @@ impl RegionKeyRing {
             match root.unwrap_domain_key(wrapped) {
                 Ok(key) => self.insert(key),
                 Err(error) => {
-                    tracing::error!(version = wrapped.version, %error, "domain key does not open")
+                    tracing::error!(version = wrapped.version, %error, "cannot unwrap a domain key")
                 }
             }
         }

@@ -72,8 +72,8 @@ pub fn alarm(state: &State, keys: &SigningKeys) -> Option<String> {
     let known = known_key(state).filter(|_| state.is_in_directory())?;
     (!keys.names().contains(&known)).then(|| {
         format!(
-            "the signing key file of this node lacks key {}, by which other Regions know this one: \
-             put the file of another node in its place",
+            "the signing key file of this node lacks key {}, which other Regions expect: replace \
+             the file with a copy from another node",
             hex::encode(known.0)
         )
     })

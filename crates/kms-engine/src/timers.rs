@@ -64,8 +64,8 @@ async fn propose_due(
     let due = proposals.len();
     for proposal in proposals {
         match group.propose(proposal).await {
-            Ok(outcome) => tracing::info!(?outcome, "proposed what fell due"),
-            Err(error) => tracing::warn!(%error, "cannot propose what fell due"),
+            Ok(outcome) => tracing::info!(?outcome, "proposed scheduled changes"),
+            Err(error) => tracing::warn!(%error, "cannot propose scheduled changes"),
         }
     }
     due

@@ -141,13 +141,13 @@ async fn propose(group: &Group, Batch { keys, access_keys }: Batch) -> bool {
     };
     match group.propose_within(proposal, DEADLINE).await {
         Ok(Outcome::Refused(refusal)) => {
-            tracing::warn!(%refusal, "uses of keys not recorded");
+            tracing::warn!(%refusal, "key usage was not recorded");
             // Not noted again: it would be refused again.
             true
         }
         Ok(_) => true,
         Err(error) => {
-            tracing::debug!(%error, "uses of keys not recorded yet");
+            tracing::debug!(%error, "key usage is not recorded yet");
             false
         }
     }

@@ -29,7 +29,7 @@ impl AppliedChanges {
         let mut magic = [0; MAGIC.len()];
         input.read_exact(&mut magic)?;
         if &magic != MAGIC {
-            let other = "it does not begin with the magic bytes of changes";
+            let other = "it does not begin with the magic bytes of an incremental backup";
             return Err(SnapshotError::Malformed(other));
         }
         let mark = kms_state::decode(&read_part(&mut input)?)?;

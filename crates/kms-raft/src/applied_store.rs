@@ -42,15 +42,15 @@ const BATCH_PAGES: usize = 256;
 /// Why a stored state is not used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AppliedStoreError {
-    #[error("it does not open: {0}")]
+    #[error("cannot open it: {0}")]
     Engine(#[from] io::Error),
     #[error(transparent)]
     Decode(#[from] DecodeError),
     #[error("a record has an unknown key")]
     UnknownKey,
-    #[error("a page does not decode")]
+    #[error("cannot decode a page")]
     Page,
-    #[error("records without a mark")]
+    #[error("it has records but no marker of the last applied entry")]
     Unmarked,
     #[error("records were lost or changed")]
     SumMismatch,
@@ -240,7 +240,7 @@ impl AppliedStore {
                 tracing::warn!(
                     %reason,
                     aside = %aside.display(),
-                    "stored state set aside, rebuilding it"
+                    "moved the unusable stored state aside; rebuilding it"
                 );
                 // When an empty store does not open either, the disk fails and not what was on it.
                 Self::open_existing(engine, dir).map_err(io::Error::other)

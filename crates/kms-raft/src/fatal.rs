@@ -17,7 +17,7 @@ pub fn exit_process() -> FatalHook {
     Arc::new(|error| {
         tracing::error!(
             %error,
-            "storage failed; the process ends so that nothing unwritten is answered"
+            "storage failed; exiting to avoid acknowledging data that is not on disk"
         );
         std::process::exit(FATAL_EXIT_CODE);
     })

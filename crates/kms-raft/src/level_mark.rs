@@ -18,8 +18,8 @@ const FILE: &str = "level";
 /// Files that a later release has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the Region is at feature level {needs}, and this release knows levels up to {knows}: start \
-     the release that it was raised for, or a later one"
+    "the Region is at feature level {needs}, but this release supports levels up to {knows}: start \
+     a release that supports the Region's level"
 )]
 pub struct TooOld {
     /// What they need.

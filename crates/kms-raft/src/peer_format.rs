@@ -73,7 +73,7 @@ impl<'de> Visitor<'de> for PeerVisitor {
 fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(parts: &mut A) -> Result<T, A::Error> {
     parts
         .next_element()?
-        .ok_or_else(|| A::Error::custom("a member ends too early"))
+        .ok_or_else(|| A::Error::custom("a member record is truncated"))
 }
 
 #[cfg(test)]

@@ -38,10 +38,10 @@ pub enum SnapshotError {
     #[error("the snapshot is malformed: {0}")]
     Malformed(&'static str),
     /// A record or the header does not decode.
-    #[error("the snapshot does not decode")]
+    #[error("cannot decode the snapshot")]
     Decode(#[from] kms_state::DecodeError),
     /// The snapshot is not the one that was announced.
-    #[error("the snapshot covers `{found}`, announced was `{announced}`")]
+    #[error("the snapshot covers `{found}`, but `{announced}` was expected")]
     NotAsAnnounced {
         /// What the file says.
         found: String,
@@ -150,7 +150,7 @@ pub(crate) fn read_part(input: &mut impl Read) -> Result<Vec<u8>, SnapshotError>
     input.take(u64::from(len)).read_to_end(&mut part)?;
     match part.len() as u64 == u64::from(len) {
         true => Ok(part),
-        false => Err(SnapshotError::Malformed("it ends within a record")),
+        false => Err(SnapshotError::Malformed("its last record is truncated")),
     }
 }
 
@@ -209,7 +209,7 @@ impl<R: Read> HashingReader<R> {
         // Whoever proves its content piece by piece has proven the last one only here.
         match inner.read(&mut [0])? {
             0 => Ok(()),
-            _ => Err(SnapshotError::Malformed("it goes on behind its end")),
+            _ => Err(SnapshotError::Malformed("it has trailing data")),
         }
     }
 }

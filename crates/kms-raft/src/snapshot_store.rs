@@ -204,7 +204,8 @@ impl SnapshotStore {
     fn set_aside(&self, path: &Path, why: &SnapshotError) -> io::Result<()> {
         let aside = path.with_extension("damaged");
         tracing::warn!(path = %path.display(), aside = %aside.display(), %why,
-            "damaged snapshot set aside; the state comes from the log, or from another node");
+            "moved a damaged snapshot aside; the state will be recovered from the log or another \
+             node");
         self.disk.rename(path, &aside)?;
         self.disk.sync_dir(&self.dir)
     }

@@ -61,14 +61,16 @@ impl StateEngine for Sled {
             // The caller sets this state aside and opens an empty one: the marker must be gone by
             // then.
             std::fs::remove_file(&marker)?;
-            return Err(io::Error::other("the process ended while sled opened"));
+            return Err(io::Error::other(
+                "the process exited while opening the sled database",
+            ));
         }
         File::create(&marker)?;
         let opened = catch_unwind(AssertUnwindSafe(|| SledTree::open(dir, found)));
         std::fs::remove_file(&marker)?;
         match opened {
             Ok(tree) => Ok(Box::new(tree?)),
-            Err(_) => Err(io::Error::other("sled panicked while it opened")),
+            Err(_) => Err(io::Error::other("sled panicked while opening the database")),
         }
     }
 

@@ -155,7 +155,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 .is_ok_and(|room| room.unwrap_or(true)),
         };
         if !has_room && !self.lacks_room {
-            tracing::warn!("no room for a snapshot: the log grows until there is");
+            tracing::warn!(
+                "not enough disk space for a snapshot: the log grows until space is freed"
+            );
         }
         self.lacks_room = !has_room;
         match has_room {

@@ -64,7 +64,7 @@ pub struct Attachments {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unproven {
     /// Not enough Regions stand for a committed record.
-    #[error("record {version} of key `{key}` is not known to be agreed on")]
+    #[error("there is no proof that record {version} of key `{key}` is committed")]
     Record {
         /// The key.
         key: KeyId,
@@ -80,7 +80,7 @@ pub enum Unproven {
         version: RecordVersion,
     },
     /// A Region wants to lead a key without a reason.
-    #[error("nothing entitles it to lead key `{key}` in epoch {epoch}")]
+    #[error("it is not authorized to be the primary of key `{key}` in epoch {epoch}")]
     Leader {
         /// The key.
         key: KeyId,
@@ -88,7 +88,7 @@ pub enum Unproven {
         epoch: Epoch,
     },
     /// The next record does more than its primary may.
-    #[error("record {version} of key `{key}` does more than a primary may: {why}")]
+    #[error("record {version} of key `{key}` exceeds a primary's authority: {why}")]
     Change {
         /// The key.
         key: KeyId,
@@ -101,7 +101,7 @@ pub enum Unproven {
     #[error("an acceptance for key `{0}` without the voter's signature")]
     Acceptance(KeyId),
     /// A directory that nobody has agreed on, or that no operator wanted.
-    #[error("directory {generation} is proven neither by the Regions nor by an operator")]
+    #[error("directory {generation} has no valid proof from the Regions or an operator")]
     Directory {
         /// Its generation.
         generation: u64,
@@ -118,7 +118,7 @@ pub enum OrderError {
     #[error("the command does not carry the signature of an operator of this deployment")]
     Unsigned,
     /// Something else was signed.
-    #[error("the operator has signed another command than this one")]
+    #[error("the operator's signature is for a different command")]
     Other,
     /// The date is too far away.
     #[error(

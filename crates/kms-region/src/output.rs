@@ -110,15 +110,15 @@ impl Output {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryResult {
     /// It is in force here, and everybody else hears of it.
-    #[error("directory {generation} is in force")]
+    #[error("directory {generation} is in effect")]
     Changed {
         /// The generation.
         generation: u64,
     },
     /// Another change was under way and has been finished; this one was not made.
     #[error(
-        "another change was under way and was finished first, directory {generation} is in force: \
-         ask again"
+        "another pending change finished first, and directory {generation} is in effect: repeat \
+         the command"
     )]
     OtherFirst {
         /// The generation.
@@ -137,8 +137,8 @@ pub enum DirectoryResult {
     },
     /// The Region that is to go is the last one that holds keys.
     #[error(
-        "no other Region holds {keys} keys of which `{region}` is the primary, `{example}` among \
-         them: replicate them first, or have them lost with it (--confirm {region})"
+        "no other Region holds {keys} keys of which `{region}` is the primary, including \
+         `{example}`: replicate them first, or accept their loss (--confirm {region})"
     )]
     LastHolder {
         /// The Region.
@@ -149,27 +149,27 @@ pub enum DirectoryResult {
         example: KeyId,
     },
     /// A Region does not remove itself.
-    #[error("a Region cannot remove itself: command another one")]
+    #[error("a Region cannot remove itself: send the command to another Region")]
     Own,
     /// Only what ends a lost incarnation can be forced.
     #[error("only a removal or a renewal can be forced")]
     OnlyRemovalIsForced,
     /// This Region does not vote: it was removed, or has not read what the others agreed on.
     #[error(
-        "this Region does not vote: it was removed, went back to an earlier state, or is still \
-         reading what the others have agreed on"
+        "this Region cannot vote: it was removed, was rolled back, or is still catching up with \
+         the other Regions"
     )]
     NotVoter,
     /// A change is under way here.
-    #[error("another change of the directory is under way")]
+    #[error("another directory change is in progress")]
     InProgress,
     /// An operator has withdrawn it, and it does not take effect.
     #[error("withdrawn by an operator")]
     Withdrawn,
     /// Whoever has put a change to the vote may know it to be agreed on, and does not say.
     #[error(
-        "nothing is withdrawn: {} has put a change to the vote and does not answer, so that it may \
-         be in force there",
+        "nothing was withdrawn: {} proposed a change and does not respond, so the change may \
+         already be in effect there",
         names(by)
     )]
     ProposerSilent {
@@ -177,7 +177,7 @@ pub enum DirectoryResult {
         by: Vec<Region>,
     },
     /// Another Region's change has the higher ballot.
-    #[error("another Region changes the directory: ask again")]
+    #[error("another Region is changing the directory: repeat the command")]
     Superseded,
     /// Not enough voters answered; nothing was proposed.
     #[error("no majority of Regions agreed: {}", held(missing, holds))]
@@ -188,7 +188,7 @@ pub enum DirectoryResult {
         holds: BTreeMap<Region, DirectoryHold>,
     },
     /// Not enough voters of both directories have confirmed it yet; it takes effect when they do.
-    #[error("proposed and not confirmed yet; silent: {}", names(missing))]
+    #[error("proposed but not confirmed yet; no response from {}", names(missing))]
     Unconfirmed {
         /// The voters of either directory that did not confirm.
         missing: Vec<Region>,
@@ -198,7 +198,7 @@ pub enum DirectoryResult {
 fn held(missing: &[Region], holds: &BTreeMap<Region, DirectoryHold>) -> String {
     let why = |region: &Region| match holds.get(region) {
         Some(hold) => format!("{region} ({hold})"),
-        None => format!("{region} (silent)"),
+        None => format!("{region} (no response)"),
     };
     let mut regions: Vec<&Region> = missing.iter().chain(holds.keys()).collect();
     regions.sort();
@@ -241,8 +241,8 @@ pub enum KeyResult {
     NotActiveMember,
     /// This Region has no vote.
     #[error(
-        "this Region does not vote: it was removed, went back to an earlier state, or is still \
-         reading what the others have agreed on"
+        "this Region cannot vote: it was removed, was rolled back, or is still catching up with \
+         the other Regions"
     )]
     NotVoter,
     /// The key is scheduled for deletion here.
@@ -262,7 +262,7 @@ pub enum KeyResult {
     InProgress,
     /// Not enough voters answered; nothing was proposed.
     #[error(
-        "no majority of Regions answered in time; no answer came from {}",
+        "no majority of Regions responded in time; no response from {}",
         names(missing)
     )]
     NoMajority {
@@ -272,7 +272,7 @@ pub enum KeyResult {
     /// The record was proposed, and not enough voters have confirmed it yet; it takes effect when
     /// they do.
     #[error(
-        "proposed, and in force once a majority confirms it; not confirmed yet by {}",
+        "proposed, and takes effect once a majority confirms it; not confirmed yet by {}",
         names(missing)
     )]
     Unconfirmed {
@@ -333,7 +333,7 @@ pub enum Alarm {
         message: &'static str,
     },
     /// A peer asked for material it may not have.
-    #[error("`{from}` asked for material of key `{key}` that it may not have")]
+    #[error("`{from}` requested material of key `{key}` that it is not allowed to have")]
     MaterialDenied {
         /// The asker.
         from: Region,
@@ -341,7 +341,7 @@ pub enum Alarm {
         key: KeyId,
     },
     /// A rotation was given up after a promotion (failure case 2).
-    #[error("rotation of key `{key}` is given up, its material was lost with the old primary")]
+    #[error("rotation of key `{key}` was abandoned: its material was lost with the old primary")]
     RotationAborted {
         /// The key.
         key: KeyId,
@@ -351,7 +351,7 @@ pub enum Alarm {
     /// An imported material that was pending rotation is not held by the primary any more: it
     /// expired there, or went with the old primary.
     #[error(
-        "imported material `{material}` of key `{key}` is given up, the primary does not hold it"
+        "imported material `{material}` of key `{key}` was abandoned: the primary does not hold it"
     )]
     ImportGivenUp {
         /// The key.
@@ -360,7 +360,7 @@ pub enum Alarm {
         material: MaterialId,
     },
     /// What a peer has committed has not been known here for long.
-    #[error("nothing complete was heard of `{region}` since {}", since.to_rfc3339())]
+    #[error("replication from `{region}` has been behind since {}", since.to_rfc3339())]
     PeerBehind {
         /// The peer.
         region: Region,
@@ -370,9 +370,8 @@ pub enum Alarm {
     /// This Region has promised keys to candidates that did not finish, and their primary has not
     /// taken them back.
     #[error(
-        "{keys} keys, `{example}` among them, are promised to a candidate that has not finished \
-         since {}, and their primary `{primary}` does not take them back: if it is lost, promote \
-         another Region",
+        "{keys} keys, including `{example}`, have had an unfinished promotion since {}, and their \
+         primary `{primary}` has not reclaimed them: if it is lost, promote another Region",
         since.to_rfc3339()
     )]
     PromotionUnfinished {
@@ -387,8 +386,8 @@ pub enum Alarm {
     },
     /// The last Region that held a key has left the deployment.
     #[error(
-        "key `{key}` is lost: its primary `{primary}` has left, and no Region holds it; it is \
-         given up"
+        "key `{key}` is lost and was abandoned: its primary `{primary}` has left, and no Region \
+         holds it"
     )]
     KeyLost {
         /// The key.

@@ -39,7 +39,7 @@ pub enum SenderRefused {
         incarnation: Incarnation,
     },
     /// The sender is another incarnation than the directory names (failure case 17).
-    #[error("`{region}` is incarnation {incarnation}, not the one of the directory")]
+    #[error("`{region}` has incarnation {incarnation}, which does not match the directory")]
     WrongIncarnation {
         /// The sender.
         region: Region,
@@ -47,7 +47,7 @@ pub enum SenderRefused {
         incarnation: Incarnation,
     },
     /// The sender goes by another directory (failure case 24).
-    #[error("`{region}` goes by directory {theirs}, this Region by {ours}")]
+    #[error("`{region}` uses directory {theirs}, but this Region uses {ours}")]
     WrongGeneration {
         /// The sender.
         region: Region,

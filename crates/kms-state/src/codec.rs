@@ -25,10 +25,10 @@ pub struct Change {
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// The frame does not decode.
-    #[error("record does not decode: {0}")]
+    #[error("cannot decode a record: {0}")]
     Malformed(String),
     /// The frame decodes and bytes are left over.
-    #[error("record has {0} bytes too many")]
+    #[error("record has {0} trailing bytes")]
     TrailingBytes(usize),
     /// No such table.
     #[error("record key begins with unknown table byte {0}")]

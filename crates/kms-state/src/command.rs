@@ -608,9 +608,7 @@ thread_local! {
 /// take the whole stack, and with it the process (H1).
 fn read_inner<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<Command>, D::Error> {
     if INSIDE.replace(true) {
-        return Err(D::Error::custom(
-            "a command inside a command inside a command",
-        ));
+        return Err(D::Error::custom("commands are nested too deeply"));
     }
     let command = Box::deserialize(deserializer);
     INSIDE.set(false);

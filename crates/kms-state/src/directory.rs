@@ -118,7 +118,7 @@ pub enum DirectoryChange {
 pub enum DirectoryError {
     /// The Region votes already.
     #[error(
-        "`{0}` is a Region of this deployment already; if it was lost, `region renew` lets it go on"
+        "`{0}` is a Region of this deployment already; if it was lost, use `meridian region renew`"
     )]
     Known(Region),
     /// The Region does not vote.
@@ -131,13 +131,13 @@ pub enum DirectoryError {
     #[error("`{0}` is the last Region that holds material")]
     LastData(Region),
     /// The Region has the key, or had it before.
-    #[error("`{0}` has or had this signing key: a key that was replaced never comes back")]
+    #[error("`{0}` has already used this signing key: generate a new one")]
     KnownKey(Region),
     /// A Region without an address.
     #[error("`{0}` needs the address of at least one node")]
     NoAddress(Region),
     /// A witness would come back as a Region with material, or the other way round.
-    #[error("`{0}` has another role")]
+    #[error("`{0}` has a different role")]
     OtherRole(Region),
     /// The new directory does not follow from the present one by one change.
     #[error("generation {new} does not follow generation {present} by one change")]
@@ -148,7 +148,7 @@ pub enum DirectoryError {
         new: u64,
     },
     /// The Region that is to come in is still a member of a key.
-    #[error("`{region}` is still a member of key `{key}`; its primary has to drop it first")]
+    #[error("`{region}` is still a member of key `{key}`; the key's primary must remove it first")]
     StillMember {
         /// The Region.
         region: Region,

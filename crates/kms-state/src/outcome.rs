@@ -99,10 +99,10 @@ pub struct DirectoryAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum DirectoryHold {
     /// Another generation is in force here.
-    #[error("generation {0} is in force there")]
+    #[error("it is at generation {0}")]
     Generation(u64),
     /// The agreements of the generation before are still being read.
-    #[error("it still reads what the Regions before the last change agreed on")]
+    #[error("it is still catching up after the last directory change")]
     Reading,
     /// The directory does not follow from the present one.
     #[error("{0}")]
@@ -119,10 +119,10 @@ pub enum Refusal {
     #[error("the Region is bootstrapped already")]
     AlreadyBootstrapped,
     /// What the caller was authorized against has changed; authorize again.
-    #[error("key `{0}` changed while the call was decided")]
+    #[error("key `{0}` changed while the request was evaluated")]
     Stale(KeyId),
     /// What a peer remembers of this Region is in its history: it did not go back.
-    #[error("what `{0}` remembers of this Region is in its history")]
+    #[error("this Region was not rolled back: the position that `{0}` reports is in its history")]
     InHistory(Region),
     /// The Region's clock is real and cannot be moved.
     #[error("the Region's clock is real")]
@@ -156,7 +156,7 @@ pub enum Refusal {
     #[error("alias `{0}` does not exist")]
     AliasNotFound(AliasName),
     /// The key has as many aliases as it may.
-    #[error("key `{0}` has all the aliases it may have")]
+    #[error("key `{0}` has reached its alias quota")]
     AliasLimit(KeyId),
     /// The old and the new target of an alias differ in kind.
     #[error("alias `{0}` cannot move between keys of different kinds")]
@@ -173,10 +173,10 @@ pub enum Refusal {
     #[error("grant id `{0}` is taken")]
     GrantIdTaken(GrantId),
     /// The key has as many grants as it may.
-    #[error("key `{0}` has all the grants it may have")]
+    #[error("key `{0}` has reached its grant quota")]
     GrantLimit(KeyId),
     /// The key has as many tags as it may.
-    #[error("key `{0}` has all the tags it may have")]
+    #[error("key `{0}` has reached its tag quota")]
     TagLimit(KeyId),
     /// The operation is only for the primary, and this Region is not.
     #[error("this Region is not the primary of key `{0}`")]
@@ -188,16 +188,16 @@ pub enum Refusal {
     #[error("an earlier change of key `{0}` is not committed yet")]
     Outstanding(KeyId),
     /// The register has moved past what the proposal is based on.
-    #[error("the control record of key `{0}` has moved on")]
+    #[error("the control record of key `{0}` has changed")]
     Superseded(KeyId),
     /// A deadline in Region time has not passed.
-    #[error("key `{0}` is not due")]
+    #[error("the scheduled time for key `{0}` has not been reached")]
     NotDue(KeyId),
     /// The lifetime limit of on-demand rotations is reached.
     #[error("key `{0}` has used all its on-demand rotations")]
     OnDemandLimit(KeyId),
     /// The material is not one the record asks for, or its commitment differs (failure case 22).
-    #[error("material `{material}` is not wanted by key `{key}`")]
+    #[error("material `{material}` does not match the record of key `{key}`")]
     MaterialNotWanted {
         /// The key.
         key: KeyId,
@@ -228,7 +228,7 @@ pub enum Refusal {
     )]
     NotIdentityHome(Option<Region>),
     /// An identity record changed since the call was decided; decide again.
-    #[error("an identity record changed while the call was decided")]
+    #[error("an identity record changed while the request was evaluated")]
     IdentityMoved,
     /// The changes do not follow what this Region has.
     #[error("the identity changes do not follow this Region's position")]
@@ -243,7 +243,7 @@ pub enum Refusal {
     #[error("root key {0} was retired")]
     RootKeyRetired(RecipientId),
     /// What the change brings is under a domain key that is gone; wrap it again.
-    #[error("domain key {0} is gone")]
+    #[error("domain key {0} no longer exists")]
     DomainKeyRetired(u32),
     /// Something still needs the domain key.
     #[error("domain key {0} is still needed")]

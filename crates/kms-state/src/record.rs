@@ -168,7 +168,7 @@ pub enum RecordError {
     #[error("key `{0}` has used all its on-demand rotations")]
     OnDemandLimit(KeyId),
     /// The key knows the imported material already.
-    #[error("key `{key}` knows material `{material}` already")]
+    #[error("key `{key}` already has material `{material}`")]
     MaterialKnown {
         /// The key.
         key: KeyId,

@@ -109,7 +109,7 @@ impl AccessCheck {
             Rule::Removed(region) if self.is_due(region) => {}
             Rule::Removed(_) | Rule::Refused => {
                 return Err(Status::permission_denied(format!(
-                    "this service is not for {peer}"
+                    "{peer} is not allowed to use this service"
                 )));
             }
         }
@@ -145,7 +145,7 @@ impl AccessCheck {
 
     fn check_member(&self, node: NodeId, key: &KeyPin) -> Result<(), Status> {
         self.members.admits(node, key).map_err(|opinion| {
-            let why = format!("node {node} with the key {key} is no member of this Region");
+            let why = format!("node {node} with the key {key} is not a member of this Region");
             // Enough for a node that was away, or waits to be added, to tell which it is.
             let details = kms_state::encode(&*opinion).into();
             Status::with_details(Code::PermissionDenied, why, details)

@@ -89,7 +89,7 @@ impl Way {
 }
 
 fn ended() -> Status {
-    Status::unavailable("the peer has ended the stream")
+    Status::unavailable("the peer closed the stream")
 }
 
 #[cfg(test)]

@@ -16,19 +16,21 @@ pub enum CallError {
     #[error("the peer could not be reached: {0}")]
     Unreachable(String),
     /// No answer in time. The peer may have acted on the call.
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     TimedOut(Duration),
     /// The peer does not know the caller as a member of its Region, and read nothing of the call.
-    #[error("the peer does not know this node, with its present key, as a member of its Region")]
+    #[error(
+        "the peer does not recognize this node, with its current key, as a member of its Region"
+    )]
     NotAMember(Box<MembersOpinion>),
     /// The peer belongs to another history of the Region, and read nothing of the call.
     #[error("the peer belongs to another history of this Region")]
     OtherHistory(Participation),
     /// The peer refused the call.
-    #[error("the peer refused the call: {0}")]
+    #[error("the peer rejected the request: {0}")]
     Refused(String),
     /// The answer does not decode.
-    #[error("the peer's answer does not decode: {0}")]
+    #[error("cannot decode the peer's response: {0}")]
     Malformed(String),
 }
 

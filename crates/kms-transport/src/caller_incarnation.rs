@@ -71,10 +71,11 @@ pub(crate) fn check(request: &http::Request<Body>, own: Incarnation) -> Result<(
     match named {
         Some(incarnation) if own == incarnation => Ok(()),
         Some(other) => Err(Status::permission_denied(format!(
-            "the caller is of incarnation {other} of this Region, which is {own}: it was rebuilt"
+            "the caller belongs to incarnation {other} of this Region, but this node belongs to \
+             {own}: the Region was rebuilt"
         ))),
         None => Err(Status::permission_denied(
-            "the caller does not say of which incarnation it is",
+            "the caller did not send its incarnation",
         )),
     }
 }

@@ -92,7 +92,7 @@ impl Connections {
                 && !is_welcome(caller)
                 && state.check().is_ok()
             {
-                tracing::info!(caller = %caller.peer, "connection ended: the caller was removed");
+                tracing::info!(caller = %caller.peer, "connection closed: the caller was removed");
                 state.end();
             }
         }

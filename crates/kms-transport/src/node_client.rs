@@ -460,7 +460,7 @@ fn opinion(reply: &pb::IntroduceReply) -> Result<Opinion, CallError> {
 }
 
 fn empty() -> CallError {
-    CallError::Malformed("no answer inside".to_owned())
+    CallError::Malformed("the response is empty".to_owned())
 }
 
 fn decoded<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, CallError> {

@@ -302,7 +302,7 @@ impl Node for NodeService {
         &self,
         request: Request<pb::AskTokenRequest>,
     ) -> Result<Response<pb::AskTokenReply>, Status> {
-        let refused = || Status::failed_precondition("no token is asked this here");
+        let refused = || Status::failed_precondition("this node does not serve this token request");
         let tokens = self.tokens.as_ref().ok_or_else(refused)?;
         let answer = tokens
             .ask(request.into_inner().question)
@@ -376,7 +376,7 @@ fn malformed(error: ParseError) -> Status {
 fn sender<T>(request: &Request<T>) -> Result<NodeId, Status> {
     match request.extensions().get() {
         Some(TlsPeer::Node { node, .. }) => Ok(*node),
-        _ => Err(Status::permission_denied("not a node")),
+        _ => Err(Status::permission_denied("the caller is not a node")),
     }
 }
 

@@ -114,7 +114,7 @@ fn speaks_for(sender: NodeId, vote: &Vote) -> Result<NodeId, Status> {
     match *vote.leader_id().node_id() == sender {
         true => Ok(sender),
         false => Err(Status::permission_denied(
-            "the vote belongs to another node than the certificate",
+            "the vote and the certificate belong to different nodes",
         )),
     }
 }
@@ -122,7 +122,7 @@ fn speaks_for(sender: NodeId, vote: &Vote) -> Result<NodeId, Status> {
 fn sender<T>(request: &Request<T>) -> Result<NodeId, Status> {
     match request.extensions().get() {
         Some(TlsPeer::Node { node, .. }) => Ok(*node),
-        _ => Err(Status::permission_denied("not a node")),
+        _ => Err(Status::permission_denied("the caller is not a node")),
     }
 }
 
@@ -157,7 +157,9 @@ impl RaftRpc for RaftService {
             async move {
                 match is_member {
                     true => service.append(sender, &request?).await,
-                    false => Err(Status::permission_denied("no member any more")),
+                    false => Err(Status::permission_denied(
+                        "the caller is no longer a member",
+                    )),
                 }
             }
         };

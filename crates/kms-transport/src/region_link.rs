@@ -37,10 +37,10 @@ pub enum LinkError {
         size_bytes: usize,
     },
     /// As many messages are on their way to the Region as may be.
-    #[error("too many messages on their way to Region `{0}`")]
+    #[error("too many messages in flight to Region `{0}`")]
     Busy(Region),
     /// No node of the Region took it.
-    #[error("no node of Region `{region}` took the message: {last}")]
+    #[error("no node of Region `{region}` accepted the message: {last}")]
     Unreachable {
         /// The Region.
         region: Region,

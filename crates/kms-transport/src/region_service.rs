@@ -44,7 +44,7 @@ impl RegionRpc for RegionService {
         request: Request<pb::HistoryRequest>,
     ) -> Result<Response<pb::HistoryReply>, Status> {
         let Some(TlsPeer::Node { region, .. }) = request.extensions().get() else {
-            return Err(Status::permission_denied("not a node"));
+            return Err(Status::permission_denied("the caller is not a node"));
         };
         let incarnation = request.get_ref().incarnation.parse::<Incarnation>();
         let incarnation =
@@ -57,7 +57,7 @@ impl RegionRpc for RegionService {
         request: Request<pb::RememberRequest>,
     ) -> Result<Response<pb::RememberReply>, Status> {
         let Some(from) = request.extensions().get::<TlsPeer>().cloned() else {
-            return Err(Status::permission_denied("not a node"));
+            return Err(Status::permission_denied("the caller is not a node"));
         };
         let reply = self.0.remember(&from, request.into_inner()).await;
         Ok(Response::new(reply))
@@ -68,7 +68,7 @@ impl RegionRpc for RegionService {
         request: Request<pb::DeliverRequest>,
     ) -> Result<Response<pb::DeliverReply>, Status> {
         let Some(from) = request.extensions().get::<TlsPeer>().cloned() else {
-            return Err(Status::permission_denied("not a node"));
+            return Err(Status::permission_denied("the caller is not a node"));
         };
         let delivered = self.0.deliver(&from, request.into_inner().message).await;
         // Neither refusal is `unavailable`: the sender would take this node for unreachable and

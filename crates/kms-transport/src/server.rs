@@ -218,7 +218,7 @@ fn note_failure(error: &io::Error, told: &mut Option<Instant>) {
         *told = Some(Instant::now());
         tracing::warn!(
             %error,
-            "a caller's certificate has ended: renew it with `meridian cert renew`"
+            "a caller's certificate has expired: renew it with `meridian cert renew`"
         );
     } else {
         tracing::debug!(%error, "a connection to the cluster port failed");

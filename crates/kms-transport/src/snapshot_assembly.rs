@@ -116,7 +116,9 @@ impl SnapshotAssembly {
                 })
             }
             // The sender had asked how much is here, and another snapshot came in between.
-            _ => Err(Status::aborted("the earlier part of this snapshot is gone")),
+            _ => Err(Status::aborted(
+                "the earlier part of this snapshot is missing",
+            )),
         }
     }
 }
@@ -125,7 +127,7 @@ async fn fill<S>(partial: &mut Partial, mut parts: S) -> Result<(), Status>
 where
     S: Stream<Item = Result<pb::SnapshotPart, Status>> + Unpin,
 {
-    let silent = |_| Status::deadline_exceeded("the sender of the snapshot has fallen silent");
+    let silent = |_| Status::deadline_exceeded("timed out waiting for the snapshot's sender");
     while let Some(part) = timeout(CHUNK_TIMEOUT, parts.next()).await.map_err(silent)? {
         match part?.part {
             Some(Part::Chunk(chunk)) => partial.append(&chunk).await?,
@@ -143,7 +145,7 @@ impl Partial {
     async fn append(&mut self, chunk: &pb::SnapshotChunk) -> Result<(), Status> {
         let end_bytes = self.held_bytes + chunk.data.len() as u64;
         if chunk.offset_bytes != self.held_bytes || end_bytes > self.id.total_bytes {
-            return Err(Status::invalid_argument("chunk is out of place"));
+            return Err(Status::invalid_argument("chunk is out of order"));
         }
         if chunk.data.len() > SNAPSHOT_CHUNK_BYTES {
             return Err(Status::invalid_argument("chunk is too large"));

@@ -52,7 +52,7 @@ pub(crate) async fn send(
 /// The file on this side does not read; nothing was wrong with the peer, but there is nothing to
 /// send it.
 fn unreadable(error: io::Error) -> CallError {
-    CallError::Refused(format!("own snapshot does not read: {error}"))
+    CallError::Refused(format!("cannot read the local snapshot: {error}"))
 }
 
 async fn skip(file: &mut SnapshotFile, count_bytes: u64) -> io::Result<()> {

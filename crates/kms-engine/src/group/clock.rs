@@ -106,7 +106,7 @@ pub async fn run_region_clock(group: Group, mut entropy: impl Entropy + Send) {
 
 async fn tick(group: &Group, entropy: &mut (dyn Entropy + Send)) {
     let Some(now) = group.core.median_clock().await else {
-        tracing::warn!("no majority of the voters' clocks answers; Region time stands still");
+        tracing::warn!("cannot read the clocks of a majority of voters; Region time is paused");
         return;
     };
     let state = group.applied().state.clone();
@@ -128,7 +128,7 @@ async fn tick(group: &Group, entropy: &mut (dyn Entropy + Send)) {
         command: next(&state, now, group.confirmed_time.get()),
     };
     if let Err(error) = group.propose_within(proposal, TICK_DEADLINE).await {
-        tracing::debug!(%error, "Region time did not move");
+        tracing::debug!(%error, "cannot advance Region time");
     }
 }
 

@@ -136,7 +136,7 @@ impl RegionHandler for Group {
             TlsPeer::Node { region, node } => {
                 self.core.records.remember(region, *node, growth).await
             }
-            TlsPeer::Operator => RememberAnswer::Refused("not a node".to_owned()),
+            TlsPeer::Operator => RememberAnswer::Refused("the caller is not a node".to_owned()),
         };
         RememberReply {
             answer: Some(answer),
@@ -159,7 +159,7 @@ impl RegionHandler for Group {
         match answer {
             DeliverAnswer::Queued => Ok(()),
             DeliverAnswer::Overloaded => {
-                tracing::warn!(%from, "the queue for messages of other Regions is full");
+                tracing::warn!(%from, "the queue for messages from other Regions is full");
                 Err(RegionRefusal::Overloaded)
             }
             DeliverAnswer::NotLeader(_) => Err(RegionRefusal::NoLeader),

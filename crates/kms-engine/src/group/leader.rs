@@ -42,7 +42,7 @@ impl Group {
         match &self.core.raft.metrics().borrow_watched().running_state {
             Err(fatal) => fatal.to_string(),
             // It has panicked.
-            Ok(()) => "its task is gone".to_owned(),
+            Ok(()) => "the Raft task exited unexpectedly".to_owned(),
         }
     }
 

@@ -83,7 +83,7 @@ impl Group {
         let common = self.releases().await.common().map_err(silent)?;
         if to > common {
             return Err(ChangeError::Refused(format!(
-                "not every node knows level {to}"
+                "not every node supports feature level {to}"
             )));
         }
         let entropy: &mut dyn Entropy = &mut OsEntropy;
@@ -112,8 +112,8 @@ impl Group {
         match release.knows >= needs {
             true => Ok(()),
             false => Err(ChangeError::Refused(format!(
-                "node {node} runs release {}, which knows feature levels up to {}, and the Region \
-                 is at {needs}: start it with the release of the others",
+                "node {node} runs release {}, which supports feature levels up to {}, but the \
+                 Region is at level {needs}: start it with the same release as the other nodes",
                 release.version, release.knows
             ))),
         }
@@ -122,7 +122,7 @@ impl Group {
 
 fn silent(node: NodeId) -> ChangeError {
     ChangeError::Refused(format!(
-        "node {node} does not say which release it runs: start it, or remove it"
+        "node {node} does not report its release: start it, or remove it"
     ))
 }
 

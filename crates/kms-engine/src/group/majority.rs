@@ -60,10 +60,10 @@ impl Group {
             .collect();
         tracing::error!(
             node = self.core.node,
-            "no majority of the Region's {} nodes is heard, and nothing is served. Looked for: {}. \
-             If they run, check these addresses and what lies between. If most of them are lost, \
-             or all have other addresses now, `meridian restore --from-disk` goes on with this \
-             one: docs/operate/backup.md",
+            "no majority of the Region's {} nodes is reachable, so requests fail. Tried: {}. If \
+             they are running, check these addresses and the network. If most of them are lost, or \
+             all their addresses have changed, recover from this node with `meridian restore \
+             --from-disk`: see docs/operate/backup.md",
             members.len(),
             others.join(", ")
         );

@@ -42,7 +42,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// This node does not lead.
-    #[error("this node does not lead; ask {}", leader_text(leader.as_ref()))]
+    #[error("this node is not the leader; try {}", leader_text(leader.as_ref()))]
     NotLeader {
         /// The leader and its cluster address, if known.
         leader: Option<(NodeId, String)>,
@@ -51,7 +51,7 @@ pub enum ChangeError {
     #[error("{0}")]
     Refused(String),
     /// Not finished in time; it may still happen.
-    #[error("the change was not finished within {0:?}; it may still happen")]
+    #[error("the change did not finish within {0:?}; it may still take effect")]
     TimedOut(Duration),
     /// No other voter can take over.
     #[error("no other voter can take over")]
@@ -121,7 +121,7 @@ impl Group {
             Some(known) if (&known.cluster, &known.api) == (&cluster, &api) => known,
             Some(_) => {
                 return Err(refused(format!(
-                    "node {node} is a member under another address; remove it first"
+                    "node {node} is already a member with a different address; remove it first"
                 )));
             }
             None => {
@@ -251,7 +251,7 @@ impl Group {
     pub async fn remove(&self, node: NodeId) -> Result<(), ChangeError> {
         let _changing = self.changes.read().await;
         if self.core.peer(node).is_none() {
-            return Err(refused(format!("node {node} is no member")));
+            return Err(refused(format!("node {node} is not a member")));
         }
         // The next leader does it: until the change is committed, this one would lead a group that
         // it is no member of.
@@ -287,7 +287,7 @@ impl Group {
             .or_else(|| self.most_advanced_voter())
             .ok_or(ChangeError::NoSuccessor)?;
         if !self.core.raft.voter_ids().any(|voter| voter == to) {
-            return Err(refused(format!("node {to} is no voter")));
+            return Err(refused(format!("node {to} is not a voter")));
         }
         self.core
             .raft

@@ -90,17 +90,17 @@ pub trait AuditRecords: Send + Sync {
 
     /// Like [`Self::search`], in this node's copies of another node's files.
     async fn search_copies(&self, _: NodeId, _: Bytes) -> Result<Bytes, String> {
-        Err("no copies are kept here".to_owned())
+        Err("this node does not store audit log copies".to_owned())
     }
 
     /// Keeps a piece of a full file of another node; how much of the file is here then.
     async fn keep_copy(&self, _: NodeId, _: KeepAuditRequest) -> Result<u64, String> {
-        Err("no copies are kept here".to_owned())
+        Err("this node does not store audit log copies".to_owned())
     }
 
     /// Remembers the next records of the log of another Region's node.
     async fn remember(&self, _: &Region, _: NodeId, _: RememberRequest) -> RememberAnswer {
-        RememberAnswer::Refused("no log is remembered here".to_owned())
+        RememberAnswer::Refused("this node does not countersign audit logs".to_owned())
     }
 }
 
@@ -222,7 +222,7 @@ impl Group {
     /// Stops taking part. Open calls fail; nothing acknowledged is lost.
     pub async fn shutdown(&self) {
         if let Err(error) = self.core.raft.shutdown().await {
-            tracing::warn!(%error, "the consensus task ended badly");
+            tracing::warn!(%error, "the consensus task failed");
         }
     }
 }

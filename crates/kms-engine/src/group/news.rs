@@ -20,10 +20,10 @@ enum News {
 impl fmt::Display for News {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Leads(node) => write!(f, "node {node} leads"),
-            Self::NobodyLeads => f.write_str("this node knows of no leader"),
-            Self::Silent(node) => write!(f, "node {node} does not answer"),
-            Self::Answers(node) => write!(f, "node {node} answers again"),
+            Self::Leads(node) => write!(f, "node {node} is the leader"),
+            Self::NobodyLeads => f.write_str("no leader is known to this node"),
+            Self::Silent(node) => write!(f, "node {node} is unreachable"),
+            Self::Answers(node) => write!(f, "node {node} is reachable again"),
         }
     }
 }

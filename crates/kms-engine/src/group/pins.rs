@@ -39,8 +39,8 @@ pub async fn run_pinning(group: Group) {
                 said = Some(Instant::now());
                 tracing::warn!(
                     node,
-                    "the members' keys are not pinned until this node says its own: \
-                    start it with this release, or remove it"
+                    "cannot pin the members' keys until this node reports its key: start it with \
+                     this release, or remove it"
                 );
             }
             Ok(Pinned::Silent(_)) => {}
@@ -124,12 +124,12 @@ impl Group {
         loop {
             let why = match self.core.client.key(node, peer, KEY_TIMEOUT).await {
                 Ok(Some(key)) => return Ok(Some(key)),
-                Ok(None) => "it runs a release that does not say its key".to_owned(),
+                Ok(None) => "it runs a release that does not report its key".to_owned(),
                 Err(error) => error.to_string(),
             };
             if Instant::now() >= deadline {
                 return Err(ChangeError::Refused(format!(
-                    "node {node} does not say its key at `{}`: {why}. Start it first",
+                    "cannot get the key of node {node} at `{}`: {why}. Start it first",
                     peer.cluster
                 )));
             }

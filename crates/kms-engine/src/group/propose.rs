@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// It was certainly not proposed: no leader could be found in time.
-    #[error("no leader took the change within {0:?}")]
+    #[error("no leader accepted the change within {0:?}")]
     NoLeader(Duration),
     /// It was proposed, and whether it was or will be committed could not be learned in time.
     #[error("the outcome of the change is not known after {0:?}")]
@@ -219,7 +219,7 @@ fn refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Forwar
             ForwardAnswer::NotLeader(forward.leader_id)
         }
         other => {
-            tracing::debug!(error = %other, "the fate of a proposal is not known");
+            tracing::debug!(error = %other, "the outcome of a proposal is unknown");
             ForwardAnswer::Unknown
         }
     }

@@ -76,7 +76,7 @@ pub enum ReadError {
         limit: Duration,
     },
     /// Too many calls wait for a confirmation.
-    #[error("too many calls wait for a confirmation")]
+    #[error("too many requests are waiting for quorum confirmation")]
     Overloaded,
 }
 

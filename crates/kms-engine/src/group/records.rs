@@ -24,7 +24,7 @@ impl Group {
     ) -> Result<Bytes, String> {
         // Not about leading: it tells this node from one that has to be called.
         match self.core.find_leader(Some(node)) {
-            None => Err("it is no member any more".to_owned()),
+            None => Err("it is no longer a member".to_owned()),
             Some(Leader::Here) => self.core.records.search(query).await,
             Some(Leader::There(id, peer)) => {
                 let response = self.core.client.search_audit(id, &peer, query, limit);

@@ -74,7 +74,9 @@ pub async fn run_state_check(group: Group, region: Region) {
             if let Verdict::Diverged(index) = group.compare_states().await {
                 let reason = format!("its state differed from the majority's at entry {index}\n");
                 if let Err(error) = group.positions().history_mark().mark_diverged(&reason) {
-                    tracing::error!(%error, "a restart would let this node serve again");
+                    tracing::error!(%error,
+                        "cannot mark the state as diverged; do not restart this node, or it would \
+                         serve again");
                 }
                 return group.withdraw(&region, Refusal::Diverged).await;
             }

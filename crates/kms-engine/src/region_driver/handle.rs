@@ -27,10 +27,10 @@ const HOLDINGS_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DriverError {
     /// This node does not lead.
-    #[error("this node does not lead its Region")]
+    #[error("this node is not the leader of its Region")]
     NotLeader,
     /// No result in time, or the node lost its leadership meanwhile.
-    #[error("no result in time; it may still happen")]
+    #[error("the command timed out; it may still take effect")]
     TimedOut,
     /// The operator's signature is not under this command.
     #[error(transparent)]

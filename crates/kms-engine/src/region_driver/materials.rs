@@ -39,7 +39,7 @@ pub(super) enum DeliveryError {
     #[error("the offer has expired")]
     Expired,
     /// This node cannot wrap: its Region's domain keys are sealed.
-    #[error("no domain key is open")]
+    #[error("no unwrapped domain key is available")]
     Sealed,
 }
 
@@ -165,7 +165,7 @@ pub(super) fn seal(
                 tracing::error!(
                     key = %want.key,
                     %error,
-                    "material cannot be sealed for another Region"
+                    "cannot encrypt key material for another Region"
                 )
             }
         }
@@ -184,7 +184,7 @@ fn unwrap_held(state: &State, keyring: &dyn KeyRing, want: &Want) -> Option<KeyM
     let unwrapped = domain.unwrap_key(&want.key, key.spec, &want.material, wrapped);
     unwrapped
         .inspect_err(
-            |error| tracing::error!(key = %want.key, %error, "held material does not unwrap"),
+            |error| tracing::error!(key = %want.key, %error, "cannot unwrap stored key material"),
         )
         .ok()
 }

@@ -174,7 +174,10 @@ impl Driver {
             .run_until_cancelled(self.await_leadership(&mut commands))
             .await
         {
-            tracing::info!(term = leadership.term, "leading the link to other Regions");
+            tracing::info!(
+                term = leadership.term,
+                "starting cross-Region replication as the leader"
+            );
             let Some(id) = stop.run_until_cancelled(self.begin_leadership()).await else {
                 return;
             };

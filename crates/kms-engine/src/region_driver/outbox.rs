@@ -160,7 +160,7 @@ async fn deliver(link: Arc<dyn RegionLink>, to: Region, mut messages: mpsc::Rece
     messages
         .for_each_concurrent(IN_FLIGHT, async |bytes| {
             if let Err(error) = link.send(&to, bytes).await {
-                tracing::debug!(%to, %error, "message to the Region lost");
+                tracing::debug!(%to, %error, "cannot deliver a message to the Region");
             }
         })
         .await;

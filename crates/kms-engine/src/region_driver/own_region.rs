@@ -61,7 +61,9 @@ impl OwnRegion for Group {
                     };
                 }
                 Ok(_) => {}
-                Err(error) => tracing::debug!(%error, "leading, and not confirmed by a quorum yet"),
+                Err(error) => {
+                    tracing::debug!(%error, "leadership is not confirmed by a quorum yet")
+                }
             }
         }
     }

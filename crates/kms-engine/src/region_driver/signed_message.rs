@@ -82,23 +82,23 @@ pub(super) enum ReadError {
     #[error("`{0}` is not a Region of this deployment")]
     UnknownSender(Region),
     /// The signature is not the sender's.
-    #[error("the signature is not that of `{0}`")]
+    #[error("the signature does not match the signing key of `{0}`")]
     Forged(Region),
     /// It is for another deployment.
-    #[error("message of deployment `{0}`")]
+    #[error("the message belongs to another deployment, `{0}`")]
     WrongDeployment(DeploymentId),
     /// It is for another Region.
-    #[error("message to `{0}`")]
+    #[error("the message is addressed to another Region, `{0}`")]
     WrongReceiver(Region),
     /// The sender is not accepted here.
     #[error(transparent)]
     SenderRefused(#[from] SenderRefused),
     /// The sender's leader is new and has not shown yet that its history holds the position that is
     /// remembered of it.
-    #[error("the new leader of `{0}` has not shown yet that it knows what was heard of it")]
+    #[error("the new leader of `{0}` has not yet proved that its Region was not rolled back")]
     Unconfirmed(Region),
     /// The sender remembers a point of this Region's history that is not in it (invariant A5).
-    #[error("`{peer}` remembers what this Region does not")]
+    #[error("`{peer}` has seen a state of this Region that is missing from its history")]
     RolledBack {
         /// The sender.
         peer: Region,
@@ -106,10 +106,10 @@ pub(super) enum ReadError {
         memory: RegionPosition,
     },
     /// The sender says that it remembers a position which this Region has never signed.
-    #[error("`{0}` remembers a position that this Region never had")]
+    #[error("`{0}` reports a position that this Region never had")]
     Invented(Region),
     /// The sender speaks another protocol.
-    #[error("`{from}` speaks version {version} of the protocol")]
+    #[error("`{from}` uses unsupported protocol version {version}")]
     UnknownVersion {
         /// The sender.
         from: Region,
@@ -117,10 +117,10 @@ pub(super) enum ReadError {
         version: u16,
     },
     /// The number was seen before, or is too old to tell.
-    #[error("message of `{0}` came before")]
+    #[error("a message from `{0}` is a duplicate or too old")]
     Replayed(Region),
     /// A part of the message is not proven.
-    #[error("`{from}` says what it cannot prove: {what}")]
+    #[error("`{from}` sent a claim without valid proof: {what}")]
     Unproven {
         /// The sender.
         from: Region,
@@ -128,7 +128,7 @@ pub(super) enum ReadError {
         what: Unproven,
     },
     /// The signed message is not one.
-    #[error("`{from}` sent a message that does not decode")]
+    #[error("cannot decode a message from `{from}`")]
     Message {
         /// The sender.
         from: Region,

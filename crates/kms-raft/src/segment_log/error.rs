@@ -37,7 +37,7 @@ pub enum LogError {
     },
     /// Written by a later version.
     #[error(
-        "log file `{}` has format version {version}, which this build does not know",
+        "log file `{}` has format version {version}, which this release does not support",
         path.display()
     )]
     UnknownVersion {

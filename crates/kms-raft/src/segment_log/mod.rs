@@ -278,7 +278,7 @@ impl SegmentLog {
             false => Err(LogError::damaged(
                 &path,
                 place.sector * SECTOR_BYTES as u64,
-                "another entry lies here",
+                "found a different entry than expected",
             )),
         })
     }
@@ -335,7 +335,7 @@ fn settle_tail(dir: &Path, replayed: &replay::Replayed, disk: &dyn Disk) -> Resu
     };
     let mut file = disk.open(&path).map_err(LogError::io("open", &path))?;
     if replayed.is_torn {
-        tracing::warn!(path = %path.display(), "cut off a batch that was never acknowledged");
+        tracing::warn!(path = %path.display(), "truncated a batch that was never acknowledged");
     }
     if replayed.valid_bytes < replayed.found_bytes {
         rules::cut_torn_tail(&mut *file, replayed.valid_bytes)
@@ -372,7 +372,13 @@ fn read_entry(path: &Path, file: &dyn DiskRead, place: Place) -> Result<Entry, L
     let first = place.offset / DATA_BYTES;
     let last = (place.offset + place.len).div_ceil(DATA_BYTES);
     let start = (place.sector + first as u64) * SECTOR_BYTES as u64;
-    let damaged = || LogError::damaged(path, start, "an entry that was intact at open is not");
+    let damaged = || {
+        LogError::damaged(
+            path,
+            start,
+            "an entry was corrupted after the log was opened",
+        )
+    };
     let mut bytes = vec![0; (last - first) * SECTOR_BYTES];
     disk::read_exact_at(file, &mut bytes, start).map_err(LogError::io("read", path))?;
     let mut data = Vec::with_capacity(bytes.len());

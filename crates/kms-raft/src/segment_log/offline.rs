@@ -27,7 +27,7 @@ pub fn read_log_records(dir: &Path, node: NodeId) -> Result<Vec<Vec<u8>>, LogErr
             });
         }
         if header.sequence != *sequence || next_batch.is_some_and(|n| n != header.first_batch) {
-            return Err(damaged("the file is out of place"));
+            return Err(damaged("the file is out of sequence"));
         }
         let tail = match Some(sequence) == sequences.last() {
             true => Tail::MayBeTorn,

@@ -154,7 +154,7 @@ impl Replayed {
         let follows = self.segments.is_empty() || header.first_batch == self.next_batch;
         match header.sequence == sequence && follows {
             true => Ok(()),
-            false => Err(LogError::damaged(path, 0, "the file is out of place")),
+            false => Err(LogError::damaged(path, 0, "the file is out of sequence")),
         }
     }
 
@@ -169,7 +169,7 @@ impl Replayed {
                 LogError::damaged(
                     path,
                     batch.sector * super::sector::SECTOR_BYTES as u64,
-                    "a record does not decode; a later release may have written it",
+                    "cannot decode a record; a later release may have written it",
                 )
             };
             // Every sector was intact, so this is no torn write: what does not decode now was

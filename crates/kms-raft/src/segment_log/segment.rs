@@ -38,7 +38,7 @@ impl Header {
     }
 
     pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<Self, LogError> {
-        let broken = || LogError::damaged(path, 0, "the header is broken");
+        let broken = || LogError::damaged(path, 0, "the header is corrupt");
         let (crc, rest) = bytes
             .get(..SECTOR_BYTES)
             .and_then(|b| b.split_first_chunk::<4>())
@@ -141,7 +141,7 @@ pub(super) fn scan(
 }
 
 fn broken(path: &Path, offset: usize) -> LogError {
-    LogError::damaged(path, offset as u64, "a sector is broken")
+    LogError::damaged(path, offset as u64, "a sector is corrupt")
 }
 
 /// The batch at the start of `bytes` and its length on disk; `None` if a sector of it was never
@@ -178,7 +178,7 @@ fn check_tail(bytes: &[u8], number: u64, tail: Tail) -> Result<(), (usize, &'sta
             Sector::Absent => {}
             Sector::Valid(part) if part.batch == number => {}
             Sector::Valid(_) => return Err((0, "a batch is unfinished and a later batch follows")),
-            Sector::Broken => return Err((i * SECTOR_BYTES, "a sector is broken")),
+            Sector::Broken => return Err((i * SECTOR_BYTES, "a sector is corrupt")),
         }
     }
     Ok(())

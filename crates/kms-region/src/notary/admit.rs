@@ -438,7 +438,7 @@ impl Claim<'_> {
                 .is_some_and(|known| known.version.epoch == *epoch)
             || grounds.may_lead(self.from, &record.key, epoch);
         if !leads {
-            return Err("nothing entitles its primary to lead the key".to_owned());
+            return Err("its primary is not authorized for the key".to_owned());
         }
         // Rule 12: a candidate that holds nothing ends a key of which nobody holds anything.
         if committed.is_none() && record.is_given_up() {

@@ -75,7 +75,7 @@ impl Grounds<'_> {
             return Err("this Region is not bootstrapped".to_owned());
         };
         let Some(before) = self.committed else {
-            return Err("nothing is known of the key before".to_owned());
+            return Err("no earlier record of the key is known".to_owned());
         };
         if before == record {
             return Ok(());
@@ -85,27 +85,27 @@ impl Grounds<'_> {
             return Err(format!("it does not follow record {}", before.version));
         }
         if !before.has_identity_of(record) {
-            return Err("it changes what never changes".to_owned());
+            return Err("it changes an immutable property".to_owned());
         }
         if !record.is_destroyed() && before.lost_in(record).is_some() {
-            return Err("it drops a material that was in use".to_owned());
+            return Err("it drops key material that was in use".to_owned());
         }
         // Rule 11: the last member ends a key. What nobody holds is given up instead (rule 12), and
         // shows who lost it.
         let is_alone = before.members.keys().eq([&record.primary]);
         if record.is_destroyed() && !record.is_given_up() && !is_alone {
-            return Err("it deletes a key that others are members of".to_owned());
+            return Err("it deletes a key that still has other members".to_owned());
         }
         // One that has left the deployment is dropped by a record of its own (rule 12), and gets
         // nothing meanwhile: only the messages of voters are taken.
         let is_witness =
             |member: &Region| directory.voters.contains_key(member) && !directory.is_data(member);
         if record.members.keys().any(is_witness) {
-            return Err("it has a witness for a member".to_owned());
+            return Err("it lists a witness as a member".to_owned());
         }
         if record.unsafe_promotions > before.unsafe_promotions && !self.is_forced(record) {
             return Err(
-                "it was promoted without a majority, and no operator wanted that".to_owned(),
+                "it was promoted without a majority and without an operator's order".to_owned(),
             );
         }
         // One that is to join again holds nothing either, as far as the record says.
@@ -117,7 +117,7 @@ impl Grounds<'_> {
         let own = own.filter(|own| before.is_member(own) && !record.is_member(own));
         let leaving = before.active_members().filter(leaves).chain(own);
         match leaving.into_iter().find(stays) {
-            Some(member) => Err(format!("it takes the key from `{member}`, which holds it")),
+            Some(member) => Err(format!("it removes `{member}`, which holds the key")),
             None => Ok(()),
         }
     }

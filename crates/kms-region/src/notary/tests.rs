@@ -494,7 +494,7 @@ fn k2_an_order_opens_no_epoch_after_a_day() {
     world.site("w").run(Command::Tick { now: late });
     let refused = proposed_by_b(&mut world, &next, &orders).refused;
     assert!(
-        matches!(&refused[..], [Unproven::Change { why, .. }] if why.contains("entitles")),
+        matches!(&refused[..], [Unproven::Change { why, .. }] if why.contains("authorized")),
         "{refused:?}"
     );
 }

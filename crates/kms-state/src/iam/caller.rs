@@ -51,10 +51,10 @@ pub enum CredentialRef {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CallerError {
     /// Deleted, made inactive, or its owner is gone.
-    #[error("the credential is not valid any more")]
+    #[error("the credential is no longer valid")]
     Unknown,
     /// The session is over in Region time.
-    #[error("the session is over")]
+    #[error("the session has expired")]
     Expired,
 }
 

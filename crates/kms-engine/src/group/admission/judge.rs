@@ -92,14 +92,14 @@ impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Answers { have, need } => {
-                write!(f, "{have} of {need} nodes agree that it takes part")
+                write!(f, "{have} of {need} required nodes have agreed to admit it")
             }
-            Self::Invitation => f.write_str("it is no member of its Region yet"),
+            Self::Invitation => f.write_str("it is not a member of its Region yet"),
             Self::Silent(node) => write!(
                 f,
-                "its data directory is empty and node {node} does not answer. A Region is founded \
-                 only when every configured node answers, because a silent one may hold its keys. \
-                 Start node {node}, or check that this node's data volume is mounted"
+                "its data directory is empty and node {node} does not respond. A Region is founded \
+                 only when every configured node responds, because an unreachable node may hold \
+                 its keys. Start node {node}, or check that this node's data volume is mounted"
             ),
         }
     }
@@ -111,14 +111,14 @@ impl fmt::Display for Refusal {
             Self::RolledBack { by, rollback } => {
                 write!(
                     f,
-                    "it went back to an earlier state of its disk: node {by} remembers {rollback}"
+                    "its disk was rolled back to an earlier state: node {by} has seen {rollback}"
                 )
             }
             Self::Another => f.write_str(
-                "another process runs as this node, at the address that its Region has for it",
+                "another process is running as this node at the node's registered address",
             ),
             Self::OtherKey => {
-                f.write_str("its certificate has another key than its Region knows it by")
+                f.write_str("its certificate's key differs from the key that its Region has pinned")
             }
             Self::Removed => f.write_str("it was removed from its Region"),
             Self::TooOld(why) => fmt::Display::fmt(why, f),

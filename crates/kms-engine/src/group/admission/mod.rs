@@ -141,7 +141,7 @@ impl Group {
         let advice = match refusal {
             Refusal::RolledBack { .. } => format!(
                 "check that its data volume is mounted. If its data is lost, empty its data \
-                 directory, start it, and `meridian node replace {node} --in {region}`. If a \
+                 directory, start it, and run `meridian node replace {node} --in {region}`. If a \
                  majority of nodes has lost its data, see `meridian restore --help`"
             ),
             Refusal::OtherHistory { .. } => format!(
@@ -150,22 +150,23 @@ impl Group {
                  with `meridian node add` or `meridian node replace` in {region}"
             ),
             Refusal::Diverged | Refusal::Removed => format!(
-                "empty its data directory, start it, and `meridian node replace {node} --in \
+                "empty its data directory, start it, and run `meridian node replace {node} --in \
                  {region}`"
             ),
             Refusal::OtherKey => {
-                "give it a certificate of its earlier key, or remove it, empty its data directory, \
-                 and add it again"
+                "give it a certificate for its previous key, or remove it, empty its data \
+                 directory, and add it again"
                     .into()
             }
-            Refusal::TooOld(_) => "start it with the release of the others".into(),
+            Refusal::TooOld(_) => "start it with the same release as the other nodes".into(),
             Refusal::Another => {
-                "stop one of the two; a node moves to another address by being removed and added"
+                "stop one of the two processes. To change a node's address, remove it and add it \
+                 again"
                     .into()
             }
         };
         let text: Arc<str> = format!("{refusal}. What to do: {advice}").into();
-        tracing::error!(node, %region, "this node takes no part in its Region: {text}");
+        tracing::error!(node, %region, "this node is not admitted to its Region: {text}");
         self.admission.send_replace(AdmissionPhase::Refused(text));
     }
 }
@@ -264,7 +265,7 @@ impl Admission {
         let core = &self.group.core;
         let number = core.positions.own().boot.number;
         if let Err(error) = core.positions.admit().await {
-            tracing::error!(%error, "this start could not be stored");
+            tracing::error!(%error, "cannot record this node's start on disk");
             return false;
         }
         // Not before this start is durable: whoever is elected has promised something.

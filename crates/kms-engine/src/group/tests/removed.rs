@@ -165,7 +165,7 @@ async fn k4_members_are_known_by_their_keys_once_all_have_said_them() {
     cluster.run(4).await;
     eventually("the node says what is wrong", || {
         let why = cluster.group(4).admission_phase().why_not().cloned();
-        why.is_some_and(|why| why.contains("another key"))
+        why.is_some_and(|why| why.contains("key differs"))
     })
     .await;
 }

@@ -151,7 +151,9 @@ impl CarryOut for Session {
                     opened
                 });
             }
-            Err(error) => tracing::warn!(%from, %error, "materials of another Region refused"),
+            Err(error) => {
+                tracing::warn!(%from, %error, "rejected key material from another Region")
+            }
         }
         None
     }

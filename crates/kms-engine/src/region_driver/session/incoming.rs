@@ -106,7 +106,7 @@ impl Session {
         let refused = self.counters.refused.fetch_add(1, Ordering::Relaxed) + 1;
         // 1, 2, 4, 8, ... so that a flood of them cannot flood the log.
         if refused.is_power_of_two() {
-            tracing::warn!(%error, refused, "message refused");
+            tracing::warn!(%error, refused, "rejected a message from another Region");
         }
         self.refusals.add(error, self.now());
     }
@@ -155,7 +155,7 @@ impl Session {
             if own.propose(proposal).await == Some(Outcome::Applied) {
                 tracing::error!(
                     %peer,
-                    "a peer remembers what this Region does not: it went back to an earlier state"
+                    "this Region was rolled back: a peer has seen a later state of it"
                 );
             }
             noting.store(false, Ordering::Relaxed);
