@@ -125,7 +125,7 @@ fn ask(cost: &Cost) -> String {
     for loss in &cost.losses {
         eprintln!("{loss}.");
     }
-    eprint!("Type `{}` to accept that: ", cost.name);
+    eprint!("Type `{}` to confirm: ", cost.name);
     let _ = io::stderr().flush();
     let mut line = String::new();
     // What cannot be read is no confirmation.

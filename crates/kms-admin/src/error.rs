@@ -21,7 +21,7 @@ pub enum OperatorError {
         error: AdminError,
     },
     /// A node said nothing in time.
-    #[error("node at {address}: no answer within {after:?}")]
+    #[error("node at {address}: no response within {after:?}")]
     Silent {
         /// Its cluster address.
         address: String,
@@ -29,10 +29,10 @@ pub enum OperatorError {
         after: Duration,
     },
     /// No node of the Region says that it leads.
-    #[error("`{0}` has no leader that answers")]
+    #[error("`{0}` has no reachable leader")]
     NoLeader(Region),
     /// No node of the Region says anything.
-    #[error("`{0}` has no node that answers")]
+    #[error("`{0}` has no reachable node")]
     NoNode(Region),
     /// A Region refused.
     #[error("`{region}`: {error}")]
@@ -46,7 +46,7 @@ pub enum OperatorError {
     #[error("{0}")]
     Refused(AdminError),
     /// Users cannot call every Region.
-    #[error("no identities after {seconds} s in {regions}")]
+    #[error("IAM identities are still unavailable after {seconds} s in {regions}")]
     NoIdentities {
         /// How long was waited.
         seconds: u64,
@@ -55,8 +55,8 @@ pub enum OperatorError {
     },
     /// The time of the Regions was moved, and what fell due takes longer.
     #[error(
-        "the clocks have moved, but not everything that fell due has happened within {seconds} s:\n\
-         {regions}"
+        "the clocks were advanced, but some events that became due did not finish within {seconds} \
+         s:\n{regions}"
     )]
     NotSettled {
         /// How long was waited.
@@ -65,7 +65,7 @@ pub enum OperatorError {
         regions: String,
     },
     /// The node stopped, or the connection ended, during a backup.
-    #[error("the backup broke off")]
+    #[error("the backup transfer was interrupted")]
     BackupBrokenOff,
     /// A loss was not confirmed.
     #[error(transparent)]
@@ -92,7 +92,7 @@ pub enum ConfirmError {
         alternative: Option<String>,
     },
     /// Another name was typed.
-    #[error("`{typed}` was typed, and what the command costs is accepted by `{name}`")]
+    #[error("the confirmation `{typed}` does not match: type `{name}` to confirm")]
     Other {
         /// What was typed.
         typed: String,

@@ -181,7 +181,7 @@ impl KeyControl {
         orders.extend(self.sign(earlier, RestrictionStage::Lifted)?);
         let is_replaced = |status: &StopStatus| {
             let bounds = status.restrictions.keys().filter_map(Restriction::bound_ms);
-            require(bounds.eq(bound), "it still enforces another bound")
+            require(bounds.eq(bound), "it still enforces a different bound")
         };
         Ok(self.deliver(&orders, &is_replaced).await)
     }
@@ -192,7 +192,8 @@ impl KeyControl {
             let lacks_lease = status.has_key && status.access == KeyAccess::LeaseExpired;
             require(
                 !lacks_lease,
-                "it gets no lease from a majority of Regions, and refuses the key",
+                "it cannot get a lease from a majority of Regions, so it rejects requests for the \
+                 key",
             )
         };
         Ok(self.deliver(&orders, &has_lease).await)

@@ -179,7 +179,7 @@ fn role(text: &str) -> Parsed<RegionRole> {
 fn verifying_key(text: &str) -> Parsed<VerifyingKey> {
     let mut bytes = [0; 32];
     let decoded = hex::decode_to_slice(text, &mut bytes);
-    decoded.map_err(|_| AdminError::Invalid("a verifying key is 64 hex digits".into()))?;
+    decoded.map_err(|_| AdminError::Invalid("a verifying key must be 64 hex digits".into()))?;
     Ok(VerifyingKey(bytes))
 }
 

@@ -96,7 +96,7 @@ fn driver(error: DriverError) -> AdminError {
 
 /// Cannot happen: a request means one kind of action.
 fn other_action() -> AdminError {
-    AdminError::Internal("the request means another action".to_owned())
+    AdminError::Internal("the request has an unexpected action".to_owned())
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -136,8 +136,8 @@ impl Admin {
         let known = configured.find(|member| member.id == request.node);
         let known = known.ok_or_else(|| {
             AdminError::Invalid(format!(
-                "the configuration of the Region does not say where node {} is: \
-                 name --cluster-address and --api-address",
+                "the Region's configuration has no addresses for node {}: pass --cluster-address \
+                 and --api-address",
                 request.node
             ))
         })?;
@@ -204,7 +204,7 @@ impl AdminHandler for Admin {
     async fn promote_node(&self, request: pb::NodeRequest) -> Reply<pb::ChangeReply> {
         self.audited("PromoteNode", json!({ "node": request.node }), async {
             self.group.promote(request.node).await.map_err(changed)?;
-            done(format!("node {} votes", request.node))
+            done(format!("node {} is a voter", request.node))
         })
         .await
     }
@@ -231,7 +231,7 @@ impl AdminHandler for Admin {
                 .transfer_leader(request.node)
                 .await
                 .map_err(changed)?;
-            done(format!("node {leader} leads"))
+            done(format!("node {leader} is the leader"))
         })
         .await
     }
@@ -260,7 +260,7 @@ impl AdminHandler for Admin {
                 .await
                 .map_err(AdminError::Refused)?;
             done(format!(
-                "secrets of access keys are sealed for recovery key {id}"
+                "access key secrets are encrypted for recovery key {id}"
             ))
         })
         .await
@@ -394,13 +394,14 @@ impl AdminHandler for Admin {
 
     async fn revoke_operator(&self, request: pb::RevokeOperatorRequest) -> Reply<pb::ChangeReply> {
         let key = <[u8; 32]>::try_from(request.key);
-        let key = key.map_err(|_| AdminError::Invalid("a key has 32 bytes".into()))?;
+        let key =
+            key.map_err(|_| AdminError::Invalid("the operator key must be 32 bytes long".into()))?;
         let key = OperatorKey(key);
         let parameters = json!({ "key": key.to_string() });
         self.audited("RevokeOperator", parameters, async {
             self.change(Command::RevokeOperator { key }).await?;
             done(format!(
-                "`{}` does not listen to this operator any more",
+                "`{}` has revoked this operator's access",
                 self.config.region
             ))
         })

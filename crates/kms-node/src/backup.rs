@@ -142,7 +142,7 @@ pub(crate) fn about_new(applied: &Applied, trigger: Trigger) -> Result<About, Un
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum NoDomainKey {
     /// It is under another root key.
-    #[error("domain key {0} is not open here")]
+    #[error("this node cannot unwrap domain key {0}")]
     Closed(u32),
     /// There is none.
     #[error("a witness holds no key material: there is nothing to back up")]
@@ -179,7 +179,7 @@ pub enum RecipientError {
         source: io::Error,
     },
     /// It holds something else.
-    #[error("`{}` is not the public half of a key of `meridian backup key`", .0.display())]
+    #[error("`{}` is not a public key from `meridian backup key`", .0.display())]
     NotAKey(PathBuf),
 }
 

@@ -42,15 +42,15 @@ use crate::api::rates::RequestRates;
 pub struct NodeConfig {
     /// The deployment that this Region belongs to.
     pub deployment: DeploymentId,
-    /// The Region.
+    /// The name of this node's Region.
     pub region: Region,
     /// This node's number in the Region, from 1.
     pub node: NodeId,
-    /// Data or witness.
+    /// Whether the Region holds keys (`data`) or only votes (`witness`).
     pub role: Role,
-    /// The identity of the Region's history.
+    /// The UUID of this lifetime of the Region. A restored or rebuilt Region gets a new one.
     pub incarnation: Incarnation,
-    /// Where log, state, snapshots and audit files live.
+    /// The directory for the Raft log, state, snapshots and audit files.
     pub data_dir: PathBuf,
     /// Allows a new data directory on a file system that is kept in memory.
     #[serde(default)]
@@ -58,19 +58,19 @@ pub struct NodeConfig {
     /// Lets this node found its Region without `meridian region found` when all nodes are empty.
     #[serde(default)]
     pub bootstrap: bool,
-    /// What to log: a level, or levels per module. Read again on SIGHUP.
+    /// The log level, or levels per module. Reloaded on SIGHUP.
     #[serde(default)]
     pub log: Option<String>,
-    /// Where to listen.
+    /// The addresses to listen on.
     pub listen: Listen,
     /// The certificate of this node and the authority that signs the deployment's certificates.
     pub tls: TlsFiles,
-    /// What the API port speaks TLS with; plain HTTP without it.
+    /// TLS settings of the API port. If absent, the port serves plain HTTP.
     pub api_tls: Option<kms_pki::api_tls::TlsFiles>,
     /// The Region's root key; absent on a witness.
     pub root_key: Option<RootKeyConfig>,
-    /// PEM file with the root certificate of attestation documents; without it a Recipient is
-    /// refused.
+    /// PEM file with the root certificate of attestation documents. If absent, requests with a
+    /// Recipient are rejected.
     #[serde(default)]
     pub attestation_root: Option<PathBuf>,
     /// File with the hex seed of the Region's Ed25519 signing key.
@@ -84,78 +84,73 @@ pub struct NodeConfig {
     /// The root credential of each account.
     #[serde(default, rename = "credential")]
     pub credentials: Vec<CredentialEntry>,
-    /// Other services that may call.
+    /// Service principals that may call the API.
     #[serde(default, rename = "service")]
     pub services: Vec<ServiceEntry>,
-    /// The OpenID Connect providers whose tokens this node can check.
+    /// The OpenID Connect providers whose tokens this node can verify.
     #[serde(default, rename = "oidc_issuer")]
     pub oidc_issuers: Vec<OidcIssuerEntry>,
-    /// The tokens that custom key stores may lie in.
+    /// The PKCS#11 tokens available to custom key stores.
     #[serde(default, rename = "hsm_cluster")]
     pub hsm_clusters: Vec<HsmClusterConfig>,
-    /// The proxies that external key stores may lie behind.
+    /// The XKS proxies available to external key stores.
     #[serde(default, rename = "xks_endpoint")]
     pub xks_endpoints: Vec<XksEndpointConfig>,
-    /// This node as the external key store of another KMS.
+    /// Makes this node an external key store for another KMS.
     pub xks_proxy: Option<XksProxyConfig>,
-    /// Proxies in front of the API that are believed when they say who their client is, as
-    /// addresses or networks.
+    /// Addresses or networks of reverse proxies that are trusted to report the client's address.
     #[serde(default)]
     pub trusted_proxies: Vec<Network>,
-    /// The Region where identity records begin; the first data Region of the voter list when
-    /// absent. Counts only for the first entry of that Region's life.
+    /// The initial identity home. Defaults to the first data Region of the voter list. Used only
+    /// when that Region is founded.
     #[serde(default)]
     pub identity_home: Option<Region>,
-    /// What `meridian region invite` gave for a Region that joins a deployment. Counts only for the
-    /// first entry of its life; the other Regions' `[[voter]]` entries may then be left out.
+    /// The file from `meridian region invite`, for a Region that joins a deployment. Used only when
+    /// the Region is founded. With it, the other Regions' `[[voter]]` entries are optional.
     #[serde(default)]
     pub invitation: Option<PathBuf>,
-    /// The keys that may open backups of this Region, by the names that `meridian backup key` gives
-    /// them: 32 hex digits each.
+    /// The ids of the keys that backups of this Region may be encrypted for, as printed by
+    /// `meridian backup key`: 32 hex digits each.
     #[serde(default, deserialize_with = "read_recipients")]
     pub backup_recipients: BTreeSet<RecipientId>,
-    /// The backups that the Region makes by itself; none without it, and none in a witness, which
-    /// has nothing to lose.
+    /// Automatic backups. Disabled if absent, and on a witness.
     #[serde(default)]
     pub backup: Option<BackupConfig>,
-    /// Present exactly on a node of a cluster for development and tests, all of whose addresses are
-    /// loopback.
+    /// Settings of a local cluster for development and tests. All addresses must be loopback.
     pub local: Option<LocalConfig>,
-    /// How much of the audit log to keep, in MiB: the oldest full files go first. Everything is
-    /// kept without it, and 1024 by nodes of a local cluster.
+    /// Audit log retention in MiB. The oldest full files are deleted first. Defaults to unlimited,
+    /// or to 1024 in a local cluster.
     #[serde(default)]
     pub audit_keep_mib: Option<u64>,
-    /// For how many days at most to keep a full file of the audit log, counted from its newest
-    /// record.
+    /// Maximum retention of a full audit file in days, counted from its newest record.
     #[serde(default)]
     pub audit_keep_days: Option<u32>,
-    /// When a file of the audit log is full, in MiB.
+    /// The size at which an audit file is full and a new one starts, in MiB.
     #[serde(default = "default_audit_file")]
     pub audit_file_mib: u64,
-    /// False to keep full files of the audit log as plain lines, for a program that ships them.
+    /// Compresses full audit files. Set to false if a log shipper needs plain text.
     #[serde(default = "default_audit_compress")]
     pub audit_compress: bool,
-    /// Where full files of the audit log are kept as well. None is deleted here before it is there.
+    /// An archive for full audit files. A local file is deleted only after it is archived.
     #[serde(default)]
     pub audit_archive: Option<ArchiveConfig>,
-    /// Who is told what single calls went through; nobody without it.
+    /// Exports request traces to an OpenTelemetry collector. Disabled if absent.
     #[serde(default)]
     pub traces: Option<TracesConfig>,
-    /// How much of everything there may be; AWS's quotas unless named.
+    /// Resource quotas. The defaults are those of AWS.
     #[serde(default)]
     pub quotas: Quotas,
-    /// How many requests an account may send; not limited unless switched on.
+    /// Request rate limits per account. Disabled by default.
     #[serde(default)]
     pub request_rates: RequestRates,
     /// The services that have AWS managed keys, by the name in `alias/aws/<service>`.
     #[serde(default)]
     pub aws_managed_services: BTreeSet<String>,
-    /// How long a use of a key may stay in a node's memory before GetKeyLastUsage shows it, in
-    /// seconds.
+    /// The maximum delay before GetKeyLastUsage shows a use of a key, in seconds.
     #[serde(default = "default_usage_interval")]
     pub usage_interval_s: u64,
-    /// False where the machine can be stopped together with its clocks, as some hypervisors do:
-    /// then a majority confirms every call (docs/adr/0057-serving-leases.md).
+    /// Set to false if the machine can be paused together with its clocks, as some hypervisors do.
+    /// A quorum then confirms every request (docs/adr/0057-serving-leases.md).
     #[serde(default = "default_serving_leases")]
     pub serving_leases: bool,
 }
@@ -187,20 +182,20 @@ pub struct LocalConfig {
     /// cluster's supervisor can cut and slow down connections (docs/adr/0016).
     #[serde(default)]
     pub exit: Option<SocketAddr>,
-    /// File with the hex seed of the recovery key, which elsewhere lies on no node: a local cluster
-    /// promotes without an operator who keeps it (docs/adr/0033).
+    /// File with the hex seed of the recovery key, so that a local cluster can promote without an
+    /// operator supplying it. Other deployments keep this key offline (docs/adr/0033).
     #[serde(default)]
     pub recovery_key: Option<PathBuf>,
-    /// The secret of every access key id that is the number of an account, whose root calls with
-    /// it, or the name of a service of AWS. A test calls as whoever it likes, as in LocalStack.
+    /// The secret for any access key id that is an account number (which acts as that account's
+    /// root) or an AWS service name. Lets tests choose their caller, as in LocalStack.
     #[serde(default)]
     pub well_known_secret: Option<Zeroizing<String>>,
-    /// The newest feature level that this node says it knows, for rehearsing an upgrade to a
-    /// release that does not exist yet (docs/adr/0040).
+    /// Overrides the highest feature level that this node reports, to rehearse an upgrade to a
+    /// future release (docs/adr/0040).
     #[serde(default)]
     pub knows_level: Option<u32>,
-    /// Makes this the twin of an account at AWS, with the condition keys that every call has there
-    /// (docs/adr/0053).
+    /// Makes this cluster the twin of an AWS account, and sets the condition keys that every
+    /// request has there (docs/adr/0053).
     #[serde(default)]
     pub twin: Option<kms_ops::SuppliedConditions>,
 }
@@ -229,10 +224,10 @@ pub enum Role {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listen {
-    /// The KMS API over HTTP, with TLS where `api_tls` is.
+    /// The KMS API over HTTP, or HTTPS if `api_tls` is set.
     pub api: SocketAddr,
-    /// Health and metrics alone, over plain HTTP. The API port answers them as well, unless clients
-    /// have taken it up.
+    /// A separate plain HTTP port for health checks and metrics. The API port also serves them,
+    /// unless clients have saturated it.
     #[serde(default)]
     pub health: Option<SocketAddr>,
     /// Raft, forwarding, the Region link and administration over gRPC with mutual TLS.
@@ -247,10 +242,10 @@ pub struct TlsFiles {
     pub ca: PathBuf,
     /// This node's certificate.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
-    /// The Region's issuer, with its key beside it (`x.pem`, `x.key`): the node renews its own
-    /// certificate with it.
+    /// The Region's issuing certificate, with its key beside it (`x.pem`, `x.key`). The node uses
+    /// it to renew its own certificate.
     #[serde(default)]
     pub issuer: Option<PathBuf>,
 }
@@ -259,11 +254,11 @@ pub struct TlsFiles {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RootKeyConfig {
-    /// The file of the file provider.
+    /// The root key file.
     pub file: PathBuf,
-    /// A file with the passphrase that the other one is sealed for, on one line.
+    /// A file with the passphrase of a sealed root key, on one line.
     pub passphrase_file: Option<PathBuf>,
-    /// The tokens that open it.
+    /// The PKCS#11 tokens that can unlock the root key.
     #[serde(default, rename = "token")]
     pub tokens: Vec<RootTokenConfig>,
     /// The passphrase itself, as somebody has typed it.
@@ -285,14 +280,14 @@ impl fmt::Debug for Passphrase {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Its number.
+    /// The node's number.
     pub id: NodeId,
     /// Its cluster address, `host:port`.
     pub cluster: String,
     /// Its API address, `host:port`.
     pub api: String,
-    /// The SHA-256 of its certificate's public key, 64 hex digits. Without it the Region's first
-    /// leader asks the node itself.
+    /// The SHA-256 of its certificate's public key, 64 hex digits. If absent, the Region's first
+    /// leader gets it from the node.
     #[serde(default, deserialize_with = "read_pin")]
     pub key: Option<KeyPin>,
 }
@@ -316,11 +311,11 @@ fn read_recipients<'de, D: Deserializer<'de>>(
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VoterEntry {
-    /// Its name.
+    /// The Region's name.
     pub name: Region,
-    /// Data or witness.
+    /// Whether the Region holds keys (`data`) or only votes (`witness`).
     pub role: Role,
-    /// The identity of its history.
+    /// The Region's incarnation UUID.
     pub incarnation: Incarnation,
     /// Its Ed25519 public key, 64 hex digits.
     pub verifying_key: String,
@@ -335,8 +330,8 @@ pub struct VoterEntry {
 pub struct CredentialEntry {
     /// The access key id.
     pub access_key_id: String,
-    /// The secret; never printed. Only the identity home needs it: without it this Region has what
-    /// the home derives for it (docs/adr/0033).
+    /// The secret; never printed. Only the identity home needs it. If absent, this Region uses keys
+    /// that the identity home derives for it (docs/adr/0033).
     #[serde(default)]
     pub secret_access_key: Option<Zeroizing<String>>,
     /// The account.
@@ -353,11 +348,10 @@ pub struct ServiceEntry {
     pub account: AccountId,
     /// The access key id.
     pub access_key_id: String,
-    /// The secret; never printed. Only the identity home needs it, as that of a root.
+    /// The secret; never printed. Only the identity home needs it.
     #[serde(default)]
     pub secret_access_key: Option<Zeroizing<String>>,
-    /// Whether it may call with the identity of whoever called it. It is trusted with whatever its
-    /// callers may do.
+    /// Whether the service may send requests on behalf of its callers, with all their permissions.
     #[serde(default)]
     pub acts_for_callers: bool,
 }

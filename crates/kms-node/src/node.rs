@@ -133,7 +133,7 @@ pub enum NodeError {
     Raft(String),
     /// The data directory is of a Region with another kind of clock.
     #[error(
-        "the Region was created with {} clock, and this node is configured for {}",
+        "the Region was created with {} clock, but this node is configured for {} clock",
         kind(*has),
         kind(*asked)
     )]
@@ -150,7 +150,7 @@ pub enum NodeError {
     #[error(transparent)]
     Serve(#[from] ServeError),
     /// Consensus ended by itself: without it a node would look alive, and take no part.
-    #[error("consensus has ended: {0}")]
+    #[error("consensus stopped: {0}")]
     ConsensusEnded(String),
     /// A task ended that should not have.
     #[error("a task of the node ended unexpectedly")]
@@ -300,7 +300,7 @@ impl Node {
             .await
             .is_err()
         {
-            tracing::warn!("the next start completes the audit log from its journal");
+            tracing::warn!("the audit log will be recovered from its journal at the next start");
         }
         tracing::info!("node stopped");
         ended
@@ -326,7 +326,7 @@ async fn until_stored(group: &Group) {
     let mut applied = group.watch_applied();
     let ended = async { while applied.changed().await.is_ok() {} };
     if tokio::time::timeout(STORING, ended).await.is_err() {
-        tracing::warn!("the stored state is not complete: the next start takes longer");
+        tracing::warn!("the stored state is incomplete: the next start will take longer");
     }
 }
 
@@ -339,11 +339,11 @@ async fn hand_over(group: &Group) {
     let handed = tokio::select! {
         handed = tokio::time::timeout(HANDOVER, group.transfer_leader(None)) => handed,
         // The whole Region is being stopped.
-        () = group.until_majority_is_gone() => return tracing::info!("nobody is left to lead"),
+        () = group.until_majority_is_gone() => return tracing::info!("no quorum for a handover"),
     };
     match handed {
-        Ok(Ok(to)) => tracing::info!(to, "handed over the lead"),
-        Ok(Err(error)) => tracing::warn!(%error, "cannot hand over the lead"),
-        Err(_) => tracing::warn!("handing over the lead took too long"),
+        Ok(Ok(to)) => tracing::info!(to, "transferred leadership"),
+        Ok(Err(error)) => tracing::warn!(%error, "cannot transfer leadership"),
+        Err(_) => tracing::warn!("the leadership transfer timed out"),
     }
 }

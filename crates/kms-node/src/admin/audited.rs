@@ -28,7 +28,7 @@ impl Answer for pb::RegionPromoteReply {
         let count = refused().count();
         let all = self.keys.len();
         Some(format!(
-            "{count} of {all} keys not promoted, the first, {}: {}",
+            "{count} of {all} keys not promoted; the first is {}: {}",
             first.key, first.detail
         ))
     }

@@ -24,7 +24,7 @@ impl Answer for BackupParts {}
 impl Admin {
     pub(super) async fn take_backup(&self, request: pb::BackupRequest) -> Reply<BackupParts> {
         let recipients = self.recipients(request.recipients)?;
-        let unconfirmed = |error| AdminError::Unavailable(format!("no backup is taken: {error}"));
+        let unconfirmed = |error| AdminError::Unavailable(format!("cannot take a backup: {error}"));
         // Whatever was acknowledged before the command is in it.
         self.group.read_view().await.map_err(unconfirmed)?;
         let applied = self.group.applied();
@@ -76,16 +76,17 @@ impl Admin {
                 return Ok(key);
             }
             Err(AdminError::Refused(format!(
-                "the nodes of `{}` do not know recipient {id}: put `backup_recipients = \
-                 [\"{id}\"]` at the beginning of each node's configuration, and restart one node \
-                 after the other",
+                "the nodes of `{}` do not allow recipient {id}: add `backup_recipients = \
+                 [\"{id}\"]` at the top of each node's configuration, and restart the nodes one at \
+                 a time",
                 self.config.region
             )))
         });
         let keys: Vec<_> = keys.collect::<Reply<_>>()?;
         if keys.is_empty() {
             return Err(AdminError::Invalid(
-                "a backup needs a recipient: `meridian backup key --output backup.key` makes one"
+                "a backup needs a recipient: create one with `meridian backup key --output \
+                 backup.key`"
                     .into(),
             ));
         }
@@ -125,8 +126,8 @@ impl PartWriter {
     fn end(mut self, written: Result<(), BackupError>) {
         let ended = written.and_then(|()| Ok(self.send(true)?));
         if let Err(error) = ended {
-            tracing::warn!(%error, "a backup was given up");
-            let error = AdminError::Internal(format!("the backup was given up: {error}"));
+            tracing::warn!(%error, "a backup was aborted");
+            let error = AdminError::Internal(format!("the backup was aborted: {error}"));
             // Whoever has gone needs no answer.
             let _ = self.parts.blocking_send(Err(error));
         }

@@ -66,9 +66,9 @@ pub(super) fn alarm(state: &State) -> Option<String> {
     is_held(state).then(|| {
         let hours = state.held_back_ms() / 3_600_000;
         format!(
-            "the clocks of this Region jumped {hours} hours ahead of Region time, and neither \
-             other Regions nor an operator have confirmed it: no deletion, rotation or expiry \
-             falls due by them. See `meridian region clock`"
+            "the clocks of this Region jumped {hours} hours ahead of Region time. Deletion, \
+             rotation and expiry ignore the jump until other Regions or an operator confirm it. \
+             See `meridian region clock`"
         )
     })
 }
@@ -80,8 +80,8 @@ pub(super) fn own_alarm(error_ms: i64) -> Option<String> {
         let minutes = (error_ms.unsigned_abs() + 30_000) / 60_000;
         let side = if error_ms > 0 { "ahead of" } else { "behind" };
         format!(
-            "the clock of this node is {minutes} min {side} that of its Region: compare those of \
-             all its nodes with a right one"
+            "the clock of this node is {minutes} min {side} that of its Region: check time \
+             synchronization on all of the Region's nodes"
         )
     })
 }
@@ -94,7 +94,7 @@ pub(super) async fn confirm(
 ) -> Result<(), AdminError> {
     if request.confirmation != config.region.as_str() {
         return Err(AdminError::Invalid(format!(
-            "a jump of the clocks is confirmed by typing the name of the Region, `{}`",
+            "confirm the clock jump by typing the name of the Region, `{}`",
             config.region
         )));
     }
@@ -104,7 +104,9 @@ pub(super) async fn confirm(
     let difference_ms = shown.millis_since(seen).max(seen.millis_since(shown));
     if difference_ms > limits::MOST_CLOCK_STEP_MS {
         return Err(AdminError::Refused(
-            "the clocks show another time than you were told: look again".into(),
+            "the clocks no longer match the time that you confirmed: check `meridian region clock` \
+             again"
+                .into(),
         ));
     }
     group.confirm_time(state.clock().clocks(seen));
@@ -113,7 +115,7 @@ pub(super) async fn confirm(
     match tokio::time::timeout(CONFIRM_TIMEOUT, follows).await {
         Ok(Ok(_)) => Ok(()),
         _ => Err(AdminError::Unavailable(
-            "Region time has not moved yet: no majority of the nodes answers".into(),
+            "Region time has not advanced yet: no majority of the nodes is reachable".into(),
         )),
     }
 }
@@ -137,8 +139,8 @@ fn count<T>(items: impl Iterator<Item = T>) -> u64 {
 pub(super) fn check_movable(config: &NodeConfig, offset_ms: u64) -> Result<(), AdminError> {
     if config.clock() == RegionClock::Real {
         return Err(AdminError::Refused(
-            "this node has a real clock; only clusters of `meridian local` have one that can be \
-             moved"
+            "this node has a real clock; only `meridian local` clusters have a clock that can be \
+             advanced"
                 .into(),
         ));
     }

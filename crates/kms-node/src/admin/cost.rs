@@ -34,7 +34,7 @@ impl Cost {
             return Ok(());
         }
         Err(AdminError::Refused(format!(
-            "{}. That is accepted by typing the name `{name}` (--confirm {name})",
+            "{}. Accept that by typing the name `{name}` (--confirm {name})",
             losses.join(". ")
         )))
     }
@@ -59,7 +59,7 @@ impl Admin {
             Some(Command::RegionEvict(request)) => self.cost_of_eviction(&request),
             Some(Command::AdvanceClock(request)) => Ok(self.cost_of_time(&request)),
             Some(Command::RegionRekey(request)) => Ok(self.cost_of_rekey(&request)),
-            None => Err(AdminError::Invalid("name the command".to_owned())),
+            None => Err(AdminError::Invalid("the request has no command".to_owned())),
         }
     }
 
@@ -68,8 +68,8 @@ impl Admin {
         let left = self.group.voters_without(node).await.map_err(changed)?;
         let loss = (!left.can_agree()).then(|| {
             format!(
-                "without node {node} `{}` stops: of the {} nodes that would vote {}, and {} have \
-                 to",
+                "without node {node}, `{}` loses its quorum: of the {} remaining voters {}, and a \
+                 quorum needs {}",
                 self.config.region,
                 left.count(),
                 answering(&left.live),
@@ -91,8 +91,8 @@ impl Admin {
             false => None,
         };
         let agreements = request.unsafe_without_majority.then(|| {
-            "without a majority of Regions, what the others agreed on without this one is lost, \
-             and the removed Region never comes back but rebuilt"
+            "without a majority of Regions, changes that the others committed without this Region \
+             are lost, and the removed Region must be rebuilt before it can rejoin"
                 .to_owned()
         });
         Ok(Cost::new(region, keys.into_iter().chain(agreements)))
@@ -102,15 +102,15 @@ impl Admin {
     async fn keys_lost_with(&self, region: &Region, state: &State) -> Reply<Option<String>> {
         let Some(holdings) = self.region.holdings(region).await.map_err(driver)? else {
             return Ok(Some(format!(
-                "`{region}` does not answer, so that nobody knows which keys only it holds{}. They \
-                 are lost with it",
+                "`{region}` is unreachable, so the keys that only it holds cannot be listed{}. \
+                 They will be lost with it",
                 known_alone(state, region)
             )));
         };
         Ok((holdings.keys > 0).then(|| {
             format!(
-                "`{region}` is alive and alone holds {}, {} among them. They are lost with it, and \
-                 everything that was encrypted under them",
+                "`{region}` is running and holds the only copy of {}, including {}. Removing it \
+                 loses those keys and all data encrypted under them",
                 count(holdings.keys, "key"),
                 holdings.examples.join(", ")
             )
@@ -119,11 +119,12 @@ impl Admin {
 
     pub(super) fn cost_of_promotion(&self, request: &pb::RegionPromoteRequest) -> Cost {
         let loss = request.unsafe_without_majority.then(|| {
-            "without a majority of Regions, changes that the lost ones acknowledged may be missing \
-             for good. Even with a majority, an unfinished eviction or deletion of this Region's \
-             replica is undone if no other Region holds the key, although it may have been \
-             acknowledged; and a key of a removed Region that no Region has a copy of is given up"
-                .to_owned()
+            "without a majority of Regions, changes that the lost Regions acknowledged may be lost \
+             permanently. Even with a majority, an unfinished eviction or deletion of this \
+             Region's replica is undone if no other Region holds the key, although it may have \
+             been acknowledged; and a removed Region's key is abandoned if no Region has a copy of \
+             it"
+            .to_owned()
         });
         Cost::new(&self.config.region, loss)
     }
@@ -146,7 +147,7 @@ impl Admin {
         let keys = u64::try_from(evicted.count()).unwrap_or(u64::MAX);
         let loss = (is_alive && keys > 0).then(|| {
             format!(
-                "`{region}` is alive, and {} cannot be used there until replicated to it again",
+                "`{region}` is running, and {} cannot be used there until replicated to it again",
                 count(keys, "key")
             )
         });
@@ -157,8 +158,8 @@ impl Admin {
     pub(super) fn cost_of_rekey(&self, request: &pb::RegionRekeyRequest) -> Cost {
         let region = &request.region;
         let loss = format!(
-            "sessions that `{region}` has made end at once, everywhere: whoever uses one has to \
-             get another"
+            "sessions that `{region}` has issued become invalid immediately in every Region: their \
+             users must request new credentials"
         );
         Cost::new(region, Some(loss))
     }
@@ -175,7 +176,7 @@ impl Admin {
         let region = &self.config.region;
         let loss = (keys > 0).then(|| {
             format!(
-                "the deletion of {} in `{region}` falls due in that time",
+                "the deletion of {} in `{region}` becomes due in that time",
                 count(keys, "key")
             )
         });
@@ -214,9 +215,9 @@ fn count(number: u64, what: &str) -> String {
 fn answering(live: &[NodeId]) -> String {
     let nodes: Vec<String> = live.iter().map(NodeId::to_string).collect();
     match nodes.as_slice() {
-        [] => "none answers".to_owned(),
-        [one] => format!("only node {one} answers"),
-        _ => format!("only nodes {} answer", nodes.join(", ")),
+        [] => "none responds".to_owned(),
+        [one] => format!("only node {one} responds"),
+        _ => format!("only nodes {} respond", nodes.join(", ")),
     }
 }
 

@@ -28,8 +28,8 @@ impl Admin {
         let wrapped = state.root_keys().into_iter().map(|recipient| {
             let root = keyring.root_key(recipient).ok_or_else(|| {
                 AdminError::Refused(format!(
-                    "the Region also opens with root key {recipient}, which this node does not \
-                     have: end that first with `meridian root-key retire`"
+                    "the Region also uses root key {recipient}, which this node does not have: run \
+                     `meridian root-key retire` first"
                 ))
             })?;
             Ok(root.wrap_domain_key(&next, &mut OsEntropy))
@@ -38,8 +38,8 @@ impl Admin {
         self.change(Command::AddDomainKey { wrapped }).await?;
         let waiting = earlier_materials(&self.group.applied().state);
         done(format!(
-            "domain key {version} is in use; {waiting} materials are moved under it: `meridian \
-             region status` shows how far that is"
+            "domain key {version} is in use; {waiting} key materials are being rewrapped with it: \
+             `meridian region status` shows the progress"
         ))
     }
 
@@ -64,30 +64,27 @@ impl Admin {
         }
         if !enrolled.contains(&keep) {
             return Err(AdminError::Unavailable(format!(
-                "`{}` does not open with root key {keep} yet: put the file that has it on its \
-                 nodes",
+                "`{}` does not use root key {keep} yet: copy the file that contains it to the \
+                 Region's nodes",
                 self.config.region
             )));
         }
         if enrolled.len() == 1 {
-            return done(format!(
-                "`{}` opens with root key {keep}",
-                self.config.region
-            ));
+            return done(format!("`{}` uses root key {keep}", self.config.region));
         }
         let members = self.group.status().members.into_iter();
         let without = members.filter(|member| state.root_key_of(member.node) != Some(keep));
         let without: Vec<String> = without.map(|member| member.node.to_string()).collect();
         if !without.is_empty() {
             return Err(AdminError::Unavailable(format!(
-                "root key {keep} is not the newest in the files of these nodes, as far as they \
-                 have said: {}",
+                "root key {keep} is not yet reported as the newest key in the files of these \
+                 nodes: {}",
                 without.join(", ")
             )));
         }
         self.change(Command::RetireRootKeys { keep }).await?;
         done(format!(
-            "`{}` opens with root key {keep} alone",
+            "`{}` now uses root key {keep} alone",
             self.config.region
         ))
     }
@@ -104,7 +101,10 @@ impl Admin {
         };
         let unlocked = self.key_files.unlock(opener).await;
         unlocked.map_err(AdminError::Refused)?;
-        done(format!("the root key is open on node {}", self.config.node))
+        done(format!(
+            "the root key is unlocked on node {}",
+            self.config.node
+        ))
     }
 
     /// After a theft: what the thief may have opened, as far as it seals still.
@@ -170,12 +170,14 @@ fn advice(key: &Key, since: Timestamp, region: &Region) -> Option<String> {
         (KeySpec::SymmetricDefault, KeyOrigin::External) => {
             format!("import new material{elsewhere}, and rotate it")
         }
-        _ => "put another key in its place: its material cannot be rotated".to_owned(),
+        _ => "replace it with a new key: its material cannot be rotated".to_owned(),
     })
 }
 
 fn witness() -> AdminError {
-    AdminError::Refused("a witness holds no key material, and has no such keys".to_owned())
+    AdminError::Refused(
+        "a witness holds no key material, so it has no root key or domain key".to_owned(),
+    )
 }
 
 /// The newest root key in this node's file.

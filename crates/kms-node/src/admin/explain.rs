@@ -39,7 +39,7 @@ pub(super) fn question(request: pb::ExplainRequest) -> Result<Question, AdminErr
 fn documents(supposed: Vec<pb::SupposedPolicy>) -> Result<Documents, AdminError> {
     if supposed.len() > MAX_DOCUMENTS {
         return Err(AdminError::Invalid(format!(
-            "at most {MAX_DOCUMENTS} policies can be supposed"
+            "at most {MAX_DOCUMENTS} hypothetical policies are allowed"
         )));
     }
     let mut documents = Documents::default();
@@ -51,7 +51,7 @@ fn documents(supposed: Vec<pb::SupposedPolicy>) -> Result<Documents, AdminError>
             "session" => documents.session.push(document),
             _ => {
                 return Err(AdminError::Invalid(format!(
-                    "`{kind}` is not a kind of policy"
+                    "`{kind}` is not a policy type"
                 )));
             }
         }
@@ -111,13 +111,15 @@ fn missed(miss: Miss) -> String {
         Miss::Action => "it is about other actions".into(),
         Miss::Principal => "it is about other principals".into(),
         Miss::Resource => "it is about other resources".into(),
-        Miss::Undecided => "not known: the steps of a decision ran out here or before".into(),
+        Miss::Undecided => {
+            "unknown: the evaluation reached its step limit at or before this statement".into()
+        }
         Miss::Condition {
             operator,
             key,
             values,
         } if values.is_empty() => {
-            format!("{operator} on {key} does not hold: the request has no value")
+            format!("{operator} on {key} is not satisfied: the request has no value")
         }
         Miss::Condition {
             operator,
@@ -125,7 +127,7 @@ fn missed(miss: Miss) -> String {
             values,
         } => {
             format!(
-                "{operator} on {key} does not hold: the request has `{}`",
+                "{operator} on {key} is not satisfied: the request has `{}`",
                 values.join("`, `")
             )
         }

@@ -61,7 +61,7 @@ pub enum InvitationError {
         source: io::Error,
     },
     /// The file is no invitation.
-    #[error("`{}` is not an invitation of `meridian region invite`", path.display())]
+    #[error("`{}` is not an invitation from `meridian region invite`", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,

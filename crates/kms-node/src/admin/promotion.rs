@@ -104,7 +104,7 @@ pub(super) fn recovery_key(request: &pb::RegionPromoteRequest) -> Reply<Option<R
     if request.recovery_key.is_empty() {
         return Ok(None);
     }
-    let invalid = || AdminError::Invalid("the recovery key is not one of 32 bytes".into());
+    let invalid = || AdminError::Invalid("the recovery key must be 32 bytes long".into());
     let seed = <[u8; 32]>::try_from(request.recovery_key.as_slice()).map_err(|_| invalid())?;
     RecoveryKey::from_seed(&Zeroizing::new(seed))
         .map(Some)

@@ -72,7 +72,8 @@ pub(super) fn find_key(state: &State, text: &str) -> Result<KeyId, AdminError> {
     match found.as_slice() {
         [alias] => Ok(alias.target),
         [] => Err(AdminError::Invalid(format!(
-            "no key is called `{text}` here: name it by key id, key ARN, `alias/...` or alias ARN"
+            "cannot find key `{text}` in this Region: use a key id, key ARN, `alias/...` or alias \
+             ARN"
         ))),
         several => {
             let accounts: Vec<String> = several
@@ -80,7 +81,7 @@ pub(super) fn find_key(state: &State, text: &str) -> Result<KeyId, AdminError> {
                 .map(|alias| alias.account.to_string())
                 .collect();
             Err(AdminError::Invalid(format!(
-                "`{text}` is in the accounts {}: name it by its ARN",
+                "`{text}` exists in the accounts {}: use its ARN",
                 accounts.join(", ")
             )))
         }

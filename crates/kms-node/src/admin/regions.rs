@@ -54,11 +54,11 @@ impl Admin {
         };
         let in_force = matches!(result, DirectoryResult::Changed { .. });
         let summary = match in_force {
-            true => format!("`{region}` is let in: start its nodes with the invitation"),
+            true => format!("`{region}` is admitted: start its nodes with the invitation"),
             false => {
                 format!(
-                    "{result}; `{region}` is let in once it answers: start its nodes with the \
-                     invitation"
+                    "{result}; `{region}` will be admitted once it responds: start its nodes with \
+                     the invitation"
                 )
             }
         };
@@ -79,13 +79,13 @@ impl Admin {
         let peers = self.region.peers();
         let heard = peers.get(&region).and_then(|peer| peer.last_heard_ms);
         let heard = match heard {
-            Some(ms) => format!("was heard {} s ago", ms / 1000),
-            None => "was not heard by this node's Region since it has its present leader".into(),
+            Some(ms) => format!("was last seen {} s ago", ms / 1000),
+            None => "has not been seen since this node's Region elected its current leader".into(),
         };
         Err(AdminError::Invalid(format!(
-            "`{name}` {heard}. If it lives, what runs there is shut out for good, and what only it \
-             has comes back from a backup or its disks alone. Confirm by typing its name: \
-             --confirm {name}"
+            "`{name}` {heard}. If it is still running, its nodes will be excluded permanently, and \
+             data that only it holds can be recovered only from a backup or its disks. Confirm by \
+             typing its name: --confirm {name}"
         )))
     }
 
@@ -152,13 +152,13 @@ impl Admin {
         let state = self.group.applied().state.clone();
         match result {
             DirectoryResult::Changed { generation } => done(format!(
-                "`{region}` is removed, directory {generation} is in force; primaries drop it from \
-                 their keys. {}",
+                "`{region}` is removed and directory {generation} is in effect; primaries will \
+                 remove it from their keys. {}",
                 majority_left(&state)
             )),
             DirectoryResult::Unconfirmed { .. } => Err(AdminError::Unavailable(format!(
-                "{result}. `{region}` goes as soon as enough of them answer: \
-                 `meridian region withdraw` ends that"
+                "{result}. `{region}` will be removed as soon as enough of them respond: run \
+                 `meridian region withdraw` to cancel"
             ))),
             result => Err(self.refused(&result, &state)),
         }
@@ -171,11 +171,11 @@ impl Admin {
     ) -> Reply<pb::ChangeReply> {
         match self.change_directory(request).await?.1 {
             DirectoryResult::Changed { generation } => done(format!(
-                "no change of the voting Regions is under way any more: directory {generation} has \
-                 those of the one before"
+                "no change of the voting Regions is pending now: directory {generation} has the \
+                 same voters as the previous one"
             )),
             DirectoryResult::OtherFirst { generation } => Err(AdminError::Refused(format!(
-                "too late: the change was agreed on, and directory {generation} is in force"
+                "too late: the change is already committed, and directory {generation} is in effect"
             ))),
             result => Err(self.refused(&result, &self.group.applied().state)),
         }
@@ -189,8 +189,8 @@ impl Admin {
         let region = &request.region;
         match self.change_directory(request).await?.1 {
             DirectoryResult::Changed { generation } => done(format!(
-                "`{region}` signs with another key, directory {generation}: the earlier one speaks \
-                 for nobody"
+                "`{region}` has a new signing key as of directory {generation}: the previous key \
+                 is no longer trusted"
             )),
             result => Err(self.refused(&result, &self.group.applied().state)),
         }
@@ -203,7 +203,7 @@ impl Admin {
         let region = &request.region;
         match self.change_directory(request).await?.1 {
             DirectoryResult::Changed { generation } => done(format!(
-                "`{region}` is reached at {}, directory {generation}",
+                "the addresses of `{region}` are {} as of directory {generation}",
                 request.nodes.join(", ")
             )),
             result => Err(self.refused(&result, &self.group.applied().state)),
@@ -230,15 +230,15 @@ impl Admin {
         match request.isolated {
             true => done(format!(
                 "no messages are exchanged with {with} until `meridian region return`; \
-                 cryptography goes on{}",
+                 cryptographic operations continue{}",
                 if own {
                     ""
                 } else {
-                    ", and sessions that it made open nothing here"
+                    ", and sessions that it issued are rejected here"
                 }
             )),
             false => done(format!(
-                "messages are exchanged with {with} again; what was missed is pulled"
+                "messages are exchanged with {with} again; missed changes will be fetched"
             )),
         }
     }
@@ -255,7 +255,8 @@ impl Admin {
         let state = self.group.applied().state.clone();
         let link = self.region.link().ok_or_else(|| {
             AdminError::Unavailable(
-                "only the leader of the Region hears what members have installed".into(),
+                "only the Region's leader knows which key material the members have installed"
+                    .into(),
             )
         })?;
         let own = |record: &&ControlRecord| {
@@ -394,12 +395,14 @@ pub(super) fn directory_status(state: &State) -> Option<pb::DirectoryStatus> {
 
 fn change_name(change: &DirectoryChange) -> String {
     match change {
-        DirectoryChange::Add { region, .. } => format!("{region} comes in"),
-        DirectoryChange::Renew { region, .. } => format!("{region} begins anew in its old place"),
+        DirectoryChange::Add { region, .. } => format!("{region} joins"),
+        DirectoryChange::Renew { region, .. } => {
+            format!("{region} is renewed as a new incarnation")
+        }
         DirectoryChange::Remove { region } => format!("{region} is removed"),
-        DirectoryChange::Link { region, .. } => format!("{region} is reached elsewhere"),
+        DirectoryChange::Link { region, .. } => format!("{region} changes its addresses"),
         DirectoryChange::Withdraw => "an earlier change is withdrawn".to_owned(),
-        DirectoryChange::Rekey { region, .. } => format!("{region} signs with another key"),
+        DirectoryChange::Rekey { region, .. } => format!("{region} changes its signing key"),
     }
 }
 
@@ -409,7 +412,7 @@ fn majority_left(state: &State) -> String {
     match voters {
         1 => "One Region votes now".to_owned(),
         _ => format!(
-            "{voters} Regions vote now, and {} have to answer for shared changes",
+            "{voters} Regions vote now, and shared changes need {} of them",
             voters / 2 + 1
         ),
     }
@@ -477,7 +480,7 @@ impl Admin {
             }
             (KeyResult::NotActiveMember, Some(record)) => stranded_advice(state, record),
             (KeyResult::Destroyed, Some(record)) if record.is_given_up() => {
-                Some("It is given up, because no Region has its material".to_owned())
+                Some("It was abandoned because no Region has its key material".to_owned())
             }
             _ => None,
         };
@@ -516,13 +519,13 @@ fn stranded_advice(state: &State, record: &ControlRecord) -> Option<String> {
     if state.key(&record.key).is_some() {
         return Some(format!(
             "`{primary}` had begun to remove it. If no other Region holds the key and `{primary}` \
-             is gone for ever, --unsafe undoes that removal and keeps the key"
+             is permanently lost, --unsafe undoes that removal and keeps the key"
         ));
     }
     is_last_holder_without_copy(state, record).then(|| {
         format!(
             "It has no copy, and no other Region holds the key. Restore `{primary}` from a backup \
-             to keep the key. To give it up, run `meridian region remove {primary} --in {own}`, \
+             to keep the key. To abandon it, run `meridian region remove {primary} --in {own}`, \
              then this command with --unsafe"
         )
     })
@@ -539,7 +542,7 @@ fn advice(state: &State, missing: &[Region], alive: &[Region], command: &str) ->
     // while enough of them live.
     if voters - missing.len() + alive.len() >= needed {
         let alive = names(alive).join(", ");
-        return format!("{alive} is alive, and was too slow to answer: repeat the command");
+        return format!("{alive} is running, but responded too slowly: repeat the command");
     }
     let has_witness = directory
         .voters
@@ -549,19 +552,20 @@ fn advice(state: &State, missing: &[Region], alive: &[Region], command: &str) ->
     let silent: Vec<String> = silent.map(Region::to_string).collect();
     let silent = silent.join(", ");
     let mut advice = format!(
-        "{needed} of the {voters} voting Regions must answer; it becomes possible when one of \
-         those that are silent is reachable again"
+        "{needed} of the {voters} voting Regions must respond; try again when enough of them are \
+         reachable"
     );
     // Failure case 16: each of the two needs the other's vote.
     if voters == 2 && !has_witness {
         advice.push_str(
-            ". Two Regions without a witness cannot tell a lost Region from a cut link: a witness, \
-             let in while both live (`meridian region prepare NAME --witness`, then `region \
-             invite`), makes the next loss safe",
+            ". Two Regions without a witness cannot distinguish a lost Region from a network \
+             partition. To make the next failover safe, add a witness while both are running \
+             (`meridian region prepare NAME --witness`, then `region invite`)",
         );
     }
     format!(
-        "{advice}. Only if you know that {silent} is gone for ever: `meridian {command} --unsafe`"
+        "{advice}. Only if you know that {silent} is permanently lost, run `meridian {command} \
+         --unsafe`"
     )
 }
 

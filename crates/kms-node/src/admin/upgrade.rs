@@ -21,7 +21,7 @@ impl Admin {
         }
         if confirmation != self.config.region.as_str() {
             return Err(AdminError::Invalid(format!(
-                "a feature level is raised by typing the name of the Region, `{}`",
+                "confirm the upgrade by typing the name of the Region, `{}`",
                 self.config.region
             )));
         }

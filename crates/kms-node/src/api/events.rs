@@ -98,7 +98,7 @@ async fn search(
     let found = search_region(group, &Question::Events(filter, page)).await;
     if !found.unseen.is_empty() {
         return Err(IamError::Unavailable(
-            "The records of a node of this Region cannot be read at present. Retry.",
+            "The audit records of a node in this Region are temporarily unavailable. Retry.",
         ));
     }
     let events = found.answers.into_iter().filter_map(Answer::into_events);

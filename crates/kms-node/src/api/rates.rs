@@ -39,10 +39,10 @@ enum Owner {
 #[derive(Debug, Clone, Default, PartialEq, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RequestRates {
-    /// Whether requests are counted at all.
+    /// Whether request rates are limited.
     #[serde(default)]
     pub mode: RateMode,
-    /// Calls per second and account on one node, by class, in the place of AWS's default.
+    /// Requests per second for each account on one node, by class. Overrides AWS's defaults.
     #[serde(default)]
     pub per_second: BTreeMap<String, f64>,
 }

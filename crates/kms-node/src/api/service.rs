@@ -47,8 +47,8 @@ use record::identity_of;
 const NO_ROOM: &str =
     "The disk of this node is nearly full. Send the request again, or to another node.";
 /// What a caller hears in a Region that is excluded.
-const EXCLUDED: &str = "This Region was removed from its deployment, or went back to an earlier \
-                        state. Send the request to another Region.";
+const EXCLUDED: &str = "This Region was removed from its deployment, or rolled back to an \
+                        earlier state. Send the request to another Region.";
 
 /// How long refusals without a record may be without a number in the audit log.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);

@@ -153,7 +153,7 @@ impl OidcIssuers {
         let issuer = self.0.get(without_scheme(&claimed.iss)).ok_or_else(|| {
             let shown: String = claimed.iss.chars().take(255).collect();
             IamError::InvalidIdentityToken(format!(
-                "Couldn't retrieve verification key from your identity provider: {shown} is no \
+                "Couldn't retrieve verification key from your identity provider: {shown} is not an \
                  [[oidc_issuer]] of this deployment"
             ))
         })?;
@@ -239,7 +239,8 @@ impl Issuer {
                         Arc::new(keys),
                     );
                     if before.keys.len() != count {
-                        tracing::info!(issuer = %self.url, count, "keys of an identity provider");
+                        tracing::info!(issuer = %self.url, count,
+                            "loaded the keys of an identity provider");
                     }
                     (ASK_EVERY, None)
                 }
@@ -294,7 +295,7 @@ async fn fetch(url: &str, ca: Option<&PathBuf>) -> io::Result<String> {
     let status = answer.status();
     match status.is_success() {
         true => read_text(answer).await,
-        false => Err(io::Error::other(format!("`{url}` answers {status}"))),
+        false => Err(io::Error::other(format!("`{url}` returned {status}"))),
     }
 }
 

@@ -112,7 +112,7 @@ impl XksProxy {
             // On a node that is cut off the time stands still: its caller is to try another.
             match self.service.ready() {
                 true => ErrorName::AuthenticationFailed.because(error),
-                false => ErrorName::DependencyTimeout.because("this node does not serve"),
+                false => ErrorName::DependencyTimeout.because("this node is not serving requests"),
             }
         })?;
         Ok(Verified {

@@ -106,7 +106,9 @@ impl<'a> Transfer<'a> {
             let piece = piece.await.map_err(io::Error::other)??;
             let now = self.send_piece(kept, piece).await?;
             if now <= kept {
-                return Err(io::Error::other("the other node takes no more of it"));
+                return Err(io::Error::other(
+                    "the other node stopped accepting the file",
+                ));
             }
             kept = now;
         }

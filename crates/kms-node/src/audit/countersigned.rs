@@ -119,7 +119,7 @@ impl Countersigning {
                 %to,
                 size,
                 known,
-                "this audit log lacks records that the Region remembers"
+                "this audit log lacks records that the Region has countersigned"
             );
             return None;
         };
@@ -147,7 +147,7 @@ impl Countersigning {
                     is_agreed: false,
                 }),
                 Answer::Refused(why) => {
-                    tracing::error!(%to, why, "the Region does not countersign this audit log");
+                    tracing::error!(%to, why, "the Region refused to countersign this audit log");
                     None
                 }
             },
@@ -202,7 +202,7 @@ impl RememberedLogs {
                     %region,
                     node,
                     %error,
-                    "the audit log of another Region's node is not countersigned"
+                    "cannot countersign the audit log of another Region's node"
                 );
                 Answer::Refused(error.to_string())
             }

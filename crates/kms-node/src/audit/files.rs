@@ -77,7 +77,7 @@ impl AuditFiles {
             }
             let copies = self.copies.clone();
             if let Ok(Err(error)) = blocking(move || copies.delete_outdated(now)).await {
-                tracing::warn!(%error, "old copies of audit files stay");
+                tracing::warn!(%error, "cannot delete old copies of audit files");
             }
         }
     }
@@ -123,7 +123,8 @@ impl AuditFiles {
             None => Ok(()),
         };
         let deleted = self.delete_outdated(files, done).await;
-        let deleted = deleted.inspect_err(|error| tracing::warn!(%error, "old audit files stay"));
+        let deleted =
+            deleted.inspect_err(|error| tracing::warn!(%error, "cannot delete old audit files"));
         is_compressed && is_copied && archived.is_ok() && deleted.is_ok()
     }
 
@@ -312,7 +313,7 @@ impl Content for FileContent {
         self.0.rewind()?;
         match has_same_bytes(&self.0, input)? {
             true => Ok(()),
-            false => Err("what was read back is not the audit file".into()),
+            false => Err("the archived copy does not match the audit file".into()),
         }
     }
 }

@@ -57,7 +57,7 @@ impl AuditRecords for ForwardedChanges {
                 tracing::warn!(
                     %error,
                     from,
-                    "a change of another node is refused: it cannot be recorded"
+                    "rejected a forwarded change: cannot write its audit record"
                 );
                 false
             }
@@ -77,7 +77,10 @@ impl AuditRecords for ForwardedChanges {
             }
             let mut answer = search.answer_for_log(&question, &audit)?;
             let copies = copies.logs().map_err(|error| {
-                io::Error::new(error.kind(), format!("its folder `audit-copies`: {error}"))
+                io::Error::new(
+                    error.kind(),
+                    format!("its directory `audit-copies`: {error}"),
+                )
             })?;
             answer.coverage_mut().holdings = Some(Holdings { own, copies });
             Ok(answer)

@@ -140,7 +140,9 @@ impl AuditOutbox {
         self.stopping.cancel();
         self.requests.close();
         if timeout(DRAIN_TIMEOUT, self.requests.wait()).await.is_err() {
-            tracing::warn!("some requests were cut off at shutdown before their audit record");
+            tracing::warn!(
+                "shutdown interrupted some requests before their audit records were written"
+            );
         }
     }
 

@@ -78,11 +78,11 @@ impl AuditScrub {
         let first = damaged.first()?;
         let others = match damaged.len() - 1 {
             0 => String::new(),
-            more => format!(", and {more} more that the node's log names"),
+            more => format!(", as are {more} more listed in the node's log"),
         };
         Some(format!(
-            "the audit file `{}` is damaged{others}: put the file of that name from another node \
-             (`audit`, `audit-copies`) or from the archive in its place",
+            "the audit file `{}` is damaged{others}: replace it with the file of the same name \
+             from another node (`audit`, `audit-copies`) or from the archive",
             first.display()
         ))
     }

@@ -62,7 +62,7 @@ async fn search_each(
         match answer {
             Ok(answer) => answers.push((*node, answer)),
             Err(error) => {
-                tracing::warn!(node, error, "audit records of a node are not seen");
+                tracing::warn!(node, error, "cannot read the audit records of a node");
                 unseen.push(*node);
             }
         }

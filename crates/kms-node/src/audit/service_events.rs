@@ -105,11 +105,11 @@ impl AuditWriter {
             Err(error) => {
                 tracing::error!(
                     %error,
-                    "audit record of a service event not written; another node is to lead"
+                    "cannot write the audit record of a service event; transferring leadership"
                 );
                 self.readiness.refuse();
                 if let Err(error) = self.group.transfer_leader(None).await {
-                    tracing::warn!(%error, "cannot hand over the lead");
+                    tracing::warn!(%error, "cannot transfer leadership");
                 }
                 false
             }
@@ -123,7 +123,7 @@ impl AuditWriter {
         let forget = Command::ForgetServiceEvents { events };
         let proposal = self.group.own_proposal(forget);
         if let Err(error) = self.group.propose(proposal).await {
-            tracing::debug!(%error, "recorded service events are not forgotten yet");
+            tracing::debug!(%error, "recorded service events are not removed from the outbox yet");
         }
     }
 }

@@ -36,7 +36,7 @@ impl Content for NewBackup {
         let (key, id) = self.written.take().ok_or("nothing was written")?;
         let sealed = SealedBackup::read(input)?;
         if sealed.id() != id {
-            return Err("it is another backup than the one that was written".into());
+            return Err("the backup that was read back is not the one that was written".into());
         }
         let mut reader = sealed.open_with(key)?;
         let index = match &self.source.since {
@@ -44,7 +44,9 @@ impl Content for NewBackup {
             Some(_) => AppliedChanges::read_from(&mut reader)?.log_index(),
         };
         if index != self.source.applied.index {
-            return Err("it has another state than the one that was written".into());
+            return Err(
+                "the state that was read back differs from the one that was written".into(),
+            );
         }
         self.id = Some(id);
         Ok(())

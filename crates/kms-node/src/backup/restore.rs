@@ -170,10 +170,10 @@ pub enum RestoreError {
         source: io::Error,
     },
     /// The node never was in a Region.
-    #[error("`{}` holds no Region", .0.display())]
+    #[error("`{}` contains no Region data", .0.display())]
     NoRegion(PathBuf),
     /// A domain key is under another root key.
-    #[error("root key `{}` does not open domain key {version}", path.display())]
+    #[error("root key `{}` cannot unwrap domain key {version}", path.display())]
     OtherRootKey {
         /// The file with the root key.
         path: PathBuf,
@@ -181,7 +181,7 @@ pub enum RestoreError {
         version: u32,
     },
     /// A material does not open, so that what it has sealed would not, either.
-    #[error("a material of key `{key}` does not open")]
+    #[error("cannot unwrap key material of key `{key}`")]
     Material {
         /// The key.
         key: KeyId,
@@ -191,8 +191,8 @@ pub enum RestoreError {
     },
     /// The configuration is for another Region.
     #[error(
-        "this is `{found}` of deployment {found_deployment}, the configuration is for `{region}` \
-         of {deployment}"
+        "the data belongs to `{found}` of deployment {found_deployment}, but the configuration is \
+         for `{region}` of {deployment}"
     )]
     OtherRegion {
         /// What was found.
@@ -212,7 +212,7 @@ pub enum RestoreError {
     NotAMember,
     /// The configuration still has the identity of what was lost.
     #[error(
-        "the Region goes on under a new identity, and the configuration has the one that was lost, \
+        "a restored Region needs a new incarnation, but the configuration still has the old one, \
          {0}"
     )]
     SameIncarnation(Incarnation),
@@ -230,7 +230,7 @@ pub enum RestoreError {
     )]
     NotEmpty(PathBuf),
     /// The clock of a local cluster was moved by hand.
-    #[error("the Region follows another kind of clock than the configuration says")]
+    #[error("the Region's clock type (real or virtual) does not match the configuration")]
     Clock,
 }
 

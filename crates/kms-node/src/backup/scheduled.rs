@@ -236,7 +236,7 @@ impl ScheduledBackups {
             tracing::warn!(
                 place = self.plan.watch.place(),
                 %why,
-                "no backup was made; it is tried again"
+                "backup failed; retrying"
             );
         }
     }

@@ -125,7 +125,7 @@ impl BackupWatch {
         if age > LATE_AFTER {
             let minutes = age.as_secs() / 60;
             return Some(format!(
-                "no backup in `{}` has what was changed in the last {minutes} minutes",
+                "no backup in `{}` contains the changes of the last {minutes} minutes",
                 self.place
             ));
         }
@@ -134,7 +134,7 @@ impl BackupWatch {
         is_late.then(|| {
             let minutes = whole_age.as_secs() / 60;
             format!(
-                "the last whole backup in `{}` is {minutes} minutes old",
+                "the last full backup in `{}` is {minutes} minutes old",
                 self.place
             )
         })
@@ -227,7 +227,7 @@ mod tests {
         watch.succeeded(backup(began + 6 * MINUTE));
         assert_eq!(watch.alarm(began + 7 * MINUTE), None);
         let alarm = watch.alarm(began + 12 * MINUTE).unwrap();
-        assert!(alarm.contains("in the last 6 minutes"), "{alarm}");
+        assert!(alarm.contains("of the last 6 minutes"), "{alarm}");
         watch.is_level(began + 20 * MINUTE);
         assert_eq!(watch.alarm(began + 21 * MINUTE), None, "nothing to lose");
         // Changes are still written, and no whole backup.
@@ -235,7 +235,7 @@ mod tests {
         watch.failed("no room");
         let alarm = watch.alarm(began + 90 * MINUTE).unwrap();
         assert!(
-            alarm.contains("whole backup in `/backups` is 90 minutes old"),
+            alarm.contains("full backup in `/backups` is 90 minutes old"),
             "{alarm}"
         );
         watch.end();

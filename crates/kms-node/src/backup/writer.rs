@@ -22,7 +22,7 @@ pub(super) enum WriteError {
     #[error(transparent)]
     Unfit(#[from] UnfitState),
     /// The next backup has to be a whole one.
-    #[error("`{0}`, which the next changes would continue, is gone")]
+    #[error("`{0}`, the base of the next incremental backup, is missing")]
     ChainBroken(BackupName),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
@@ -69,12 +69,12 @@ impl ChainWriter {
         let name = archive.unused_name(name).await;
         let source = self.source(&applied, about.clone(), domain_keys, None);
         let whole = self.store(name.clone(), source).await?;
-        tracing::info!(%name, bytes = whole.bytes, place, "backup made, and read back");
+        tracing::info!(%name, bytes = whole.bytes, place, "backup written and verified");
         self.chain = Some(Chain::begin(whole));
         // Nothing is deleted because of a header that was read an hour ago.
         self.catalog = Catalog::new(archive);
         if let Err(error) = self.catalog.refresh_region(&about.region).await {
-            tracing::warn!(place, %error, "cannot look for outdated backups");
+            tracing::warn!(place, %error, "cannot list outdated backups");
             return Ok(());
         }
         let has_been_at = |position: &_| applied.state.has_been_at(position);
@@ -164,7 +164,7 @@ impl ChainWriter {
         let text = name.to_string();
         let archive = self.catalog.archive();
         let Kept { content, bytes } = archive.keep_new(&text, NewBackup::new(source)).await?;
-        let unread = || ArchiveError::Content("the archive has not read it back".into());
+        let unread = || ArchiveError::Content("the stored backup was not verified".into());
         Ok(Link {
             id: content.id.ok_or_else(unread)?,
             name,

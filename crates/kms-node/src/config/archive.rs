@@ -5,9 +5,9 @@ use serde::Deserialize;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ArchiveConfig {
-    /// A folder that exists, or `s3://BUCKET/PREFIX`.
+    /// An existing directory, or `s3://BUCKET/PREFIX`.
     pub to: Location,
-    /// Of what speaks like S3, for example `https://minio.internal:9000`.
+    /// The endpoint of an S3-compatible service, for example `https://minio.internal:9000`.
     #[serde(default)]
     pub s3_endpoint: Option<String>,
     /// The Region of the bucket.

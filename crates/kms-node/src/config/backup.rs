@@ -8,18 +8,19 @@ use super::archive;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupConfig {
-    /// A folder that exists, or `s3://BUCKET/PREFIX`.
+    /// An existing directory, or `s3://BUCKET/PREFIX`.
     pub to: Location,
-    /// Files with the public halves of keys that can open them, as `meridian backup key` writes
-    /// them.
+    /// Public key files from `meridian backup key`. Each matching private key can decrypt the
+    /// backups.
     pub recipients: Vec<PathBuf>,
-    /// Time between two whole backups, in seconds. What is changed in between follows at once.
+    /// The interval between full backups, in seconds. Changes in between are backed up
+    /// continuously.
     #[serde(default = "hour")]
     pub every_s: u64,
-    /// How many whole backups are kept, the newest included.
+    /// The number of full backups to retain, including the newest.
     #[serde(default = "two_days")]
     pub keep: NonZeroU32,
-    /// Of what speaks like S3, for example `https://minio.internal:9000`.
+    /// The endpoint of an S3-compatible service, for example `https://minio.internal:9000`.
     #[serde(default)]
     pub s3_endpoint: Option<String>,
     /// The Region of the bucket.

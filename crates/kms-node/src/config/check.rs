@@ -39,16 +39,16 @@ pub enum ConfigError {
     #[error("two [[credential]] or [[service]] entries have access_key_id `{0}`")]
     DuplicateCredential(String),
     /// A policy quota above what the service reads.
-    #[error("quota policy_bytes is {0}, at most {MAX_POLICY_BYTES} are supported")]
+    #[error("quota policy_bytes is {0}, but the maximum is {MAX_POLICY_BYTES}")]
     PolicyQuota(usize),
     /// A rate of no class.
     #[error(
-        "[request_rates] per_second: `{0}` is no request class with a rate of its own, or its rate \
-         is no number from 0 on"
+        "[request_rates] per_second: `{0}` is not a request class with its own rate, or its rate \
+         is not a non-negative number"
     )]
     RequestRate(String),
     /// A service name that cannot be part of an alias.
-    #[error("aws_managed_services: `{0}` cannot be the name of a service")]
+    #[error("aws_managed_services: `{0}` is not a valid service name")]
     ManagedService(String),
     /// Uses of keys would never, or hardly ever, be brought into the state.
     #[error("usage_interval_s is {0}, it must be between 1 and 60")]
@@ -61,7 +61,7 @@ pub enum ConfigError {
     AuditFile(u64),
     /// Backups that nobody could open.
     #[error(
-        "[backup] needs recipients: `meridian backup key backup.key` makes one, name its \
+        "[backup] needs recipients: create a key with `meridian backup key backup.key` and list \
          `backup.key.pub`"
     )]
     BackupRecipient,
@@ -69,21 +69,24 @@ pub enum ConfigError {
     #[error("[backup] every_s is {0}, it must be between 1 and 604800, a week")]
     BackupInterval(u64),
     /// The settings of a development cluster on a node that others can reach.
-    #[error("[local] is for clusters on loopback addresses only, and `{0}` is none")]
+    #[error("[local] requires loopback addresses, and `{0}` is not one")]
     LocalNotLoopback(String),
     /// An identity provider without keys, or with two places for them.
     #[error(
-        "[[oidc_issuer]] `{0}` needs an https:// address and either `keys`, a file, or `keys_url`"
+        "[[oidc_issuer]] `{0}` needs an https:// address and either `keys` (a file) or `keys_url`"
     )]
     OidcIssuer(String),
     /// The deployment's own account.
-    #[error("account {0} is the deployment's own: no credential may be of it")]
+    #[error("account {0} is reserved for the deployment and cannot have credentials")]
     ReservedAccount(AccountId),
     /// Clients without a certificate would get in by plain HTTP.
-    #[error("client_ca asks clients for certificates, and plain_http lets them in without")]
+    #[error(
+        "client_ca requires client certificates, but plain_http admits clients without one: remove \
+         one of the two settings"
+    )]
     PlainBesideCertificates,
     /// Names that nobody is asked for.
-    #[error("client_names needs client_ca, the authority of these clients")]
+    #[error("client_names needs client_ca, the certificate authority of these clients")]
     NamesWithoutAuthority,
     /// A token or a proxy that cannot be as it is described.
     #[error("{0}")]

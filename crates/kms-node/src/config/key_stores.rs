@@ -17,17 +17,17 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RootTokenConfig {
-    /// The vendor's library.
+    /// The vendor's PKCS#11 library.
     pub module: PathBuf,
     /// The token's label.
     pub label: String,
-    /// Its slot, where several tokens have that label.
+    /// The token's slot, if several tokens have the same label.
     pub slot: Option<u64>,
     /// A file with the user's PIN on one line; read again when it changes.
     pub pin_file: Option<PathBuf>,
-    /// The variable of the environment that has it instead.
+    /// The environment variable that holds the PIN, as an alternative to `pin_file`.
     pub pin_variable: Option<String>,
-    /// Raised to have a PIN sent once more that was refused, after the token was given that PIN.
+    /// Increase this to retry a rejected PIN, after setting that PIN on the token.
     #[serde(default)]
     pub pin_generation: u32,
 }
@@ -60,7 +60,7 @@ impl RootTokenConfig {
             }
             _ => return Err("it needs either `pin_file` or `pin_variable`".into()),
         };
-        let pin = normalize_line(&text).map_err(|error| format!("the PIN: {error}"))?;
+        let pin = normalize_line(&text).map_err(|error| format!("cannot read the PIN: {error}"))?;
         // A file that is being written must not use up a try.
         if pin.is_empty() {
             return Err("the PIN is empty".into());
@@ -75,17 +75,18 @@ impl RootTokenConfig {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HsmClusterConfig {
-    /// `CloudHsmClusterId`: `cluster-` and 11 to 16 of `a-z`, `A-Z` and `2-7`.
+    /// `CloudHsmClusterId`: `cluster-` followed by 11 to 16 characters from `a-z`, `A-Z` and `2-7`.
     pub id: String,
-    /// Whose it is. Nobody else sees it, and so nobody else can lock its user by wrong PINs.
+    /// The account that owns the cluster. Other accounts cannot see it, so they cannot lock its
+    /// user with wrong PINs.
     pub account: AccountId,
-    /// The vendor's library.
+    /// The vendor's PKCS#11 library.
     pub module: PathBuf,
     /// The token's label.
     pub label: String,
-    /// Its slot, where several tokens have that label.
+    /// The token's slot, if several tokens have the same label.
     pub slot: Option<u64>,
-    /// PEM file with the certificate that CreateCustomKeyStore has to name.
+    /// PEM file with the certificate that a CreateCustomKeyStore request must supply.
     pub trust_anchor: PathBuf,
 }
 
@@ -104,7 +105,8 @@ impl HsmClusterConfig {
         match (11..=16).contains(&name.len()) && name.chars().all(is_allowed) {
             true => Ok(()),
             false => Err(format!(
-                "[[hsm_cluster]] `{}` is not `cluster-` and 11 to 16 of a-z, A-Z, 2-7",
+                "[[hsm_cluster]] `{}` must be `cluster-` followed by 11 to 16 characters from a-z, \
+                 A-Z and 2-7",
                 self.id
             )),
         }
@@ -117,22 +119,22 @@ impl HsmClusterConfig {
 pub struct XksEndpointConfig {
     /// `XksProxyUriEndpoint`: `https://` and the name in the proxy's certificate.
     pub uri: String,
-    /// Who may have stores behind it; every account without any.
+    /// The accounts that may use this proxy. If empty, all accounts may.
     #[serde(default)]
     pub accounts: Vec<AccountId>,
-    /// Where it is found, as `host:port`; the next is tried when one fails. Port 443 of that name
-    /// without any.
+    /// The proxy's addresses as `host:port`. If one fails, the next is tried. Defaults to port 443
+    /// of the host in `uri`.
     #[serde(default)]
     pub addresses: Vec<String>,
-    /// PEM file with the authorities of its certificate.
+    /// PEM file with the certificate authorities that verify the proxy.
     pub ca: PathBuf,
-    /// PEM file with the certificate that this node shows, for mutual TLS.
+    /// PEM file with this node's client certificate, for mutual TLS.
     pub cert: Option<PathBuf>,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: Option<PathBuf>,
-    /// The name by which stores with the connectivity VPC_ENDPOINT_SERVICE know it.
+    /// The endpoint service name for key stores with VPC_ENDPOINT_SERVICE connectivity.
     pub vpc_endpoint_service: Option<String>,
-    /// For one request, with its connection; AWS's 250 without it.
+    /// The timeout of one request, including connecting. Defaults to 250, as in AWS.
     pub timeout_ms: Option<NonZeroU64>,
 }
 
@@ -149,7 +151,7 @@ impl XksEndpointConfig {
                 .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
         };
         let rule = if self.host().is_empty() || !self.host().chars().all(is_allowed) {
-            "is https:// and a host; ports go into `addresses`"
+            "must be https:// followed by a host name; put ports in `addresses`"
         } else if !self.addresses.iter().all(has_port) {
             "needs a port in each of `addresses`"
         } else if self.cert.is_some() != self.key.is_some() {
@@ -165,11 +167,11 @@ impl XksEndpointConfig {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct XksProxyConfig {
-    /// Where to listen. AWS calls port 443.
+    /// The address to listen on. AWS connects to port 443.
     pub listen: SocketAddr,
-    /// What it speaks TLS with.
+    /// TLS settings of the proxy's port.
     pub tls: kms_pki::api_tls::TlsFiles,
-    /// Who may call.
+    /// The clients that may use the proxy.
     #[serde(rename = "tenant")]
     pub tenants: Vec<XksTenantConfig>,
 }
@@ -178,16 +180,16 @@ pub struct XksProxyConfig {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct XksTenantConfig {
-    /// What its paths have before `/kms/xks/v1`, for example `/production`.
+    /// The path prefix before `/kms/xks/v1`, for example `/production`.
     #[serde(default)]
     pub prefix: String,
-    /// Whose keys it uses.
+    /// The account whose keys the tenant uses.
     pub account: AccountId,
-    /// The service principal that key policies and grants know it by.
+    /// The tenant's service principal in key policies and grants.
     pub service: ServiceName,
     /// A file with an access key id and its secret on each line; read again when it changes.
     pub credentials: PathBuf,
-    /// On each node; AWS's 1,800 without it.
+    /// The tenant's rate limit on each node. Defaults to 1,800, as in AWS.
     pub requests_per_second: Option<NonZeroU32>,
     /// Keys that the tenant may use in only one direction.
     #[serde(default)]
@@ -205,11 +207,11 @@ impl XksProxyConfig {
                 prefix.starts_with('/') && !prefix.ends_with('/') && prefix.chars().all(is_allowed);
             if !(is_path || prefix.is_empty()) {
                 return Err(format!(
-                    "[[xks_proxy.tenant]] prefix `{prefix}` is not like `/name`"
+                    "[[xks_proxy.tenant]] prefix `{prefix}` must have the form `/name`"
                 ));
             }
             if *account == AccountId::SYSTEM {
-                return Err(format!("account {account} is the deployment's own"));
+                return Err(format!("account {account} is reserved for the deployment"));
             }
         }
         distinct(

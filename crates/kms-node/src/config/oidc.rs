@@ -10,11 +10,11 @@ pub struct OidcIssuerEntry {
     /// File with its public keys as a JSON Web Key Set [RFC7517]; read again when it changes.
     #[serde(default)]
     pub keys: Option<PathBuf>,
-    /// Where they are fetched instead, for example
+    /// The URL of its public keys, as an alternative to `keys`, for example
     /// `https://token.actions.githubusercontent.com/.well-known/jwks`.
     #[serde(default)]
     pub keys_url: Option<String>,
-    /// PEM file with the authorities of that host; without it those of the system.
+    /// PEM file with the certificate authorities for `keys_url`. Defaults to the system's.
     #[serde(default)]
     pub ca: Option<PathBuf>,
 }

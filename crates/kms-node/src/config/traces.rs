@@ -6,10 +6,10 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TracesConfig {
-    /// Its address, for example `http://collector:4318`.
+    /// The collector's URL, for example `http://collector:4318`.
     pub to: String,
-    /// The share of calls that are told of, from 0 to 1. Where a caller has a trace of its own, the
-    /// caller decides.
+    /// The fraction of requests to sample, from 0 to 1. If a request is already part of a trace,
+    /// the caller's sampling decision applies.
     #[serde(default = "all")]
     pub share: f64,
     /// A file with headers for the collector, such as a credential: one `NAME=VALUE` per line.

@@ -65,8 +65,8 @@ pub enum DataDirError {
     },
     /// A restore into the directory has failed, was interrupted, or is still running.
     #[error(
-        "a restore into `{}` has not finished: run `meridian restore` again. To give the restore \
-         up, empty the directory",
+        "a restore into `{}` has not finished: run `meridian restore` again. To abandon the \
+         restore, empty the directory",
         .0.display()
     )]
     UnfinishedRestore(PathBuf),
@@ -152,7 +152,7 @@ pub(crate) fn make_private(dir: &Path) -> Result<(), DataDirError> {
         tracing::warn!(
             dir = %dir.display(),
             files = mended,
-            "others could read these files; now only their owner can"
+            "other users could read these files; access is now restricted to their owner"
         );
     }
     Ok(())

@@ -44,7 +44,7 @@ impl FileChanges {
 
 /// What an operator is told of a file that a node would not start with.
 pub(crate) fn before_restart(why: impl Display) -> String {
-    format!("{why}. Mend that before this node restarts")
+    format!("{why}. Fix that before this node restarts")
 }
 
 /// Why a node goes on with what its files held earlier.

@@ -96,8 +96,10 @@ impl Space {
         let reserve_mib = self.reserve_bytes >> 20;
         match (was_low, is_low) {
             (false, true) => tracing::error!(dir = %self.dir.display(), free_mib, reserve_mib,
-                "the disk is nearly full: calls are refused until there is room"),
-            (true, false) => tracing::info!(free_mib, "the disk has room again: calls are served"),
+                "the disk is nearly full: requests are rejected until space is freed"),
+            (true, false) => {
+                tracing::info!(free_mib, "disk space freed: serving requests")
+            }
             _ => {}
         }
     }
@@ -125,13 +127,15 @@ impl Space {
     pub(crate) fn alarm(&self) -> Option<String> {
         let free_bytes = self.free_bytes();
         let consequence = match self.is_low() {
-            true => "calls are refused until there is room",
-            false if free_bytes < self.reserve_bytes * 2 => "calls are refused when that is gone",
+            true => "requests are rejected until space is freed",
+            false if free_bytes < self.reserve_bytes * 2 => {
+                "requests will be rejected when it runs out"
+            }
             false => return None,
         };
         let left_mib = free_bytes.saturating_sub(self.reserve_bytes) >> 20;
         Some(format!(
-            "the disk of `{}` has {left_mib} MiB left beside what is reserved for the log: \
+            "the disk of `{}` has {left_mib} MiB left beyond the space reserved for the Raft log: \
              {consequence}",
             self.dir.display()
         ))
@@ -151,7 +155,7 @@ pub(crate) async fn until_room(dir: &Path) -> io::Result<()> {
         };
         let Some(error) = refused else {
             if said.is_some() {
-                tracing::info!("the disk has room again: the node starts");
+                tracing::info!("disk space is available again: starting the node");
             }
             return Ok(());
         };
@@ -162,8 +166,9 @@ pub(crate) async fn until_room(dir: &Path) -> io::Result<()> {
                 free_kib = free_bytes >> 10,
                 needed_kib = needed_bytes >> 10,
                 %error,
-                "the disk is full: the node waits for room and then starts; audit files that were \
-                 copied elsewhere may go, and `state.broken-*` while the other nodes serve");
+                "the disk is full: the node will start when space is freed. You can delete audit \
+                 files that were copied elsewhere, and `state.broken-*` if the other nodes are \
+                 serving");
         }
         sleep(PAUSE).await;
     }
@@ -216,12 +221,12 @@ mod tests {
         assert_eq!(space(80 << 20, 160 << 20).alarm(), None);
         let soon = space(80 << 20, 100 << 20).alarm().unwrap();
         assert!(
-            soon.contains("20 MiB left") && soon.contains("when that is gone"),
+            soon.contains("20 MiB left") && soon.contains("when it runs out"),
             "{soon}"
         );
         let now = space(80 << 20, 70 << 20).alarm().unwrap();
         assert!(
-            now.contains("0 MiB left") && now.contains("until there is room"),
+            now.contains("0 MiB left") && now.contains("until space is freed"),
             "{now}"
         );
     }

@@ -136,12 +136,12 @@ impl AccessKeys {
             let due = self.renewals(&state, recovery);
             if due.is_empty() {
                 if renewed > 0 {
-                    tracing::info!(renewed, "access keys are sealed anew for every Region");
+                    tracing::info!(renewed, "renewed access keys for every Region");
                 }
                 if old > 0 && iam::unmoved_access_keys(&state) == 0 {
                     tracing::info!(
                         moved = old,
-                        "no other Region can read the secrets of access keys any more (ADR 0033)"
+                        "other Regions can no longer read access key secrets"
                     );
                 }
                 return Renewal::Complete;
@@ -149,9 +149,9 @@ impl AccessKeys {
             for proposal in due {
                 match self.group.propose(proposal).await {
                     Ok(Outcome::Applied) => renewed += 1,
-                    Ok(outcome) => tracing::debug!(?outcome, "an access key was not sealed anew"),
+                    Ok(outcome) => tracing::debug!(?outcome, "an access key was not renewed"),
                     Err(error) => {
-                        tracing::warn!(%error, "cannot seal an access key anew");
+                        tracing::warn!(%error, "cannot renew an access key");
                         return Renewal::Broken;
                     }
                 }
@@ -210,8 +210,8 @@ pub(crate) fn alarm(state: &State) -> Option<String> {
     let left = state.access_key_days_left()?;
     (left < ALARM_DAYS).then(|| {
         format!(
-            "access keys can be checked here until {}, {left} days: the identity home does not \
-             renew them",
+            "this Region can verify access keys only until {} ({left} days): the identity home is \
+             not renewing them",
             last_day(state)
         )
     })

@@ -73,7 +73,7 @@ enum RenewalError {
     #[error(transparent)]
     Files(#[from] TlsError),
     /// It cannot make another by itself.
-    #[error("it cannot be renewed here: {0}")]
+    #[error("this node cannot renew it: {0}")]
     Own(#[from] PkiError),
 }
 
@@ -129,7 +129,7 @@ impl Certificates {
                 Ok(Ok(Renewed::Changed)) => {
                     tracing::info!(
                         cert = %self.files.cert.display(),
-                        "new certificate of this node"
+                        "loaded a new node certificate"
                     );
                     told = None;
                     None
@@ -137,7 +137,8 @@ impl Certificates {
                 Ok(Ok(Renewed::Unchanged)) | Err(_) => None,
                 Ok(Err(error)) => {
                     let why = format!(
-                        "this node keeps its certificate `{}`: {error}",
+                        "cannot update the node certificate `{}`, so the previous one stays in \
+                         use: {error}",
                         cert.display()
                     );
                     Some(match error {
@@ -167,9 +168,14 @@ impl Certificates {
             }
             let reloaded = tls.reload().await;
             if let Ok(Reloaded::Changed) = reloaded {
-                tracing::info!(%cert, "new certificate of the API");
+                tracing::info!(%cert, "loaded a new API certificate");
             }
-            let why = |error| format!("a port keeps its certificate `{cert}`: {error}");
+            let why = |error| {
+                format!(
+                    "cannot reload the certificate `{cert}`, so the previous one stays in use: \
+                     {error}"
+                )
+            };
             unusable.note(reloaded.err().map(why).map(before_restart));
         }
     }
@@ -302,13 +308,13 @@ impl CertificateEnd {
         let days = self.at.millis_since(now) / DAY_MS;
         if self.at <= now {
             let consequence = match self.purpose {
-                Purpose::Node => "other nodes and operators do not reach this one",
-                Purpose::Authority => "no node and no operator reaches another",
+                Purpose::Node => "other nodes and operators cannot connect to this node",
+                Purpose::Authority => "nodes and operators cannot connect to any node",
                 Purpose::Api => "clients refuse to connect",
             };
-            return Some(format!("{self} has ended: {consequence}"));
+            return Some(format!("{self} has expired: {consequence}"));
         }
-        (days < ANNOUNCED_DAYS).then(|| format!("{self} ends in {days} days: renew it"))
+        (days < ANNOUNCED_DAYS).then(|| format!("{self} expires in {days} days: renew it"))
     }
 }
 
@@ -318,7 +324,7 @@ impl fmt::Display for CertificateEnd {
         let Self { purpose, at, file } = self;
         write!(
             f,
-            "the {} certificate `{}` of {}",
+            "the {} certificate `{}` (valid until {})",
             purpose.name(),
             file.display(),
             at.format("%Y-%m-%d")
@@ -343,11 +349,11 @@ mod tests {
         assert_eq!(end.alarm(before(61)), None);
         let soon = end.alarm(before(59)).unwrap();
         assert!(
-            soon.contains("`node.pem` of 2027-01-15 ends in 59 days"),
+            soon.contains("`node.pem` (valid until 2027-01-15) expires in 59 days"),
             "{soon}"
         );
         let ended = end.alarm(at).unwrap();
-        assert!(ended.contains("has ended: other nodes"), "{ended}");
+        assert!(ended.contains("has expired: other nodes"), "{ended}");
     }
 
     #[test]

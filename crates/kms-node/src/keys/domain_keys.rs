@@ -66,7 +66,8 @@ impl Rewrapping {
                 && let Err(error) = self.group.propose(proposal).await
             {
                 // The next round, here or on another leader, goes on with what is left.
-                tracing::info!(%error, "moving materials to another domain key is interrupted");
+                tracing::info!(%error,
+                    "rewrapping key material with the new domain key was interrupted");
                 return true;
             }
             after = batch.next;
@@ -76,8 +77,14 @@ impl Rewrapping {
             sleep(PAUSE).await;
         }
         match unopened {
-            0 => tracing::info!(newest, "every material lies under the newest domain key"),
-            _ => tracing::error!(unopened, "materials do not open under their domain keys"),
+            0 => tracing::info!(
+                newest,
+                "all key material is wrapped by the newest domain key"
+            ),
+            _ => tracing::error!(
+                unopened,
+                "cannot unwrap some key material with its domain key"
+            ),
         }
         unopened == 0
     }
@@ -87,7 +94,7 @@ impl Rewrapping {
             .group
             .own_proposal(Command::RetireDomainKey { version });
         match self.group.propose(proposal).await {
-            Ok(Outcome::Applied) => tracing::info!(version, "a domain key is retired"),
+            Ok(Outcome::Applied) => tracing::info!(version, "retired a domain key"),
             Ok(outcome) => tracing::debug!(?outcome, "a domain key is not retired"),
             Err(error) => tracing::debug!(%error, "a domain key is not retired yet"),
         }

@@ -92,7 +92,7 @@ impl CustomKeyStores {
         match timeout(THREAD_DEADLINE, threads.clone().acquire_owned()).await {
             Ok(Ok(permit)) => Ok(permit),
             _ => Err(Error::Internal(
-                "too many calls wait for the custom key store",
+                "too many requests are waiting for the custom key store",
             )),
         }
     }

@@ -56,7 +56,7 @@ pub(crate) fn open_file(config: &NodeConfig) -> Result<Option<FileProvider>, Roo
         },
         (None, None) if !root_key.tokens.is_empty() => return Ok(Some(file)),
         (None, None) => {
-            tracing::warn!("the root key is sealed: `meridian root-key unlock` opens it");
+            tracing::warn!("the root key is sealed: run `meridian root-key unlock`");
             return Ok(Some(file));
         }
     };
@@ -92,7 +92,7 @@ impl KeyFiles {
             *file.write().unwrap_or_else(PoisonError::into_inner) = opened;
         }
         if self.keyring.root_keys().is_none() {
-            tracing::info!("the root key is open");
+            tracing::info!("the root key is unlocked");
         }
         self.keyring.set_root_keys(keys);
         self.keyring.follow(&self.group.applied().state);
@@ -114,9 +114,9 @@ impl KeyFiles {
         of_file.or_else(|| {
             (self.root_key.is_some() && is_lost_with_the_nodes()).then(|| {
                 format!(
-                    "NOBODY OUTSIDE ITS NODES CAN OPEN `{}`: what their disks lose is lost. Name \
-                     `backup_recipients` and take backups, or seal the root key for a passphrase \
-                     or for shares (`meridian root-key seal`)",
+                    "NO DISASTER RECOVERY FOR `{}`: if its nodes' disks are lost, so are its keys. \
+                     Set `backup_recipients` and take backups, or seal the root key with a \
+                     passphrase or shares (`meridian root-key seal`)",
                     config.region
                 )
             })
@@ -156,9 +156,11 @@ impl KeyFiles {
         let path = self.signing_key.clone();
         let reading = tokio::task::spawn_blocking(move || read_signing_keys(&path));
         let keys = reading.await.map_err(|error| error.to_string())?;
-        let keys = keys.map_err(|error| format!("this node keeps its signing key: {error}"))?;
+        let keys = keys.map_err(|error| {
+            format!("cannot reload the signing key, so the previous one stays in use: {error}")
+        })?;
         if self.keyring.signing().names() != keys.names() {
-            tracing::info!("new signing keys of this node");
+            tracing::info!("loaded new signing keys");
             self.keyring.signing().replace(&keys);
         }
         Ok(())
@@ -168,13 +170,15 @@ impl KeyFiles {
         let file = self.file();
         let reading = tokio::task::spawn_blocking(move || keys_of(file.as_ref()));
         let keys = reading.await.map_err(|error| error.to_string())?;
-        let keys = keys.map_err(|error| format!("this node keeps its root key: {error}"))?;
+        let keys = keys.map_err(|error| {
+            format!("cannot reload the root key, so the previous one stays in use: {error}")
+        })?;
         let Some(keys) = keys else {
             return Ok(());
         };
         if self.keyring.root_keys().as_ref() != Some(&keys) {
             let newest = keys.newest().recipient();
-            tracing::info!(%newest, "new root keys of this node");
+            tracing::info!(%newest, "loaded new root keys");
             self.keyring.set_root_keys(keys);
         }
         Ok(())
@@ -208,12 +212,12 @@ impl KeyFiles {
         let proposal = self.group.own_proposal(command);
         match self.group.propose(proposal).await {
             Ok(Outcome::Refused(refusal)) => Err(format!(
-                "root key {} of this node is not taken up: {refusal}",
+                "cannot enroll root key {} of this node: {refusal}",
                 newest.recipient()
             )),
             Ok(_) => {
                 let root_key = newest.recipient();
-                tracing::info!(%root_key, "the Region opens with this root key");
+                tracing::info!(%root_key, "enrolled the root key in the Region");
                 Ok(())
             }
             // The next round tries again.
@@ -265,8 +269,8 @@ pub(crate) fn alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
         // Domain keys are open in memory. After a restart they would not be.
         if state.is_root_key_retired(newest) {
             return Some(format!(
-                "root key {newest} of this node was retired: put the file of another node in its \
-                 place before this one restarts"
+                "root key {newest} of this node was retired: replace the file with a copy from \
+                 another node before this node restarts"
             ));
         }
         (!is_related(state, &keys)).then(|| {
@@ -286,9 +290,10 @@ fn lacking_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     let mut enrolled = state.root_keys().into_iter();
     let lacking = enrolled.find(|name| keys.find(*name).is_none())?;
     Some(format!(
-        "root key {lacking} opens the Region and is not in the file of this node. Unless a newer \
-         file is on its way here, a node has had one that is not this Region's: put the right one \
-         on every node, then `meridian root-key retire` and `meridian domain-key rotate`"
+        "root key {lacking} is enrolled in the Region but missing from this node's file. Unless a \
+         newer file is being distributed, some node has used a file that is not this Region's: put \
+         the correct file on every node, then run `meridian root-key retire` and `meridian \
+         domain-key rotate`"
     ))
 }
 
@@ -296,7 +301,7 @@ fn closed_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     // A witness has no domain keys.
     if keyring.root_keys().is_none() && !state.domain_versions().is_empty() {
         return Some(
-            "the root key of this node is sealed, so that calls fail here: `meridian root-key \
+            "the root key of this node is sealed, so requests to it fail: run `meridian root-key \
              unlock`"
                 .to_owned(),
         );
@@ -305,8 +310,8 @@ fn closed_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     let mut versions = state.domain_versions().into_iter();
     let closed = versions.find(|version| keyring.domain_key(*version).is_none())?;
     Some(format!(
-        "the root keys of this node do not open domain key {closed}, so that calls fail here: put \
-         the file of another node in their place"
+        "the root keys of this node cannot unwrap domain key {closed}, so requests to it fail: \
+         replace the root key file with a copy from another node"
     ))
 }
 

@@ -37,7 +37,7 @@ pub async fn new_recipient(
 /// The file, opened by the first of the tokens that can. No PIN is sent twice. Blocks its thread,
 /// which is one of a runtime with several.
 pub fn open(file: &FileProvider, tokens: &[RootTokenConfig]) -> Result<FileProvider, RootKeyError> {
-    let mut said = vec![format!("no token opens `{}`", file.path().display())];
+    let mut said = vec![format!("no token can unlock `{}`", file.path().display())];
     for config in tokens {
         let opened = async {
             let secret = secret_for(file, config)?;
@@ -72,7 +72,7 @@ fn secret_for(file: &FileProvider, config: &RootTokenConfig) -> Result<TokenSecr
     let found = secrets
         .into_iter()
         .find(|secret| secret.token == config.label);
-    let none = "the file is not sealed for it: `meridian root-key seal --new-tokens`";
+    let none = "the file is not sealed with this token: run `meridian root-key seal --new-tokens`";
     found.ok_or_else(|| TokenError::Module(none.into()))
 }
 

@@ -63,7 +63,7 @@ impl Session {
         let mut phase = self.phase.lock().await;
         // Of many calls that meet one loss, the first ends the session, and none the next one.
         if matches!(&*phase, Phase::Open(open) if Arc::ptr_eq(open, &token)) {
-            tracing::warn!(token = self.address.label, %error, "a session has ended");
+            tracing::warn!(token = self.address.label, %error, "lost the session with the token");
             *phase = next;
         }
         reply
@@ -102,12 +102,12 @@ impl Session {
         let label = &self.address.label;
         match opened {
             Ok(token) => {
-                tracing::info!(token = label, "logged in");
+                tracing::info!(token = label, "logged in to the token");
                 Phase::Open(token.clone())
             }
             Err(error) => {
                 if !matches!(before, Phase::Failed(known, _) if known == error) {
-                    tracing::warn!(token = label, %error, "cannot log in");
+                    tracing::warn!(token = label, %error, "cannot log in to the token");
                 }
                 Phase::Failed(error.clone(), Instant::now())
             }

@@ -54,8 +54,8 @@ impl Founding {
         let engine = self.config.engine().map_err(|error| error.to_string())?;
         if !engine.may_found() {
             return Err(format!(
-                "node {} does not found its Region: start the node with the lowest number, and \
-                 send the command there",
+                "node {} cannot found its Region: start the node with the lowest number, and send \
+                 the command there",
                 self.config.node
             ));
         }
@@ -109,7 +109,7 @@ impl Founding {
 
     async fn search_backups(&self) -> Option<String> {
         let searched = timeout(BACKUP_TIMEOUT, earlier_backup(&self.config)).await;
-        match searched.unwrap_or_else(|_| Err("it does not answer".to_owned())) {
+        match searched.unwrap_or_else(|_| Err("it does not respond".to_owned())) {
             Ok(None) => None,
             Ok(Some(backup)) => Some(format!(
                 "its data directory is empty, but the Region has an earlier history: {backup}. \

@@ -66,7 +66,7 @@ impl Metrics {
         }
         page.gauge(
             "meridian_backup_configured",
-            "1 when this node makes backups while it leads.",
+            "1 if this node is configured to take backups when it is the leader.",
             flag(self.backups.is_some()),
         );
         if let Some(plan) = &self.backups {
@@ -93,13 +93,12 @@ impl Metrics {
         page.sample("meridian_build_info", &[("version", version)], 1.0);
         page.gauge(
             "meridian_node_ready",
-            "1 while the node may be sent calls.",
+            "1 while the node is ready for requests.",
             flag(self.readiness.is_ready()),
         );
         page.gauge(
             "meridian_node_admitted",
-            "1 while the node takes part in its Region; 0 for long when it went back to an earlier \
-             state of its disk.",
+            "1 while the node is admitted to its Region. Stays 0 if its disk was rolled back.",
             flag(self.group.is_admitted()),
         );
         page.gauge(
@@ -119,13 +118,13 @@ impl Metrics {
         );
         page.gauge(
             "meridian_node_leader",
-            "1 while the node leads its Region.",
+            "1 while the node is its Region's leader.",
             flag(self.group.is_leader()),
         );
         page.gauge(
             "meridian_node_members_unpinned",
-            "Members of the Region whose keys are not pinned yet: any certificate of their number \
-             counts.",
+            "Members whose keys are not pinned yet, so any valid certificate with their node \
+             number is accepted.",
             whole(self.group.unpinned_members() as u64),
         );
         page.gauge(
@@ -135,23 +134,24 @@ impl Metrics {
         );
         page.gauge(
             "meridian_disk_reserve_bytes",
-            "Free space below which calls are refused, because it is the log's.",
+            "Disk space reserved for the Raft log. Requests are rejected when less is free.",
             whole(self.space.reserve_bytes()),
         );
         page.gauge(
             "meridian_root_key_tokens_failing",
-            "PKCS#11 tokens of the configuration that do not open the root key.",
+            "Configured PKCS#11 tokens that cannot unlock the root key.",
             whole(self.root_tokens.alarms().len() as u64),
         );
         page.gauge(
             "meridian_audit_files_damaged",
-            "Compressed audit files on this node, copies among them, that were found damaged.",
+            "Damaged compressed audit files on this node, including copies.",
             whole(self.audit_scrub.damaged_count() as u64),
         );
         if let Some(lag) = self.covered.lag() {
             page.gauge(
                 "meridian_audit_lag_seconds",
-                "How old the oldest audit record may be that no other Region remembers.",
+                "Upper bound on the age of the oldest audit record that no other Region has \
+                 countersigned.",
                 lag.as_secs_f64(),
             );
         }
@@ -159,7 +159,7 @@ impl Metrics {
         page.family(
             name,
             Kind::Gauge,
-            "When the node's certificates end, in seconds since the epoch.",
+            "Expiry time of the node's certificates, in seconds since the epoch.",
         );
         for end in self.certificates.ends() {
             let labels = [("certificate", end.purpose.name())];
@@ -167,12 +167,12 @@ impl Metrics {
         }
         page.gauge(
             "meridian_region_feature_level",
-            "The feature level that the Region goes by.",
+            "The Region's current feature level.",
             whole(state.level().number().into()),
         );
         page.gauge(
             "meridian_node_known_feature_level",
-            "The newest feature level that the node knows.",
+            "The highest feature level that the node supports.",
             whole(self.group.own_release().knows.number().into()),
         );
         page.gauge("meridian_raft_term", "Raft term.", whole(status.term));
@@ -185,17 +185,17 @@ impl Metrics {
         if let Some(version) = state.domain_versions().last() {
             page.gauge(
                 "meridian_domain_key_version",
-                "The domain key in use.",
+                "Version of the current domain key.",
                 whole((*version).into()),
             );
             page.gauge(
                 "meridian_domain_key_materials_waiting",
-                "Materials that are still to be moved under it.",
+                "Key materials not yet rewrapped with the current domain key.",
                 whole(earlier_materials(state)),
             );
             page.gauge(
                 "meridian_root_keys",
-                "Root keys that open the Region; over 1 until earlier ones are retired.",
+                "Root keys enrolled in the Region. Above 1 until previous ones are retired.",
                 whole(state.root_keys().len() as u64),
             );
         }
@@ -203,14 +203,14 @@ impl Metrics {
         if let Some(days) = state.access_key_days_left() {
             page.gauge(
                 "meridian_access_key_days_left",
-                "Days for which every access key can be checked here without the identity home.",
+                "Days for which this Region can verify every access key without the identity home.",
                 whole(days.into()),
             );
         }
         page.gauge(
             "meridian_region_time_held_back_seconds",
-            "How far the Region's clocks are ahead of the time by which keys are deleted and \
-             rotated; over 3600 when a jump waits for somebody to confirm it.",
+            "How far the Region's clocks are ahead of the time used to delete and rotate keys. \
+             Above 3600 while a clock jump awaits confirmation.",
             whole(state.held_back_ms()) / 1e3,
         );
         page.gauge(
@@ -226,7 +226,7 @@ fn calls(page: &mut Page, operations: &BTreeMap<&'static str, Figures>) {
     page.family(
         name,
         Kind::Counter,
-        "Calls of known callers, by operation and error code; `error` is empty for successes.",
+        "Authenticated requests, by operation and error code; `error` is empty for successes.",
     );
     for (operation, figures) in operations {
         for (error, count) in &figures.outcomes {
@@ -238,7 +238,7 @@ fn calls(page: &mut Page, operations: &BTreeMap<&'static str, Figures>) {
     page.family(
         name,
         Kind::Histogram,
-        "From the request's head to its durable audit record.",
+        "Request latency, from receiving the headers until the audit record is durable.",
     );
     for (operation, figures) in operations.iter().filter(|(_, figures)| figures.timed > 0) {
         let bucket = |page: &mut Page, bound: &str, count| {
@@ -270,13 +270,13 @@ fn unidentified(page: &mut Page, tallies: &[(&'static str, Tally)]) {
     each(
         page,
         "meridian_api_unidentified_refusals_total",
-        "Requests refused before it was known who sends them, by error code.",
+        "Requests rejected before authentication, by error code.",
         |tally| tally.refused,
     );
     each(
         page,
         "meridian_api_unidentified_refusals_left_out_total",
-        "Those of them without an audit record of their own.",
+        "Unauthenticated requests without an individual audit record.",
         |tally| tally.left_out,
     );
 }
@@ -288,33 +288,33 @@ fn directory(page: &mut Page, state: &State) {
     let voters = directory.voters.len() as u64;
     page.gauge(
         "meridian_region_directory_generation",
-        "The directory in force.",
+        "Generation of the current directory of Regions.",
         whole(directory.generation),
     );
     page.gauge(
         "meridian_region_voters",
-        "Regions that vote.",
+        "Number of voting Regions.",
         whole(voters),
     );
     page.gauge(
         "meridian_region_directory_proposed",
-        "1 while a change of the directory is accepted here and not known to be agreed on.",
+        "1 while a directory change is accepted here but not known to be committed.",
         flag(state.next_directory().is_some()),
     );
     page.gauge(
         "meridian_region_directory_reading",
-        "1 while what was agreed on before the last change is read from other Regions.",
+        "1 while the Region catches up with other Regions after a directory change.",
         flag(state.is_survey_open()),
     );
     page.gauge(
         "meridian_region_excluded",
-        "1 when the Region was removed or went back to an earlier state; it does not serve.",
+        "1 if the Region was removed or rolled back, and so does not serve requests.",
         flag(state.is_excluded()),
     );
     page.gauge(
         "meridian_region_isolated_peers",
-        "Regions with which an operator has stopped the messages; the Region itself stands for \
-         all.",
+        "Regions that an operator has isolated from this one. Isolation from all peers counts as \
+         1.",
         whole(state.isolated().count() as u64),
     );
 }
@@ -329,7 +329,7 @@ fn leader(page: &mut Page, link: &LinkStatus) {
     } = link;
     page.gauge(
         "meridian_region_unsettled_keys",
-        "Keys whose control record is being agreed on.",
+        "Keys with an uncommitted change to their control record.",
         whole(*unsettled_keys),
     );
     page.gauge(
@@ -344,13 +344,13 @@ fn leader(page: &mut Page, link: &LinkStatus) {
         .unwrap_or_default();
     page.gauge(
         "meridian_region_rotation_wait_seconds",
-        "How long the longest of them has waited.",
+        "Longest time that a pending rotation has waited for other Regions.",
         whole(longest) / 1e3,
     );
     for (name, help) in [
         (
             "meridian_region_messages_total",
-            "Messages of other Regions, by what became of them.",
+            "Messages from other Regions, by outcome.",
         ),
         (
             "meridian_region_letters_total",
@@ -364,7 +364,7 @@ fn leader(page: &mut Page, link: &LinkStatus) {
     page.family(
         "meridian_region_alarms_total",
         Kind::Counter,
-        "Alarms since this node leads, by kind.",
+        "Alarms since this node became the leader, by kind.",
     );
     for (alarm, count) in alarm_counts {
         page.sample(
@@ -404,8 +404,7 @@ fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
     };
     page.gauge(
         "meridian_backup_overdue",
-        "1 when no backup has what was changed in the last minutes, or no whole one was made for \
-         long.",
+        "1 if recent changes are not backed up, or a full backup is overdue.",
         flag(is_overdue),
     );
     page.gauge(
@@ -429,17 +428,17 @@ fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
     };
     page.gauge(
         "meridian_backup_age_seconds",
-        "Age of the newest state that a backup has.",
+        "Age of the newest backed-up state.",
         (now - last.taken).as_secs_f64(),
     );
     page.gauge(
         "meridian_backup_whole_age_seconds",
-        "Age of the whole backup that it begins with.",
+        "Age of the latest full backup.",
         (now - last.whole_taken).as_secs_f64(),
     );
     page.gauge(
         "meridian_backup_bytes",
-        "Size of all files that lead to it.",
+        "Total size of the latest full backup and its incremental backups.",
         whole(last.bytes),
     );
 }
@@ -462,13 +461,13 @@ fn peers<'a>(page: &mut Page, peers: impl Iterator<Item = (&'a str, &'a PeerStat
     each(
         page,
         "meridian_region_peer_lag_entries",
-        "Entries of the peer's log that are not known here.",
+        "Replication lag behind the peer, in log entries.",
         |status| status.lag.map(whole),
     );
     each(
         page,
         "meridian_region_peer_canary_age_seconds",
-        "Time since all that the peer had committed was known here.",
+        "Time since this Region was last fully caught up with the peer.",
         |status| Some(whole(status.canary_age_ms) / 1e3),
     );
     each(
@@ -480,7 +479,7 @@ fn peers<'a>(page: &mut Page, peers: impl Iterator<Item = (&'a str, &'a PeerStat
     for (name, help) in [
         (
             "meridian_region_peer_messages_refused_total",
-            "Messages in the peer's name that were refused, by reason.",
+            "Rejected messages that claimed to be from the peer, by reason.",
         ),
         (
             "meridian_region_peer_letters_refused_total",

@@ -161,7 +161,8 @@ impl Exporter {
                     if reminded.is_none_or(|at: Instant| at.elapsed() > REMIND_EVERY) {
                         reminded = Some(Instant::now());
                         let to = self.collector.address();
-                        tracing::warn!(%error, to, calls = calls.len(), "traces of calls are lost");
+                        tracing::warn!(%error, to, calls = calls.len(),
+                            "cannot export request traces");
                     }
                 }
             }

@@ -66,7 +66,7 @@ impl Service {
         record: Record<'_>,
     ) -> impl Future<Output = Result<(), AuditFailure>> + use<'s> {
         self.audit.append(record).map_err(|error| {
-            tracing::error!(%error, "audit record not written; the call fails");
+            tracing::error!(%error, "cannot write the audit record; the request fails");
             // A full disk has room again some time; any other failure is for good.
             if !matches!(error, AuditError::Full { .. }) {
                 self.readiness.refuse();

@@ -81,7 +81,7 @@ fn what_nobody_known_signed_for_now_is_refused() {
     let with = |change: fn(&mut Value, u64)| provider.token(&claims(|c| change(c, now)));
     assert!(refused(&with(|c, now| c["exp"] = now.into())).starts_with("Token expired"));
     assert!(refused(&with(|c, now| c["nbf"] = (now + 400).into())).contains("not valid yet"));
-    assert!(refused(&with(|c, _| c["iss"] = "https://else.example".into())).contains("is no [["));
+    assert!(refused(&with(|c, _| c["iss"] = "https://else.example".into())).contains("not an [["));
     assert!(refused(&with(|c, _| c["sub"] = Value::Null)).contains("lacks iss, sub"));
     // Of the same name, and another key.
     let other = Provider::new("1").token(&claims(|_| {}));

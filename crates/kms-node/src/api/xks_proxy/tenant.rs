@@ -65,7 +65,10 @@ impl Tenant {
         match read {
             Ok(secrets) => *self.secrets.write().unwrap_or_else(PoisonError::into_inner) = secrets,
             Err(_) if was_unusable => {}
-            Err(error) => tracing::warn!(error, "the XKS proxy keeps the credentials that it has"),
+            Err(error) => tracing::warn!(
+                error,
+                "cannot reload the XKS proxy's credentials; keeping the previous ones"
+            ),
         }
     }
 
@@ -95,7 +98,7 @@ impl Tenant {
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         match bucket.take(self.rate, Instant::now()) {
             true => Ok(()),
-            false => Err(ErrorName::Throttling.because("the prefix has used up its request rate")),
+            false => Err(ErrorName::Throttling.because("the prefix has exceeded its request rate")),
         }
     }
 }
@@ -109,8 +112,8 @@ fn read(path: &Path) -> Result<Secrets, String> {
     // A file of comments shuts everybody out; an empty one is being written.
     secrets.filter(|_| !text.is_empty()).ok_or_else(|| {
         format!(
-            "`{}`: each line is an access key id, 20 to 30 of A-Z and 2-7, and a secret of 43 to \
-             64 characters",
+            "`{}`: each line must have an access key id (20 to 30 characters from A-Z and 2-7) and \
+             a secret (43 to 64 characters)",
             path.display()
         )
     })

@@ -110,7 +110,7 @@ impl CustomKeyStores {
             match self.clusters.run(store, Operation::DestroyKey(label)).await {
                 Ok(_) => self.propose(KeyStoreChange::ForgetKey(key)).await,
                 Err(fault) => {
-                    tracing::warn!(%key, %fault, "the token still has a key that is deleted");
+                    tracing::warn!(%key, %fault, "a deleted key is not removed from the token yet");
                     has_failed = true;
                 }
             }
@@ -124,7 +124,7 @@ impl CustomKeyStores {
     async fn propose(&self, change: KeyStoreChange) {
         let proposal = self.group.own_proposal(Command::KeyStore(Box::new(change)));
         if let Err(error) = self.group.propose(proposal).await {
-            tracing::info!(%error, "a change of a custom key store has to wait");
+            tracing::info!(%error, "a change to a custom key store is delayed");
         }
     }
 }

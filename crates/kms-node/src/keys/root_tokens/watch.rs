@@ -52,11 +52,13 @@ impl RootTokens {
         let alarm = |(label, outcome): (&String, &Result<(), TokenError>)| {
             let error = outcome.as_ref().err()?;
             let advice = match error {
-                TokenError::WrongPin => "; no node sends it until it or `pin_generation` changes",
+                TokenError::WrongPin => {
+                    "; nodes do not retry until the PIN or `pin_generation` changes"
+                }
                 _ => "",
             };
             Some(format!(
-                "token `{label}` does not open the root key: {error}{advice}"
+                "token `{label}` cannot unlock the root key: {error}{advice}"
             ))
         };
         self.outcomes().iter().filter_map(alarm).collect()
@@ -94,9 +96,10 @@ impl RootTokens {
             let before = self.outcomes().insert(token.label.clone(), outcome.clone());
             match &outcome {
                 _ if before.as_ref() == Some(&outcome) => {}
-                Ok(()) => tracing::info!(token = token.label, "opens the root key"),
+                Ok(()) => tracing::info!(token = token.label, "the token can unlock the root key"),
                 Err(error) => {
-                    tracing::warn!(token = token.label, %error, "does not open the root key")
+                    tracing::warn!(token = token.label, %error,
+                        "the token cannot unlock the root key")
                 }
             }
             next_round(LOOK_EVERY).await;

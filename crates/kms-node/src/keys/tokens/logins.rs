@@ -79,7 +79,7 @@ impl Logins {
         if self.group.propose(proposal.clone()).await.is_err() {
             tracing::warn!(
                 token = token.name(),
-                "other nodes do not know yet how a login has ended"
+                "the result of a token login is not replicated to the other nodes yet"
             );
             let group = self.group.clone();
             tokio::spawn(async move { group.propose_within(proposal, REPORT_DEADLINE).await });
@@ -122,7 +122,7 @@ impl Logins {
             && let Ok(id) = pin.id().await
             && let Err(error) = self.remember(token, id)
         {
-            tracing::warn!(%error, "this node's disk does not say that a PIN was refused");
+            tracing::warn!(%error, "cannot record on disk that a PIN was rejected");
         }
         outcome
     }
