@@ -45,19 +45,19 @@ groups:
             / sum(rate(meridian_api_calls_total[5m])) > 0.01
         for: 2m
         labels: {severity: page}
-        annotations: {summary: More than one call in a hundred fails through no fault of its caller.}
+        annotations: {summary: More than 1% of requests fail with server errors.}
       - alert: MeridianCallsSlow
         expr: |
           histogram_quantile(0.99, sum by (operation, le) (
             rate(meridian_api_call_seconds_bucket{operation=~"Encrypt|Decrypt|GenerateDataKey"}[5m]))) > 0.25
         for: 10m
         labels: {severity: ticket}
-        annotations: {summary: One cryptographic call in a hundred takes longer than 250 ms.}
+        annotations: {summary: The p99 latency of cryptographic requests exceeds 250 ms.}
       - alert: MeridianCallsThrottled
         expr: sum by (operation) (rate(meridian_api_calls_total{error="ThrottlingException"}[5m])) > 1
         for: 10m
         labels: {severity: ticket}
-        annotations: {summary: Calls are refused because their account makes too many.}
+        annotations: {summary: Requests are throttled because an account exceeds its rate limit.}
 
   - name: meridian-nodes
     rules:
@@ -67,34 +67,34 @@ groups:
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianNodeNotReady"}) and on (job, instance) up == 0)
         for: 2m
         labels: {severity: page}
-        annotations: {summary: A node takes no calls.}
+        annotations: {summary: A node is not ready for requests.}
       - alert: MeridianNodeNotAdmitted
         expr: |
           meridian_node_admitted == 0
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianNodeNotAdmitted"}) and on (job, instance) up == 0)
         for: 5m
         labels: {severity: page}
-        annotations: {summary: "A node takes no part in its Region: its disk went back to an earlier state."}
+        annotations: {summary: "A node is not admitted to its Region, for example after a disk rollback. Check its log."}
       - alert: MeridianDiskNearlyFull
         expr: |
           meridian_disk_free_bytes < 2 * meridian_disk_reserve_bytes
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianDiskNearlyFull"}) and on (job, instance) up == 0)
         for: 5m
         labels: {severity: page}
-        annotations: {summary: Soon a node refuses calls because the rest of its disk is for the log.}
+        annotations: {summary: A node is low on disk space and will soon reject requests.}
       - alert: MeridianCertificateEnds
         expr: |
           meridian_certificate_end_seconds - time() < 60 * 86400
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianCertificateEnds"}) and on (job, instance) up == 0)
         labels: {severity: ticket}
-        annotations: {summary: A certificate of a node ends within 60 days.}
+        annotations: {summary: A certificate of a node expires within 60 days.}
       - alert: MeridianTokenFails
         expr: |
           meridian_root_key_tokens_failing > 0
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianTokenFails"}) and on (job, instance) up == 0)
         for: 5m
         labels: {severity: page}
-        annotations: {summary: A token does not open the root key. With the last one the Region would not start again.}
+        annotations: {summary: A PKCS#11 token cannot unlock the root key. The Region cannot restart if all tokens fail.}
       - alert: MeridianAuditFileDamaged
         expr: |
           meridian_audit_files_damaged > 0
@@ -108,7 +108,7 @@ groups:
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianAuditNotRemembered"}) and on (job, instance) up == 0)
         for: 5m
         labels: {severity: ticket}
-        annotations: {summary: What a node records could be changed unnoticed since no other Region remembers it.}
+        annotations: {summary: No other Region has countersigned a node's recent audit records. Tampering could go undetected.}
       - alert: MeridianSecondHistory
         expr: |
           meridian_node_foreign_nodes > 0
@@ -143,7 +143,7 @@ groups:
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianBackupOverdue"}) and on (job, instance) up == 0)
         for: 10m
         labels: {severity: page}
-        annotations: {summary: What was changed in the last minutes is in no backup.}
+        annotations: {summary: Recent changes are not backed up or a full backup is overdue.}
 
   - name: meridian-regions
     rules:
@@ -152,53 +152,53 @@ groups:
           meridian_region_excluded == 1
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianRegionExcluded"}) and on (job, instance) up == 0)
         labels: {severity: page}
-        annotations: {summary: A Region was removed or went back to an earlier state. It does not serve.}
+        annotations: {summary: A Region was removed or rolled back. It does not serve requests.}
       - alert: MeridianRegionBehind
         expr: |
           meridian_region_peer_canary_age_seconds > 60
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianRegionBehind"}) and on (job, instance) up == 0)
         for: 1m
         labels: {severity: page}
-        annotations: {summary: A Region is down or cut off from this one.}
+        annotations: {summary: A Region is down or unreachable from this one.}
       - alert: MeridianRotationWaits
         expr: |
           meridian_region_rotation_wait_seconds > 3600
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianRotationWaits"}) and on (job, instance) up == 0)
         labels: {severity: ticket}
-        annotations: {summary: A key does not rotate because a Region does not answer.}
+        annotations: {summary: A key rotation is blocked by a Region that does not respond.}
       - alert: MeridianMessagesRefused
         expr: increase(meridian_region_peer_messages_refused_total{reason!="generation"}[10m]) > 0
         labels: {severity: ticket}
-        annotations: {summary: "Somebody speaks in a Region's name who may not: an old disk, a wrong key, or a thief."}
+        annotations: {summary: "Messages that claim to be from a Region are rejected. Possible causes: an old disk, a wrong key, or an attacker."}
       - alert: MeridianProtocolAlarm
         expr: increase(meridian_region_alarms_total[10m]) > 0
         labels: {severity: ticket}
-        annotations: {summary: "The log event \"alarm of the Region protocol\" has the sentence."}
+        annotations: {summary: "Cross-Region replication raised an alarm. Search the log for \"alarm of the Region protocol\"."}
       - alert: MeridianClocksDisagree
         expr: |
           meridian_region_time_held_back_seconds > 3600
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianClocksDisagree"}) and on (job, instance) up == 0)
         for: 5m
         labels: {severity: page}
-        annotations: {summary: The clocks jumped. No key is deleted or rotated until somebody confirms the time.}
+        annotations: {summary: The clocks jumped. Key deletion and rotation ignore the jump until it is confirmed.}
       - alert: MeridianDirectoryUndecided
         expr: |
           meridian_region_directory_proposed == 1
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianDirectoryUndecided"}) and on (job, instance) up == 0)
         for: 10m
         labels: {severity: ticket}
-        annotations: {summary: A change of the Regions was begun and has no majority.}
+        annotations: {summary: A change to the set of Regions is waiting for a majority.}
       - alert: MeridianAccessKeysAge
         expr: |
           meridian_access_key_days_left < 60
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianAccessKeysAge"}) and on (job, instance) up == 0)
         for: 1h
         labels: {severity: ticket}
-        annotations: {summary: The identity home does not renew access keys. When they end nobody can sign.}
+        annotations: {summary: The identity home is not renewing access keys. Authentication will fail when they expire.}
       - alert: MeridianRootKeysOpen
         expr: |
           meridian_root_keys > 1
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianRootKeysOpen"}) and on (job, instance) up == 0)
         for: 1d
         labels: {severity: ticket}
-        annotations: {summary: A root key that was replaced still opens the Region.}
+        annotations: {summary: A replaced root key has not been retired.}
