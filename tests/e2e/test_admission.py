@@ -83,9 +83,9 @@ def test_a_node_that_went_back_is_refused_and_comes_back_as_a_new_one(cluster, t
     set_back(cluster, copy)
     start_without_waiting(cluster, VICTIM)
 
-    text = refused(cluster, VICTIM, "went back to an earlier state of its disk")
+    text = refused(cluster, VICTIM, "its disk was rolled back")
     assert f"meridian node replace {VICTIM} --in {REGION}" in text
-    lines = [line for line in log(cluster, VICTIM).splitlines() if "takes no part in its Region" in line]
+    lines = [line for line in log(cluster, VICTIM).splitlines() if "is not admitted to its Region: " in line]
     assert len(lines) == 1, lines
     assert not is_ready(view(cluster, VICTIM)["api"])
     with pytest.raises(ClientError) as error:
@@ -102,7 +102,7 @@ def test_a_node_that_went_back_is_refused_and_comes_back_as_a_new_one(cluster, t
     # A restart changes nothing.
     cluster.kill(f"{REGION}/{VICTIM}")
     start_without_waiting(cluster, VICTIM)
-    refused(cluster, VICTIM, "went back")
+    refused(cluster, VICTIM, "rolled back")
 
     member = next(m for m in view(cluster, 1)["raft"]["members"] if m["node"] == VICTIM)
     operate(cluster, "remove", VICTIM)
@@ -110,7 +110,7 @@ def test_a_node_that_went_back_is_refused_and_comes_back_as_a_new_one(cluster, t
     cluster.kill(f"{REGION}/{VICTIM}")
     shutil.rmtree(directory(cluster, VICTIM))
     start_without_waiting(cluster, VICTIM)
-    wait_until(lambda: "no member of its Region yet" in not_admitted(cluster, VICTIM), "the new node waits")
+    wait_until(lambda: "not a member of its Region yet" in not_admitted(cluster, VICTIM), "the new node waits")
     addresses = ["--cluster-address", member["cluster"], "--api-address", view(cluster, VICTIM)["api"]]
     operate(cluster, "add", VICTIM, *addresses)
     operate(cluster, "promote", VICTIM)
@@ -130,7 +130,7 @@ def test_a_node_with_an_emptied_disk_founds_no_region_of_its_own(cluster):
     cluster.kill(f"{REGION}/1")
     shutil.rmtree(directory(cluster, 1))
     start_without_waiting(cluster, 1)
-    refused(cluster, 1, "went back to an earlier state of its disk")
+    refused(cluster, 1, "its disk was rolled back")
     assert [k["KeyId"] for k in gateway(cluster, REGION).list_keys()["Keys"]].count(key) == 1
 
 

@@ -112,7 +112,7 @@ def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key, tmp_path
     assert unseen["node"] == 1 and "from a copy" in unseen["why"]
     verdict = meridian("key", "safe-to-delete", key, "--data-dir", cluster.data_dir, "--json", check=False)
     assert json.loads(verdict.stdout)["verdict"] != "safe"
-    assert "Not seen: what node 1" in meridian("audit", "tail", "--data-dir", cluster.data_dir, "--json").stderr
+    assert "Not searched: the records of node 1" in meridian("audit", "tail", "--data-dir", cluster.data_dir, "--json").stderr
 
     copy = max((cluster.data_dir / HOME).glob("*/data/audit-copies/1"), key=lambda path: len(full_files(path)))
     event = json.loads(whole_lines(files_in(copy)[-1])[0])["eventID"]

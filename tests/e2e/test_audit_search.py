@@ -71,7 +71,7 @@ def test_refusals_and_newest_records_are_found_by_what_they_are_about(cluster, k
     sealed = audit(cluster, "audit", "tail", "--key", "alias/audited", "--event", "Encrypt", "--context", "tenant=t2")
     assert [event["requestParameters"]["encryptionContext"] for event in sealed["events"]] == [{"tenant": "t2"}]
     in_words = meridian("audit", "tail", "-n", "3", "--data-dir", cluster.data_dir).stdout
-    assert len(in_words.splitlines()) == 4 and "records, the oldest of" in in_words
+    assert len(in_words.splitlines()) == 4 and "records, the oldest from" in in_words
     unknown = audit(cluster, "audit", "who", "alias/nobody", check=False)
     assert unknown.returncode == 1 and "alias/nobody" in unknown.stderr
 
@@ -96,7 +96,7 @@ def test_a_key_is_called_safe_only_when_everybody_was_asked(cluster, key):
     try:
         doubted = safe_to_delete(cluster, unused)
         assert doubted["verdict"] == "unknown"
-        assert f"node {follower} of {HOME} was not seen" in doubted["unknown"][0]
+        assert f"node {follower} of {HOME} could not be checked" in doubted["unknown"][0]
     finally:
         cluster.start(f"{HOME}/{follower}")
         cluster.wait_ready()

@@ -86,14 +86,14 @@ def test_the_owner_of_a_region_changes_no_record_unseen(cluster):
     assert gone.returncode == 1 and missing.startswith(f"{HOME}-3-")
     assert json.loads(meridian(*everything, "--lost", missing).stdout)["unseen"] == [missing]
     keepers = [word for path in cluster.data_dir.glob("*/*/data/remembered") for word in ("--remembered", path)]
-    assert "Not seen" in meridian("audit", "verify", "--log", away, *keepers).stdout
+    assert "Not checked: the log" in meridian("audit", "verify", "--log", away, *keepers).stdout
     assert str(whole) in meridian("audit", "verify", "--log", whole, *keepers, check=False).stderr
     records(cluster, 1).write_text("".join(genuine[1][:10] + genuine[1][11:]))
     # The node starts with what is there, and the others do not go along.
     cluster.up()
     node(cluster, HOME, 1).generate_random(NumberOfBytes=8)
     logs = lambda: "".join(path.read_text() for path in cluster.log_files())  # noqa: E731
-    wait_until(lambda: "is not countersigned" in logs() or "lacks records" in logs(), "an alarm")
+    wait_until(lambda: "cannot countersign" in logs() or "lacks records" in logs(), "an alarm")
 
     # Node 3 has begun another log, which does not stand for the one before.
     node(cluster, HOME, 3).generate_random(NumberOfBytes=8)

@@ -261,7 +261,7 @@ def test_a_region_comes_back_among_others_and_follows_what_they_know(two_regions
     try:
         guest.prepare()
         unconfirmed = guest.invite("--in", OTHER, verb="renew", check=False)
-        assert unconfirmed.returncode == 1 and f"`{REGION}` was heard" in unconfirmed.stderr
+        assert unconfirmed.returncode == 1 and f"`{REGION}` was last seen" in unconfirmed.stderr
         guest.invite("--in", OTHER, "--confirm", REGION, verb="renew")
         meridian("restore", backup, "--key", key, "--config", guest.configure(), "--confirm", REGION)
         guest.start()
@@ -336,7 +336,7 @@ def test_what_a_backup_is_refused_for(cluster, restored, key, tmp_path):
     stranger = tmp_path / "stranger.key"
     meridian("backup", "key", stranger)
     other = meridian("backup", "verify", backup, "--key", stranger, check=False)
-    assert other.returncode == 1 and "sealed for" in other.stderr
+    assert other.returncode == 1 and "encrypted for" in other.stderr
     # An operator cannot make somebody a recipient whom the nodes do not know.
     unknown = take(cluster, stranger, tmp_path / "two.backup", check=False)
     assert unknown.returncode == 1 and "backup_recipients" in unknown.stderr

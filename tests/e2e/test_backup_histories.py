@@ -117,7 +117,7 @@ def test_restore_lists_the_histories_and_restores_the_one_that_is_named(new_site
     # Its incarnation has been used now, also for a restore of an earlier history.
     site.stop()
     shutil.rmtree(site.data)
-    assert "new identity" in site.restore(*source, "--history", listed[2], check=False).stderr
+    assert "new incarnation" in site.restore(*source, "--history", listed[2], check=False).stderr
 
 
 def test_a_region_without_a_successful_backup_says_so_at_once(new_site, tmp_path):

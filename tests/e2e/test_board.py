@@ -14,7 +14,7 @@ from harness.prometheus import program
 
 BOARD = settings.ROOT / "deploy" / "grafana" / "meridian.json"
 # Nothing happens there that they count, and there are no backups.
-EMPTY = {"Age of the newest backup", "Alarms of the protocol"}
+EMPTY = {"Age of the newest backup", "Protocol alarms"}
 
 
 @pytest.fixture

@@ -72,8 +72,8 @@ def test_a_certificate_that_ends_soon_is_announced_and_renewed_without_a_lost_ca
     assert "certificate" not in alarms(cluster)
     for node in (1, 2, 3):
         reissue(cluster, node, days=20)
-    wait_until(lambda: alarms(cluster).count("ends in 20 days") == 3, "every node says so")
-    assert "ends in 20 days: renew it" in log(cluster, 2)
+    wait_until(lambda: alarms(cluster).count("expires in 20 days") == 3, "every node says so")
+    assert "expires in 20 days: renew it" in log(cluster, 2)
     status = json.loads(meridian("cert", "status", home(cluster, 2), "--json").stdout)
     assert [(line["owner"], line["days_left"]) for line in status] == [(f"node 2 of {REGION}", 20)]
 
@@ -84,12 +84,12 @@ def test_a_certificate_that_ends_soon_is_announced_and_renewed_without_a_lost_ca
         kms.update_key_description(KeyId=key, Description=str(time.monotonic()))
         time.sleep(0.02)
     assert "certificate" not in alarms(cluster)
-    assert all(log(cluster, node).count("new certificate of this node") == 2 for node in (1, 2, 3))
+    assert all(log(cluster, node).count("loaded a new node certificate") == 2 for node in (1, 2, 3))
 
 
 def test_certificates_that_no_restart_could_use_are_alarms(cluster):
     keys = {path: path.read_bytes() for path in (home(cluster, 2) / "node.key", cluster.data_dir / "pki" / "api.key")}
-    said = ("this node keeps its certificate", "a port keeps its certificate")
+    said = ("cannot update the node certificate", "cannot reload the certificate")
     try:
         for path in keys:
             path.write_text("a slip\n")
@@ -97,7 +97,7 @@ def test_certificates_that_no_restart_could_use_are_alarms(cluster):
     finally:
         for path, sound in keys.items():
             path.write_bytes(sound)
-    wait_until(lambda: "keeps its certificate" not in alarms(cluster), "all is well again")
+    wait_until(lambda: "previous one stays in use" not in alarms(cluster), "all is well again")
 
 
 def test_a_node_whose_certificate_has_ended_says_so_and_comes_back_with_a_new_one(cluster):
@@ -106,9 +106,9 @@ def test_a_node_whose_certificate_has_ended_says_so_and_comes_back_with_a_new_on
     cluster.local("stop", f"{REGION}/{victim}")
     reissue(cluster, victim, days=-2)
     cluster.local("start", f"{REGION}/{victim}", check=False, timeout_s=60)
-    wait_until(lambda: "has ended: other nodes and operators do not reach this one" in log(cluster, victim), "it says why")
+    wait_until(lambda: "has expired: other nodes and operators cannot connect" in log(cluster, victim), "it says why")
     others = [node for node in (1, 2, 3) if node != victim]
-    wait_until(lambda: any("a caller's certificate has ended" in log(cluster, node) for node in others), "so do the others")
+    wait_until(lambda: any("a caller's certificate has expired" in log(cluster, node) for node in others), "so do the others")
     renew(cluster, victim)
     cluster.wait_ready()
     assert gateway(cluster, REGION).create_key()["KeyMetadata"]["KeyId"]

@@ -193,7 +193,7 @@ def test_from_a_denied_call_to_its_statement(own, browser, payments):
     browser.click("Find the statement")
     browser.click("payments", "#which")
     browser.sees(f"user/ann may not Decrypt in {SECOND}.", "h1")
-    browser.sees("opens the key to identity policies, and none allows")
+    browser.sees("delegates access to identity policies, but none allows the request")
     # What ann has instead is there as it is written.
     assert "kms:DescribeKey" in browser.run("document.querySelector('#statements').textContent")
     browser.shot("denied")

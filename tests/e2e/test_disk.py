@@ -75,7 +75,7 @@ def test_a_node_that_starts_on_a_full_disk_waits_for_room(small):
     small.local("stop", f"{REGION}/1")
     ballast = fill(small, leave_kib=512)
     small.local("start", f"{REGION}/1", check=False, timeout_s=60)
-    wait_until(lambda: "the node waits for room" in log(small), "it says what it lacks")
+    wait_until(lambda: "will start when space is freed" in log(small), "it says what it lacks")
     process = node(small)["pid"]
     ballast.unlink()
     small.wait_ready()

@@ -130,12 +130,12 @@ def test_every_fault_of_local_clusters_is_a_step(cluster, tmp_path):
     what = " / ".join(fault["what"] for fault in report["faults"])
     for words in (
         "us-east-1 and eu-west-1: a round trip takes 160ms",
-        "us-east-1 and eu-west-1: 2% is lost",
+        "us-east-1 and eu-west-1: 2% packet loss",
         "us-east-1 and eu-west-1: 2mbit per second",
         "us-east-1 and eu-west-1: key material takes 2 s",
         "eu-west-1/2: disk full",
         ": clock +2m",
-        "is cut off from everybody else",
+        "is isolated",
     ):
         assert words in what, what
     assert held(report, "probe: eu-west-1 serves CreateKey") and held(report, "probe: eu-west-1 serves Encrypt")
@@ -281,11 +281,11 @@ def test_wrong_definition_is_refused_before_anything_starts(binary, tmp_path):
 def test_region_that_went_back_is_found_out(binary, tmp_path):
     report = drill(tmp_path / "store", "restore", "--quick", "--nodes", 1)
     events = [event["event"] for event in report["timeline"]]
-    assert any("serves nothing" in event for event in events)
-    assert any("is let in as incarnation" in event for event in events)
+    assert any("running but excluded" in event for event in events)
+    assert any("has joined as incarnation" in event for event in events)
     assert held(report, "every ciphertext opens") and report["rpo"]["acknowledged"] > 0
     # All three Regions count in the end: the rebuilt one opens what was sealed before it went back.
-    assert any("in the end: opening" in event and "in 3 Regions" in event for event in events)
+    assert any("in the end: decrypting" in event and "in 3 Regions" in event for event in events)
     assert processes_under(tmp_path) == []
 
 

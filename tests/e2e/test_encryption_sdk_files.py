@@ -67,14 +67,14 @@ def test_every_suite_decrypts_with_and_without_frames(reader: Reader, suite: Alg
     for frame_length in (4096, 0):
         message = encrypt(suite, keyring=reader.keyring, frame_length=frame_length)
         assert reader.decrypt(message, *flags) == PLAINTEXT
-        assert "it was changed" in reader.refusal(message[:-1] + bytes([message[-1] ^ 1]), *flags)
+        assert "it was modified" in reader.refusal(message[:-1] + bytes([message[-1] ^ 1]), *flags)
     if flags:
         assert "pass --allow-uncommitted" in reader.refusal(message)
 
 
 def test_the_length_of_a_non_framed_body_is_checked(reader: Reader) -> None:
     message = encrypt(keyring=reader.keyring, frame_length=0)
-    assert "cut off" in reader.refusal(message[:-1])
+    assert "truncated" in reader.refusal(message[:-1])
     before_length = message[: -(8 + len(PLAINTEXT) + 16)]
     assert "the limit is 1073741824" in reader.refusal(before_length + b"\xff" * 8)
 
@@ -92,7 +92,7 @@ def test_a_required_encryption_context_must_be_given(reader: Reader, suite: Algo
     assert reader.decrypt(message, "--context=id=7", "--context=stored=yes") == PLAINTEXT
     assert "required encryption context" in reader.refusal(message)
     assert "required encryption context" in reader.refusal(message, "--context=id=8")
-    assert "does not have stored=no" in reader.refusal(message, "--context=id=7", "--context=stored=no")
+    assert "does not contain stored=no" in reader.refusal(message, "--context=id=7", "--context=stored=no")
 
 
 def test_the_kms_rsa_keyring_decrypts_with_either_padding(reader: Reader) -> None:

@@ -213,7 +213,7 @@ def test_a_node_that_cannot_write_its_log_ends_and_comes_back_whole(faulty):
     assert "storage failed" in log() and "File too large" in log()
     sealed = gateway(faulty, AP).encrypt(KeyId=key, Plaintext=b"meanwhile")["CiphertextBlob"]
     faulty.local("start", f"{AP}/{follower}", check=False)
-    wait_until(lambda: "the node waits for room" in log(), "there is still none")
+    wait_until(lambda: "will start when space is freed" in log(), "there is still none")
     faulty.local("disk-free", f"{AP}/{follower}")
     faulty.wait_ready(AP)
     wait_until(lambda: len(set(applied(faulty, AP))) == 1, "it has caught up")
@@ -334,7 +334,7 @@ def test_faults_are_named_and_refused_clearly(faulty):
     for arguments, reason in (
         (("partition", US, "mars-north-1"), "mars-north-1"),
         (("partition", US, f"{EU}/9"), f"{EU}/9"),
-        (("partition", US, US), "nothing between"),
+        (("partition", US, US), "no link between"),
         (("partition", US), "<B>"),
         (("delay", US, EU, "soon"), "80ms"),
         (("delay", US, EU, "5ms", "--jitter", "6ms"), "jitter"),

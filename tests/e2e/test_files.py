@@ -98,15 +98,15 @@ def test_what_is_refused_leaves_nothing(cluster, key, run, tmp_path):
         result = run(*words, check=False)
         assert result.returncode == 1 and said in result.stderr, result.stderr
 
-    refused("exists: --force", "encrypt", text, "--key", key)
+    refused("exists: pass --force", "encrypt", text, "--key", key)
     refused("--any-key", "decrypt", sealed, "--output", tmp_path / "x")
     refused("none of these keys", "decrypt", sealed, "--key", other, "--output", tmp_path / "x")
-    refused("does not have of=test", "decrypt", sealed, "--any-key", "--context", "of=test", "--output", tmp_path / "x")
+    refused("not contain of=test", "decrypt", sealed, "--any-key", "--context", "of=test", "--output", tmp_path / "x")
     refused("NotFoundException", "encrypt", text, "--key", "alias/none", "--output", tmp_path / "x")
     changed = bytearray(sealed.read_bytes())
     changed[-400] ^= 1
     (tmp_path / "changed").write_bytes(changed)
-    refused("it was changed", "decrypt", tmp_path / "changed", "--any-key", "--output", tmp_path / "x")
+    refused("it was modified", "decrypt", tmp_path / "changed", "--any-key", "--output", tmp_path / "x")
     assert {path.name for path in tmp_path.iterdir()} == {"text", "text.encrypted", "changed"}
 
 

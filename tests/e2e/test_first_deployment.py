@@ -95,7 +95,7 @@ def test_the_page_works_when_pasted(binary, tmp_path):
         keys = shell.run("aws kms list-keys --output text; aws kms list-aliases --output text")
         assert "alias/first" in keys
         shell.lose("2")
-        assert "node 2 votes" in section("Replace a lost disk")
+        assert "node 2 is a voter" in section("Replace a lost disk")
         wait_until(lambda: "alias/first" in shell.run("aws kms list-aliases --output text"), "it serves")
         shell.run("meridian backup create --output backups")  # The page must work with several backups.
         shell.lose("1", "2", "3")

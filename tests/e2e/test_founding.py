@@ -111,7 +111,7 @@ def test_a_majority_of_empty_nodes_founds_nothing(deploy):
         shutil.rmtree(data(machines, node))
 
     start(machines, ONE, TWO)
-    stays_unready(machines, ONE, "node 3 does not answer")
+    stays_unready(machines, ONE, "node 3 does not respond")
     start(machines, THREE)
     stays_unready(machines, ONE, "meridian restore")
     refused = machines.operator("region", "found", check=False)

@@ -43,7 +43,7 @@ def test_a_healthy_region_with_keys_of_its_own_is_not_removed_by_a_bare_command(
     key = third.create_key()["KeyMetadata"]["KeyId"]
     third.create_alias(AliasName="alias/payroll", TargetKeyId=key)
     sealed = third.encrypt(KeyId=key, Plaintext=b"salaries")["CiphertextBlob"]
-    loss = (f"`{THIRD}` is alive", "1 key", "alias/payroll", f"--confirm {THIRD}")
+    loss = (f"`{THIRD}` is running", "1 key", "alias/payroll", f"--confirm {THIRD}")
     refused(operator(regions, "remove", THIRD, "--in", HOME, check=False), *loss)
     refused(regions.local("remove-region", THIRD, check=False), *loss)
     refused(operator(regions, "remove", THIRD, "--in", HOME, "--confirm", SECOND, check=False), "alias/payroll", "typing the name")
@@ -51,7 +51,7 @@ def test_a_healthy_region_with_keys_of_its_own_is_not_removed_by_a_bare_command(
     assert third.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"salaries"
 
     removed = operator(regions, "remove", THIRD, "--in", HOME, "--confirm", THIRD)
-    assert "2 Regions vote now, and 2 have to answer" in removed.stdout
+    assert "2 Regions vote now, and shared changes need 2" in removed.stdout
     confirmed = [record["requestParameters"]["confirmation"] for record in records(regions) if record["eventName"] == "RegionRemove"]
     assert confirmed == [SECOND, SECOND, THIRD]
 
@@ -62,13 +62,13 @@ def test_a_removal_that_waits_for_another_region_is_listed_and_withdrawn(regions
     regions.kill(SECOND)
     refused(
         operator(regions, "remove", THIRD, "--in", HOME, "--confirm", THIRD, check=False),
-        f"silent: {SECOND}",
-        "as soon as enough of them answer",
+        f"no response from {SECOND}",
+        "as soon as enough of them respond",
         "region withdraw",
     )
     pending = views(regions)[HOME]["directory"]["pending"]
     assert pending == {"change": f"{THIRD} is removed", "proposer": HOME}
-    assert f"{THIRD} is removed as soon as enough Regions answer" in operator(regions, "status").stdout
+    assert f"{THIRD} is removed as soon as enough Regions respond" in operator(regions, "status").stdout
 
     operator(regions, "withdraw", "--in", HOME)
     assert views(regions)[HOME]["directory"]["pending"] is None
@@ -93,7 +93,7 @@ def test_the_wrong_node_is_not_removed_while_another_is_dead(nodes):
     dead, live = [number for number in (1, 2, 3) if number != leader]
     # At once, when the leader has not missed it yet.
     nodes.kill(f"{HOME}/{dead}")
-    refused(node(nodes, "remove", live, check=False), f"without node {live}", f"only node {leader} answers", f"--confirm {HOME}/{live}")
+    refused(node(nodes, "remove", live, check=False), f"without node {live}", f"only node {leader} responds", f"--confirm {HOME}/{live}")
     assert members(nodes) == {1, 2, 3}
     assert gateway(nodes, HOME).create_key()["KeyMetadata"]["KeyId"], "the Region serves"
     node(nodes, "remove", dead)

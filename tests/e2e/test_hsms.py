@@ -88,7 +88,7 @@ def test_the_check_fails_unless_it_finds_a_feature_and_finishes(tokens, monkeypa
     with tokens.failing("derive", "0x30"):  # CKR_DEVICE_ERROR
         results["key-store: could not be checked"] = check(tokens.module)
     monkeypatch.setenv("PIN", "mistyped")
-    results["the PIN was refused"] = check(tokens.module)
+    results["the PIN was rejected"] = check(tokens.module)
     for text, result in results.items():
         assert result.returncode == 1 and text in result.stdout + result.stderr
     assert tokens.wrong_pins() == 1

@@ -47,7 +47,7 @@ def test_folders_are_started_as_they_are_and_make_a_deployment(machines):
     views = json.loads(machines.operator("region", "status", "--json").stdout)
     assert {view["region"] for view in views} == {HOME, SECOND, WITNESS}
     moved = meridian("node", "transfer-leader", "--in", HOME, env={"MERIDIAN_OPERATOR": str(operator)})
-    assert "leads" in moved.stdout
+    assert "is the leader" in moved.stdout
     # What is typed wins: a command that names a test cluster does not go to the deployment.
     local = ("node", "transfer-leader", "--data-dir", machines.output / "none")
     refused = meridian(*local, env={"MERIDIAN_OPERATOR": str(operator)}, check=False)

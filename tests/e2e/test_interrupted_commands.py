@@ -177,7 +177,7 @@ def test_an_authority_is_completed(binary, tmp_path):
         meridian("cert", "operator", "--ca-dir", pki, "--output", pki)
     shutil.copy(tmp_path / "1" / "ca.key", pki)
     mismatched = meridian("cert", "operator", "ann", "--ca-dir", pki, "--output", pki, check=False)
-    assert "is not the key of the certificate" in mismatched.stderr
+    assert "does not match the certificate" in mismatched.stderr
 
 
 def test_a_prepared_region_is_completed(binary, tmp_path):

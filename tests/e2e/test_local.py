@@ -33,7 +33,7 @@ def test_a_leader_waits_for_no_successor_when_all_stop(small):
     for node in {1, 2, 3} - {region["leader"]}:
         small.kill(f"{region['name']}/{node}")
     small.down()
-    assert small.logged("node stopped") and not small.logged("cannot hand over the lead", "stored state is not")
+    assert small.logged("node stopped") and not small.logged("cannot transfer leadership", "stored state is incomplete")
 
 
 def test_a_second_up_is_refused_and_harmless(small):

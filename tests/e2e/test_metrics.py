@@ -117,7 +117,7 @@ def test_alarms_of_a_rotation_held_up_and_of_a_region_behind(regions):
     assert late.value("meridian_region_peer_rotations_waiting", peer=SECOND) == 0
     log = (regions.data_dir / HOME / "node-1" / "log" / "node.log").read_text()
     events = [line for line in log.splitlines() if "alarm of the Region protocol" in line]
-    assert any(key in line and THIRD in line for line in events) and any("nothing complete was heard" in line for line in events)
+    assert any(key in line and THIRD in line for line in events) and any("has been behind since" in line for line in events)
 
     regions.local("heal")
     wait_until(lambda: scrape(regions, HOME).value("meridian_region_rotations_waiting") == 0, "the rotation goes on")

@@ -356,7 +356,7 @@ def test_incomplete_or_foreign_input_is_refused(local, tmp_path):
 
     for name, what in (("signing.key", "signing key"), ("root.key", "root key")):
         shutil.copy(local.directory / HOME / name, local.directory / REPLICA / name)
-        assert f"{what} is not the one of `{REPLICA}`" in error(*configs(local, REPLICA))
+        assert f"{what} does not belong to `{REPLICA}`" in error(*configs(local, REPLICA))
 
 
 def test_a_damaged_or_outdated_region_is_refused(local, tmp_path):
@@ -374,7 +374,7 @@ def test_a_damaged_or_outdated_region_is_refused(local, tmp_path):
     assert "the Region has run since" in refused(local, "migrate", *everything, "--summary", summary, *command[-2:])
     middle = len(log) // 2
     segment.write_bytes(log[:middle] + bytes([log[middle] ^ 1]) + log[middle + 1 :])
-    assert "a sector is broken" in refused(local, *command)
+    assert "a sector is corrupt" in refused(local, *command)
 
 
 def test_a_running_node_and_an_unsuitable_target_are_refused(production, tmp_path):
@@ -387,8 +387,8 @@ def test_a_running_node_and_an_unsuitable_target_are_refused(production, tmp_pat
     with (data / "lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         assert "is in use" in error(tmp_path / "new")
-    assert "inside one another" in error(data / "new")
-    assert "inside one another" in error(production.directory)
+    assert "overlap" in error(data / "new")
+    assert "overlap" in error(production.directory)
     assert "cannot find" in error(tmp_path / "mistyped" / "new")
     assert "already exists" in error(production.directory / "operator")
     shutil.copytree(production.directory / "operator", tmp_path / "new.migrating")

@@ -304,6 +304,6 @@ def test_a_lost_answer_is_not_a_call_that_never_came(reached, fail_calls):
 
 def test_a_fault_that_nothing_could_meet_is_refused(reached):
     wrong = reached.local("fail-calls", "--error", "X", "--operation", "Encyrpt", check=False)
-    assert wrong.returncode == 2 and "no operation of the KMS API" in wrong.stderr
+    assert wrong.returncode == 2 and "the KMS API has no operation" in wrong.stderr
     none = reached.local("fail-calls", "--operation", "Encrypt", check=False)
     assert none.returncode == 2

@@ -197,7 +197,7 @@ def test_keys_that_only_a_lost_region_held_are_given_up(regions):
 
     stopped = remove()
     assert stopped.returncode != 0, stopped.stderr
-    for word in ("does not answer", "nobody knows", alone, f"--confirm {THIRD}"):
+    for word in ("is unreachable", "cannot be listed", alone, f"--confirm {THIRD}"):
         assert word in stopped.stderr, stopped.stderr
     assert "typing the name" in remove("--confirm", SECOND).stderr
     assert remove("--confirm", THIRD).returncode == 0

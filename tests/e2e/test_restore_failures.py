@@ -165,7 +165,7 @@ def test_a_restore_that_is_killed_anywhere_is_finished_by_repeating_it(lost, sit
                 assert again.returncode == 1 and "has finished, start the node" in again.stderr, point
             else:
                 assert again.returncode == 0, f"{point}: {again.stderr}"
-                assert again.stdout.count("is made anew") == 2, point
+                assert again.stdout.count("has been generated") == 2, point
         else:
             assert first.returncode == 0, first.stderr
             assert kill_points.unsynced(point.operations) == []

@@ -115,7 +115,7 @@ def test_a_sealed_root_key_waits_for_whoever_can_open_it(cluster, tmp_path):
         cluster.start(f"{REGION}/3")
         wait_until(lambda: "node 3: the root key of this node is sealed" in alarms(cluster), "it says so")
         one_share = meridian(*unlock, *shares[:2], check=False)
-        assert one_share.returncode == 1 and "do not open" in one_share.stderr
+        assert one_share.returncode == 1 and "wrong passphrase or shares" in one_share.stderr
         meridian(*unlock, *opener)
         wait_until(lambda: "sealed" not in alarms(cluster), "it is open")
     cluster.wait_ready(REGION)

@@ -106,12 +106,12 @@ def test_it_is_rotated_and_outlives_one_of_its_tokens(machines, tokens, serves):
     before = enrolled()
     root_key(machines, "seal", "--new-tokens", machines.configuration(NODES[0]))
     root_key(machines, "rotate")
-    until_all_log(machines, "the Region opens with this root key")
+    until_all_log(machines, "enrolled the root key")
     root_key(machines, "retire", "--operator", machines.output / "operator")
     assert len(enrolled()) == 1 and enrolled() != before
 
     with tokens.without("first"):
-        wait_until(lambda: "token `first` does not open the root key" in status(machines), "the loss shows")
+        wait_until(lambda: "token `first` cannot unlock the root key" in status(machines), "the loss shows")
         restart(machines)
         serves()
         wait_until(lambda: "held by tokens second" in status(machines), "one holds")
@@ -121,9 +121,9 @@ def test_it_is_rotated_and_outlives_one_of_its_tokens(machines, tokens, serves):
 def test_all_files_without_the_tokens_open_nothing(machines, tokens, serves):
     with tokens.without("first", "second"):
         restart(machines)
-        until_all_log(machines, "does not open the root key", times=2)
+        until_all_log(machines, "cannot unlock the root key", times=2)
         assert not any(map(machines.is_ready, NODES))
-        with pytest.raises(AssertionError, match="no token opens"):
+        with pytest.raises(AssertionError, match="no token can unlock"):
             root_key(machines, "rotate")
     serves()
 
@@ -133,7 +133,7 @@ def test_a_refused_pin_is_sent_once_by_three_nodes_that_restart(machines, tokens
     write_secret(tokens.home / "pin", "mistyped")
     for _ in range(2):
         restart(machines)
-        until_all_log(machines, "the PIN was refused")
+        until_all_log(machines, "the PIN was rejected")
         serves()
     assert tokens.wrong_pins() == 1
     write_secret(tokens.home / "pin", PIN)

@@ -36,7 +36,7 @@ def test_a_passphrase_is_the_same_with_and_without_a_byte_order_mark_and_crlf(ro
         meridian("root-key", "seal", "--file", root_key, "--new-passphrase-file", sealed_with)
         assert rotate(root_key, "--passphrase-file", opened_with).returncode == 0
     plain.write_text("correct horse \n")
-    assert "do not open" in rotate(root_key, "--passphrase-file", plain).stderr
+    assert "wrong passphrase or shares" in rotate(root_key, "--passphrase-file", plain).stderr
 
 
 def test_shares_and_root_key_files_are_read_with_a_byte_order_mark_and_crlf(root_key):

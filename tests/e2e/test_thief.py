@@ -63,7 +63,7 @@ def test_one_region_deletes_and_takes_no_key_of_the_others(cluster, tmp_path, li
     assert told > 30
     wait_until(lambda: all(count > 5 for count in unproven(cluster, liar).values()), "the lies are refused")
     # What was said of a joining Region had been heard when it asked for the material.
-    denied = lambda: cluster.logged(f"`{liar}` asked for material of key `{key}`")
+    denied = lambda: cluster.logged(f"`{liar}` requested material of key `{key}`")
     wait_until(lambda: {line.split("/")[0] for line in denied()} >= {HOME, OTHER}, "nobody hands out the material")
     for at in (home, other):
         seen = at.describe_key(KeyId=key)["KeyMetadata"]

@@ -82,7 +82,7 @@ def assert_same_state(machines):
 
 
 def assert_refuses_to_start(machines, node: str, level: int, knows: int):
-    said = f"the Region is at feature level {level}, and this release knows levels up to {knows}"
+    said = f"the Region is at feature level {level}, but this release supports levels up to {knows}"
     wait_until(lambda: said in machines.log(node), "it says why")
     assert machines.running.pop(node).wait(timeout=30) != 0
 

@@ -29,7 +29,8 @@ pub struct Cost {
 /// The flag of every command that may cost something.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ConfirmArgs {
-    /// Accept what the command costs. It says what that is, and which name to type, when it stops.
+    /// Confirm a destructive command. Without this flag, the command prints what would be lost and
+    /// the name to type.
     #[arg(long, value_name = "NAME")]
     confirm: Option<String>,
 }

@@ -121,7 +121,7 @@ where
         async move {
             match work.await {
                 // An earlier attempt removed it, and its answer was lost.
-                Err(ChangeError::Refused(why)) if why.contains("is no member") => Ok(()),
+                Err(ChangeError::Refused(why)) if why.contains("is not a member") => Ok(()),
                 result => result.map_err(|error| error.to_string()),
             }
         }
