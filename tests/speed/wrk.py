@@ -7,42 +7,76 @@ import re
 import socket
 import subprocess
 import tempfile
+from typing import NamedTuple
 
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from harness import clients, settings
 
-SCRIPT = """
+# 33 bytes in base64.
+PLAINTEXT = "A" * 44
+ROUND_ROBIN = """
 local all, sent = {%s}, 0
 function request() sent = sent + 1 return all[sent %% #all + 1] end
 """
+NUMBERED = """
+local sent = 0
+function request() sent = sent + 1 return string.format(%s, sent) end
+"""
+# wrk itself counts only statuses from 400 as errors. Meridian never redirects; Vault may.
+COUNT_REDIRECTS = """
+redirects = 0
+function response(status) if status >= 300 and status < 400 then redirects = redirects + 1 end end
+"""
+SUMMARY = """
+local worker
+function setup(thread) worker = thread end
+function done(total, latency)
+  local errors = total.errors
+  print(total.requests, errors.status + (worker:get("redirects") or 0),
+    errors.connect + errors.read + errors.write + errors.timeout,
+    total.duration, latency:percentile(50), latency:percentile(99))
+end
+"""
 
 
-def signed(address: str, operation: str, members: dict) -> str:
+class LoadResult(NamedTuple):
+    served: int
+    rate: float
+    median_ms: float
+    p99_ms: float
+
+
+def signed(address: str, operation: str, members: dict, credentials: dict = clients.CREDENTIALS) -> str:
     body = json.dumps(members)
     headers = {"Host": address, "Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": f"TrentService.{operation}"}
     request = AWSRequest("POST", f"http://{address}/", headers, body)
-    SigV4Auth(Credentials(*clients.CREDENTIALS.values()), "kms", settings.REGIONS[0]).add_auth(request)
+    SigV4Auth(Credentials(*credentials.values()), "kms", settings.REGIONS[0]).add_auth(request)
     head = "".join(f"{name}: {value}\r\n" for name, value in request.headers.items())
     return f"POST / HTTP/1.1\r\n{head}Content-Length: {len(body)}\r\n\r\n{body}"
 
 
-def run(address: str, calls: list[tuple[str, dict]], connections: int, seconds: int) -> tuple[int, float]:
-    """Sends `calls` round and round, or `GET /health` if there are none. Successes in all, and in a second."""
+def run(address: str, calls: list[tuple], connections: int, seconds: int, may_fail: bool = False) -> LoadResult:
+    """Sends `calls` (arguments of `signed`) round-robin, or `GET /health` if there are none."""
     requests = [signed(address, *call) for call in calls] or [f"GET /health HTTP/1.1\r\nHost: {address}\r\n\r\n"]
+    return run_script(address, ROUND_ROBIN % ",".join(map(json.dumps, requests)), connections, seconds, may_fail)
+
+
+def run_script(address: str, lua: str, connections: int, seconds: int, may_fail: bool = False) -> LoadResult:
+    """Raises an error if a request fails. With `may_fail`, failures are only reported."""
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
-        script.write(SCRIPT % ",".join(map(json.dumps, requests)))
+        script.write(lua + SUMMARY)
         script.flush()
         command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}", "--timeout=30", "-s", script.name]
         printed = subprocess.check_output([*command, f"http://{address}"], text=True)
-    sent, took = re.search(r"(\d+) requests in ([\d.]+)s", printed).groups()
-    failed = sum(map(int, re.findall(r"Non-2xx or 3xx responses: (\d+)", printed)))
-    if failed:
-        print(f"{failed} of {sent} calls have failed")
-    served = int(sent) - failed
-    assert served, printed
-    return served, served / float(took)
+    responses, failed, socket_errors, took_us, median_us, p99_us = map(int, printed.splitlines()[-1].split())
+    served = responses - failed
+    if failed or socket_errors or not served:
+        problem = f"{address}: {served} successes, {failed} responses other than 2xx, {socket_errors} socket errors"
+        assert may_fail and served, problem
+        print(problem)
+    return LoadResult(served, served / took_us * 1e6, median_us / 1000, p99_us / 1000)
 
 
 def each(address: str, calls: list[tuple[str, dict]], connections: int = 128) -> list[dict]:
