@@ -52,6 +52,7 @@ def test_the_wheel_brings_the_program_and_a_green_test(made, tmp_path):
     environment = {"PATH": os.defpath, "HOME": str(tmp_path), "PYTHONPATH": site}
     printed = run(python, "-m", "pytest", "-p", "no:cacheprovider", "-q", tmp_path, cwd=tmp_path, env=environment)
     assert "1 passed" in printed
+    assert (tmp_path / "venv/share/man/man1/meridian.1").is_file()
     print(f"green after {time.monotonic() - started:.1f} s")
     assert run(tmp_path / "venv" / "bin" / "meridian", "version").startswith("meridian ")
 
@@ -61,11 +62,16 @@ def test_the_debian_package_is_one(made, tmp_path):
     assert run("dpkg-deb", "--field", package, "Package").strip() == "meridian"
     run("dpkg-deb", "--extract", package, tmp_path)
     assert run(tmp_path / "usr/bin/meridian", "version").startswith("meridian ")
+    assert ".TH " in run("zcat", tmp_path / "usr/share/man/man1/meridian-local-up.1.gz")
     unit = (tmp_path / "usr/lib/systemd/system/meridian.service").read_text()
     assert "ExecStart=/usr/bin/meridian server" in unit
     service = Service(tmp_path, "127.0.144.1")
     service.use_unit(tmp_path / "usr/lib/systemd/system/meridian.service", tmp_path / "usr/bin/meridian")
     service.assert_keeps_keys_across_a_restart()
+
+
+def test_the_tarball_has_man_pages(made):
+    assert "/man/man1/meridian.1\n" in run("tar", "tf", one(made, "*-linux.tar.gz"))
 
 
 def test_the_image_has_all_that_the_program_needs(made, tmp_path):
