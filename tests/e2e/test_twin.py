@@ -333,11 +333,12 @@ def test_reading_continues_when_a_region_or_an_optional_service_fails(aws, tmp_p
     output = small.read(broken).stdout
     assert f"{broken} could not be read" in output and f"Raised quotas in {a.to} could not be read ({code})" in output
     small.run("calls", small.file, a.write_trail(tmp_path / "trail"))
-    assert small.lose("--to", a.to)["verdict"] == "survives"
+    assert small.lose("--to", a.to)["verdict"] == "inconclusive"
+    assert small.lose("--to", a.to, "--allow-unchecked", "organization")["verdict"] == "survives"
     unread = small.run("lose", a.lost, small.file, "--to", broken, check=False)
     assert unread.returncode == 1 and f"{broken} could not be read" in unread.stderr
     assert f"Skipped the event history of {a.to}" in small.run("calls", small.file, "--lookup", "1h").stdout
-    report = small.lose("--to", a.to)
+    report = small.lose("--to", a.to, "--allow-unchecked", "organization")
     assert (report["verdict"], report["totals"]["survive"]) == ("inconclusive", 3)
     assert "no Region could be read" in small.run("read", "--regions", broken, "-o", small.file, check=False).stderr
 

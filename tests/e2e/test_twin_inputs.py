@@ -232,6 +232,11 @@ def table(rows: list[Json], delimiter: str = ",") -> str:
     return text.getvalue()
 
 
+def result_set(rows: list[Json]) -> Json:
+    lines = [list(rows[0]), *(list(row.values()) for row in rows)]
+    return {"ResultSet": {"Rows": [{"Data": [{"VarCharValue": cell} for cell in line]} for line in lines]}}
+
+
 def sql_text(value: Any) -> str:
     if isinstance(value, dict):
         return "{" + ", ".join(f"{name.lower()}={sql_text(inner)}" for name, inner in value.items()) + "}"
@@ -246,6 +251,17 @@ SQL_ROWS = [
     {name.lower(): json.dumps(value) if name == "requestParameters" else sql_text(value) for name, value in r.items()}
     for r in RECORDS
 ]
+INSIGHTS_ROWS = [[{"field": "@message", "value": line}] for line in LINES]
+TEXT_ROWS = [f"EVENTS\tASIA1\t{line}\t1\tDecrypt\r\nRESOURCES\tkey\tAWS::KMS::Key\r\n" for line in LINES]
+PARTIAL_EXPORTS = {
+    "lookup-events": {"Events": [{"CloudTrailEvent": LINES[0]}], "NextToken": "more"},
+    "text with --max-items": TEXT_ROWS[0] + "NEXTTOKEN\tmore\n",
+    "text with --no-paginate": "more\n" + TEXT_ROWS[0],
+    "filter-log-events": {"events": [{"message": LINES[0]}], "nextToken": "more"},
+    "running query": {"results": INSIGHTS_ROWS[:1], "status": "Running"},
+    "query at its limit": {"results": INSIGHTS_ROWS[:1], "statistics": {"recordsMatched": 2.0}, "status": "Complete"},
+    "Athena": result_set(SQL_ROWS[:1]) | {"NextToken": "more"},
+}
 FORMS = {
     **{encoding: TRAIL.encode(encoding) for encoding in ("utf-8-sig", "utf-16", "utf-16-be")},
     "gzip": gzip.compress(TRAIL.encode()),
@@ -256,15 +272,20 @@ FORMS = {
     "lookup-events": {"Events": [{"EventName": "Decrypt", "CloudTrailEvent": line} for line in LINES]},
     "lookup-events with --query": LINES,
     "lookup-events with --query, as text": "\t".join(LINES),
+    "lookup-events as text": "".join(TEXT_ROWS),
+    "last page": {"Events": [{"CloudTrailEvent": line} for line in LINES], "NextToken": None},
+    "SQS": {"Messages": [{"Body": json.dumps({"detail": each})} for each in RECORDS]},
+    "SNS to Lambda": {"Records": [{"EventSource": "aws:sns", "Sns": {"Message": line}} for line in LINES]},
     "EventBridge": [{"source": "aws.kms", "detail": each} for each in RECORDS],
     "filter-log-events": {"events": [{"timestamp": 1, "message": line} for line in LINES]},
     "Logs export": "".join(f"2026-12-20T10:00:00.000Z {line}\n" for line in LINES),
     "Firehose": gzip.compress(SUBSCRIPTION),
     "Lambda": {"awslogs": {"data": base64.b64encode(SUBSCRIPTION).decode()}},
-    "Logs Insights": {"results": [[{"field": "@message", "value": line}] for line in LINES]},
+    "Logs Insights": {"results": INSIGHTS_ROWS, "statistics": {"recordsMatched": 2.0}, "status": "Complete"},
     "Logs Insights CSV": table([{"@timestamp": "1", "@message": line} for line in LINES]),
     "Lake": {"QueryResultRows": [[{name: value} for name, value in row.items()] for row in SQL_ROWS]},
     "Athena": table(SQL_ROWS),
+    "Athena get-query-results": result_set(SQL_ROWS),
     "spreadsheet": "Export\r\n\r\n" + table(SQL_ROWS, ";"),
 }
 
@@ -298,15 +319,14 @@ def test_the_lines_after_a_damaged_one_are_read(twin: Twin) -> None:
     assert (report["totals"]["recorded"], report["sources"]["skipped"]) == (2, 1)
 
 
-def test_a_lookup_with_more_pages_is_a_sample(twin: Twin) -> None:
-    for token in ("more", None):
-        report = twin.judge({"Events": [{"CloudTrailEvent": LINES[0]}], "NextToken": token})
-        assert ("sample" in report["sentence"]) == bool(token)
+def query_row(key: str, calls: int) -> Json:
+    row = dict.fromkeys(re.findall(r" AS (\w+)", meridian("twin", "policy", "--athena", "t").stdout), "")
+    row |= dict.fromkeys(["first_time", "last_time"], "2026-12-20T10:00:00Z")
+    return row | {"operation": "Decrypt", "arn": session()["arn"], "key_arns": key_arn(key), "calls": str(calls)}
 
 
 def test_times_of_a_query_are_read_or_reported(twin: Twin) -> None:
-    row = dict.fromkeys(re.findall(r" AS (\w+)", meridian("twin", "policy", "--athena", "t").stdout), "")
-    row |= {"operation": "Decrypt", "arn": session()["arn"], "key_arns": key_arn(SINGLE), "calls": "3400"}
+    row = query_row(SINGLE, 3400)
 
     def judge(form: str) -> Json:
         return twin.judge(table([row | {"first_time": form.format(13), "last_time": form.format(20)}]))
@@ -324,3 +344,43 @@ def test_the_sample_gives_a_report_and_replaces_no_file(twin: Twin) -> None:
     report = twin.lose()
     assert causes(report) == ["no-replica", "alias", "identity-policy", "single-region-key"]
     assert report["totals"]["survive"] and not report["not_judged"]
+
+
+@pytest.mark.parametrize("form", PARTIAL_EXPORTS)
+def test_a_partial_export_is_inconclusive_unless_a_sample_is_allowed(twin: Twin, form: str) -> None:
+    report = twin.judge(PARTIAL_EXPORTS[form])
+    assert report["sentence"].startswith(f"Lose {LOST}: inconclusive; the records are only a sample")
+    allowed = twin.lose("--allow-unchecked", "sample")
+    assert allowed["verdict"] == "survives" and "only a sample" in allowed["sentence"]
+
+
+def test_unreadable_organization_policies_are_inconclusive_unless_allowed(twin: Twin) -> None:
+    def judge(reason: str, key: str = REPLICATED) -> str:
+        content = json.loads(twin.file.read_text())
+        gap = f"Service control policies, which may deny a Region, could not be read ({reason})."
+        content["account"]["gaps"] = [gap]
+        twin.file.write_text(json.dumps(content))
+        return twin.judge(record(key))["verdict"]
+
+    assert judge("the endpoint does not offer this") == "survives"
+    assert judge("AccessDeniedException", SINGLE) == "fails"
+    assert judge("AccessDeniedException") == "inconclusive"
+    others = ["--allow-unjudged=100", "--allow-unchecked=sample,quotas"]
+    result = meridian("twin", "lose", LOST, twin.file, "--report", twin.reports, *others, check=False)
+    assert result.returncode == 1 and "--allow-unchecked organization" in result.stderr
+    assert result.stdout.splitlines()[2].startswith("Not checked: the organization's policies")
+    assert 'failures="1"' in (twin.reports / "junit.xml").read_text()
+    assert twin.lose("--allow-unchecked", "organization")["verdict"] == "survives"
+
+
+def test_a_call_through_a_vpc_endpoint_is_not_judged_if_endpoints_were_not_read(twin: Twin) -> None:
+    report = twin.judge([record(), record(vpcEndpointId="vpce-1")])
+    [reason] = report["not_judged"]
+    assert report["verdict"] == "inconclusive" and "policies could not be read" in reason
+
+
+def test_a_query_result_is_inconclusive_if_its_calls_could_exceed_a_quota(twin: Twin) -> None:
+    assert twin.judge(table([query_row(REPLICATED, 99_999)]), record())["verdict"] == "survives"
+    report = twin.judge(table([query_row(REPLICATED, 100_000)]), record())
+    assert (report["verdict"], report["unchecked"]) == ("inconclusive", ["quotas"])
+    assert twin.lose("--allow-unchecked", "quotas")["verdict"] == "survives"

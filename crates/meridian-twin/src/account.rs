@@ -89,6 +89,11 @@ pub(crate) struct Organization {
     pub(crate) levels: Vec<Vec<ControlPolicy>>,
 }
 
+/// The start of the gap for an organization's policies. Stored files are matched against it.
+pub(crate) const CONTROL_POLICIES_GAP: &str = "Service control policies, which may deny a Region,";
+/// The reason in the gap for a service that does not exist, such as Organizations at Meridian.
+pub(crate) const NOT_OFFERED: &str = "the endpoint does not offer this";
+
 pub(crate) const SERVICE_CONTROL: &str = "SERVICE_CONTROL_POLICY";
 pub(crate) const RESOURCE_CONTROL: &str = "RESOURCE_CONTROL_POLICY";
 
@@ -114,6 +119,20 @@ impl Account {
         self.regions
             .values()
             .flat_map(|region| region.keys.values())
+    }
+
+    pub(crate) fn has_unread_control_policies(&self) -> bool {
+        self.gaps
+            .iter()
+            .any(|gap| gap.starts_with(CONTROL_POLICIES_GAP) && !gap.contains(NOT_OFFERED))
+    }
+
+    /// Returns the quota in requests per second, or AWS's default if it was not read.
+    pub(crate) fn quota(&self, region: &Region, pool: Pool) -> u32 {
+        self.regions
+            .get(region)
+            .and_then(|regional| regional.quotas.get(&pool).copied())
+            .unwrap_or(pool.default_quota(region))
     }
 
     pub(crate) fn role_count(&self) -> usize {

@@ -14,6 +14,7 @@ pub(crate) mod tally;
 mod tested;
 #[cfg(test)]
 mod tests;
+mod text_export;
 
 /// `eventSource` of the records of KMS.
 pub(crate) const EVENT_SOURCE: &str = "kms.amazonaws.com";

@@ -102,10 +102,10 @@ pub enum Error {
     #[error("no call could be judged; the report says why")]
     NothingJudged,
     #[error(
-        "the verdict is inconclusive: {0} % of the input was not judged; fix the causes that \
-         the report lists, or accept that share with --allow-unjudged {0}"
+        "the verdict is inconclusive; resolve what the report lists as skipped, not judged or not \
+         checked, or accept it with {0}"
     )]
-    Inconclusive(f64),
+    Inconclusive(String),
     #[error(transparent)]
     Client(#[from] kms_client::ClientError),
     #[error(transparent)]

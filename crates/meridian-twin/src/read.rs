@@ -14,7 +14,7 @@ use std::{cell::RefCell, collections::BTreeSet};
 
 use crate::{
     Error,
-    account::{Account, Regional},
+    account::{Account, NOT_OFFERED, Regional},
     aws::reader::Reader,
     json::Lenient,
 };
@@ -107,7 +107,7 @@ impl Reading<'_> {
         let reason = match answer {
             Ok(value) => return Ok(Some(value)),
             Err(error) if !error.is_of_one_service() => return Err(error),
-            Err(error) if error.is_unsupported() => "the endpoint does not offer this".to_owned(),
+            Err(error) if error.is_unsupported() => NOT_OFFERED.to_owned(),
             Err(Error::Refused { code, .. }) => code,
             Err(error) => error.to_string(),
         };

@@ -4,6 +4,7 @@
 pub(crate) mod html;
 pub(crate) mod junit;
 pub(crate) mod text;
+pub(crate) mod unchecked;
 pub(crate) mod words;
 
 use kms_types::{AccountId, Region};
@@ -27,6 +28,7 @@ use crate::{
     traffic::{Call, Sources, increase},
     twin_file::Twin,
 };
+use unchecked::Unchecked;
 
 const DAY_MS: f64 = 86_400_000.0;
 
@@ -36,8 +38,10 @@ pub(crate) struct Report<'a> {
     pub(crate) verdict: Conclusion,
     /// The share of calls that were not judged, or of sources that were skipped if that is larger.
     /// Rounded up.
-    pub(crate) unjudged_percent: f64,
+    unjudged_percent: f64,
     allowed_unjudged_percent: f64,
+    unchecked: Vec<Unchecked>,
+    allowed_unchecked: &'a [Unchecked],
     sources: &'a Sources,
     is_sample: bool,
     account: AccountId,
@@ -124,8 +128,13 @@ impl<'a> Report<'a> {
         twin: &'a Twin,
         loss: &'a Loss,
         allowed_unjudged_percent: f64,
+        allowed_unchecked: &'a [Unchecked],
     ) -> Result<Self, Error> {
-        let mut report = Self::empty(twin, loss);
+        let mut report = Self {
+            allowed_unjudged_percent,
+            allowed_unchecked,
+            ..Self::empty(twin, loss)
+        };
         let mut plan = Plan::new(&twin.account, loss);
         let progress = Progress::start();
         for verdict in Judge::new(twin, loss)?.verdicts() {
@@ -149,9 +158,21 @@ impl<'a> Report<'a> {
         }
         report.mends = plan.steps();
         report.weigh();
-        report.conclude(allowed_unjudged_percent);
+        report.conclude();
         report.sentence = words::sentence(&report, &twin.account);
         Ok(report)
+    }
+
+    /// Returns the further flags that would accept everything that was not judged or checked.
+    pub(crate) fn flags_to_pass(&self) -> Vec<String> {
+        let share = (self.unjudged_percent > self.allowed_unjudged_percent)
+            .then(|| format!("--allow-unjudged {}", self.unjudged_percent));
+        let checks = self
+            .unchecked
+            .iter()
+            .filter(|check| !self.allowed_unchecked.contains(check))
+            .map(|check| format!("--allow-unchecked {}", check.name()));
+        share.into_iter().chain(checks).collect()
     }
 
     fn empty(twin: &'a Twin, loss: &'a Loss) -> Self {
@@ -165,6 +186,8 @@ impl<'a> Report<'a> {
             verdict: Conclusion::Inconclusive,
             unjudged_percent: 100.0,
             allowed_unjudged_percent: 0.0,
+            unchecked: Unchecked::find(twin, loss),
+            allowed_unchecked: &[],
             sources: &twin.traffic.sources,
             is_sample: twin.traffic.is_sample,
             account: twin.account.id,
@@ -220,7 +243,7 @@ impl<'a> Report<'a> {
             .fold(0, u64::saturating_add)
     }
 
-    fn conclude(&mut self, allowed_percent: f64) {
+    fn conclude(&mut self) {
         let percent =
             |part: u64, whole: u64| (part as f64 * 10_000.0 / whole.max(1) as f64).ceil() / 100.0;
         // Inventory tools must not dilute the share.
@@ -230,10 +253,9 @@ impl<'a> Report<'a> {
             .saturating_sub(self.totals.only_describe);
         self.unjudged_percent = percent(self.unjudged_calls(), uses)
             .max(percent(self.sources.skipped, self.sources.total));
-        self.allowed_unjudged_percent = allowed_percent;
         self.verdict = match (self.totals.stop, self.totals.survive) {
             (1.., _) => Conclusion::Fails,
-            (0, 1..) if self.unjudged_percent <= allowed_percent => Conclusion::Survives,
+            (0, 1..) if self.flags_to_pass().is_empty() => Conclusion::Survives,
             (0, _) => Conclusion::Inconclusive,
         };
     }

@@ -28,6 +28,8 @@ pub(crate) struct Traffic {
     pub(crate) not_understood: BTreeMap<String, BTreeMap<String, u64>>,
     /// The number of calls whose time could not be read.
     pub(crate) undated: u64,
+    /// Some calls come from the result of a query, so `peaks` does not include them.
+    pub(crate) has_grouped_calls: bool,
     pub(crate) sources: Sources,
 }
 

@@ -105,6 +105,19 @@ impl Layout {
     }
 }
 
+/// Reads the `ResultSet` of `aws athena get-query-results`, whose first row is the header.
+pub(super) fn read_result_set(result_set: &Value, sink: &mut Sink<'_, '_>) -> io::Result<()> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    for row in result_set.field("Rows").items() {
+        let cells = row.field("Data").items().iter();
+        writer
+            .write_record(cells.map(|cell| cell.field_text("VarCharValue").unwrap_or_default()))?;
+    }
+    writer.flush()?;
+    let table = writer.get_ref().as_slice();
+    Layout::detect(table)?.read(table, sink)
+}
+
 fn rows(text: impl Read, delimiter: u8) -> impl Iterator<Item = csv::Result<ByteRecord>> {
     ReaderBuilder::new()
         .delimiter(delimiter)

@@ -10,7 +10,7 @@ use std::{
 };
 use walkdir::WalkDir;
 
-use super::{csv_export::Layout, json_export, sink::Sink, tally::Tally};
+use super::{csv_export::Layout, json_export, sink::Sink, tally::Tally, text_export};
 use crate::{Error, encoding};
 
 /// CloudTrail's own limit is 1 MB.
@@ -64,10 +64,11 @@ pub(super) fn read_stream(
     tally: &mut Tally<'_>,
 ) -> io::Result<Result<(), Error>> {
     let inner = encoding::decode(stream)?;
-    let table = match inner.head() {
+    let format = match inner.head() {
         [] => return Err(io::Error::other("it is empty")),
-        head if json_export::is_json(head) => None,
-        head => Some(Layout::detect(head)?),
+        head if json_export::is_json(head) => Format::Json,
+        head if text_export::is_text_output(head) => Format::Text,
+        head => Format::Table(Layout::detect(head)?),
     };
     let record_bytes = &Cell::new(0);
     let text = BufReader::with_capacity(
@@ -78,11 +79,18 @@ pub(super) fn read_stream(
         },
     );
     let mut sink = Sink::new(tally, record_bytes);
-    let parsed = match table {
-        Some(layout) => layout.read(text, &mut sink),
-        None => json_export::read(text, &mut sink),
+    let parsed = match format {
+        Format::Table(layout) => layout.read(text, &mut sink),
+        Format::Text => text_export::read(text, &mut sink),
+        Format::Json => json_export::read(text, &mut sink),
     };
     sink.finish(parsed)
+}
+
+enum Format {
+    Json,
+    Text,
+    Table(Layout),
 }
 
 /// Fails once too much was read for one record: a small file may unpack to any size.

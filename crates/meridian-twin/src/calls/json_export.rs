@@ -9,17 +9,20 @@ use std::{
     io::{self, BufRead, BufReader, Read},
 };
 
-use super::sink::Sink;
+use super::{csv_export, sink::Sink};
 use crate::{encoding::BOM, json::Lenient};
 
-/// Members that list entries: of trails, LookupEvents and CloudWatch Logs. They may be of any size.
-const LISTS: [&str; 3] = ["records", "events", "logevents"];
+/// Members that list entries: of trails, LookupEvents, CloudWatch Logs and SQS. They may be of any
+/// size.
+const LISTS: [&str; 4] = ["records", "events", "logevents", "messages"];
 /// Members that list rows, each a list of cells: of Logs Insights and CloudTrail Lake.
 const TABLES: [&str; 2] = ["results", "queryresultrows"];
 /// Members that hold a whole record, possibly beside copies of some of its fields.
 pub(super) const WHOLE_RECORDS: [&str; 4] = ["cloudtrailevent", "@message", "eventjson", "_raw"];
 /// Members that hold the payload: of EventBridge, CloudWatch Logs, SNS, SQS, Lambda and Kinesis.
-pub(super) const PAYLOADS: [&str; 6] = ["detail", "message", "body", "awslogs", "kinesis", "data"];
+pub(super) const PAYLOADS: [&str; 7] = [
+    "detail", "sns", "message", "body", "awslogs", "kinesis", "data",
+];
 const MAX_ENVELOPES: usize = 8;
 /// How gzip begins in base64.
 const COMPRESSED: &str = "H4sI";
@@ -117,6 +120,11 @@ impl<'s, 'a, 't> Entry<'s, 'a, 't> {
                 .leave_aside("CloudTrail digests and Insights events");
         } else if first_of(&["eventName", "eventSource"]).is_some() && !is_lambda_trigger(&object) {
             self.sink.add(object);
+        } else if let Some(result_set) = first_of(&["ResultSet"]) {
+            self.sink.tally.traffic.is_sample |= object.field_text("NextToken").is_some();
+            if csv_export::read_result_set(result_set, self.sink).is_err() {
+                self.sink.add_unrecognized();
+            }
         } else if let Some(payload) = first_of(&PAYLOADS) {
             self.open_envelope(payload);
         } else {
@@ -148,6 +156,19 @@ fn is_lambda_trigger(object: &Value) -> bool {
     object
         .field_text("eventSource")
         .is_some_and(|source| source.starts_with("aws:"))
+}
+
+/// Returns `true` if a response has more pages, or its query did not finish or reached its limit.
+fn is_partial(response: &Value, records: u64) -> bool {
+    let status = response
+        .field_text("status")
+        .or(response.field_text("QueryStatus"));
+    let matched = response.field("statistics").field("recordsMatched");
+    response.field_text("NextToken").is_some()
+        || status.is_some_and(|status| {
+            !matches!(status.to_lowercase().as_str(), "complete" | "finished")
+        })
+        || matched.as_f64().is_some_and(|count| count > records as f64)
 }
 
 fn parse_payload(text: &str) -> Option<Value> {
@@ -191,6 +212,7 @@ impl<'de> Visitor<'de> for Entry<'_, '_, '_> {
     fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<(), A::Error> {
         let mut object = Value::Object(Map::new());
         let mut has_list = false;
+        let records_before = self.sink.tally.records;
         while let Some(name) = members.next_key::<String>()? {
             let is_among =
                 |names: &[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(&name));
@@ -205,8 +227,9 @@ impl<'de> Visitor<'de> for Entry<'_, '_, '_> {
                 object.set(&name, members.next_value::<Value>()?);
             }
         }
+        let records = self.sink.tally.records.saturating_sub(records_before);
         match has_list {
-            true => self.sink.tally.traffic.is_sample |= object.field_text("NextToken").is_some(),
+            true => self.sink.tally.traffic.is_sample |= is_partial(&object, records),
             false => self.add_object(object),
         }
         Ok(())

@@ -47,7 +47,7 @@ pub(crate) struct Tally<'a> {
     /// Where the call of each event is in the traffic, by a keyed hash of the event's id.
     events: HashMap<u64, usize>,
     seconds: HashMap<(Region, Pool, u64), Vec<u32>>,
-    records: u64,
+    pub(super) records: u64,
     progress: Progress,
 }
 
@@ -171,6 +171,7 @@ impl<'a> Tally<'a> {
         last_time: &Value,
     ) -> Result<(), Error> {
         for call in self.calls_of(record, count) {
+            self.traffic.has_grouped_calls = true;
             let times = [record.field("eventTime"), last_time].map(|time| self.include_time(time));
             if times.contains(&None) {
                 increase(&mut self.traffic.undated, count);

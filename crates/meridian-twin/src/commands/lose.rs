@@ -14,7 +14,7 @@ use crate::{
     account::Account,
     judge::loss::Loss,
     mend,
-    report::{Conclusion, Report, html, junit, text},
+    report::{Conclusion, Report, html, junit, text, unchecked::Unchecked},
     twin_file::{self, Twin},
 };
 
@@ -22,10 +22,10 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian twin lose us-east-1 prod.twin
   meridian twin lose us-east-1 --to eu-west-1 prod.twin --report report/
   meridian twin lose us-east-1 prod.twin --region-aware 'checkout-*'
-  meridian twin lose us-east-1 prod.twin --allow-unjudged 2%
+  meridian twin lose us-east-1 prod.twin --allow-unjudged 2% --allow-unchecked sample
 
 Makes no requests. Exits with 1 if a call would fail, or if the verdict is inconclusive because
-calls could not be judged or files were skipped.";
+calls could not be judged, files were skipped or a check could not be made.";
 
 /// Flags of `twin lose`.
 #[derive(Debug, Args)]
@@ -52,6 +52,15 @@ pub struct LoseArgs {
     /// not be read.
     #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = percentage)]
     allow_unjudged: f64,
+    /// Pass even if the records are a sample, the organization's policies could not be read, or
+    /// request quotas could not be checked.
+    #[arg(
+        long,
+        value_name = "CHECK,...",
+        value_delimiter = ',',
+        ignore_case = true
+    )]
+    allow_unchecked: Vec<Unchecked>,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
@@ -73,7 +82,7 @@ fn key_pair(text: &str) -> Result<(KeyId, KeyId), String> {
 pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
     let twin: Twin = twin_file::load(&args.twin)?;
     let loss = args.loss(&twin.account)?;
-    let report = Report::of(&twin, &loss, args.allow_unjudged)?;
+    let report = Report::of(&twin, &loss, args.allow_unjudged, &args.allow_unchecked)?;
     if let Some(dir) = &args.report {
         write(dir, &report)?;
     }
@@ -91,7 +100,7 @@ pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
         Conclusion::Survives => Ok(()),
         Conclusion::Fails => Err(Error::Findings(args.region.clone())),
         Conclusion::Inconclusive if report.totals.survive == 0 => Err(Error::NothingJudged),
-        Conclusion::Inconclusive => Err(Error::Inconclusive(report.unjudged_percent)),
+        Conclusion::Inconclusive => Err(Error::Inconclusive(report.flags_to_pass().join(" "))),
     }
 }
 

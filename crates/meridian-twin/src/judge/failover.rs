@@ -74,19 +74,24 @@ impl<'a> Failover<'_, 'a> {
             }),
             (true, Some(doubt)) => Err(doubt),
             (true, None) if self.before.is_foreign() => Err(Doubt::ForeignCaller),
-            (true, None) if self.lacks_usable_endpoint() => Err(Doubt::UnusableEndpoint),
-            (true, None) => Ok(Outcome::Survives),
+            (true, None) => self.check_endpoints().map(|()| Outcome::Survives),
         }
     }
 
-    /// A VPC that was given an endpoint may have no route to the public one.
-    fn lacks_usable_endpoint(&self) -> bool {
+    fn check_endpoints(&self) -> Result<(), Doubt> {
         let call = &self.before.call;
+        if call.vpc_endpoint.is_none() || call.is_by_service() {
+            return Ok(());
+        }
         let successor = self.judge.successor;
-        call.vpc_endpoint.is_some()
-            && !call.is_by_service()
-            && !successor.unusable_endpoints.is_empty()
-            && successor.endpoints.iter().all(|usable| usable.is_empty())
+        match (&self.judge.lost.endpoints, &successor.endpoints) {
+            (None, _) | (_, None) => Err(Doubt::UnreadEndpoints),
+            // A VPC that was given an endpoint may have no route to the public one.
+            (_, Some(usable)) if usable.is_empty() && !successor.unusable_endpoints.is_empty() => {
+                Err(Doubt::UnusableEndpoint)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The alias that the caller itself names.
@@ -325,19 +330,15 @@ impl<'a> Failover<'_, 'a> {
 
     fn quota(&self) -> Option<Obstacle> {
         let Judge {
+            account,
             loss,
-            successor,
             traffic,
             ..
         } = self.judge;
         let pool = Pool::of(self.before.call.operation, &self.before.key.spec)?;
         let peak = |region| traffic.peaks.get(region)?.get(&pool).copied();
         let needed = peak(&loss.region)?.saturating_add(peak(&loss.to).unwrap_or(0));
-        let quota = successor
-            .quotas
-            .get(&pool)
-            .copied()
-            .unwrap_or(pool.default_quota(&loss.to));
+        let quota = account.quota(&loss.to, pool);
         (needed > quota).then(|| {
             let fact = format!(
                 "the peaks of both Regions add up to {needed} requests a second, and {} \

@@ -74,7 +74,7 @@ impl Fixture {
     }
 
     fn report(&self) -> Value {
-        json!(Report::of(&self.twin(), &self.loss, 0.0).unwrap())
+        json!(Report::of(&self.twin(), &self.loss, 0.0, &[]).unwrap())
     }
 
     #[track_caller]

@@ -72,6 +72,8 @@ pub(crate) enum Doubt {
     UnknownService,
     #[error("the caller uses a VPC endpoint, and none of those there is available")]
     UnusableEndpoint,
+    #[error("the caller uses a VPC endpoint, and the endpoints' policies could not be read")]
+    UnreadEndpoints,
     #[error("AWS has not made the service's key there yet, so no copy is under it")]
     NoManagedKey,
     #[error("it rests on a service's grant, which is made when the resource is restored")]

@@ -6,7 +6,9 @@ use serde_json::json;
 use super::{Reading, document};
 use crate::{
     Error,
-    account::{ControlPolicy, Organization, RESOURCE_CONTROL, SERVICE_CONTROL},
+    account::{
+        CONTROL_POLICIES_GAP, ControlPolicy, Organization, RESOURCE_CONTROL, SERVICE_CONTROL,
+    },
     aws::action::Action,
     json::Lenient,
 };
@@ -20,7 +22,7 @@ impl Reading<'_> {
         match self.fill(&mut organization).await {
             Err(error) if error.code() == "AWSOrganizationsNotInUseException" => {}
             read => {
-                self.optional("Service control policies, which may deny a Region,", read)?;
+                self.optional(CONTROL_POLICIES_GAP, read)?;
             }
         }
         Ok(organization)

@@ -47,14 +47,12 @@ pub(super) fn sentence(report: &Report<'_>, account: &Account) -> String {
             counted(report.sources.total, "source")
         ));
     }
+    clauses.extend(report.unchecked.iter().map(|check| check.problem().into()));
     clauses.push(found);
-    if report.is_sample {
-        clauses.push("the records are only a sample".to_owned());
-    }
     format!("Lose {lost}: {}.", clauses.join("; "))
 }
 
-/// One line for each skipped source, and for each reason not to judge calls.
+/// One line for each skipped source, each reason not to judge calls, and each check not made.
 pub(super) fn unjudged(report: &Report<'_>) -> Vec<String> {
     let calls = report.not_judged.iter().map(|(reason, callers)| {
         let calls = counted(callers.calls, "call");
@@ -66,7 +64,15 @@ pub(super) fn unjudged(report: &Report<'_>) -> Vec<String> {
             ),
         }
     });
-    skipped(report.sources).into_iter().chain(calls).collect()
+    let checks = report
+        .unchecked
+        .iter()
+        .map(|check| format!("Not checked: {}. {}", check.problem(), check.advice()));
+    skipped(report.sources)
+        .into_iter()
+        .chain(calls)
+        .chain(checks)
+        .collect()
 }
 
 pub(crate) fn skipped(sources: &Sources) -> Vec<String> {
@@ -110,7 +116,6 @@ fn who_stops(report: &Report<'_>, account: &Account) -> String {
     let (roles, others): (BTreeSet<&str>, BTreeSet<&str>) = principals.partition(is_own_role);
     let all = counted(account.role_count() as u64, "role");
     match (roles.len(), others.len() as u64) {
-        (1, 0) => format!("1 of {all} stops"),
         (roles, 0) => format!("{roles} of {all} stop"),
         (roles, others) => format!(
             "{roles} of {all} and {} stop",
