@@ -139,7 +139,7 @@ def test_the_report_in_its_forms(twin):
     stopped = {principal for principal, *_ in twin.account.planted()}
     roles = [sum(":role/" in arn for arn in arns) for arns in (stopped, twin.account.unique_ids)]
     assert twin.report["sentence"].startswith(
-        "Lose us-east-1: {} of {} roles and 2 other callers stop; ".format(*roles)
+        "Lose us-east-1: {} of {} roles and 2 other callers would fail; ".format(*roles)
     )
     assert twin.run("lose", "us-east-1", twin.file, check=False).stdout.startswith(twin.report["sentence"])
     assert f"<h1>{twin.report['sentence']}</h1>" in (twin.folder / "report" / "report.html").read_text()
@@ -306,7 +306,7 @@ def test_reading_and_looking_up_go_on_where_they_were_interrupted(aws, tmp_path)
     def interrupted(command, action: str, answered: int) -> list[tuple]:
         """What the second run asks."""
         aws.expires_after = {action: answered}
-        assert "the same command goes on" in command(check=False).stderr
+        assert "run the same command again" in command(check=False).stderr
         aws.expires_after, aws.seen = {}, []
         command()
         return [(call.action, call.region) for call in aws.seen]
@@ -359,11 +359,11 @@ def test_a_failed_vpc_endpoint_is_not_usable(aws, tmp_path):
 def test_mistakes_are_told_what_to_do(twin):
     report = twin.folder / "report"
     for words, advice in [
-        (["lose", "sa-east-1", twin.file], "name it in `meridian twin read --regions`"),
+        (["lose", "sa-east-1", twin.file], "add it to `meridian twin read --regions`"),
         (["lose", "us-east-1", "--to", "us-east-1", twin.file], "--to REGION"),
-        (["lose", "us-east-1", report / "report.json"], "is not a file that `meridian twin read`"),
-        (["calls", twin.file, report / "report.html"], "neither a file of CloudTrail nor"),
-        (["read", "--regions", "cn-north-1", "-o", report / "x"], "not of the partition"),
+        (["lose", "us-east-1", report / "report.json"], "is not a valid twin file"),
+        (["calls", twin.file, report / "report.html"], "export the records as JSON"),
+        (["read", "--regions", "cn-north-1", "-o", report / "x"], "outside the `aws` partition"),
     ]:
         ended = twin.run(*words, check=False)
         assert ended.returncode == 1 and advice in ended.stderr, ended.stderr
@@ -376,7 +376,7 @@ def test_a_profile_wins_over_the_environment(twin, tmp_path):
     (tmp_path / "aws").write_text(f"#!/bin/sh\n[ $3 = --profile=sso ] && echo '{exported}'")
     (tmp_path / "aws").chmod(0o700)
     env = twin.env | {"PATH": str(tmp_path), "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "credentials")}
-    for profile, said in [("plain", "of account 2222"), ("sso", "of account 3333"), ("nobody", "aws sso login")]:
+    for profile, said in [("plain", "to account 2222"), ("sso", "to account 3333"), ("nobody", "aws sso login")]:
         ended = meridian("twin", "calls", twin.file, "--lookup", "1h", "--profile", profile, env=env, check=False)
         assert ended.returncode == 1 and said in ended.stderr, ended.stderr
 

@@ -30,19 +30,19 @@ pub enum TwinCommand {
     /// Write a small sample account with recorded calls, to see a report without AWS.
     #[command(after_help = sample::EXAMPLES)]
     Sample(sample::SampleArgs),
-    /// Print the smallest IAM policy with which an account can be read.
+    /// Print the minimal IAM policy that is needed to read an account.
     #[command(after_help = policy::EXAMPLES)]
     Policy(policy::PolicyArgs),
-    /// Read the keys and permissions of an account into a file, without any material.
+    /// Read an account's key metadata and permissions into a twin file.
     #[command(after_help = read::EXAMPLES)]
     Read(read::ReadArgs),
-    /// Put the calls that CloudTrail has recorded into that file, in the place of earlier ones.
+    /// Load the KMS calls that CloudTrail recorded into a twin file, replacing earlier ones.
     #[command(after_help = calls::EXAMPLES)]
     Calls(calls::CallsArgs),
-    /// Replay the calls without a Region: who stops, why, and what mends it.
+    /// Simulate the loss of a Region: report which callers would fail, why, and how to fix it.
     #[command(after_help = lose::EXAMPLES)]
     Lose(lose::LoseArgs),
-    /// Start the account as a local cluster, with its own ids and ARNs.
+    /// Run the account as a local cluster, with the same ids and ARNs.
     #[command(after_help = up::EXAMPLES)]
     Up(up::UpArgs),
 }

@@ -10,34 +10,33 @@ use std::{
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant has its message")]
 pub enum Error {
-    #[error("cannot use `{}`", path.display())]
+    #[error("cannot access `{}`", path.display())]
     File { path: PathBuf, source: io::Error },
     #[error(
-        "`{}` is not a file that `meridian twin read` of this release has written",
+        "`{}` is not a valid twin file; create one with `meridian twin read`",
         path.display()
     )]
     NoTwin {
         path: PathBuf,
         source: serde_json::Error,
     },
-    #[error("`{}` is neither a file of CloudTrail nor the result of the query that `meridian \
-         twin policy --athena TABLE` prints", path.display())]
+    #[error("cannot read CloudTrail records from `{}`", path.display())]
     NoRecords { path: PathBuf, source: io::Error },
     #[error(
-        "none of {records} records is a use of a key of account {account} in a Region that \
-         was read; if the trail leaves KMS out, try --lookup 24h"
+        "none of the {records} records uses a key of account {account} in a Region that was read; \
+         if the trail excludes KMS events, try --lookup 24h"
     )]
     NothingRecorded { records: u64, account: AccountId },
     #[error(
-        "the records have more than {most} {what}; take those of a shorter time, and leave \
-         out --keep-context"
+        "the records exceed the limit of {most} {what}; load a shorter period, and omit \
+         --keep-context"
     )]
     TooMany { most: usize, what: &'static str },
-    #[error("`{}` exists; name another file with --output", .0.display())]
+    #[error("`{}` already exists; choose another file with --output", .0.display())]
     Exists(PathBuf),
-    #[error("the file has no calls in {0}; `meridian twin calls` adds them")]
+    #[error("the twin file has no calls in {0}; load them with `meridian twin calls`")]
     NoCalls(Region),
-    #[error("{0} was not read; name it in `meridian twin read --regions`")]
+    #[error("{0} was not read; add it to `meridian twin read --regions`")]
     NotRead(Region),
     #[error(
         "nothing can be judged, because {region} could not be read ({reason}); repeat \
@@ -48,30 +47,33 @@ pub enum Error {
     NoRegionRead(String),
     #[error("no endpoint is known for {0}; add --endpoint {0}=URL")]
     NoEndpoint(Region),
-    #[error("name another Region than {0} to take over: --to REGION")]
+    #[error("choose a failover Region other than {0} with --to REGION")]
     NoSuccessor(Region),
-    #[error("--copy names `{key}`, which is no key that was read in {region}")]
+    #[error("the key `{key}` given to --copy is not among the keys read in {region}")]
     NoCopyKey {
         key: kms_types::KeyId,
         region: Region,
     },
-    #[error("the credentials are of account {found}, and the file is of {wanted}; try --profile")]
+    #[error(
+        "the credentials belong to account {found}, but the twin file is for account {wanted}; \
+         choose others with --profile"
+    )]
     OtherAccount { found: AccountId, wanted: AccountId },
-    #[error("`{0}` is not of the partition `aws`, the only one that a twin knows")]
+    #[error("`{0}` is not supported, because it is outside the `aws` partition")]
     OtherPartition(String),
     #[error(
-        "no credentials; name a --profile, log in with `aws sso login`, or set \
+        "no credentials found; pass --profile, log in with `aws sso login`, or set \
          AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
     )]
     NoCredentials(#[source] kms_client::ClientError),
-    #[error("{action} in {region} has no answer from `{endpoint}`")]
+    #[error("{action} in {region} got no response from `{endpoint}`")]
     Unreachable {
         action: String,
         region: Region,
         endpoint: String,
         source: io::Error,
     },
-    #[error("{action} in {region} is refused: {code}: {message}")]
+    #[error("{action} in {region} failed: {code}: {message}")]
     Refused {
         action: String,
         region: Region,
@@ -79,25 +81,25 @@ pub enum Error {
         message: String,
     },
     #[error(
-        "reading has stopped, and the same command goes on from here; `meridian twin policy` \
-         prints what it must be allowed"
+        "reading was interrupted; run the same command again to resume (`meridian twin policy` \
+         prints the required permissions)"
     )]
     Interrupted(#[source] Box<Error>),
-    #[error("an answer cannot be understood: {0}")]
+    #[error("invalid response: {0}")]
     Answer(String),
-    #[error("`{}` has a cluster already; name another --data-dir, or delete it by `meridian \
-         local down --wipe`", .0.display())]
+    #[error("`{}` already contains a cluster; choose another --data-dir, or delete it with \
+         `meridian local down --wipe`", .0.display())]
     ClusterExists(PathBuf),
-    #[error("the cluster does not start: {0}")]
+    #[error("cannot start the cluster: {0}")]
     NotStarted(String),
     #[error(
-        "the cluster runs, with only a part of the account; delete it by `meridian local \
-         down --wipe`"
+        "the cluster is running, but only part of the account was created; delete it with \
+         `meridian local down --wipe`"
     )]
     NotBuilt(#[source] Box<Error>),
-    #[error("waited a minute in vain for {0}; `meridian local logs` may say why")]
+    #[error("timed out after a minute waiting for {0}; check `meridian local logs`")]
     Late(String),
-    #[error("not every call would survive the loss of {0}")]
+    #[error("some calls would fail if {0} were lost")]
     Findings(Region),
     #[error("no call could be judged; the report says why")]
     NothingJudged,

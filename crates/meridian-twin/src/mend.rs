@@ -190,6 +190,7 @@ impl<'a> Plan<'a> {
 
     /// IAM, Organizations and the settings of an account are changed in us-east-1 alone.
     fn needs_global_control_plane(&self) -> Option<&'static str> {
-        (self.loss.region.as_str() == "us-east-1").then_some("AWS makes such changes in us-east-1")
+        (self.loss.region.as_str() == "us-east-1")
+            .then_some("the control plane for this change is in us-east-1")
     }
 }

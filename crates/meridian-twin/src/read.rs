@@ -79,7 +79,8 @@ impl Reading<'_> {
             // Credentials that work elsewhere are unknown in a Region that was not opted in to.
             Err(error) if error.code() == "UnrecognizedClientException" => {
                 self.gap(format!(
-                    "{region} does not know the credentials, and is taken to be not enabled."
+                    "{region} does not recognize the credentials, so it is assumed to be \
+                     disabled."
                 ));
                 return Ok(Regional {
                     is_disabled: true,
@@ -122,7 +123,7 @@ impl Reading<'_> {
 
 fn document(text: &str) -> Result<Value, Error> {
     serde_json::from_str(text)
-        .map_err(|error| Error::Answer(format!("a policy is no JSON: {error}")))
+        .map_err(|error| Error::Answer(format!("a policy is not valid JSON: {error}")))
 }
 
 /// A list of tags as a map; services differ in what they call its two members.

@@ -139,10 +139,7 @@ impl<'a> Report<'a> {
         let progress = Progress::start();
         for verdict in Judge::new(twin, loss)?.verdicts() {
             report.add(verdict, &mut plan);
-            progress.show(format_args!(
-                "{} different calls judged",
-                report.calls.len()
-            ));
+            progress.show(format_args!("{} distinct calls judged", report.calls.len()));
         }
         for (reason, count) in twin.traffic.not_understood_in(Some(&loss.region)) {
             report
@@ -217,7 +214,9 @@ impl<'a> Report<'a> {
             reason: None,
         };
         judged.reason = verdict.doubt.map(|doubt| {
-            format!("{doubt}; it fails in any case, because its key is missing there")
+            format!(
+                "{doubt}; the call would fail anyway, because the failover Region lacks its key"
+            )
         });
         match verdict.outcome {
             Outcome::Survives | Outcome::FailedAlready | Outcome::OnlyDescribes => {}

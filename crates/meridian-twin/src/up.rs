@@ -75,7 +75,7 @@ pub(crate) async fn up(account: &Account, dir: &DataDir, shape: &Shape) -> Resul
             .regions
             .iter()
             .filter(|(_, regional)| regional.read_error.is_some())
-            .map(|(region, _)| format!("{region} is left out, because it could not be read"))
+            .map(|(region, _)| format!("{region} is omitted, because it could not be read"))
             .collect(),
     };
     let builder = Builder {

@@ -46,7 +46,7 @@ impl Journal {
             .collect();
         if !answers.is_empty() {
             eprintln!(
-                "going on from {} answers in `{}`",
+                "resuming from {} saved responses in `{}`",
                 answers.len(),
                 path.display()
             );

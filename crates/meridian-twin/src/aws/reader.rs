@@ -137,7 +137,7 @@ impl Reader {
             }
         }
         Err(Error::Answer(format!(
-            "the pages of {} do not end",
+            "{} returned too many pages",
             action.name()
         )))
     }

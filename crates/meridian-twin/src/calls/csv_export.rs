@@ -30,7 +30,7 @@ impl Layout {
     /// Looks for a known header in the first bytes of a file.
     pub(super) fn detect(head: &[u8]) -> io::Result<Self> {
         let grouped_columns = athena::columns();
-        let mut reason = "it is neither JSON nor a table with known columns".to_owned();
+        let mut reason = "its format is not recognized; export the records as JSON".to_owned();
         for &delimiter in DELIMITERS {
             for (leading_rows, row) in rows(head, delimiter).enumerate() {
                 let columns = column_names(&row?);

@@ -81,7 +81,7 @@ impl Lookup {
         let mut failure = None;
         while let Some(slice) = checkpoint.remaining.pop() {
             eprintln!(
-                "{}: looking up; {} more slices of time",
+                "{}: reading the event history; {} time ranges remaining",
                 slice.region,
                 checkpoint.remaining.len()
             );

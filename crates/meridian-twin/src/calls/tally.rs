@@ -196,7 +196,7 @@ impl<'a> Tally<'a> {
     fn calls_of(&mut self, record: &Record, count: u64) -> Vec<Call> {
         self.records = self.records.saturating_add(count);
         self.progress.show(format_args!(
-            "{} records, {} different calls",
+            "{} records, {} distinct calls",
             self.records,
             self.positions.len()
         ));
@@ -256,7 +256,7 @@ impl<'a> Tally<'a> {
         }
         self.call_bytes += serde_json::to_vec(&call).map_or(0, |bytes| bytes.len());
         self.traffic.calls.push((call, count));
-        check_limit(self.call_bytes, MOST_CALL_BYTES, "bytes of different calls")?;
+        check_limit(self.call_bytes, MOST_CALL_BYTES, "bytes of distinct calls")?;
         Ok(position)
     }
 
@@ -299,7 +299,7 @@ impl<'a> Tally<'a> {
         check_limit(
             self.seconds.len(),
             MOST_HOURS,
-            "hours, in all Regions together",
+            "hours, summed over all Regions",
         )
     }
 }

@@ -20,9 +20,9 @@ use crate::{
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
-  meridian twin calls prod.twin trail/            files that `aws s3 sync` has fetched
-  meridian twin calls prod.twin result.csv        of the query of `twin policy --athena`
-  meridian twin calls prod.twin --lookup 24h      from the event history, 25 records a second";
+  meridian twin calls prod.twin trail/            trail files downloaded with `aws s3 sync`
+  meridian twin calls prod.twin result.csv        the result of the `twin policy --athena` query
+  meridian twin calls prod.twin --lookup 24h      the event history, at 25 records per second";
 
 /// As far back as the event history goes.
 const MOST_LOOKUP_S: u64 = 90 * 86_400;
@@ -30,27 +30,27 @@ const MOST_LOOKUP_S: u64 = 90 * 86_400;
 /// Flags of `twin calls`.
 #[derive(Debug, Args)]
 pub struct CallsArgs {
-    /// The file that `twin read` has written.
+    /// The twin file written by `twin read`.
     twin: PathBuf,
-    /// Files of CloudTrail records as JSON or CSV, with or without gzip, and folders of them.
+    /// Files or directories of CloudTrail records, as JSON or CSV, optionally compressed with gzip.
     #[arg(
         required_unless_present = "lookup",
         conflicts_with_all = ["lookup", "pages", "profile", "endpoint"]
     )]
     records: Vec<PathBuf>,
-    /// Ask CloudTrail for the records of this long until now: 90m, 24h, 7d.
+    /// Query the CloudTrail event history for this period, ending now: 90m, 24h, 7d.
     #[arg(long, value_name = "SPAN", value_parser = lookup_seconds)]
     lookup: Option<u64>,
-    /// Look up at most so many pages of 50 records in each Region, spread over the time. Each takes
+    /// The maximum number of 50-record pages per Region, spread over the period. Each page takes
     /// two seconds.
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..))]
     pages: u64,
-    /// The AWS profile to look up with [default: credentials as the AWS CLI finds them].
+    /// The AWS profile for --lookup [default: the same credentials as the AWS CLI].
     #[arg(long)]
     profile: Option<String>,
     #[command(flatten)]
     endpoints: Endpoints,
-    /// Keep the values of encryption contexts. Otherwise all that no policy or grant spells out is
+    /// Keep encryption context values. By default, values that no policy or grant mentions are
     /// hashed.
     #[arg(long)]
     keep_context: bool,
@@ -62,7 +62,7 @@ pub struct CallsArgs {
 fn lookup_seconds(text: &str) -> Result<u64, String> {
     match text.parse::<Span>()?.as_ms() / 1_000 {
         seconds @ 1..=MOST_LOOKUP_S => Ok(seconds),
-        _ => Err("the event history goes back from 1s to 90d".into()),
+        _ => Err("the period must be between 1s and 90d".into()),
     }
 }
 
@@ -127,14 +127,14 @@ fn print(args: &CallsArgs, traffic: &Traffic) {
             say!("Not understood, {}: {reason}.", counted(*count, "record"));
         }
         say!(
-            "{} of {}.",
+            "Loaded {} of {}.",
             counted(calls, "call"),
             counted(different, "kind")
         );
         traffic
             .left_aside
             .iter()
-            .for_each(|(what, count)| say!("Left aside: {what}, {count}."));
+            .for_each(|(what, count)| say!("Not relevant: {what} ({count})."));
         if traffic.is_sample {
             say!("This is a sample. Use more --pages, a complete export or the files of a trail.");
         }

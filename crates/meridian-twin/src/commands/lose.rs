@@ -30,26 +30,27 @@ calls could not be judged, files were skipped or a check could not be made.";
 /// Flags of `twin lose`.
 #[derive(Debug, Args)]
 pub struct LoseArgs {
-    /// The Region that is lost.
+    /// The Region whose loss is simulated.
     region: Region,
-    /// The file that `twin read` and `twin calls` have written.
+    /// The twin file written by `twin read` and `twin calls`.
     twin: PathBuf,
-    /// The Region that takes over [default: the other one, if two were read].
+    /// The failover Region [default: the other Region, if two were read].
     #[arg(long, value_name = "REGION")]
     to: Option<Region>,
-    /// Write report.html, report.json, junit.xml, mends.tf and mends.sh into this folder.
+    /// Write report.html, report.json, junit.xml and the proposed fixes (mends.tf, mends.sh) to
+    /// this directory.
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
-    /// A role or user that takes the ARN of whichever Region it runs in, by name or ARN; `*` stands
-    /// for anything. May be repeated.
+    /// The name or ARN of a role or user that selects the key ARN for the Region it runs in. `*` is
+    /// a wildcard. May be repeated.
     #[arg(long, value_name = "NAME")]
     region_aware: Vec<String>,
-    /// Services copy what they keep under the first key to the second [default: to its replica, or
-    /// the key with the same alias]. May be repeated.
+    /// A key in the lost Region, and the key that encrypts AWS services' copies of its data in the
+    /// failover Region [default: its replica, or the key with the same alias]. May be repeated.
     #[arg(long, value_name = "KEY_ID=KEY_ID", value_parser = key_pair)]
     copy: Vec<(KeyId, KeyId)>,
-    /// Pass although up to this percentage of the calls could not be judged, and of the files could
-    /// not be read.
+    /// Pass even if up to this percentage of the calls cannot be judged, and up to this percentage
+    /// of the files cannot be read.
     #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = percentage)]
     allow_unjudged: f64,
     /// Pass even if the records are a sample, the organization's policies could not be read, or
@@ -69,12 +70,12 @@ pub struct LoseArgs {
 fn percentage(text: &str) -> Result<f64, String> {
     match text.trim_end_matches('%').trim().parse() {
         Ok(percent @ 0.0..=100.0) => Ok(percent),
-        _ => Err("write a percentage from 0 to 100, such as 2.5%".into()),
+        _ => Err("expected a percentage from 0 to 100, such as 2.5%".into()),
     }
 }
 
 fn key_pair(text: &str) -> Result<(KeyId, KeyId), String> {
-    let (original, copy) = text.split_once('=').ok_or("write KEY_ID=KEY_ID")?;
+    let (original, copy) = text.split_once('=').ok_or("expected KEY_ID=KEY_ID")?;
     let id = |text: &str| text.parse::<KeyId>().map_err(|error| error.to_string());
     Ok((id(original)?, id(copy)?))
 }
@@ -90,10 +91,10 @@ pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
         say!("{}", text::render(&report));
         match &args.report {
             Some(dir) => say!(
-                "All of it, with the mends: {}",
+                "Full report with fixes: {}",
                 dir.join("report.html").display()
             ),
-            None => say!("--report DIR writes all of it, with the mends."),
+            None => say!("Add --report DIR for the full report with fixes."),
         }
     });
     match report.verdict {

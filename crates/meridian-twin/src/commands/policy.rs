@@ -13,7 +13,7 @@ pub(super) const EXAMPLES: &str = "Examples:
 /// Flags of `twin policy`.
 #[derive(Debug, Args)]
 pub struct PolicyArgs {
-    /// Print instead the query over this table of a trail whose result `twin calls` takes.
+    /// Print an Athena query for this CloudTrail table instead. `twin calls` reads its result.
     #[arg(long, value_name = "TABLE")]
     athena: Option<String>,
 }

@@ -21,15 +21,15 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian twin read --profile prod --regions us-east-1,us-west-2,eu-west-1 -o prod.twin
   meridian twin read --endpoint https://kms.example --regions us-east-1,eu-west-1 -o own.twin
 
-Makes only the calls that `twin policy` names, at a quarter of their quotas: 25 keys a second in
-each Region. If it is interrupted, the same command goes on where it was.";
+Makes only the calls that `twin policy` lists, at a quarter of their quotas: 25 keys per second in
+each Region. If it is interrupted, run the same command again to resume.";
 
 const OTHER_PARTITIONS: [&str; 5] = ["cn-", "us-gov-", "us-iso", "eu-iso", "eusc-"];
 
 /// Flags of `twin read`.
 #[derive(Debug, Args)]
 pub struct ReadArgs {
-    /// The Regions that may be lost, and those that may take over.
+    /// The Regions to read, including the failover Regions.
     #[arg(
         long,
         required = true,
@@ -40,7 +40,7 @@ pub struct ReadArgs {
     /// The file to write.
     #[arg(long, short, value_name = "FILE")]
     output: PathBuf,
-    /// The AWS profile to read with [default: credentials as the AWS CLI finds them].
+    /// The AWS profile to use [default: the same credentials as the AWS CLI].
     #[arg(long)]
     profile: Option<String>,
     #[command(flatten)]

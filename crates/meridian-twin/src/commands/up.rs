@@ -18,14 +18,14 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian local kill us-east-1
   meridian local down --wipe
 
-Keys have new material: nothing that AWS has encrypted opens here.";
+Keys have new key material, so ciphertexts from AWS cannot be decrypted.";
 
 const SHOWN_DIFFERENCES: usize = 10;
 
 /// Flags of `twin up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
-    /// The file that `twin read` has written.
+    /// The twin file written by `twin read`.
     twin: PathBuf,
     #[command(flatten)]
     dir: DirArgs,
@@ -45,12 +45,12 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
     twin_file::save(&summary, &built)?;
     say::answer(args.json, &built, || {
         say!(
-            "The twin of account {} serves on {}",
+            "The twin of account {} is listening on {}",
             account.id,
             built.endpoint
         );
         say!(
-            "  eval \"$(meridian local env --data-dir '{}')\"     calls as its root",
+            "  eval \"$(meridian local env --data-dir '{}')\"     act as its root user",
             dir.root().display()
         );
         if let Some((arn, id)) = built
@@ -58,15 +58,15 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
             .iter()
             .find(|(arn, _)| account.identities.contains_key(*arn))
         {
-            say!("  export AWS_ACCESS_KEY_ID={id}     then as {arn}");
+            say!("  export AWS_ACCESS_KEY_ID={id}     then act as {arn}");
         }
         built
             .differences
             .iter()
             .take(SHOWN_DIFFERENCES)
-            .for_each(|how| say!("Differs: {how}"));
+            .for_each(|how| say!("Difference from AWS: {how}"));
         say!(
-            "`{}` has every role's id, and all differences: {}.",
+            "`{}` lists every role's id and all differences ({}).",
             summary.display(),
             built.differences.len()
         );

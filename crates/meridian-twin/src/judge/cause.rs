@@ -22,18 +22,18 @@ pub(crate) enum Cause {
 impl Cause {
     pub(crate) fn title(self) -> &'static str {
         match self {
-            Self::SingleRegionKey => "The key lives in one Region only",
-            Self::NoReplica => "The multi-Region key has no replica there",
-            Self::Alias => "The alias is missing there, or leads to another key",
+            Self::SingleRegionKey => "The key exists in only one Region",
+            Self::NoReplica => "The multi-Region key has no replica in the failover Region",
+            Self::Alias => "The alias is missing in the failover Region, or points to another key",
             Self::KeyPolicy => "The replica's policy or tags do not allow the call",
-            Self::IdentityPolicy => "The caller's own policy holds for the lost Region only",
-            Self::Grant => "The grant does not exist there",
+            Self::IdentityPolicy => "The caller's IAM policy allows only the lost Region",
+            Self::Grant => "The grant does not exist in the failover Region",
             Self::KeyState => "The replica cannot be used",
-            Self::PinnedArn => "The caller names the lost Region's ARN",
-            Self::ServiceCopy => "A service's copy has no key there that the caller may use",
-            Self::RegionOrNetwork => "A policy shuts out the Region or its network",
-            Self::Quota => "The request quota there is too low for both Regions",
-            Self::Unavailable => "The Region, or this kind of key in it, is not available",
+            Self::PinnedArn => "The caller uses an ARN in the lost Region",
+            Self::ServiceCopy => "An AWS service has no usable key for its copy of the data",
+            Self::RegionOrNetwork => "A policy denies the failover Region or its network",
+            Self::Quota => "The failover Region's request quota is too low for the combined load",
+            Self::Unavailable => "The failover Region is disabled, or cannot hold this type of key",
         }
     }
 }

@@ -125,7 +125,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         };
         Obstacle {
             cause: cause(place, &keys),
-            fact: format!("statement {} of {place} denies it", deny.position + 1),
+            fact: format!("statement {} of {place} denies the call", deny.position + 1),
             statement: Some(deny.clone()),
             mend: Mend::Edit(edit),
         }
@@ -133,7 +133,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
 
     /// `policy` does not allow what `model` allowed.
     fn silence(&self, policy: &Rc<Compiled>, model: Option<&Cited>) -> Obstacle {
-        let fact = format!("nothing in {} allows it", policy.place);
+        let fact = format!("no statement in {} allows the call", policy.place);
         let Some(model) = model else {
             return Obstacle::new(
                 cause(&policy.place, &[]),
@@ -164,7 +164,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
             Some(obstacle) => obstacle,
             None => {
                 let place = &model.policy.place;
-                let fact = format!("{place} does not allow it on {}", self.after.call.key);
+                let fact = format!("{place} does not allow the call on {}", self.after.call.key);
                 Obstacle::new(
                     cause(place, unmet.as_slice()),
                     fact,
@@ -248,7 +248,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
             *constraints = map_texts(constraints, &|text| self.failover.judge.loss.moved(text));
         }
         let key = &self.after.call.key;
-        let fact = format!("no grant on {key} allows it to {}", grantee(grant));
+        let fact = format!("no grant on {key} allows the call for {}", grantee(grant));
         Ok(Obstacle::new(
             Cause::Grant,
             fact,

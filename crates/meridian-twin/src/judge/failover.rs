@@ -197,7 +197,7 @@ impl<'a> Failover<'_, 'a> {
     pub(super) fn wrong_alias(&self, alias: &str, key: KeyId) -> Obstacle {
         let to = &self.judge.loss.to;
         let fact = match self.judge.successor.aliases.get(alias) {
-            Some(other) => format!("{alias} leads to {other} in {to}, and not to {key}"),
+            Some(other) => format!("{alias} points to {other} in {to}, instead of {key}"),
             None => format!("{alias} does not exist in {to}"),
         };
         Obstacle::new(
@@ -214,7 +214,7 @@ impl<'a> Failover<'_, 'a> {
     fn pinned_arn(&self) -> Obstacle {
         let call = &self.before.call;
         let fact = format!(
-            "{} is what the caller sends",
+            "the caller sends {}",
             call.key_id.as_deref().unwrap_or_default()
         );
         Obstacle::new(
@@ -341,8 +341,8 @@ impl<'a> Failover<'_, 'a> {
         let quota = account.quota(&loss.to, pool);
         (needed > quota).then(|| {
             let fact = format!(
-                "the peaks of both Regions add up to {needed} requests a second, and {} \
-                 allows {quota}: any of these calls may be throttled",
+                "the combined peak is {needed} requests per second, but {} allows {quota}, so any \
+                 of these calls may be throttled",
                 loss.to
             );
             Obstacle::new(

@@ -79,8 +79,8 @@ impl Judge<'_> {
         let to = &self.loss.to;
         if call.is_by_service() {
             let fact = format!(
-                "{key} has no replica in {to}, and no key there has one of its aliases; if copies \
-                 are under another key, name it with --copy"
+                "{key} has no replica in {to}, and no key there shares an alias with it; if \
+                 copies use another key, specify it with --copy"
             );
             return Obstacle::new(
                 Cause::ServiceCopy,

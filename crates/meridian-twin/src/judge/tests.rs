@@ -107,17 +107,23 @@ fn a_call_that_is_not_reproduced_is_no_finding() {
     f.key(TO)["state"] = json!("Disabled");
     f.stops("key-state", "enable-key");
     f.role()["inline_policies"] = json!({});
-    f.is_not_judged("AWS recorded success, and the twin answers AccessDenied");
+    f.is_not_judged(
+        "AWS recorded success, but the replay in the same Region returned AccessDenied",
+    );
     assert_eq!(f.report()["totals"]["contradicted"], 1);
 }
 
 #[test]
 fn what_the_account_does_not_explain_is_not_judged() {
     for (member, value, reason) in [
-        ("principal", ROLE.replace("app", "gone"), "no role or user"),
+        (
+            "principal",
+            ROLE.replace("app", "gone"),
+            "not a current role",
+        ),
         ("key", ARN.replace("3333", "4444"), "another account"),
-        ("key", ARN.replace("mrk-1", "mrk-2"), "deleted since"),
-        ("key_id", "alias/gone".into(), "alias has been moved"),
+        ("key", ARN.replace("mrk-1", "mrk-2"), "has been deleted"),
+        ("key_id", "alias/gone".into(), "alias has been updated"),
         (
             "recorded_error",
             "ThrottlingException".into(),
@@ -136,7 +142,7 @@ fn what_the_account_does_not_explain_is_not_judged() {
 fn a_replica_that_may_not_be_read_is_not_taken_for_missing() {
     let mut f = Fixture::new();
     f.account["regions"][TO] = json!({ "unreadable_keys": [KEY] });
-    f.is_not_judged("may not be read");
+    f.is_not_judged("could not be read");
 }
 
 #[test]
@@ -254,7 +260,7 @@ fn a_replica_gets_the_tag_or_alias_that_a_policy_goes_by() {
 fn a_primary_elsewhere_replicates_after_the_loss_too() {
     let mut f = Fixture::new();
     f.account["regions"][TO] = json!({});
-    f.stops("no-replica", "only the primary replicates");
+    f.stops("no-replica", "replication needs the primary key");
     f.key(LOST)["primary"] = json!("us-west-2");
     f.stops("no-replica", "replicate-key --region us-west-2");
     assert_eq!(f.report()["causes"][0]["can_be_mended_after_loss"], true);

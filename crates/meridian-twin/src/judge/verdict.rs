@@ -53,31 +53,33 @@ impl Obstacle {
 pub(crate) enum Doubt {
     #[error("the key belongs to another account")]
     ForeignKey,
-    #[error("the key may not be read, or was deleted since")]
+    #[error("the key could not be read, or has been deleted")]
     UnreadKey,
-    #[error("the alias has been moved or deleted since")]
+    #[error("the alias has been updated or deleted since the call")]
     AliasMoved,
-    #[error("the caller is no role or user that the account has now")]
+    #[error("the caller is not a current role or user of the account")]
     UnknownCaller,
-    #[error("nothing here stops it, but the caller's own policies are in another account")]
+    #[error("this account allows the call, but the caller's own policies are in another account")]
     ForeignCaller,
     #[error("{place} cannot be evaluated: {why}")]
     Policy { place: String, why: String },
-    #[error("AWS recorded {recorded}, and the twin answers {replayed} with the Region alive")]
+    #[error("AWS recorded {recorded}, but the replay in the same Region returned {replayed}")]
     Disagrees {
         recorded: String,
         replayed: &'static str,
     },
     #[error("the record does not say which service made the call")]
     UnknownService,
-    #[error("the caller uses a VPC endpoint, and none of those there is available")]
+    #[error("the caller uses a VPC endpoint, and none is available in the failover Region")]
     UnusableEndpoint,
     #[error("the caller uses a VPC endpoint, and the endpoints' policies could not be read")]
     UnreadEndpoints,
-    #[error("AWS has not made the service's key there yet, so no copy is under it")]
+    #[error("the service's AWS managed key does not exist in the failover Region yet")]
     NoManagedKey,
-    #[error("it rests on a service's grant, which is made when the resource is restored")]
+    #[error(
+        "the call depends on a service's grant, which is created when the resource is restored"
+    )]
     ServiceGrant,
-    #[error("a policy tests `{0}`, whose value there no record tells")]
+    #[error("a policy condition uses `{0}`, whose value in the failover Region is unknown")]
     Condition(String),
 }

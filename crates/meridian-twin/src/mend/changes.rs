@@ -27,21 +27,21 @@ impl Plan<'_> {
             Change::Grant { key, terms } => self.grant(*key, terms),
             Change::Quota { pool, needed } => self.quota(*pool, *needed),
             Change::Unpin { principal } => by_hand(
-                format!("Let {principal} name its keys by id or alias."),
+                format!("Change {principal} to refer to keys by id or alias."),
                 format!(
-                    "Change its configuration, or give it a keyring that knows multi-Region \
-                     keys. If it takes the ARN of whichever Region it runs in, say so by \
-                     --region-aware {}.",
+                    "Change its configuration, or use a keyring that supports multi-Region keys. \
+                     If it already selects the ARN for the Region it runs in, pass --region-aware \
+                     {}.",
                     IamName::of(principal).name
                 ),
             ),
             Change::ByHand { fact } => Step {
-                only_before: Some("it is not known what it takes"),
+                only_before: Some("the required change is unknown"),
                 ..by_hand(
-                    format!("Decide whether this is meant: {fact}."),
+                    format!("Decide whether this is intended: {fact}."),
                     format!(
-                        "Naming {} beside {} does not help. The policy may shut it out on \
-                         purpose, or ask for a VPC endpoint that is not there.",
+                        "Adding {} alongside {} in the policy does not allow the call. The policy \
+                         may deny that Region on purpose, or require a missing VPC endpoint.",
                         self.loss.to, self.loss.region
                     ),
                 )
@@ -68,7 +68,7 @@ impl Plan<'_> {
                 .text("region_name", to)
                 .line("enabled = true")
                 .to_string(),
-            only_before: Some("keys and data have to get there first"),
+            only_before: Some("keys and data must be replicated first"),
             ..Step::default()
         }
     }
@@ -96,8 +96,8 @@ impl Plan<'_> {
                 .map(|command| self.on_key(command, key).to_string())
                 .collect(),
             terraform: comment(
-                "No resource of its own: run the command, and enable the key where your code \
-                 declares it.",
+                "Terraform has no separate resource for this. Run the command in mends.sh, and \
+                 enable the key in its existing resource.",
             ),
             ..Step::default()
         }
@@ -128,8 +128,8 @@ impl Plan<'_> {
                 .imported(format!("{name}@{to}"))
                 .to_string(),
             by_hand: Some(format!(
-                "First make sure that nothing in {to} needs this alias to open what {other} \
-                 has sealed."
+                "First check that nothing in {to} uses this alias to decrypt data that was \
+                 encrypted under {other}."
             )),
             ..step
         }
@@ -145,7 +145,7 @@ impl Plan<'_> {
                     .to_string(),
             ],
             terraform: comment(
-                "No resource of its own: add it to `tags` where your code declares the key.",
+                "Terraform has no separate resource for this. Add the tag to the key's `tags`.",
             ),
             ..Step::default()
         }
@@ -179,7 +179,7 @@ impl Plan<'_> {
         }
         Step {
             summary: format!(
-                "Give {} its grant on {key} in {} too.",
+                "Create the grant for {} on {key} in {}.",
                 grantee(terms),
                 self.loss.to
             ),
@@ -208,10 +208,13 @@ impl Plan<'_> {
             .text("quota_code", code)
             .value("value", &wanted.into());
         Step {
-            summary: format!("Ask for {wanted} requests a second in {to}, twice what was seen."),
+            summary: format!(
+                "Raise the quota in {to} to {wanted} requests per second, twice the recorded \
+                 peak."
+            ),
             commands: vec![command.to_string()],
             terraform: resource.to_string(),
-            only_before: Some("AWS may take days to agree"),
+            only_before: Some("AWS may take days to approve the increase"),
             ..Step::default()
         }
     }

@@ -26,7 +26,7 @@ impl Plan<'_> {
         let (replicate, replica) = self.replication(Resource::new(REPLICA, id), old, lost, &policy);
         let replica = replica.line(format!("primary_key_arn = {}", primary.arn()));
         let mut step = Step {
-            summary: format!("Make a multi-Region key, {alias}, to take the place of {id}."),
+            summary: format!("Create a multi-Region key, {alias}, to use instead of {id}."),
             commands: vec![
                 format!("key=$({create} --multi-region)"),
                 format!("{replicate} --key-id \"$key\""),
@@ -34,12 +34,12 @@ impl Plan<'_> {
             ],
             terraform: format!("{primary}{replica}"),
             by_hand: Some(
-                "Let its callers use the new key, re-encrypt their data or hand out the new \
-                 public key, and keep the old key until nothing needs it. The new material is \
-                 made and kept by KMS."
+                "Switch callers to the new key, and re-encrypt their data or distribute the new \
+                 public key. Keep the old key until nothing needs it. KMS generates and stores \
+                 the new key material."
                     .into(),
             ),
-            only_before: Some("only the lost Region opens what the old key has sealed"),
+            only_before: Some("only the lost Region can decrypt the existing data"),
             ..Step::default()
         };
         step.add_alias(lost, &alias, "\"$key\"", &primary.arn());
@@ -55,13 +55,14 @@ impl Plan<'_> {
         let (create, key) = creation(id, old, to, &self.loss.widened_policy(&old.policy));
         let mut step = Step {
             summary: format!(
-                "Make a key in {to}, {alias}, for copies of what services keep under {id}."
+                "Create a key in {to}, {alias}, for copies of the service data that {id} \
+                 encrypts."
             ),
             commands: vec![format!("key=$({create})")],
             terraform: key.to_string(),
             by_hand: Some(
-                "Have the services copy their data there under the new key: replication of \
-                 buckets and secrets, copies of snapshots."
+                "Copy the data to the failover Region under the new key, for example by \
+                 replicating buckets and secrets and copying snapshots."
                     .into(),
             ),
             only_before: Some("nothing can be copied out of the lost Region"),
@@ -96,7 +97,7 @@ impl Plan<'_> {
                 .text("primary_key_arn", self.account.key_arn(primary, id))
                 .to_string(),
             only_before: (*primary == self.loss.region)
-                .then_some("only the primary replicates, and it is in the lost Region"),
+                .then_some("replication needs the primary key, which is in the lost Region"),
             ..Step::default()
         })
     }

@@ -14,12 +14,12 @@ const LEAVE_THE_REST: &str =
 
 impl Plan<'_> {
     pub(super) fn policy(&self, place: &Place, edited: &Value) -> Step {
-        let summary = format!("Let {place} allow these calls.");
+        let summary = format!("Update {place} to allow these calls.");
         if let Place::Key(arn) = place
             && self.new_replica(arn.key).is_some()
         {
             return Step {
-                summary: format!("{summary} The replica is made with such a policy."),
+                summary: format!("{summary} The step that creates the replica does this."),
                 ..Step::default()
             };
         }
@@ -70,7 +70,7 @@ impl Plan<'_> {
 /// IAM refuses every change to a role that IAM Identity Center manages.
 fn permission_set(name: &str, policy: &Value) -> Step {
     Step {
-        summary: format!("Let the permission set {name} allow these calls."),
+        summary: format!("Update the permission set {name} to allow these calls."),
         by_hand: Some(format!(
             "In IAM Identity Center, merge this into the inline policy of the permission set, and \
              provision it to the account again: {}",
@@ -84,11 +84,11 @@ fn permission_set(name: &str, policy: &Value) -> Step {
 fn caution(place: &Place) -> Option<&'static str> {
     match place {
         Place::Control { .. } => Some(
-            "Do this in the management account. It holds for every account and service that \
+            "Do this in the management account. The change affects every account and service that \
              the statement covers.",
         ),
         Place::Managed { .. } => {
-            Some("See who else has this policy. If it has five versions, delete an old one first.")
+            Some("Check who else uses this policy. If it has five versions, delete one first.")
         }
         Place::Key(_) | Place::Inline { .. } | Place::Endpoint { .. } => None,
     }

@@ -8,11 +8,11 @@ use std::fmt::{self, Display};
 use super::Step;
 
 const SCRIPT_HEAD: &str = "#!/bin/sh
-# Read before you run it. Policies are put whole, as they were read and with what they lack.
+# Review before running. Each policy is overwritten with an edited copy of the version read.
 set -eu
 ";
-const TERRAFORM_HEAD: &str = r#"# Read before you apply it.
-# What your own code manages already is better changed there.
+const TERRAFORM_HEAD: &str = r#"# Review before applying.
+# If your Terraform code already manages a resource, make the change there instead.
 terraform {
   required_providers {
     aws = { source = "hashicorp/aws", version = ">= 6.0" }
@@ -38,7 +38,7 @@ fn heading(step: &Step) -> String {
     let by_hand = step
         .by_hand
         .as_ref()
-        .map(|text| comment(&format!("By hand: {text}")));
+        .map(|text| comment(&format!("Manual step: {text}")));
     comment(&step.summary) + &by_hand.unwrap_or_default()
 }
 

@@ -63,7 +63,7 @@ impl Reading<'_> {
         if let Some(first) = regional.unreadable_keys.first() {
             let count = regional.unreadable_keys.len();
             self.gap(format!(
-                "{count} of the keys in {region} may not be read, such as {first}."
+                "{count} of the keys in {region} could not be read, such as {first}."
             ));
         }
         Ok(regional)

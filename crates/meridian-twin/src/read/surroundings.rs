@@ -85,7 +85,8 @@ impl Reading<'_> {
             ) {
                 let name = trail.text("Name");
                 self.gap(format!(
-                    "The trail {name} does not record the use of keys; --lookup finds it."
+                    "The trail {name} does not record key usage; use --lookup instead of its \
+                     files."
                 ));
             }
         }

@@ -41,14 +41,14 @@ fn head(report: &Report<'_>) -> Markup {
     html! {
         h1 { (report.sentence) }
         p.dim {
-            (report.to) " takes over. Account " (report.account) " as read at " (report.read_at)
-            ", with records of " (format!("{:.1}", report.days)) " days."
+            "Failover to " (report.to) ". Account " (report.account) ", read at " (report.read_at)
+            ". The records cover " (format!("{:.1}", report.days)) " days."
         }
         div.cards {
             div { b.bad[totals.stop > 0] { (number(totals.stop)) } "calls would fail" }
-            div { b.ok { (number(totals.survive)) } "would go on" }
+            div { b.ok { (number(totals.survive)) } "would succeed" }
             div { b.open[totals.not_judged > 0] { (number(totals.not_judged)) } "not judged" }
-            div { b { (number(totals.failed_already)) } "fail already" }
+            div { b { (number(totals.failed_already)) } "already fail" }
         }
     }
 }
@@ -56,7 +56,7 @@ fn head(report: &Report<'_>) -> Markup {
 fn overview(report: &Report<'_>) -> Markup {
     html! {
         table {
-            tr { th { "Cause" } th.number { "Callers" } th.number { "Calls a day" } th { "Mend" } }
+            tr { th { "Cause" } th.number { "Callers" } th.number { "Calls per day" } th { "Fix" } }
             @for finding in &report.causes {
                 tr {
                     td { a href={ "#cause-" (finding.cause as u8) } { (finding.title) } }
@@ -73,17 +73,18 @@ fn cause(report: &Report<'_>, finding: &Finding<'_>) -> Markup {
     let caller = |(principal, calls): &(&str, u64)| {
         html! {
             code { (report.short(principal)) }
-            span.dim { " " (counted(report.a_day(*calls), "call")) " a day" }
+            span.dim { " " (counted(report.a_day(*calls), "call")) " per day" }
         }
     };
     let steps: Vec<&Step> = report.mends_of(finding.cause).collect();
     html! {
         h2 id={ "cause-" (finding.cause as u8) } { (finding.title) }
         dl {
-            dt { "Who" } dd { (list(&finding.callers.heaviest(), caller)) }
-            dt { "Sees" } dd { code { (finding.seen()) } }
-            dt { "Why" } dd { (list(&finding.heaviest_facts(), |(text, found)| fact(text, found))) }
-            dt { "Mend" } dd { (list(&steps, |step| mend(step))) }
+            dt { "Callers" } dd { (list(&finding.callers.heaviest(), caller)) }
+            dt { "Error" } dd { code { (finding.seen()) } }
+            dt { "Reason" }
+            dd { (list(&finding.heaviest_facts(), |(text, found)| fact(text, found))) }
+            dt { "Fix" } dd { (list(&steps, |step| mend(step))) }
         }
     }
 }
@@ -93,8 +94,8 @@ fn fact(text: &str, fact: &Fact) -> Markup {
         (text)
         @if let (Some(policy), Some(statement)) = (&fact.policy, &fact.statement) {
             @let summary = match statement.text("Effect") {
-                "Deny" => "The statement that denies".to_owned(),
-                _ => format!("What allowed it before, in {policy}"),
+                "Deny" => "The Deny statement".to_owned(),
+                _ => format!("The statement that allowed it before the outage, in {policy}"),
             };
             (folded(&summary, &format!("{statement:#}")))
         }
@@ -105,10 +106,10 @@ fn mend(step: &Step) -> Markup {
     html! {
         (step.summary) " "
         @match step.only_before {
-            Some(why) => span.bad { "Only before the loss: " (why) "." },
-            None => span.ok { "Works after the loss too." },
+            Some(why) => span.bad { "Must be done before an outage: " (why) "." },
+            None => span.ok { "Can also be done during an outage." },
         }
-        @if let Some(how) = &step.by_hand { div { b { "By hand: " } (how) } }
+        @if let Some(how) = &step.by_hand { div { b { "Manual step: " } (how) } }
         (folded("Terraform", &step.terraform))
         (folded("Commands", &step.commands.join("\n")))
     }
@@ -130,14 +131,14 @@ fn limits(report: &Report<'_>) -> Markup {
         ul {
             @for gap in &report.gaps { li { (gap) } }
             @for line in words::left_aside(report) { li { (line) } }
-            li { "Whether data and programs get to " (report.to) ", and calls that no record has." }
+            li { "Whether data and programs reach " (report.to) ", and unrecorded calls." }
         }
     }
 }
 
 fn fidelity(report: &Report<'_>) -> Markup {
     html! {
-        h2 { "How faithful the replay was" }
+        h2 { "Replay fidelity" }
         p { (words::fidelity(report)) " Other calls are findings only if their key is missing." }
     }
 }

@@ -14,21 +14,21 @@ pub(crate) fn render(report: &Report<'_>) -> String {
     }
     for finding in &report.causes {
         lines.push(format!(
-            "{}: {} a day",
+            "{}: {} per day",
             finding.title,
             counted(finding.calls_a_day, "call")
         ));
-        lines.push(format!("  who      {}", report.some_of(&finding.callers)));
-        lines.push(format!("  sees     {}", finding.seen()));
+        lines.push(format!("  callers  {}", report.some_of(&finding.callers)));
+        lines.push(format!("  error    {}", finding.seen()));
         lines.extend(
             finding
                 .heaviest_facts()
                 .first()
-                .map(|(fact, _)| format!("  such as  {fact}")),
+                .map(|(fact, _)| format!("  example  {fact}")),
         );
         let steps = report.mends_of(finding.cause).count() as u64;
         lines.push(format!(
-            "  mend     {}, {}",
+            "  fix      {}, {}",
             counted(steps, "step"),
             finding.when()
         ));

@@ -19,12 +19,12 @@ pub(super) fn sentence(report: &Report<'_>, account: &Account) -> String {
         lost, to, totals, ..
     } = report;
     let found = match (totals.stop, totals.survive) {
-        (0, 0) => "nothing can be said".to_owned(),
+        (0, 0) => "no successful call was judged".to_owned(),
         (0, survive) if report.verdict == Conclusion::Inconclusive => {
-            format!("{} would continue in {to}", counted(survive, "judged call"))
+            format!("{} would succeed in {to}", counted(survive, "judged call"))
         }
         (0, survive) => format!(
-            "nothing is found to stop; {} would go on in {to}",
+            "no failures found; {} would succeed in {to}",
             counted(survive, "call")
         ),
         _ => format!("{}; {}", who_stops(report, account), main_causes(report)),
@@ -102,7 +102,7 @@ pub(super) fn left_aside(report: &Report<'_>) -> Vec<String> {
     kinds
         .chain([describes])
         .filter(|(_, count)| *count > 0)
-        .map(|(what, count)| format!("Left aside: {what}, {}.", number(count)))
+        .map(|(what, count)| format!("Not relevant: {what} ({}).", number(count)))
         .collect()
 }
 
@@ -116,9 +116,10 @@ fn who_stops(report: &Report<'_>, account: &Account) -> String {
     let (roles, others): (BTreeSet<&str>, BTreeSet<&str>) = principals.partition(is_own_role);
     let all = counted(account.role_count() as u64, "role");
     match (roles.len(), others.len() as u64) {
-        (roles, 0) => format!("{roles} of {all} stop"),
+        (0, others) => format!("{} would fail", counted(others, "caller")),
+        (roles, 0) => format!("{roles} of {all} would fail"),
         (roles, others) => format!(
-            "{roles} of {all} and {} stop",
+            "{roles} of {all} and {} would fail",
             counted(others, "other caller")
         ),
     }
@@ -162,11 +163,11 @@ pub(super) fn fidelity(report: &Report<'_>) -> String {
     } = report.totals;
     let caveat = match report.sources.skipped {
         0 => "",
-        _ => " This leaves out the calls in skipped sources.",
+        _ => " This excludes the calls in skipped sources.",
     };
     format!(
-        "With {} alive the twin answers {} of {} as AWS did ({}); {} otherwise, and {} could \
-         not be replayed.{caveat}",
+        "Replay fidelity: with {} available, the twin matches the recorded result for {} of {} \
+         ({}); {} differed, and {} could not be replayed.{caveat}",
         report.lost,
         number(reproduced),
         counted(recorded, "call"),
@@ -188,16 +189,16 @@ pub(super) fn gaps(twin: &Twin, days: f64) -> Vec<String> {
         ),
         (
             twin.traffic.peaks.is_empty(),
-            "The records tell no requests a second, so quotas were not judged.",
+            "The records contain no peak request rates to compare with quotas.",
         ),
         (
             twin.traffic.undated > 0,
-            "Some times could not be read, so calls a day and peaks are unreliable; export times \
+            "Some times could not be read, so daily counts and peaks are unreliable; export times \
              in the form 2026-01-31T10:00:00Z.",
         ),
         (
             days < 0.9 && twin.traffic.undated == 0,
-            "The records cover less than a day; calls a day are those that were seen.",
+            "The records cover less than a day; daily counts are not extrapolated.",
         ),
     ];
     let of_records = of_records
@@ -237,8 +238,8 @@ impl Report<'_> {
 impl Finding<'_> {
     pub(super) fn when(&self) -> &'static str {
         match self.can_be_mended_after_loss {
-            true => "also after the loss",
-            false => "only before the loss",
+            true => "possible during an outage",
+            false => "needed before an outage",
         }
     }
 

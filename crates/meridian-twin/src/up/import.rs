@@ -41,7 +41,7 @@ impl Builder<'_> {
         });
         let parameters = self.kms(region, "GetParametersForImport", input).await?;
         let wrapped = wrap(parameters.text("PublicKey"), material)
-            .ok_or_else(|| Error::Answer("it has no RSA key to import with".into()))?;
+            .ok_or_else(|| Error::Answer("it has no valid RSA wrapping key".into()))?;
         let input = json!({
             "KeyId": id,
             "ImportToken": parameters.at("ImportToken"),

@@ -63,7 +63,7 @@ impl Builder<'_> {
         }
         if let Some(primary) = key.primary.as_ref().filter(|primary| *primary != region) {
             self.differs(format!(
-                "{id}: its primary is in {region}, since that in {primary} was not read"
+                "{id}: its primary is in {region}, because the primary in {primary} was not read"
             ));
         }
         let input = json!({
