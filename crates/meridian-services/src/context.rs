@@ -145,6 +145,14 @@ impl Context {
         self.front.emulator.send(request).await
     }
 
+    /// Like [`Self::send`], but an anonymous request stays anonymous.
+    pub(crate) async fn send_as_caller(&self, request: Request<Body>) -> Result<Response<Body>> {
+        match self.caller {
+            Some(_) => self.send(request).await,
+            None => self.front.emulator.send(request).await,
+        }
+    }
+
     /// Makes a request of the front's own, and reads the successful response.
     pub(crate) async fn fetch(&self, request: Builder, body: String) -> Result<Response<Bytes>> {
         read_success(self.send(own_request(request, full(body))?).await?).await
@@ -206,6 +214,11 @@ pub(crate) fn parse_region(text: &str) -> Result<Region> {
 
 pub(crate) fn arn_region(arn: &str) -> &str {
     arn.split(':').nth(3).unwrap_or_default()
+}
+
+/// Returns the ARN of the resource with the same name in another Region.
+pub(crate) fn replica_arn(arn: &str, region: &str) -> String {
+    arn.replacen(arn_region(arn), region, 1)
 }
 
 pub(crate) fn arn_account(arn: &str) -> Option<AccountId> {

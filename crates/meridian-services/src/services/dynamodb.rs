@@ -1,5 +1,8 @@
 //! DynamoDB: a table key under a grant, which each caller must also be able to decrypt.
 
+mod backups;
+mod replicas;
+
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -13,6 +16,7 @@ use crate::{
     key_access::{self, Availability, GrantedResource, KeyAccess},
 };
 
+const MANAGED_KEY: &str = "alias/aws/dynamodb";
 const TABLE_KEY_TTL_MS: u64 = 5 * MINUTE_MS;
 /// AWS takes 13 to 75 minutes to mark a table inaccessible, and 18 to 57 to make it active again.
 const ACCESS: KeyAccess = KeyAccess::new(30 * MINUTE_MS, Some(30 * MINUTE_MS));
@@ -46,6 +50,9 @@ const DATA_OPERATIONS: [&str; 13] = [
 pub(super) async fn handle(call: &Call) -> Reply {
     let reply = match call.operation() {
         "CreateTable" | "UpdateTable" | "DescribeTable" | "DeleteTable" => manage_table(call).await,
+        "CreateBackup" => backups::create(call).await,
+        "DeleteBackup" => backups::delete(call).await,
+        "RestoreTableFromBackup" | "RestoreTableToPointInTime" => backups::restore(call).await,
         operation if DATA_OPERATIONS.contains(&operation) => access_items(call).await,
         _ => {
             call.forward_other(&["UpdateContinuousBackups", "UpdateTimeToLive"])
@@ -89,34 +96,33 @@ async fn manage_table(call: &Call) -> Reply {
     if changes_key && let Some(table) = context.store().get::<GrantedResource>(&arn)? {
         context.kms_as_grantee().decrypt(&table.data_key).await?;
     }
-    if input.get("ReplicaUpdates").is_some() {
-        call.count_unchecked();
-    }
-    let mut table = None;
-    if specification.is_true("Enabled") {
-        let key = specification
-            .non_empty("KMSMasterKeyId")
-            .unwrap_or("alias/aws/dynamodb");
-        table = Some(create_table_key(context, &arn, key).await?);
-    }
+    let table = create_table_key(context, &arn, requested_key(&specification)).await?;
     // The emulator is told of no key, so that it cannot report an outdated one later.
     if !specification.is_null() {
         input.set("SSESpecification", json!({ "Enabled": false }));
     }
-    let response = call.exchange_json(&input).await;
+    let response = replicas::exchange(call, &arn, &input).await;
     let mut response = context
         .retire_on_error(table.as_ref().map(|it| &it.grant), response)
         .await?;
     if changes_key || matches!(call.operation(), "CreateTable" | "DeleteTable") {
         key_access::replace(context, &arn, table).await?;
     }
+    show_description(call, &arn, response.body_mut()).await?;
+    reply(response)
+}
+
+/// Corrects the description of the table in a response.
+async fn show_description(call: &Call, arn: &str, output: &mut Value) -> Result<()> {
+    let context = &call.context;
     let member = if call.operation == "DescribeTable" {
         "Table"
     } else {
         "TableDescription"
     };
-    if let Some(description) = response.body_mut().get_mut(member) {
-        match key_access::load(context, &arn).await? {
+    if let Some(description) = output.get_mut(member) {
+        replicas::show(context, arn, description)?;
+        match key_access::load(context, arn).await? {
             Some(table) => show(context, &table, description),
             None if description.member("SSEDescription").text("Status") == "ENABLED" => {
                 call.count_unchecked()
@@ -124,10 +130,25 @@ async fn manage_table(call: &Call) -> Reply {
             None => drop(description.remove("SSEDescription")),
         }
     }
-    reply(response)
+    Ok(())
 }
 
-async fn create_table_key(context: &Context, arn: &str, key: &str) -> Result<GrantedResource> {
+/// Returns the key of an `SSESpecification`, or `None` for the AWS owned key.
+fn requested_key(specification: &Value) -> Option<&str> {
+    let key = specification
+        .non_empty("KMSMasterKeyId")
+        .unwrap_or(MANAGED_KEY);
+    specification.is_true("Enabled").then_some(key)
+}
+
+async fn create_table_key(
+    context: &Context,
+    arn: &str,
+    key: Option<&str>,
+) -> Result<Option<GrantedResource>> {
+    let Some(key) = key else {
+        return Ok(None);
+    };
     let pairs = json!({
         "aws:dynamodb:tableName": arn.rsplit('/').next(),
         "aws:dynamodb:subscriberId": context.account.to_string(),
@@ -139,11 +160,11 @@ async fn create_table_key(context: &Context, arn: &str, key: &str) -> Result<Gra
         .await?;
     let data_key = context.kms_as_grantee().generate(&key_arn, pairs).await;
     let data_key = context.retire_on_error(Some(&grant), data_key).await?;
-    Ok(GrantedResource {
+    Ok(Some(GrantedResource {
         data_key,
         grant,
         access: ACCESS,
-    })
+    }))
 }
 
 fn show(context: &Context, table: &GrantedResource, description: &mut Value) {

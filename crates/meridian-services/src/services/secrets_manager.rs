@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::{
     Call,
     call::{Reply, reply},
-    context::{Context, arn_region},
+    context::{Context, arn_region, replica_arn},
     error::{Error, KeyProblem, KmsError, Result, ResultExt},
     json::JsonExt,
     kms::DataKey,
@@ -459,10 +459,6 @@ fn staged_versions(description: &Value) -> Vec<&str> {
 
 fn version_record(arn: &str, version: &str) -> String {
     format!("{arn}:{version}")
-}
-
-fn replica_arn(arn: &str, region: &str) -> String {
-    arn.replacen(arn_region(arn), region, 1)
 }
 
 fn key_of(document: &Value) -> &str {
