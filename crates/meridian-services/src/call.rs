@@ -237,6 +237,16 @@ impl Call {
         mem::take(&mut lock(&self.stream))
     }
 
+    pub(crate) fn take_body(&self) -> Body {
+        self.take_stream()
+            .unwrap_or_else(|| full(self.body.clone()))
+    }
+
+    /// Puts back the unread part of the result of [`Self::take_body`].
+    pub(crate) fn restore_body(&self, rest: Body) {
+        *lock(&self.stream) = Some(rest);
+    }
+
     /// Reads the body into `self.body`.
     pub(crate) async fn buffer(&mut self) -> Result<()> {
         if let Some(stream) = self.take_stream() {
@@ -255,14 +265,9 @@ impl Call {
     }
 
     pub(crate) async fn forward_with_head(&self, head: Parts) -> Reply {
-        let body = self
-            .take_stream()
-            .unwrap_or_else(|| full(self.body.clone()));
-        let request = Request::from_parts(head, body);
-        match self.context.caller {
-            Some(_) => self.context.send(request).await,
-            None => self.context.front.emulator.send(request).await,
-        }
+        self.context
+            .send_as_caller(Request::from_parts(head, self.take_body()))
+            .await
     }
 
     /// Forwards a request that has no handler. It counts as unchecked unless it only concerns

@@ -1,6 +1,7 @@
 //! S3: server-side encryption with KMS keys.
 
 mod bucket;
+mod form_upload;
 mod object;
 pub(crate) mod replication;
 mod routing;
@@ -64,6 +65,7 @@ async fn dispatch(call: &Call, location: &Location) -> Reply {
         ("PutObject" | "CopyObject" | "CreateMultipartUpload", Some(bucket)) => {
             write(call, bucket, location).await
         }
+        ("PostObject", Some(bucket)) => form_upload::post(call, bucket, location).await,
         ("UploadPart" | "UploadPartCopy", _) => upload_part(call, location).await,
         ("CompleteMultipartUpload", Some(bucket)) => complete_upload(call, bucket, location).await,
         ("AbortMultipartUpload", _) => {

@@ -147,7 +147,12 @@ impl Encryption {
         self.show(headers)?;
         // MiniStack does not know `aws:kms:dsse`.
         headers.set(SSE, "aws:kms")?;
-        headers.set(RECORD, &STANDARD.encode(json!(self).to_string()))
+        headers.set(RECORD, &self.record())
+    }
+
+    /// Returns the value of [`RECORD`].
+    pub(super) fn record(&self) -> String {
+        STANDARD.encode(json!(self).to_string())
     }
 
     /// Sets the headers of a response.
