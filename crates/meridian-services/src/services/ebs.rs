@@ -12,6 +12,7 @@ use crate::{
     call::{Reply, reply},
     context::Context,
     error::{Error, Result, ResultExt},
+    form::Form,
     full,
     kms::{DataKey, Grant},
     xml::Element,
@@ -49,13 +50,14 @@ pub(super) async fn handle(call: &Call) -> Reply {
         "DeleteSnapshot" => snapshots::delete(call).await,
         "RunInstances" => instances::run(call).await,
         "DescribeInstances" => instances::describe(call).await,
+        "StartInstances" => instances::start(call).await,
         "TerminateInstances" => instances::terminate(call).await,
         name if name.ends_with("EbsEncryptionByDefault")
             || name.ends_with("EbsDefaultKmsKeyId") =>
         {
             configure(call).await
         }
-        _ => call.forward_other(&["ModifyVolume"]).await,
+        _ => call.forward_other(&["ModifyVolume", "StopInstances"]).await,
     }
 }
 
@@ -106,15 +108,16 @@ fn defaults(context: &Context) -> Result<Defaults> {
 
 /// Returns the key of a new volume or snapshot, or `None` if it is not encrypted. `prefix` precedes
 /// the parameters `Encrypted` and `KmsKeyId`.
-fn choose_key(call: &Call, prefix: &str, source: Option<&Snapshot>) -> Result<Option<String>> {
-    let context = &call.context;
+fn choose_key(
+    context: &Context,
+    form: &Form,
+    prefix: &str,
+    source: Option<&Snapshot>,
+) -> Result<Option<String>> {
     let defaults = defaults(context)?;
-    let requested = call.form.non_empty(&format!("{prefix}KmsKeyId"));
+    let requested = form.non_empty(&format!("{prefix}KmsKeyId"));
     let source_key = source.and_then(|it| it.data_key.as_ref());
-    if !(call.form.is_true(&format!("{prefix}Encrypted"))
-        || defaults.encrypts
-        || source_key.is_some())
-    {
+    if !(form.is_true(&format!("{prefix}Encrypted")) || defaults.encrypts || source_key.is_some()) {
         let message = "The parameter KmsKeyId requires the parameter Encrypted to be set.";
         return requested.map_or(Ok(None), |_| {
             Err(Error::client("InvalidParameterDependency", message))
@@ -137,15 +140,10 @@ fn choose_key(call: &Call, prefix: &str, source: Option<&Snapshot>) -> Result<Op
 async fn create_volume(call: &Call) -> Reply {
     let context = &call.context;
     let source = Snapshot::source(context, call.form.text("SnapshotId"))?;
-    let key = choose_key(call, "", source.as_ref())?;
+    let key = choose_key(context, &call.form, "", source.as_ref())?;
     let mut form = call.form.clone();
-    if let Some(source) = source.as_ref().filter(|it| it.owner != context.account) {
-        // Emulators do not find the snapshots of other accounts.
-        form.remove("SnapshotId");
-        form.set(
-            "Size",
-            call.form.non_empty("Size").unwrap_or(&source.size_gib),
-        );
+    if let Some(source) = &source {
+        source.replace_if_shared(context, &mut form, "SnapshotId", "Size");
     }
     let Some(key) = key else {
         return reply(call.exchange_xml(&form).await?);
@@ -235,6 +233,8 @@ async fn attach(context: &Context, id: &str, data_key: &DataKey, instance: &str)
     let grant = context.kms().grant_decrypt(data_key).await?;
     let decrypted = context.kms_as_grantee().decrypt(data_key).await;
     context.retire_on_error(Some(&grant), decrypted).await?;
+    // An instance that starts again has a grant from its previous host.
+    detach(context, id, Some(instance)).await?;
     context
         .store()
         .update(&volume_arn(context, id), |it: &mut Volume| {

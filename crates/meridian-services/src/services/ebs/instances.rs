@@ -7,7 +7,8 @@ use crate::{
     Call,
     call::{Reply, reply},
     context::Context,
-    error::{Result, ResultExt},
+    error::{Error, Result, ResultExt},
+    form::Form,
     full,
     xml::Element,
 };
@@ -19,25 +20,39 @@ type Devices<'a> = BTreeMap<&'a str, (String, Option<Snapshot>)>;
 
 pub(super) async fn run(call: &Call) -> Reply {
     let context = &call.context;
+    let template = template_mappings(call).await?;
+    let mut forwarded = call.form.clone();
     let mut devices = Devices::new();
-    for (name, device) in call.form.pairs("BlockDeviceMapping.") {
-        let Some(mapping) = name.strip_suffix("DeviceName") else {
-            continue;
-        };
-        let prefix = format!("{mapping}Ebs.");
-        let source = Snapshot::source(context, call.form.text(&format!("{prefix}SnapshotId")))?;
-        if let Some(key) = choose_key(call, &prefix, source.as_ref())? {
-            devices.insert(device, (key, source));
+    // A device of the request overrides the template's.
+    for form in [&template, &call.form] {
+        for (name, device) in form.pairs("BlockDeviceMapping.") {
+            let Some(mapping) = name.strip_suffix("DeviceName") else {
+                continue;
+            };
+            devices.remove(device);
+            let prefix = format!("{mapping}Ebs.");
+            let snapshot = format!("{prefix}SnapshotId");
+            let source = Snapshot::source(context, form.text(&snapshot))?;
+            if let Some(source) = source.as_ref().filter(|_| forwarded.has(&snapshot)) {
+                source.replace_if_shared(
+                    context,
+                    &mut forwarded,
+                    &snapshot,
+                    &format!("{prefix}VolumeSize"),
+                );
+            }
+            if !form.pairs(&prefix).is_empty()
+                && let Some(key) = choose_key(context, form, &prefix, source.as_ref())?
+            {
+                devices.insert(device, (key, source));
+            }
         }
     }
-    if !call.form.pairs("LaunchTemplate.").is_empty() {
-        call.count_unchecked();
-    }
-    let default_key = choose_key(call, "", None)?;
+    let default_key = choose_key(context, &call.form, "", None)?;
+    let response = call.exchange_xml(&forwarded).await?;
     if devices.is_empty() && default_key.is_none() {
-        return call.forward().await;
+        return reply(response);
     }
-    let response = call.exchange_xml(&call.form).await?;
     let mut outage = None;
     for instance in response.body().items("instancesSet") {
         let id = instance.text("instanceId");
@@ -55,6 +70,56 @@ pub(super) async fn run(call: &Call) -> Reply {
         outage = outage.or(launched.err());
     }
     outage.map_or_else(|| reply(response), Err)
+}
+
+/// Returns the block device mappings of the request's launch template, as parameters.
+async fn template_mappings(call: &Call) -> Result<Form> {
+    let mut form = Form::default();
+    let template = ["LaunchTemplateId", "LaunchTemplateName"]
+        .into_iter()
+        .find_map(|name| {
+            Some((
+                name,
+                call.form.non_empty(&format!("LaunchTemplate.{name}"))?,
+            ))
+        });
+    let Some(template) = template else {
+        return Ok(form);
+    };
+    let version = call
+        .form
+        .non_empty("LaunchTemplate.Version")
+        .unwrap_or("$Default");
+    let found = call
+        .context
+        .fetch_xml(
+            "DescribeLaunchTemplateVersions",
+            &[template, ("LaunchTemplateVersion.1", version)],
+        )
+        .await?;
+    for mapping in
+        found.items("launchTemplateVersionSet/item/launchTemplateData/blockDeviceMappingSet")
+    {
+        // MiniStack does not store a template's keys.
+        if mapping.text("ebs/encrypted") == "true" && mapping.text("ebs/kmsKeyId").is_empty() {
+            call.count_unchecked();
+        }
+        let device = mapping.text("deviceName");
+        for (name, path) in [
+            ("DeviceName", "deviceName"),
+            ("Ebs.Encrypted", "ebs/encrypted"),
+            ("Ebs.KmsKeyId", "ebs/kmsKeyId"),
+            ("Ebs.SnapshotId", "ebs/snapshotId"),
+        ] {
+            if let Some(value) = mapping.at(path) {
+                form.set(
+                    &format!("BlockDeviceMapping.{device}.{name}"),
+                    &value.content,
+                );
+            }
+        }
+    }
+    Ok(form)
 }
 
 /// Returns `false` if KMS refuses.
@@ -98,6 +163,41 @@ async fn encrypt_devices(
         }
     }
     Ok(true)
+}
+
+/// A stopped instance attaches its volumes again, and returns to `stopped` if KMS refuses.
+pub(super) async fn start(call: &Call) -> Reply {
+    let context = &call.context;
+    let response = call.exchange_xml(&call.form).await?;
+    let mut outage = None;
+    for instance in response.body().items("instancesSet") {
+        if instance.text("previousState/name") != "stopped" {
+            continue;
+        }
+        let id = instance.text("instanceId");
+        let attached = attach_all(context, id).await;
+        if attached.is_err() {
+            context
+                .fetch_xml("StopInstances", &[("InstanceId.1", id)])
+                .await?;
+        }
+        let reason = matches!(attached, Err(Error::Kms(_))).then_some(INVALID_KEY);
+        context
+            .store()
+            .put(&context.arn("instance/", id), &reason)
+            .await?;
+        outage = outage.or(attached.split_kms().err());
+    }
+    outage.map_or_else(|| reply(response), Err)
+}
+
+async fn attach_all(context: &Context, instance: &str) -> Result<()> {
+    for (arn, volume) in context.store().list::<Volume>(&volume_arn(context, ""))? {
+        if volume.attachments.contains_key(instance) {
+            attach(context, &arn, &volume.data_key, instance).await?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn describe(call: &Call) -> Reply {

@@ -24,7 +24,7 @@ pub(super) struct Snapshot {
     id: String,
     pub(super) owner: AccountId,
     pub(super) region: Region,
-    pub(super) size_gib: String,
+    size_gib: String,
     pub(super) data_key: Option<DataKey>,
     /// Account ids, or [`EVERYONE`].
     shared_with: BTreeSet<String>,
@@ -59,6 +59,23 @@ impl Snapshot {
                 format!("Snapshot '{id}' is not 'completed'."),
             )),
             snapshot => Ok(snapshot),
+        }
+    }
+
+    /// Requests an empty volume in place of another account's snapshot, which emulators do not
+    /// find. `id` and `size` are the names of parameters.
+    pub(super) fn replace_if_shared(
+        &self,
+        context: &Context,
+        form: &mut Form,
+        id: &str,
+        size: &str,
+    ) {
+        if self.owner != context.account {
+            form.remove(id);
+            if !form.has(size) {
+                form.set(size, &self.size_gib);
+            }
         }
     }
 
@@ -121,7 +138,7 @@ pub(super) async fn copy(call: &Call) -> Reply {
         )
         .await?;
     let source = Snapshot::source(&origin, call.form.text("SourceSnapshotId"))?;
-    let key = choose_key(call, "", source.as_ref())?;
+    let key = choose_key(context, &call.form, "", source.as_ref())?;
     let response = match &source {
         Some(source) if source.owner != context.account => copy_shared(call, source).await?,
         _ => call.exchange_xml(&call.form).await?,
@@ -132,21 +149,45 @@ pub(super) async fn copy(call: &Call) -> Reply {
         .await?;
     let mut copy = Snapshot::new(context, id, description.find_text("volumeSize"), None);
     if let Some(key) = key {
-        let source_key = source.and_then(|it| it.data_key);
-        let copied = context
-            .kms()
-            .copy_volume_key(source_key.as_ref(), &key, encryption_context(id))
-            .await;
+        let copied = copy_data_key(context, source.as_ref(), &key, id).await;
         if copied.is_err() {
             context
                 .fetch_xml("DeleteSnapshot", &[("SnapshotId", id)])
                 .await?;
         }
-        copy.data_key = copied?.ok();
+        copy.data_key = copied?;
         copy.has_failed = copy.data_key.is_none();
     }
     copy.save(context).await?;
     reply(response)
+}
+
+/// Returns `None` if KMS refuses.
+async fn copy_data_key(
+    context: &Context,
+    source: Option<&Snapshot>,
+    key: &str,
+    id: &str,
+) -> Result<Option<DataKey>> {
+    // AWS documents GenerateDataKey among the permissions on the key of a shared snapshot.
+    if let Some(shared) = source.filter(|it| it.owner != context.account)
+        && let Some(data_key) = &shared.data_key
+    {
+        let origin = context.in_region(shared.region.as_str()).await?;
+        let generated = origin
+            .kms()
+            .generate(&data_key.key_arn, encryption_context(id))
+            .await;
+        if generated.split_kms()?.is_err() {
+            return Ok(None);
+        }
+    }
+    let source_key = source.and_then(|it| it.data_key.as_ref());
+    Ok(context
+        .kms()
+        .copy_volume_key(source_key, key, encryption_context(id))
+        .await?
+        .ok())
 }
 
 /// Emulated snapshots hold no data, so a snapshot of a temporary volume serves as the copy.
