@@ -19,6 +19,8 @@ const ACCESS: KeyAccess = KeyAccess::new(120 * MINUTE_MS, None);
 const TERMINAL: &str = "inaccessible-encryption-credentials";
 const RECOVERABLE: &str = "inaccessible-encryption-credentials-recoverable";
 const GRANTED: [&str; 3] = ["Decrypt", "DescribeKey", "GenerateDataKeyWithoutPlaintext"];
+/// Parameters that name a key for something other than storage.
+const UNCHECKED_KEYS: [&str; 2] = ["MasterUserSecretKmsKeyId", "PerformanceInsightsKMSKeyId"];
 
 /// The names in which the APIs of instances and of clusters differ.
 struct Kind {
@@ -73,6 +75,9 @@ pub(super) async fn handle(call: &Call) -> Reply {
         context: &call.context,
         kind,
     };
+    if UNCHECKED_KEYS.iter().any(|name| call.form.has(name)) {
+        call.count_unchecked();
+    }
     let generic = call
         .operation
         .replace(kind.snapshot, "Snapshot")
@@ -84,9 +89,8 @@ pub(super) async fn handle(call: &Call) -> Reply {
         | "RestoreDatabaseToPointInTime" => rds.create().await,
         "DeleteDatabase" => rds.delete().await,
         "StartDatabase" => rds.start().await,
-        "ModifyDatabase" | "RebootDatabase" | "StopDatabase" | "CreateSnapshot" => {
-            rds.operate().await
-        }
+        "ModifyDatabase" | "PromoteReadReplica" | "RebootDatabase" | "StopDatabase"
+        | "CreateSnapshot" => rds.operate().await,
         "CopySnapshot" => rds.copy_snapshot().await,
         "ModifySnapshotAttribute" => rds.share_snapshot().await,
         "DeleteSnapshot" => rds.delete_snapshot().await,
@@ -117,19 +121,31 @@ impl RdsCall<'_> {
         self.arn(self.identifier("", self.kind.name))
     }
 
+    /// All automated snapshots of a database share one record, which outlives the database.
     fn snapshot_record(&self, name: &str) -> String {
-        format!(
-            "rds-snapshot/{}",
-            self.context.arn(self.kind.snapshot_arn_prefix, name)
-        )
-        .to_ascii_lowercase()
+        let arn = self.context.arn(self.kind.snapshot_arn_prefix, name);
+        let arn = match arn.split_once("snapshot:") {
+            Some((prefix, name)) if name.starts_with("rds:") => format!(
+                "{prefix}snapshot:automated:{}",
+                automated_snapshot_source(name).unwrap_or_default()
+            ),
+            _ => arn,
+        };
+        format!("rds-snapshot/{arn}").to_ascii_lowercase()
     }
 
     fn snapshot_key(&self, name: &str) -> Result<Option<DataKey>> {
-        match automated_snapshot_source(name) {
-            Some(database) => self.database_key(&self.arn(database)),
-            None => self.context.store().get(&self.snapshot_record(name)),
-        }
+        self.context.store().get(&self.snapshot_record(name))
+    }
+
+    /// Stores the records of a new or renamed database and of its automated snapshots.
+    async fn record_database(&self, name: &str, database: Option<GrantedResource>) -> Result<()> {
+        let automated = self.snapshot_record(&format!("automated:{name}"));
+        self.context
+            .store()
+            .put(&automated, &database.as_ref().map(|it| &it.data_key))
+            .await?;
+        key_access::replace(self.context, &self.arn(name), database).await
     }
 
     fn database_key(&self, arn: &str) -> Result<Option<DataKey>> {
@@ -177,7 +193,7 @@ impl RdsCall<'_> {
             .unwrap_or(self.identifier("", kind.name));
         let Some(key) = key else {
             let response = self.forward().await?;
-            key_access::replace(context, &self.arn(name), None).await?;
+            self.record_database(name, None).await?;
             return Ok(response);
         };
         if call.operation.ends_with(kind.name) && default.is_none() {
@@ -185,6 +201,9 @@ impl RdsCall<'_> {
                 "InvalidParameterCombination",
                 "KmsKeyId requires StorageEncrypted.",
             ));
+        }
+        if call.operation.ends_with("ReadReplica") && source.is_none() {
+            self.check_unrecorded_source().await?;
         }
         if let Some(source) = &source {
             self.open_source(source)
@@ -205,13 +224,31 @@ impl RdsCall<'_> {
             .create_storage_key(&key_arn, response.body().find_text(kind.resource_id))
             .await
         {
-            Ok(database) => key_access::replace(context, &self.arn(name), Some(database)).await?,
+            Ok(database) => self.record_database(name, Some(database)).await?,
             Err(error) => {
-                self.roll_back(name).await?;
+                self.roll_back(name, response.body()).await?;
                 return Err(error).map_kms(|_| inaccessible("specified", key));
             }
         }
         Ok(response)
+    }
+
+    /// Refuses an encrypted read replica of an unencrypted instance.
+    async fn check_unrecorded_source(&self) -> Result<()> {
+        let arn = self.arn(self.identifier("Source", self.kind.name));
+        let origin = self.context.in_region(arn_region(&arn)).await?;
+        let name = arn.rsplit(':').next().unwrap_or_default();
+        let source = origin
+            .fetch_xml("DescribeDBInstances", &[("DBInstanceIdentifier", name)])
+            .await?;
+        if !name.is_empty() && source.find_text("StorageEncrypted") != "true" {
+            return Err(Error::client(
+                "InvalidParameterCombination",
+                "An unencrypted DB instance cannot have an encrypted read replica.",
+            ));
+        }
+        self.call.count_unchecked();
+        Ok(())
     }
 
     async fn open_source(&self, source: &DataKey) -> Result<()> {
@@ -250,10 +287,11 @@ impl RdsCall<'_> {
         })
     }
 
-    async fn roll_back(&self, name: &str) -> Result<()> {
+    async fn roll_back(&self, name: &str, created: &Element) -> Result<()> {
         let resource = self.kind.name;
         let identifier = (&*format!("{resource}Identifier"), name);
-        if self.call.form.is_true("DeletionProtection") {
+        // A replica or a restored database may have inherited the protection.
+        if created.find_text("DeletionProtection") == "true" {
             let parameters = [
                 identifier,
                 ("DeletionProtection", "false"),
@@ -318,7 +356,8 @@ impl RdsCall<'_> {
                 .find_text(&format!("{}Identifier", self.kind.name)),
         );
         if renamed != arn && !self.identifier("New", self.kind.name).is_empty() {
-            store.put(&renamed, &database).await?;
+            self.record_database(self.identifier("New", self.kind.name), database)
+                .await?;
             store.remove(&arn).await?;
         }
         Ok(response)
@@ -414,6 +453,25 @@ impl RdsCall<'_> {
                 _ => inaccessible("target", key),
             })?);
         }
+        if let Some(DataKey {
+            key_arn,
+            encryption_context,
+            ..
+        }) = &data_key
+        {
+            // AWS documents these two permissions for a copy too.
+            let kms = context.kms();
+            let permitted = async {
+                let (_, plaintext) = kms
+                    .generate_with_plaintext(key_arn, encryption_context.clone())
+                    .await?;
+                kms.encrypt(key_arn, &plaintext, encryption_context.clone())
+                    .await
+            };
+            permitted
+                .await
+                .map_kms(|_| inaccessible("target", key_arn))?;
+        }
         // moto would look for the key in its own KMS.
         let mut form = call.form.clone();
         form.remove("KmsKeyId");
@@ -441,10 +499,13 @@ impl RdsCall<'_> {
 
     async fn delete_snapshot(&self) -> Outcome {
         let response = self.forward().await?;
-        self.context
-            .store()
-            .remove(&self.snapshot_record(self.identifier("", self.kind.snapshot)))
-            .await?;
+        let name = self.identifier("", self.kind.snapshot);
+        if automated_snapshot_source(name).is_none() {
+            self.context
+                .store()
+                .remove(&self.snapshot_record(name))
+                .await?;
+        }
         Ok(response)
     }
 
@@ -473,9 +534,12 @@ impl RdsCall<'_> {
             }
         }
         for description in document.find_all_mut(kind.snapshot) {
-            if let Some(data_key) =
-                self.snapshot_key(description.text(&format!("{}Identifier", kind.snapshot)))?
-            {
+            // Only the ARN names the owner of a shared snapshot.
+            let name = match description.text(&format!("{}Arn", kind.snapshot)) {
+                "" => description.text(&format!("{}Identifier", kind.snapshot)),
+                arn => arn,
+            };
+            if let Some(data_key) = self.snapshot_key(name)? {
                 description.set(kind.snapshot_encrypted, "true");
                 description.set("KmsKeyId", &data_key.key_arn);
             }
