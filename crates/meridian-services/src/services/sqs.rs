@@ -49,6 +49,13 @@ pub(super) async fn handle(call: &Call) -> Reply {
         "DeleteMessage" | "DeleteMessageBatch" => delete(call).await,
         "CreateQueue" | "SetQueueAttributes" | "DeleteQueue" => {
             let response = call.exchange().await?;
+            // Enabling SSE-SQS replaces the KMS key, but emulators keep both attributes.
+            if call.operation == "SetQueueAttributes"
+                && attribute(call, "SqsManagedSseEnabled")? == "true"
+                && attribute(call, "KmsMasterKeyId")?.is_empty()
+            {
+                remove_key(context, &url).await?;
+            }
             context.store().remove(&arn).await?;
             Ok(response.map(full))
         }
@@ -154,6 +161,42 @@ async fn delete(call: &Call) -> Reply {
         }
     }
     Ok(response.map(full))
+}
+
+async fn remove_key(context: &Context, url: &str) -> Result<()> {
+    let output = context
+        .fetch_json(
+            "GetQueueAttributes",
+            json!({ "QueueUrl": url, "AttributeNames": ["All"] }),
+        )
+        .await?;
+    let mut attributes = json!({ "KmsMasterKeyId": "" });
+    // moto drops the policy unless each change repeats it.
+    if let Some(policy) = output.member("Attributes").non_empty("Policy") {
+        attributes.set("Policy", policy);
+    }
+    context
+        .fetch_json(
+            "SetQueueAttributes",
+            json!({ "QueueUrl": url, "Attributes": attributes }),
+        )
+        .await
+        .map(drop)
+}
+
+/// Returns a queue attribute of the request, or an empty string.
+fn attribute(call: &Call, name: &str) -> Result<String> {
+    if call.protocol == Protocol::SqsJson {
+        return Ok(call.input()?.member("Attributes").text(name).to_owned());
+    }
+    let entry = call
+        .form
+        .pairs("Attribute.")
+        .into_iter()
+        .find_map(|(it, value)| it.strip_suffix("Name").filter(|_| value == name));
+    Ok(entry
+        .map_or("", |it| call.form.text(&format!("{it}Value")))
+        .to_owned())
 }
 
 /// Returns `None` if the queue does not exist.
