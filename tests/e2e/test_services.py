@@ -1,6 +1,7 @@
 """The services of moto and MiniStack obey their keys as those of AWS do."""
 
 import base64
+import functools
 import io
 import zipfile
 from collections.abc import Iterator
@@ -9,7 +10,7 @@ from typing import Any
 import pytest
 
 from harness.cluster import meridian, wait_until
-from harness.services import ACCOUNT, FAR, HOME, OTHER_ACCOUNT, Caller, Cloud, allow, fails, sse, start, unique
+from harness.services import ACCOUNT, FAR, HOME, OTHER_ACCOUNT, Caller, Cloud, allow, fails, policy, sse, start, unique
 
 RELAYED = "(Service: AWSKMS; Status Code: 400; Error Code: "
 ZONE = f"{HOME}a"
@@ -207,6 +208,19 @@ class TestSecretsManager:
             assert secrets.get_secret_value(SecretId=name)["SecretString"] == "x"
             cloud.kms.enable_key(KeyId=key)
 
+    def test_a_key_ends_with_its_removal_or_with_the_secret(self, cloud: Cloud) -> None:
+        root, ann, name, key = cloud.root("secretsmanager"), cloud.ann("secretsmanager"), unique(), cloud.key()
+        for _ in range(2):
+            arn = root.create_secret(Name=name, SecretBinary=b"x", KmsKeyId=key)["ARN"]
+            root.put_secret_value(SecretId=arn, SecretBinary=b"y")
+            for secret, stage in ((name, "AWSCURRENT"), (arn, "AWSPREVIOUS")):
+                with fails("AccessDeniedException"):
+                    ann.get_secret_value(SecretId=secret, VersionStage=stage)
+            root.update_secret(SecretId=name, KmsKeyId="")
+            ann.put_secret_value(SecretId=name, SecretBinary=b"z")
+            assert ann.get_secret_value(SecretId=name, VersionStage="AWSPREVIOUS")["SecretBinary"] == b"y"
+            root.delete_secret(SecretId=name, ForceDeleteWithoutRecovery=True)
+
     def test_a_replica_depends_on_its_own_key(self, cloud: Cloud) -> None:
         home, far, name = cloud.root("secretsmanager"), cloud.root("secretsmanager", FAR), unique()
         home.create_secret(Name=name, SecretString="x", AddReplicaRegions=[{"Region": FAR, "KmsKeyId": "alias/no"}])
@@ -244,6 +258,17 @@ class TestParameterStore:
             ssm.get_parameters_by_path(Path="/a", WithDecryption=True)
         assert cloud.ann("ssm").get_parameter(Name="/a/b:1", WithDecryption=True)["Parameter"]["Value"] == "first"
 
+    def test_every_name_of_a_parameter_needs_its_key(self, cloud: Cloud) -> None:
+        root, name = cloud.root("ssm"), f"/{unique()}/a"
+        root.put_parameter(Name=name, Value="1", Type="SecureString", KeyId=cloud.key(), AllowedPattern=r"^\d$")
+        root.label_parameter_version(Name=name, Labels=["live"])
+        for selector in (f"{name}:1", f"{name}:live", root.get_parameter(Name=name)["Parameter"]["ARN"]):
+            assert root.get_parameter(Name=selector, WithDecryption=True)["Parameter"]["Value"] == "1"
+            with fails("AccessDeniedException"):
+                cloud.ann("ssm").get_parameter(Name=selector, WithDecryption=True)
+        with fails("AccessDeniedException"):
+            cloud.ann("ssm").get_parameters(Names=["absent", name], WithDecryption=True)
+
     @pytest.mark.full
     def test_an_advanced_value_is_an_encryption_sdk_message(self, cloud: Cloud) -> None:
         import aws_encryption_sdk
@@ -261,13 +286,35 @@ class TestParameterStore:
 
 class TestEbs:
     @staticmethod
-    def launch(ec2: Any, key: str) -> dict:
-        image = ec2.describe_images()["Images"][0]["ImageId"]
-        device = {"DeviceName": "/dev/sdb", "Ebs": {"VolumeSize": 1, "Encrypted": True, "KmsKeyId": key}}
-        (instance,) = ec2.run_instances(ImageId=image, MinCount=1, MaxCount=1, BlockDeviceMappings=[device])[
-            "Instances"
-        ]
-        return ec2.describe_instances(InstanceIds=[instance["InstanceId"]])["Reservations"][0]["Instances"][0]
+    def instance(ec2: Any, name: str) -> dict:
+        return ec2.describe_instances(InstanceIds=[name])["Reservations"][0]["Instances"][0]
+
+    def launch(self, ec2: Any, key: str, from_template: bool = False, **volume: str) -> dict:
+        device = {"DeviceName": "/dev/sdb", "Ebs": {"VolumeSize": 3, "Encrypted": True, "KmsKeyId": key, **volume}}
+        options = {"ImageId": ec2.describe_images()["Images"][0]["ImageId"], "BlockDeviceMappings": [device]}
+        if from_template:
+            template = {"LaunchTemplateName": unique()}
+            ec2.create_launch_template(**template, LaunchTemplateData=options)
+            options = {"LaunchTemplate": template, "ImageId": options["ImageId"]}
+        return self.instance(ec2, ec2.run_instances(MinCount=1, MaxCount=1, **options)["Instances"][0]["InstanceId"])
+
+    def test_an_instance_starts_only_while_its_key_is_enabled(self, cloud: Cloud) -> None:
+        ec2, key = cloud.root("ec2"), cloud.key()
+        name = self.launch(ec2, key)["InstanceId"]
+        ec2.stop_instances(InstanceIds=[name])
+        for change, state in ((cloud.kms.disable_key, "stopped"), (cloud.kms.enable_key, "running")):
+            change(KeyId=key)
+            ec2.start_instances(InstanceIds=[name])
+            assert self.instance(ec2, name)["State"]["Name"] == state
+        assert len(cloud.grants(key)) == 1
+
+    def test_the_key_of_a_launch_template_is_checked_or_reported(self, cloud: Cloud) -> None:
+        ec2 = cloud.root("ec2")
+        assert self.launch(ec2, cloud.key(), from_template=True)["State"]["Name"] == "running"
+        if cloud.emulator.name == "moto":
+            assert self.launch(ec2, "alias/absent", from_template=True)["State"]["Name"] == "terminated"
+        else:  # MiniStack does not store the key.
+            assert cloud.cluster.status()["services"]["unchecked"]["ec2:RunInstances"] == 1
 
     def test_volumes_and_instances_fail_after_a_successful_response(self, cloud: Cloud) -> None:
         ec2 = cloud.ann("ec2")
@@ -313,8 +360,9 @@ class TestEbs:
         managed = owner.create_snapshot(VolumeId=volume["VolumeId"])["SnapshotId"]
         with fails("OperationNotPermitted", "EBS default key cannot be shared"):
             owner.modify_snapshot_attribute(SnapshotId=managed, UserIds=[OTHER_ACCOUNT], **share)
-        shared_key = cloud.key(allow(OTHER_ACCOUNT, "DescribeKey", "CreateGrant", "Decrypt", "ReEncrypt*"))
-        usable, unusable = (copy(owner, managed, key)["SnapshotId"] for key in (shared_key, cloud.key()))
+        needed = ("GenerateDataKey", "DescribeKey", "CreateGrant", "Decrypt", "ReEncrypt*")
+        shared_key, partly_shared = (cloud.key(allow(OTHER_ACCOUNT, *it)) for it in (needed, needed[1:]))
+        usable, unusable = (copy(owner, managed, key)["SnapshotId"] for key in (shared_key, partly_shared))
         own_key = cloud.other("kms", FAR).create_key()["KeyMetadata"]["Arn"]
         with fails("InvalidSnapshot.NotFound"):
             copy(receiver, usable, own_key)
@@ -324,6 +372,7 @@ class TestEbs:
             owner.modify_snapshot_attribute(SnapshotId=snapshot, UserIds=[OTHER_ACCOUNT], **share)
         assert cloud.other("ec2").describe_snapshots(SnapshotIds=[usable])["Snapshots"][0]["KmsKeyId"] == shared_key
         assert copy(cloud.other("ec2"), usable, "alias/aws/ebs")["State"] == "completed"
+        assert self.launch(cloud.other("ec2"), "alias/aws/ebs", SnapshotId=usable)["State"]["Name"] == "running"
         failed = copy(receiver, unusable, own_key)
         assert (failed["State"], failed["StateMessage"]) == ("error", "Given key ID is not accessible")
         own = copy(receiver, usable, own_key)
@@ -339,7 +388,7 @@ DATABASE = {"MasterUsername": "admin1", "MasterUserPassword": "password1", "Stor
 
 def create_database(caller: Caller, name: str, **options: Any) -> dict:
     size = {"DBInstanceClass": "db.t3.micro", "AllocatedStorage": 20, "Engine": "postgres"}
-    return caller("rds").create_db_instance(DBInstanceIdentifier=name, **size, **DATABASE, **options)["DBInstance"]
+    return caller("rds").create_db_instance(DBInstanceIdentifier=name, **(size | DATABASE | options))["DBInstance"]
 
 
 class TestRds:
@@ -381,6 +430,10 @@ class TestRds:
         if cloud.emulator.name == "moto":  # MiniStack has no CopyDBSnapshot.
             far_key = cloud.key(region=FAR)
             assert far.copy_db_snapshot(**copy, KmsKeyId=far_key)["DBSnapshot"]["KmsKeyId"] == far_key
+        granted = allow(cloud.ann.arn, "DescribeKey", "CreateGrant", "Decrypt", "ReEncrypt*", "GenerateDataKey*")
+        cloud.kms.put_key_policy(KeyId=key, Policy=policy(allow(ACCOUNT, "*"), granted))
+        with fails("KMSKeyNotAccessibleFault", "The target KMS key"):
+            cloud.ann("rds").copy_db_snapshot(**copy)
         restored = home.restore_db_instance_from_db_snapshot(DBInstanceIdentifier=unique(), DBSnapshotIdentifier=name)
         assert restored["DBInstance"]["KmsKeyId"] == key
         cloud.kms.disable_key(KeyId=key)
@@ -388,6 +441,48 @@ class TestRds:
             home.copy_db_snapshot(**copy)
         with fails("KMSKeyNotAccessibleFault"):
             home.restore_db_instance_from_db_snapshot(DBInstanceIdentifier=unique(), DBSnapshotIdentifier=name)
+
+    def test_a_read_replica_needs_the_key_and_cannot_recover(self, cloud: Cloud) -> None:
+        rds, key, source, plain, name = cloud.root("rds"), cloud.key(), unique(), unique(), unique()
+        arn = create_database(cloud.root, source, KmsKeyId=key, DeletionProtection=True)["DBInstanceArn"]
+        create_database(cloud.root, plain, StorageEncrypted=False)
+
+        def replicate(client: Any, origin: str, **options: str) -> str:
+            names = {"DBInstanceIdentifier": name, "SourceDBInstanceIdentifier": origin}
+            return client.create_db_instance_read_replica(**names, **options)["DBInstance"]["KmsKeyId"]
+
+        with fails("KMSKeyNotAccessibleFault"):
+            replicate(cloud.ann("rds"), source)
+        with fails("KMSKeyNotAccessibleFault"):
+            replicate(rds, source, KmsKeyId=cloud.bad_keys["disabled"])
+        with fails("InvalidParameterCombination"):
+            replicate(rds, plain, KmsKeyId=key)
+        with fails("InvalidParameterValue"):
+            replicate(cloud.root("rds", FAR), arn)
+        assert replicate(rds, source) == key
+        if cloud.emulator.name == "moto":  # MiniStack has no replicas in other Regions.
+            far_key = cloud.key(region=FAR)
+            assert replicate(cloud.root("rds", FAR), arn, KmsKeyId=far_key) == far_key
+        cloud.kms.disable_key(KeyId=key)
+        cloud.cluster.advance_clock("2h")
+        cloud.kms.enable_key(KeyId=key)
+        for lost in (source, name):
+            (database,) = rds.describe_db_instances(DBInstanceIdentifier=lost)["DBInstances"]
+            assert database["DBInstanceStatus"] == "inaccessible-encryption-credentials"
+            with fails("InvalidDBInstanceState"):
+                rds.start_db_instance(DBInstanceIdentifier=lost)
+
+    def test_snapshots_keep_the_key_of_a_deleted_database(self, cloud: Cloud) -> None:
+        rds, key, name = cloud.root("rds"), cloud.key(), unique()
+        create_database(cloud.root, name, KmsKeyId=key, BackupRetentionPeriod=1)
+        rds.create_db_snapshot(DBInstanceIdentifier=name, DBSnapshotIdentifier=name)
+        snapshots = rds.describe_db_snapshots(DBInstanceIdentifier=name)["DBSnapshots"]
+        assert len(snapshots) == (2 if cloud.emulator.name == "moto" else 1)  # moto adds an automated one.
+        rds.delete_db_instance(DBInstanceIdentifier=name, SkipFinalSnapshot=True, DeleteAutomatedBackups=False)
+        cloud.kms.disable_key(KeyId=key)
+        for source in (it[member] for it in snapshots for member in ("DBSnapshotIdentifier", "DBSnapshotArn")):
+            with fails("KMSKeyNotAccessibleFault"):
+                rds.restore_db_instance_from_db_snapshot(DBInstanceIdentifier=unique(), DBSnapshotIdentifier=source)
 
 
 ITEM = {"id": {"S": "1"}}
@@ -432,6 +527,46 @@ class TestDynamoDb:
         assert ann.get_item(TableName=table, Key=ITEM)["Item"] == ITEM
         root.delete_table(TableName=table)
         assert cloud.grants(key) == cloud.grants(cloud.managed_key("dynamodb")) == []
+
+    def test_a_restore_needs_the_key_of_its_source(self, cloud: Cloud) -> None:
+        root, key = cloud.root("dynamodb"), cloud.key()
+        table = create_table(cloud.root, key)
+        root.put_item(TableName=table, Item=ITEM)
+        backup = root.create_backup(TableName=table, BackupName=table)["BackupDetails"]["BackupArn"]
+        for restore in (
+            functools.partial(root.restore_table_from_backup, BackupArn=backup),
+            functools.partial(root.restore_table_to_point_in_time, SourceTableName=table, UseLatestRestorableTime=True),
+        ):
+            inherited, overridden = unique(), unique()
+            cloud.kms.disable_key(KeyId=key)
+            with fails("ValidationException", "KMS key disabled"):
+                restore(TargetTableName=overridden, SSESpecificationOverride={"Enabled": False})
+            cloud.kms.enable_key(KeyId=key)
+            restore(TargetTableName=overridden, SSESpecificationOverride={"Enabled": True})
+            assert cloud.ann("dynamodb").get_item(TableName=overridden, Key=ITEM)["Item"] == ITEM
+            assert restore(TargetTableName=inherited)["TableDescription"]["SSEDescription"]["KMSMasterKeyArn"] == key
+            with fails("AccessDeniedException"):
+                cloud.ann("dynamodb").scan(TableName=inherited)
+            root.delete_table(TableName=overridden)
+
+    def test_a_replica_has_a_key_of_its_own_region(self, cloud: Cloud) -> None:
+        root, key, far_key = cloud.root("dynamodb"), cloud.key(), cloud.key(region=FAR)
+        table = create_table(cloud.root, key)
+
+        def update(action: str, **options: str) -> dict:
+            return root.update_table(TableName=table, ReplicaUpdates=[{action: {"RegionName": FAR, **options}}])
+
+        with fails("ValidationException", "KMS validation error"):
+            update("Create", KMSMasterKeyId=key)
+        description = update("Create", KMSMasterKeyId=far_key)["TableDescription"]
+        if cloud.emulator.name == "ministack":  # moto creates no replica.
+            assert far_key in [it.get("KMSMasterKeyId") for it in description["Replicas"]]
+            assert cloud.root("dynamodb", FAR).scan(TableName=table)["Items"] == []
+            cloud.root("kms", FAR).disable_key(KeyId=far_key)
+            with fails("ValidationException", "KMS key disabled"):
+                Caller(cloud.endpoint, "test")("dynamodb", FAR).scan(TableName=table)
+            update("Delete")
+        assert cloud.root("kms", FAR).list_grants(KeyId=far_key)["Grants"] == []
 
 
 def test_lambda_needs_the_key_of_its_variables(cloud: Cloud) -> None:
@@ -506,6 +641,14 @@ def test_sqs_checks_the_key_on_send_and_receive(cloud: Cloud) -> None:
     root.delete_message(**queue, ReceiptHandle=message["ReceiptHandle"])
     ann.send_message(**queue, MessageBody="y")
     assert ann.receive_message(**queue)["Messages"][0]["Body"] == "y"
+
+
+def test_a_queue_can_return_to_the_aws_owned_key(cloud: Cloud) -> None:
+    sqs = cloud.ann("sqs")
+    for change in ({"KmsMasterKeyId": ""}, {"SqsManagedSseEnabled": "true"}):
+        url = sqs.create_queue(QueueName=unique(), Attributes={"KmsMasterKeyId": "alias/absent"})["QueueUrl"]
+        sqs.set_queue_attributes(QueueUrl=url, Attributes=change)
+        assert sqs.send_message(QueueUrl=url, MessageBody="x")["MessageId"]
 
 
 def test_caches_and_delayed_states_follow_the_clock(cloud: Cloud) -> None:

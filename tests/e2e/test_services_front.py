@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+import urllib3
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
@@ -23,8 +24,10 @@ from botocore.credentials import Credentials
 from harness import programs, settings, terraform
 from harness.cluster import Cluster, meridian
 from harness.fixtures import serve
-from harness.services import ACCOUNT, FAR, HOME, Caller, Cloud, fails, start, unique
+from harness.machines import Machines
+from harness.services import ACCOUNT, FAR, HOME, Caller, Cloud, fails, free_port, install, start, unique
 
+PAGE = settings.ROOT / "docs" / "test" / "services.md"
 SIGNER = SigV4Auth(Credentials("test", "test"), "s3", HOME)
 
 
@@ -108,6 +111,52 @@ def test_a_presigned_url_acts_as_its_signer(cloud: Cloud) -> None:
 
 
 @pytest.mark.parametrize("size", [10, 300_000])
+def test_a_form_upload_acts_as_its_signer(cloud: Cloud, size: int) -> None:
+    key, data, s3 = cloud.key(), b"\xff" * size, cloud.root("s3")
+    encrypted, plain = cloud.bucket(key), cloud.bucket()
+
+    def post(caller: Caller, bucket: str, version: str = "s3v4", **options: Any) -> bytes:
+        form = caller("s3", signature_version=version).generate_presigned_post(bucket, "a ü", **options)
+        body, content_type = urllib3.encode_multipart_formdata(form["fields"] | {"file": ("a.bin", data)})
+        return send("POST", form["url"], body, {"Content-Type": content_type})[1]
+
+    assert b"kms:GenerateDataKey" in post(cloud.ann, encrypted)
+    assert b"SignatureDoesNotMatch" in post(Caller(cloud.endpoint, ACCOUNT, "wrong"), encrypted)
+    assert b"Policy expired" in post(cloud.root, encrypted, ExpiresIn=-1)
+    assert b"Signature Version 4" in post(cloud.root, encrypted, "s3")
+    assert s3.list_objects_v2(Bucket=encrypted)["KeyCount"] == 0
+    assert post(cloud.root, plain, "s3") == post(cloud.ann, plain) == b""
+    fields = {"x-amz-server-side-encryption": "aws:kms", "x-amz-server-side-encryption-aws-kms-key-id": key}
+    assert post(cloud.root, encrypted) == post(cloud.root, plain, Fields=fields, Conditions=[dict(fields)]) == b""
+    for bucket in (encrypted, plain):
+        read = s3.get_object(Bucket=bucket, Key="a ü")
+        assert (read["Body"].read(), read["SSEKMSKeyId"], read["Metadata"]) == (data, key, {})
+        with fails("AccessDenied", "kms:Decrypt", 403):
+            cloud.ann("s3").get_object(Bucket=bucket, Key="a ü")
+
+
+def test_sqs_checks_the_key_in_the_query_protocol(cloud: Cloud) -> None:
+    queue = cloud.root("sqs").create_queue(QueueName=unique(), Attributes={"KmsMasterKeyId": cloud.key()})["QueueUrl"]
+    assert queue.startswith(cloud.endpoint)
+
+    def query(caller: Caller, action: str, url: str = queue, **parameters: str) -> bytes:
+        body = urllib.parse.urlencode({"Action": action, "Version": "2012-11-05", **parameters})
+        request = AWSRequest("POST", url, {"Content-Type": "application/x-www-form-urlencoded"}, body)
+        SigV4Auth(Credentials(*caller.credentials.values()), "sqs", HOME).add_auth(request)
+        return send("POST", url, body, request.headers)[1]
+
+    denied = b"<Code>KMS.AccessDeniedException</Code>"
+    for where in ({}, {"url": cloud.endpoint + "/", "QueueUrl": queue}):
+        assert denied in query(cloud.ann, "SendMessage", MessageBody="x", **where)
+        assert b"<MessageId>" in query(cloud.root, "SendMessage", MessageBody="x", **where)
+        assert denied in query(cloud.ann, "ReceiveMessage", **where)
+        assert b"<Body>x</Body>" in query(cloud.root, "ReceiveMessage", WaitTimeSeconds="20", **where)
+    change = {"Attribute.1.Name": "SqsManagedSseEnabled", "Attribute.1.Value": "true"}
+    query(cloud.root, "SetQueueAttributes", **change)
+    assert b"<MessageId>" in query(cloud.ann, "SendMessage", MessageBody="x")
+
+
+@pytest.mark.parametrize("size", [10, 300_000])
 @pytest.mark.parametrize("form", ["hash", "chunks", "trailer"])
 def test_a_body_that_differs_from_its_signature_is_not_stored(cloud: Cloud, form: str, size: int) -> None:
     s3, bucket, data = cloud.root("s3"), cloud.bucket(cloud.key()), b"x" * size + b"END"
@@ -140,6 +189,19 @@ def test_status_lists_what_was_not_checked(cloud: Cloud) -> None:
     cloud.root("sns").create_topic(Name="a", Attributes={"KmsMasterKeyId": "alias/absent"})
     assert cloud.cluster.status()["services"]["unchecked"] == {"sns:CreateTopic": 1}
     assert "1  sns:CreateTopic" in cloud.cluster.local("status").stdout
+
+
+def test_only_local_nodes_verify_signatures_for_services(cloud: Cloud, tmp_path: pathlib.Path) -> None:
+    host, path = "127.0.152.1", "/local/verify-signature"
+    assert b"MissingAuthenticationToken" in send("POST", cloud.cluster.api(HOME, 1) + path, "null")[1]
+    machines = Machines(tmp_path / "deployment", "--region", f"{HOME}={host}")
+    try:
+        machines.start(f"{HOME}-node-1")
+        machines.wait_ready()
+        with urllib3.PoolManager(ca_certs=str(machines.output / "operator" / "api-ca.pem")) as pool:
+            assert pool.request("POST", f"https://{host}:8101{path}", body="null").status == 404
+    finally:
+        machines.end()
 
 
 class Sink(http.server.BaseHTTPRequestHandler):
@@ -247,6 +309,32 @@ def test_a_drill_reads_the_replica_after_the_loss(cloud: Cloud, tmp_path: pathli
 
 
 @pytest.mark.full
+def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_path: pathlib.Path) -> None:
+    s3, where = cloud.root("s3", signature_version="s3v4"), {"Bucket": cloud.bucket(cloud.key()), "Key": "a"}
+    s3.put_object(**where, Body=b"x")
+    flags = ["--use-running", "--data-dir", cloud.cluster.data_dir, "--json", "--store", tmp_path / "store"]
+    flags += ["--probe", s3.generate_presigned_url("get_object", where)]
+    for service, failed_checks in (("sqs", 0), ("S3", 1)):
+        (tmp_path / "drill.toml").write_text(f"""
+            version = 1
+            name = "throttled"
+            description = "One service is throttled."
+            steps = [
+              {{ fail-calls = {{ services = ["{service}"], error = "ThrottlingException" }} }},
+              {{ hold = "3s" }},
+              {{ heal = [] }},
+            ]
+            topology = {{ regions = ["{HOME}", "{FAR}"], nodes = 1 }}
+            load = {{ keys = 1, rate = 5 }}
+        """)
+        env = programs.environment(tmp_path)
+        result = meridian("drill", "run", tmp_path / "drill.toml", *flags, env=env, check=False, timeout_s=280)
+        assert result.returncode == failed_checks, result.stdout + result.stderr
+        failed = [it["name"] for it in json.loads(result.stdout)["checks"] if not it["held"]]
+        assert len(failed) == failed_checks and all("app" in name for name in failed), failed
+
+
+@pytest.mark.full
 def test_the_pytest_plugin_redirects_every_service(cloud: Cloud, tmp_path: pathlib.Path) -> None:
     (tmp_path / "test_app.py").write_text(
         "import boto3, pytest\n"
@@ -262,10 +350,29 @@ def test_the_pytest_plugin_redirects_every_service(cloud: Cloud, tmp_path: pathl
     subprocess.run([sys.executable, "-m", "pytest", *flags], env=env, cwd=tmp_path, check=True, timeout=280)
 
 
+def shell_blocks() -> list[str]:
+    return re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+
+
+@pytest.mark.full
+def test_the_first_commands_of_the_manual_run(binary: Any, tmp_path: pathlib.Path) -> None:
+    moto, cluster, port = install("moto"), Cluster(tmp_path / "data"), str(free_port())
+    commands = shell_blocks()[0].replace("5000", port).replace("--detach", f"--detach --regions {HOME} --nodes 1")
+    script = f"""trap 'kill $!' EXIT
+        {commands}
+        until (: < /dev/tcp/127.0.0.1/{port}) 2> /dev/null; do kill -0 $!; sleep 0.1; done
+        aws --endpoint-url "$AWS_ENDPOINT_URL" s3 mb s3://first"""
+    env = programs.environment(tmp_path) | {"MERIDIAN_DATA_DIR": str(cluster.data_dir), "PYTHONPATH": str(moto)}
+    env["PATH"] = f"{binary.parent}:{moto / 'bin'}:{env['PATH']}"
+    try:
+        subprocess.run(["bash", "-euc", script], env=env, cwd=tmp_path, check=True, timeout=280)
+    finally:
+        cluster.end()
+
+
 @pytest.mark.full
 def test_the_examples_of_the_manual_run(cloud: Cloud, tmp_path: pathlib.Path) -> None:
-    page = (settings.ROOT / "docs" / "test" / "services.md").read_text().split("## Examples")[1].split("\n## ")[0]
-    script = "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))
+    script = "".join(shell_blocks()[1:])
     script = re.sub(r"(?m)^! (.*)  # (\w+)$", r"\1 2>&1 | grep -F '(\2)'", script)
     env = programs.environment(tmp_path) | cloud.env() | {"MERIDIAN_DATA_DIR": str(cloud.cluster.data_dir)}
     env |= {"PATH": f"{settings.BINARY.parent}:{env['PATH']}", "AWS_MAX_ATTEMPTS": "1"} | proxies(cloud)

@@ -13,10 +13,11 @@ from botocore.exceptions import BotoCoreError
 from harness import clients, debian, programs, seaweedfs, settings
 from harness.cluster import Cluster
 from harness.fixtures import serve
-from harness.services import FAR, HOME, sse
+from harness.services import FAR, HOME
 
 pytestmark = pytest.mark.full
 PAGE = settings.ROOT / "docs" / "integrate" / "storage.md"
+BASH = ["bash", "-euo", "pipefail", "-c"]
 CANARY = b"plaintext canary"
 
 
@@ -31,10 +32,10 @@ def env(regions: Cluster, tmp_path: pathlib.Path) -> dict[str, str]:
 
 
 @pytest.fixture
-def agent(env: dict[str, str]) -> Iterator[str]:
-    command = [str(settings.BINARY), "agent", "--listen", "127.0.0.1:0"]
-    command += [f"--region={region}={env['AWS_ENDPOINT_URL_KMS']}" for region in (HOME, FAR)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=env) as process:
+def agent(regions: Cluster, env: dict[str, str]) -> Iterator[str]:
+    script = blocks("SeaweedFS", "sh")[0].replace("meridian agent", "exec meridian agent --listen 127.0.0.1:0")
+    env = env | {"PATH": f"{settings.BINARY.parent}:{env['PATH']}", "MERIDIAN_DATA_DIR": str(regions.data_dir)}
+    with subprocess.Popen([*BASH, script], stdout=subprocess.PIPE, text=True, env=env) as process:
         try:
             assert process.stdout
             yield process.stdout.readline().split("AWS_ENDPOINT_URL_KMS=")[1].strip()
@@ -42,19 +43,22 @@ def agent(env: dict[str, str]) -> Iterator[str]:
             process.terminate()
 
 
-def code_of(section: str, language: str) -> str:
+def blocks(section: str, language: str) -> list[str]:
     text = PAGE.read_text().split(f"\n## {section}")[1].split("\n## ")[0]
-    return "".join(re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL))
+    return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
 
 def test_seaweedfs_stores_ciphertext_and_survives_a_region(
     regions: Cluster, agent: str, tmp_path: pathlib.Path
 ) -> None:
     key = clients.multi_region_key(regions, HOME, FAR)
-    configuration = json.loads(code_of("SeaweedFS", "json").replace("http://127.0.0.1:8110", agent))
-    where = {"Bucket": "probe", "Key": "secret"}
-    with seaweedfs.serve(tmp_path / "weed", configuration) as (s3, _):
-        s3.put_object(**where, Body=CANARY, **sse(key))
+    configuration = json.loads(blocks("SeaweedFS", "json")[0].replace("http://127.0.0.1:8110", agent))
+    where = {"Bucket": "reports", "Key": "report.csv"}
+    with seaweedfs.serve(tmp_path / "weed", configuration) as (s3, variables):
+        (tmp_path / "report.csv").write_bytes(CANARY)
+        script = blocks("SeaweedFS", "sh")[1].replace("http://127.0.0.1:8333", s3.meta.endpoint_url)
+        env = programs.environment(tmp_path) | variables | {"KEY": key}
+        subprocess.run([*BASH, script], env=env, cwd=tmp_path, check=True, timeout=120)
         s3.put_object(Bucket="probe", Key="control", Body=b"unencrypted control")
         stored = b"".join(path.read_bytes() for path in (tmp_path / "weed").rglob("*") if path.is_file())
         assert b"unencrypted control" in stored and CANARY not in stored
@@ -72,9 +76,7 @@ def test_a_luks_volume_is_copied_under_another_accounts_key(
     debian.program("qemu-img", "qemu-utils")
     data = CANARY * 65536
     (tmp_path / "disk.raw").write_bytes(data)
-    subprocess.run(
-        ["bash", "-euo", "pipefail", "-c", code_of("LUKS", "sh")], env=env, cwd=tmp_path, check=True, timeout=280
-    )
+    subprocess.run([*BASH, "".join(blocks("LUKS", "sh"))], env=env, cwd=tmp_path, check=True, timeout=280)
     assert (tmp_path / "restored.raw").read_bytes() == data
     assert all(CANARY not in (tmp_path / f"{name}.luks").read_bytes() for name in ("vol-1", "vol-2"))
     original = {"CiphertextBlob": (tmp_path / "vol-1.key").read_bytes(), "EncryptionContext": {"volume": "vol-1"}}

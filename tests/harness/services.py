@@ -28,16 +28,21 @@ MOTO = (
 )
 
 
+def install(name: str) -> pathlib.Path:
+    """Returns the directory that holds the emulator's packages."""
+    directory = settings.ROOT / "target" / name
+    emulator.install(MOTO if name == "moto" else emulator.PACKAGES, directory)
+    return directory
+
+
 class EmulatorProcess:
     """`name` is `moto` or `ministack`."""
 
     def __init__(self, name: str, home: pathlib.Path):
         self.name = name
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port = free.getsockname()[1]
+        self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
-        installed = settings.ROOT / "target" / name
-        emulator.install(MOTO if name == "moto" else emulator.PACKAGES, installed)
+        installed = install(name)
         env = emulator.environment(home, self.port) | {"PYTHONPATH": str(installed), "AWS_ENDPOINT_URL": self.url}
         module = ["moto.server", "-H", "127.0.0.1", "-p", str(self.port)] if name == "moto" else [name]
         with (home / "emulator.log").open("w") as log:
@@ -159,6 +164,11 @@ def start(name: str, home: pathlib.Path) -> Iterator[Cloud]:
         for cluster in serve(Cluster(home / "data", regions=(HOME, FAR), nodes=1), "--services", process.url):
             wait_until(process.is_listening, f"{name} listens", timeout_s=180)
             yield Cloud(cluster, process)
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return free.getsockname()[1]
 
 
 def unique() -> str:
