@@ -55,6 +55,7 @@ def test_seaweedfs_stores_ciphertext_and_survives_a_region(
     configuration = json.loads(blocks("SeaweedFS", "json")[0].replace("http://127.0.0.1:8110", agent))
     where = {"Bucket": "reports", "Key": "report.csv"}
     with seaweedfs.serve(tmp_path / "weed", configuration) as (s3, variables):
+        s3.create_bucket(Bucket="reports")
         (tmp_path / "report.csv").write_bytes(CANARY)
         script = blocks("SeaweedFS", "sh")[1].replace("http://127.0.0.1:8333", s3.meta.endpoint_url)
         env = programs.environment(tmp_path) | variables | {"KEY": key}
