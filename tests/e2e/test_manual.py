@@ -1,5 +1,7 @@
-"""The manual lists all its pages, and its commands and flags exist."""
+"""The manual lists all its pages, its commands and flags exist, and a test runs each shell block."""
 
+import importlib
+import pathlib
 import re
 import shutil
 import subprocess
@@ -7,10 +9,48 @@ import subprocess
 import pytest
 
 from harness import settings
+from manual import commands, pages
 from reference.commands import help_text, subcommands
 
 DOCS = settings.ROOT / "docs"
 PAGES = sorted(DOCS.rglob("*.md"))
+E2E = pathlib.Path(__file__).parent
+
+# Blocks that a test runs without `manual.shell.runs`: their location, their number, and the test.
+FIRST_DEPLOYMENT = "test_first_deployment.py::test_the_page_works_when_pasted"
+RUN_ELSEWHERE = [
+    ("README.md#:meridian test", 1, "test_readme.py::test_the_example_has_the_weaknesses_that_the_readme_shows"),
+    ("docs/start/quick-start.md", 6, "test_readme.py::test_the_quick_start"),
+    ("docs/test/applications.md#Python", 1, "test_readme.py::test_the_path_of_a_python_user"),
+    ("docs/test/applications.md#Rust", 1, "test_readme.py::test_the_path_of_a_rust_user"),
+    ("docs/test/services.md#Examples", 7, "test_services_front.py::test_the_examples_of_the_manual_run"),
+    ("docs/operate/deploy.md#Start a Region", 7, FIRST_DEPLOYMENT),
+    ("docs/operate/deploy.md#Replace a lost disk", 2, FIRST_DEPLOYMENT),
+    ("docs/operate/deploy.md#Restore after losing all disks", 5, FIRST_DEPLOYMENT),
+    (
+        "docs/integrate/storage.md#LUKS volumes",
+        4,
+        "test_storage_recipes.py::test_a_luks_volume_is_copied_under_another_accounts_key",
+    ),
+    # These tests have their own copy of the command, so the location spells it out.
+    (
+        "docs/start/install.md#:pip install pytest_meridian-*.whl\n",
+        1,
+        "test_package.py::test_the_wheel_brings_the_program_and_a_green_test",
+    ),
+    (
+        'docs/start/install.md#:pip install "git+$URL"\n',
+        1,
+        "test_install.py::test_pip_installs_the_program_and_the_plugin",
+    ),
+    (
+        'docs/start/install.md#:cargo install --locked --git "$URL" meridian\n',
+        1,
+        "test_install.py::test_cargo_installs_the_program",
+    ),
+    # This test checks that CI runs the command.
+    ("README.md#:./tests/run\n", 1, "test_readme.py::test_the_first_screen_installs_runs_and_tests"),
+]
 
 
 def unknown_words(arguments: list[str]) -> list[str]:
@@ -32,6 +72,44 @@ def invocations(page: str) -> list[list[str]]:
     script = "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL)).replace("\\\n", " ")
     script = re.sub(r"#.*", "", script)
     return [found.split() for found in re.findall(r"(?<![\w/.-])(?<!-p )meridian ([a-z][^|)>;&\n]*)", script)]
+
+
+def claims():
+    """Yields each test that runs shell blocks, with their locations and the number that it expects."""
+    for location, count, test in RUN_ELSEWHERE:
+        file, name = test.split("::")
+        assert f"def {name}(" in (E2E / file).read_text(), f"there is no {test}"
+        yield test, [location], count
+    for path in E2E.glob("test_manual_*.py"):
+        for name, test in vars(importlib.import_module(f"e2e.{path.stem}")).items():
+            if name.startswith("test_"):
+                yield f"{path.name}::{name}", *test.covers
+
+
+def test_every_shell_block_is_run_by_a_test_or_marked():
+    untested = set(pages.shell_blocks("README.md", *(str(page.relative_to(settings.ROOT)) for page in PAGES)))
+    assert len(untested) > 100
+    for test, locations, count in claims():
+        blocks = pages.shell_blocks(*locations)
+        assert count in (None, len(blocks)), f"{locations} has {len(blocks)} shell blocks; update {test}"
+        untested -= set(blocks)
+    places = sorted(f"{block.page}:{block.line}" for block in untested)
+    assert not places, f"add a test with `manual.shell.runs` for {places}, or see MARKER in tests/manual/pages.py"
+
+
+def test_a_marker_exempts_one_block_and_needs_a_known_reason():
+    block = "```sh\n# not a heading\ntrue\n```\n"
+    marker = "> **Not tested:** these commands need {}.\n\n"
+    page = marker.format("systemd") + block + block + marker.format("time") + block + "1. Run:\n  ```\n  true\n  ```\n"
+    assert [found.needs_test for found in pages.parse("page.md", page)] == [False, True, True, True]
+
+
+def test_examples_are_moved_to_loopback_and_out_of_system_directories():
+    root = pathlib.Path("/scratch")
+    assert commands.localize("sudo x 10.1.0.11:9101 >/etc/hosts", root) == "x 127.1.0.11:9101 >/scratch/etc/hosts"
+    for host in ("https://kms.invalid", "192.0.2.7:9101", "kms.ap.internal"):
+        with pytest.raises(ValueError, match="not a loopback host"):
+            commands.localize(f"x {host}", root)
 
 
 def test_the_table_of_contents_lists_every_page():
@@ -59,7 +137,7 @@ def test_a_misspelled_command_or_flag_is_found(binary):
 
 
 def test_every_command_and_flag_in_the_manual_exists(binary):
-    commands = [(page.name, arguments) for page in PAGES for arguments in invocations(page.read_text())]
-    assert len(commands) > 100
-    unknown = [(page, " ".join(arguments), word) for page, arguments in commands for word in unknown_words(arguments)]
+    found = [(page.name, arguments) for page in PAGES for arguments in invocations(page.read_text())]
+    assert len(found) > 100
+    unknown = [(page, " ".join(arguments), word) for page, arguments in found for word in unknown_words(arguments)]
     assert unknown == []

@@ -1,0 +1,300 @@
+"""Runs the commands of docs/operate."""
+
+import json
+import os
+import re
+
+from compat.stored import fixture
+from harness import conda, devices, settings
+from harness.apiserver import ApiServer
+from harness.cluster import wait_until
+from harness.tokens import PIN, Tokens
+from manual import commands, pages
+from manual.clusters import AP, EU, US, WITNESS, Deployment, local_cluster
+from manual.shell import runs
+
+BACKUP = "docs/operate/backup.md"
+FAILOVER = "docs/operate/failover.md"
+ROOT_KEYS = "docs/operate/root-keys.md"
+
+
+@runs("docs/operate/deploy.md#Deploy two Regions and a witness", "docs/operate/monitoring.md", blocks=2)
+def test_two_regions_and_a_witness_become_healthy(shell):
+    shell.paste_through("meridian init")
+    site = Deployment(shell).found()
+    key = site.create_key(US, EU)
+    assert len(site.jobs) == 7 and site.decrypts(site.encrypt(key), EU)
+    shell.wait_for("meridian status")
+    shell.paste_rest()
+    assert key in shell.run("cat registers.jsonl")
+
+
+@runs("docs/operate/server.md", "docs/operate/upgrade.md", blocks=7)
+def test_a_node_is_founded_and_its_certificates_are_managed(shell):
+    site = Deployment.generate(shell, {US: 1})
+    shell.link("/etc/meridian", site.directory(US))
+    certificates = [site.home / "operator" / "operator.pem", site.directory(US) / "api.pem"]
+    originals = {path.read_text() for path in certificates}
+    server = shell.paste_in_background("meridian server")
+    shell.paste_through("cert operator")
+    as_ann = "meridian node compare --admin 127.1.0.11:9101 --ca operator/ca.pem"
+    as_ann += " --cert ann/ann.pem --key-file ann/ann.key"
+    shell.run(as_ann)
+    shell.paste_rest()
+    shell.run(as_ann, code=1)
+    assert originals.isdisjoint(path.read_text() for path in certificates)
+    shell.run("openssl verify -CAfile api-authority/api-ca.pem -verify_ip 127.1.0.14 four/api.pem")
+    assert json.loads(server.log.read_text().splitlines()[0])
+
+
+@runs("docs/operate/nodes.md", blocks=3)
+def test_nodes_are_added_removed_and_replaced(shell):
+    site = Deployment.generate(shell, {US: 3}).found()
+    shell.run(f"meridian cert node {US} 4 --ca-dir authority --output four")
+    site.copy_node(US, US, 4, "four")
+    site.add_member(US, 4, member=4)
+    site.start(US, 4)
+    shell.paste_through("node add")
+    site.wait_ready(US, 4)
+    shell.paste_through("node remove")
+    shell.wait_for(f"! {site.probe(US, 2, 'ready')}")
+    site.lose_disk(US, 3)
+    site.start(US, 3)
+    shell.paste_rest()
+    site.wait_ready(US, 3)
+
+
+@runs("docs/operate/regions.md", blocks=6)
+def test_regions_are_added_removed_rebuilt_and_moved(shell):
+    site = Deployment.generate(shell, {US: 1, EU: 1, AP: 1}).found()
+    key = site.create_key(US, EU, AP)
+    ciphertext = site.encrypt(key)
+
+    new = "ap-south-1"
+    shell.paste_through("region invite")
+    for node in (1, 2, 3):
+        site.copy_node(EU, new, node, certificates=new)
+        site.install_invitation(new, node)
+        site.remove_tables(new, node, "member")
+        for member in (1, 2, 3):
+            site.add_member(new, node, member)
+        site.start(new, node)
+    contacts = shell.json("cat operator/nodes.json")
+    added = {"region": new, "role": "data", "nodes": ["127.4.0.11:9101"]}
+    shell.write("operator/nodes.json", json.dumps([*contacts, added]))
+    shell.paste_through("region found")
+    site.wait_ready(new)
+    site.replicate(key, US, new)
+    assert site.decrypts(ciphertext, new)
+
+    shell.paste_through("region remove")
+    shell.write("operator/nodes.json", json.dumps(contacts))
+    wait_until(lambda: new not in site.members(key, US), "the key loses the removed Region")
+    for node in (1, 2, 3):
+        site.lose_disk(new, node)
+
+    site.lose_disk(AP)
+    shell.paste_through("region prepare")
+    wait_until(lambda: site.members(key, US) == [US, EU], "the key loses the lost Region")
+    shell.paste_through("region invite")
+    site.install_invitation(AP)
+    site.start(AP)
+    shell.run(f"meridian region found --in {AP}")
+    site.wait_ready(AP)
+    site.replicate(key, US, AP)
+    assert site.decrypts(ciphertext, AP)
+
+    shell.paste_rest()
+    site.stop(EU)
+    site.edit(EU, 1, r"127\.2\.0\.11:9101", "127.2.0.21:9101")
+    site.start(EU)
+    assert site.decrypts(site.encrypt(site.create_key(US, EU)), EU)
+
+
+@runs(f"{FAILOVER}#Promote another Region", f"{FAILOVER}#Unblock rotations", blocks=2)
+def test_a_lost_region_is_replaced_and_evicted(shell):
+    kms = local_cluster(shell, US, EU, flags="--witness")
+    keys = [kms.create_key(US, EU) for _ in range(2)]
+    shell.export(KEY=keys[0])
+    shell.run(f"meridian local kill {US}")
+    shell.paste_through("key promote")
+    assert [kms.members(key, EU)[0] for key in keys] == [EU, US]
+    shell.paste_rest()
+    wait_until(lambda: all(kms.members(key, EU) == [EU] for key in keys), "both keys have one member")
+
+
+@runs("docs/operate/key-drift.md", f"{FAILOVER}#Without a majority", blocks=2)
+def test_replicas_are_aligned_and_one_continues_without_a_majority(shell):
+    kms = local_cluster(shell, US, EU)
+    key = kms.create_key(US, EU, alias="payments")
+    shell.paste_through("key diff", code=1)
+    shell.paste_through("key diff --all", code=1)
+    shell.paste_through("key sync", typed="alias/payments")
+    shell.run("meridian key diff --all")
+    shell.run(f"meridian local kill {US}")
+    shell.paste_rest()
+    wait_until(lambda: kms.members(key, EU) == [EU], "the survivor is the only member")
+
+
+@runs(
+    f"{BACKUP}#Set up backups",
+    f"{BACKUP}#Check backups",
+    f"{BACKUP}#Restore a Region",
+    f"{BACKUP}#Restore from a surviving node",
+    blocks=7,
+)
+def test_a_region_is_restored_from_a_backup_and_from_a_disk(shell):
+    site = Deployment.generate(shell, {US: 2})
+    shell.link("/etc/meridian", site.directory(US))
+    site.edit(US, 1, r"^data_dir = .*", f'data_dir = "{shell.root}/var/lib/meridian/data"')
+    (shell.root / "backups").mkdir()
+    shell.paste_through("backup key")
+    for node in (1, 2):
+        shell.run(f"cp backup.key.pub {site.directory(US, node)}")
+        site.append(US, node, commands.localize(pages.example(BACKUP, "toml"), shell.root))
+    site.found()
+    ciphertext = site.encrypt(site.create_key())
+    shell.paste_through("backup verify")
+
+    def renew_incarnation():
+        """The next command first refuses the old incarnation, and prints a command that replaces it."""
+        sed = re.search(r"sed -i '.*'", shell.attempt(shell.pending[0]).stderr)[0]
+        shell.run(f"{sed} {site.configuration(US, 1)} {site.configuration(US, 2)}")
+
+    for node in (1, 2):
+        site.lose_disk(US, node)
+    renew_incarnation()
+    plan = shell.paste_through("meridian restore", code=1)
+    shell.export(PLAN=re.search(r"--plan (\w+)", plan)[1])
+    shell.paste_through("--confirm")
+    for node in (1, 2):
+        site.start(US, node)
+    shell.paste_through("node add")
+    site.wait_ready(US, 2)
+    assert site.decrypts(ciphertext)
+
+    site.lose_disk(US, 2)
+    site.stop(US)
+    shell.paste_through("mv ")
+    renew_incarnation()
+    (restore,) = shell.pending
+    shell.paste_through("--from-disk", code=1)
+    shell.run(f"{restore} --confirm {US}")
+    site.start(US)
+    site.wait_ready(US)
+    assert site.decrypts(ciphertext)
+
+
+@runs(f"{BACKUP}#Restore one Region of several", blocks=1)
+def test_one_region_of_several_is_restored(shell):
+    site = Deployment.generate(shell, {US: 1, EU: 1, WITNESS: 1}).found()
+    shared = site.create_key(US, EU)
+    ciphertexts = [site.encrypt(shared), site.encrypt(site.create_key())]
+    shell.run(f"meridian backup create --in {US} --output saved")
+    site.lose_disk(US)
+    shell.paste_rest()
+    site.install_invitation(US)
+    shell.run(f"meridian restore saved --key authority/backup.key --config {site.configuration(US)} --confirm {US}")
+    site.start(US)
+    site.wait_ready(US)
+    wait_until(lambda: all(map(site.decrypts, ciphertexts)), "the restored Region decrypts")
+    assert site.members(shared, EU) == [EU, US]
+
+
+@runs(ROOT_KEYS, blocks=6)
+def test_root_keys_are_replaced_and_sealed(shell):
+    tokens = Tokens(shell.home)
+    shell.export(SOFTHSM2_CONF=tokens.configuration, SECOND_PIN=PIN)
+    site = Deployment.generate(shell, {US: 2}).found()
+    ciphertext = site.encrypt(site.create_key())
+    node = site.directory(US)
+
+    def restart_with(root_key):
+        site.stop(US)
+        shell.run(f"cp {root_key} {node}/root.key")
+        site.start(US)
+
+    def assert_serves():
+        site.wait_ready(US)
+        assert site.decrypts(ciphertext)
+
+    shell.run(f"mkdir {US} && cp {node}/root.key {node}/signing.key {US}")
+    shell.paste_through("region rekey", code=1, typed=US)
+    shell.run(f"cp {US}/*.key {node}")
+    # The node reads its key files once a second.
+    shell.paste_until_success("region rekey")
+    shell.run(f"cp {US}/root.key .")
+    shell.paste_through("root-key rotate")
+    shell.run(f"cp root.key {node}")
+    shell.paste_until_success("root-key retire")
+    shell.paste_through("domain-key rotate")
+    assert_serves()
+
+    # The three ways to seal are alternatives, so each starts from the unsealed file.
+    shell.run("cp root.key unsealed.key")
+    passphrase = "a long passphrase for a test"
+    shell.paste_through("root-key seal", typed=f"{passphrase}\n{passphrase}")
+    shell.run("mv root.key passphrase.key && cp unsealed.key root.key")
+    shell.paste_through("--new-shares")
+    for name, share in zip(("ann", "bob", "eve"), (shell.cwd / "shares").iterdir(), strict=False):
+        share.rename(shell.cwd / f"{name}.share")
+    for root_key, typed in (("passphrase.key", passphrase), ("root.key", "")):
+        restart_with(root_key)
+        assert not site.decrypts(ciphertext)
+        shell.paste_through("root-key unlock", typed=typed)
+        assert_serves()
+
+    for label in ("first", "second"):
+        tokens.add(label)
+    site.append(US, 1, pages.example(ROOT_KEYS, "toml"))
+    shell.write(node / "first.pin", PIN)
+    shell.run(f"cp {node}/meridian.toml {node}/first.pin . && cp unsealed.key root.key")
+    shell.paste_rest()
+    shell.run("cmp root.key unsealed.key", code=1)
+    restart_with("root.key")
+    assert_serves()
+
+
+@runs("docs/operate/hsms.md", blocks=1)
+def test_a_tpm_is_checked(shell):
+    with devices.software_tpm(shell.home / "tpm", "tpm"):
+        shell.export(**{name: value for name, value in os.environ.items() if name.startswith(("TPM2_", "TSS2_"))})
+        shell.write("tpm.pin", PIN)
+        assert "CKM_RSA_PKCS_OAEP" in shell.paste_rest()
+
+
+@runs("docs/operate/migration.md", blocks=3)
+def test_old_data_is_migrated(shell):
+    with fixture.unpack("843016f", "local", shell.home) as stored:
+        old = stored.directory
+        shell.export(**stored.clock().environment)
+        shell.run(f"mkdir .meridian && cp -a {old} .meridian/local")
+        shell.paste_through("local up")
+        shell.export(MERIDIAN_DATA_DIR=".meridian/local-migrated")
+        shell.run('eval "$(meridian local env)"')
+        assert stored.keys["shared"] in shell.run("aws kms list-keys")
+        shell.run("meridian local down")
+        shell.run("unset MERIDIAN_DATA_DIR")
+
+        shell.link("/etc/meridian", old / US / "node-1")
+        for node, path in enumerate(("/var/lib/meridian", "/srv/node-2", "/srv/node-3"), start=1):
+            shell.link(path, old / US / f"node-{node}" / "data")
+        for peer in (EU, WITNESS):
+            shell.run(f"meridian migrate --config {old}/{peer}/node-1/meridian.toml --write-summary {peer}.summary")
+        shell.paste_rest()
+        assert len(list(shell.root.glob(f"var/lib/meridian-migrated/{US}/node-*/data"))) == 3
+
+
+@runs("docs/operate/helm.md", blocks=2, private_network=False)
+def test_the_chart_is_installed_and_a_secret_is_replaced(shell):
+    for name, package in (("helm", "kubernetes-helm"), ("kubectl", "kubernetes-client=1.34")):
+        (shell.home / "bin" / name).symlink_to(conda.program(name, package))
+    (shell.cwd / "deploy").symlink_to(settings.ROOT / "deploy")
+    server = ApiServer(shell.home / "server", "1.34")
+    with server.running():
+        shell.export(KUBECONFIG=server.kubeconfig)
+        shell.paste_through("helm install")
+        assert shell.json("kubectl -n kms get statefulset meridian -o json")["spec"]["replicas"] == 3
+        shell.write("deployment/us-east-1-node-1/added", "text")
+        shell.paste_rest()
+        assert "added" in shell.json("kubectl -n kms get secret meridian-node-1 -o json")["data"]
