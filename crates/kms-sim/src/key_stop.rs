@@ -1,7 +1,9 @@
 //! A scenario for invariants B6 and B7: keys are stopped and resumed under load and faults.
 //!
 //! Half of the keys have a bound. The operator reaches only some Regions, and replays old resumes.
+//! A quarter of the requests go through an agent.
 
+mod agent;
 mod faults;
 
 use crate::address::{Address, RegionNumber};
@@ -12,6 +14,7 @@ use crate::host::Host;
 use crate::invariants::{Violation, broken};
 use crate::running::{Progress, Running};
 use crate::workload::requests;
+use agent::Failover;
 use kms_engine::region_driver::{UnsignedOrders, order};
 use kms_engine::stop_orders::apply_stop_orders;
 use kms_model::seeded::Bent;
@@ -44,6 +47,8 @@ pub struct KeyStopReport {
     pub refused_after_confirmation: u64,
     /// Requests after a deadline that a Region refused without knowing of the stop.
     pub refused_by_bound: u64,
+    /// Requests that an agent sent to a fallback Region which had confirmed a stop.
+    pub refused_after_failover: u64,
 }
 
 /// Runs one seed of the scenario.
@@ -98,6 +103,8 @@ struct KeyUse {
     key: KeyId,
     node: Address,
     began_ms: u64,
+    /// The agent in the path, until it has sent the request on.
+    agent: Option<Failover>,
 }
 
 impl Scenario<'_> {
@@ -289,35 +296,56 @@ impl Scenario<'_> {
                     Progress::Open(open) => self.deliveries.push(open),
                 }
             }
-            for (used, request) in std::mem::take(&mut self.requests) {
-                match request.poll() {
-                    Progress::Answered(reply) => self.check(used, &reply)?,
-                    Progress::Lost => {}
-                    Progress::Open(open) => self.requests.push((used, open)),
-                }
-            }
+            self.poll_requests(now_ms)?;
             if now_ms.is_multiple_of(REQUEST_INTERVAL_MS)
                 && let Some(&key) = self.draw.pick(&self.keys)
             {
-                self.use_key(key, now_ms);
+                self.use_key(key);
             }
         }
         Ok(())
     }
 
-    fn use_key(&mut self, key: KeyId, began_ms: u64) {
+    fn poll_requests(&mut self, now_ms: u64) -> Result<(), Violation> {
+        for (used, request) in std::mem::take(&mut self.requests) {
+            let fails_over = match request.poll() {
+                Progress::Answered(reply) => {
+                    self.check(used, &reply)?;
+                    reply.as_ref().is_err_and(agent::is_outage)
+                }
+                Progress::Lost => true,
+                Progress::Open(open) => {
+                    let is_silent = agent::is_silence(now_ms - used.began_ms);
+                    let agent = used.agent.filter(|_| !is_silent);
+                    self.requests.push((KeyUse { agent, ..used }, open));
+                    is_silent
+                }
+            };
+            let regions = self.deployment.shape.data_regions;
+            if fails_over && let Some(next) = used.agent.and_then(|agent| agent.next(regions)) {
+                self.encrypt(used.key, next.region(), Some(next));
+            }
+        }
+        Ok(())
+    }
+
+    fn use_key(&mut self, key: KeyId) {
         for region in 0..self.deployment.shape.data_regions {
-            let sent = self.send(region, requests::encrypt(key.to_string(), b"data"));
-            self.requests.extend(sent.map(|(node, running)| {
-                (
-                    KeyUse {
-                        key,
-                        node,
-                        began_ms,
-                    },
-                    running,
-                )
-            }));
+            let agent = self.draw.chance(250).then(|| Failover::new(region));
+            self.encrypt(key, region, agent);
+        }
+    }
+
+    fn encrypt(&mut self, key: KeyId, region: RegionNumber, agent: Option<Failover>) {
+        let request = requests::encrypt(key.to_string(), b"data");
+        if let Some((node, running)) = self.send(region, request) {
+            let used = KeyUse {
+                key,
+                node,
+                began_ms: self.deployment.world.now_ms(),
+                agent,
+            };
+            self.requests.push((used, running));
         }
     }
 
@@ -328,7 +356,7 @@ impl Scenario<'_> {
         {
             stop.reports.push((now_ms, status));
             // A stale node is most likely to be met right now.
-            self.use_key(key, now_ms);
+            self.use_key(key);
         }
     }
 
@@ -338,6 +366,7 @@ impl Scenario<'_> {
             key,
             node,
             began_ms,
+            agent,
         }: KeyUse,
         reply: &Reply,
     ) -> Result<(), Violation> {
@@ -364,7 +393,9 @@ impl Scenario<'_> {
                 self.served.insert((key, node));
             }
             Err(Error::Disabled { .. }) if is_confirmed => {
-                self.report.refused_after_confirmation += 1
+                self.report.refused_after_confirmation += 1;
+                self.report.refused_after_failover +=
+                    u64::from(agent.is_some_and(Failover::is_fallback));
             }
             Err(Error::KeyUnavailable { .. }) if is_due => self.report.refused_by_bound += 1,
             Err(_) => {}

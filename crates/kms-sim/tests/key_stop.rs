@@ -14,6 +14,7 @@ fn b6_b7_a_stopped_key_is_not_used() {
     let mut stops = 0;
     let mut refused = 0;
     let mut refused_by_bound = 0;
+    let mut refused_after_failover = 0;
     while stops < wanted {
         seed += 1;
         let report = run_key_stops(seed, None);
@@ -22,9 +23,11 @@ fn b6_b7_a_stopped_key_is_not_used() {
         stops += report.stops;
         refused += report.refused_after_confirmation;
         refused_by_bound += report.refused_by_bound;
+        refused_after_failover += report.refused_after_failover;
     }
     println!("{stops} stops, {refused} refused after confirmation, {refused_by_bound} by a bound");
-    assert!(refused > 0 && refused_by_bound > 0);
+    println!("{refused_after_failover} of the refused requests had failed over");
+    assert!(refused > 0 && refused_by_bound > 0 && refused_after_failover > 0);
 }
 
 #[test]
