@@ -97,8 +97,8 @@ pub fn ask(question: &str) -> Result<Zeroizing<String>, Failure> {
     let shown = tcgetattr(&input).map_err(failed)?;
     let mut hidden = shown.clone();
     hidden.local_modes.remove(LocalModes::ECHO);
-    eprint!("{question}");
     tcsetattr(&input, OptionalActions::Flush, &hidden).map_err(failed)?;
+    eprint!("{question}");
     let mut typed = Zeroizing::new(String::with_capacity(1_024));
     let read = input.lock().read_line(&mut typed);
     let restored = tcsetattr(&input, OptionalActions::Flush, &shown);
