@@ -39,7 +39,7 @@ pub const EXAMPLES: &str = "Examples:
   meridian restore /backups --key backup.key --config meridian.toml --confirm us-east-1 --plan ID     exactly what was shown
   meridian restore us-east-1.backup --key backup.key --config /etc/meridian/meridian.toml --confirm us-east-1
   meridian restore us-east-1.backup --key backup.key --config node-1.toml --others node-2.toml --confirm us-east-1
-  meridian restore --from-disk /var/lib/meridian.old --config /etc/meridian/meridian.toml    when most nodes are lost
+  meridian restore --from-disk /var/lib/meridian/data.old --config /etc/meridian/meridian.toml
 Without --confirm it shows what would be restored and lost, and writes nothing.
 With it, a node refuses the data directory until the command has succeeded. If it fails or is
 interrupted, run it again.";
