@@ -79,9 +79,8 @@ def test_regions_are_added_removed_rebuilt_and_moved(shell):
         for member in (1, 2, 3):
             site.add_member(new, node, member)
         site.start(new, node)
-    contacts = shell.json("cat operator/nodes.json")
-    added = {"region": new, "role": "data", "nodes": ["127.4.0.11:9101"]}
-    shell.write("operator/nodes.json", json.dumps([*contacts, added]))
+    *contacts, added = shell.json("cat operator/nodes.json")
+    assert added["region"] == new
     shell.paste_through("region found")
     site.wait_ready(new)
     site.replicate(key, US, new)

@@ -105,3 +105,18 @@ def test_status_names_a_region_of_which_no_node_responds(binary, tmp_path):
         assert json.loads(meridian(*command, "--json").stdout)[0]["unreachable_regions"] == ["eu-west-1"]
     finally:
         cluster.end()
+
+
+def test_a_region_that_the_operator_directory_lacks_is_reported(cluster, tmp_path):
+    pki = cluster.data_dir / "pki"
+    for name in ("operator", "departed"):
+        meridian("cert", "operator", name, "--ca-dir", pki, "--output", tmp_path)
+    shutil.copy(pki / "ca.pem", tmp_path)
+    [view] = json.loads(meridian("region", "status", "--in", REGION, "--data-dir", cluster.data_dir, "--json").stdout)
+    contact = {"region": REGION, "role": "data", "nodes": [member["cluster"] for member in view["members"]]}
+    (tmp_path / "nodes.json").write_text(json.dumps([contact]))
+    revoke = ("cert", "revoke", tmp_path / "departed.pem")
+    for command, code in ((revoke, 1), (("region", "status"), 0), (("rotation", "status"), 0)):
+        result = meridian(*command, "--operator", tmp_path, check=False)
+        assert result.returncode == code, result.stderr
+        assert "`eu-west-1` is missing from `nodes.json`" in result.stdout

@@ -346,7 +346,13 @@ async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
         let region = region.as_ref().map(Region::to_string).unwrap_or_default();
         (region, done.map_err(|failure| failure.explain()))
     });
-    let done = join_all(asked).await;
+    let mut done = join_all(asked).await;
+    if done.iter().any(|(_, done)| done.is_ok()) {
+        for region in access.unlisted_regions(&access.views().await?) {
+            let why = Failure::UnlistedRegion(region.clone()).explain();
+            done.push((region, Err(why)));
+        }
+    }
     let answer: Vec<Value> = done
         .iter()
         .map(|(region, done)| match done {

@@ -125,6 +125,9 @@ pub enum Failure {
     /// The local cluster lacks the Region that is to be commanded.
     #[error("the cluster has no such Region; `meridian local status` lists them")]
     NoRegion,
+    /// The operator's directory has no address of a voting Region.
+    #[error("`{0}` is missing from `nodes.json` in the operator directory; add its addresses")]
+    UnlistedRegion(String),
     /// The node that `--admin` names belongs to another Region.
     #[error("the node at {address} belongs to `{found}`, not to `{wanted}`")]
     OtherRegion {

@@ -403,6 +403,24 @@ impl Access {
             .map(|contact| (&contact.region, contact.role))
     }
 
+    /// Returns the Regions that vote, according to `views`, but are missing from the operator's
+    /// directory. Its list is outdated after another operator has added a Region.
+    pub fn unlisted_regions<'a>(
+        &self,
+        views: impl IntoIterator<Item = &'a NodeView>,
+    ) -> Vec<String> {
+        if self.folder.is_none() {
+            return Vec::new();
+        }
+        let directories = views.into_iter().filter_map(|view| view.directory.as_ref());
+        let newest = directories.max_by_key(|directory| directory.generation);
+        let voters = newest.into_iter().flat_map(|directory| &directory.voters);
+        voters
+            .filter(|voter| self.regions().all(|(region, _)| region.as_str() != *voter))
+            .cloned()
+            .collect()
+    }
+
     /// Those of them that hold keys.
     pub fn data_regions(&self) -> impl Iterator<Item = &Region> {
         self.regions()

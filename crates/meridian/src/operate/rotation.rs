@@ -61,6 +61,11 @@ pub async fn run(command: &RotationCommand) -> Result<(), Failure> {
     {
         return Err(error);
     }
+    if args.region.is_none() {
+        for region in access.unlisted_regions(&access.views().await?) {
+            all.push((region.clone(), Err(Failure::UnlistedRegion(region))));
+        }
+    }
     let answer: Vec<Value> = all.iter().map(as_json).collect();
     say::answer(args.json, &answer, || all.iter().for_each(print));
     Ok(())

@@ -24,10 +24,21 @@ pub struct StatusArgs {
 /// Runs the command.
 pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
     let (reports, silent) = collect(args).await?;
+    let unlisted = match args.region {
+        Some(_) => Vec::new(),
+        None => args
+            .access
+            .open()?
+            .unlisted_regions(reports.iter().map(|report| &report.view)),
+    };
     say::answer(args.json, &reports, || {
         reports.iter().for_each(print_report);
         for region in &silent {
             say!("{region}\n  alarm: no node of this Region responds");
+        }
+        for region in &unlisted {
+            let why = Failure::UnlistedRegion(region.clone());
+            say!("{region}\n  not checked: {why}");
         }
     });
     Ok(())
