@@ -1,5 +1,5 @@
 # name: AWS SDK for Python (boto3)
-# pypi: boto3==1.44.5
+# pypi: boto3==1.45.8
 import os
 import pathlib
 

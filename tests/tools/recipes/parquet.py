@@ -1,5 +1,5 @@
 # name: Apache Parquet (PyArrow)
-# pypi: pyarrow==26.0.1 boto3==1.44.5
+# pypi: pyarrow==26.0.1 boto3==1.45.8
 import base64
 import os
 import pathlib

@@ -1,5 +1,5 @@
 # name: Tink
-# pypi: tink==1.16.1 boto3==1.44.5
+# pypi: tink==1.16.1 boto3==1.45.8
 import os
 import pathlib
 

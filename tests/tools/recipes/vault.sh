@@ -3,6 +3,8 @@
 # point: `endpoint` in `seal "awskms"`
 program=${program-vault}
 export VAULT_ADDR=http://127.0.0.1:$PORT
+# Vault bundles a database driver that would probe cloud metadata addresses.
+export SNOWFLAKE_DISABLE_PLATFORM_DETECTION=true
 mkdir -p data
 cat >config.hcl <<END
 storage "raft" { path = "data", node_id = "a" }
