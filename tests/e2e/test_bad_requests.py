@@ -114,7 +114,8 @@ def test_tampered_ciphertext(endpoint, key, sealed):
 
 
 def test_wrong_encryption_context(endpoint, key, sealed):
-    for context in ({}, {"a": "2"}, {"A": "1"}, {"a": "1", "b": ""}):
+    check(decrypt(endpoint, sealed, {"a": "1", "b": ""}, key), "ValidationException")
+    for context in ({}, {"a": "2"}, {"A": "1"}, {"a": "1", "b": "2"}):
         answer = decrypt(endpoint, sealed, context, key)
         check(answer, "InvalidCiphertextException")
         assert "message" not in answer.json()

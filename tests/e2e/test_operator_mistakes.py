@@ -37,7 +37,8 @@ def test_the_root_key_of_another_deployment_is_enrolled_only_by_an_operator(mach
 
     mistaken = next(node for node in NODES if not node.endswith(str(status(machines)["node"])))
     shutil.copy(foreign, machines.output / mistaken)
-    wait_until(lambda: any(words in machines.log(mistaken) for words in ("not enrolled", "enrolled the root")), "it is read")
+    outcomes = ("not enrolled", "enrolled the root")
+    wait_until(lambda: any(words in machines.log(mistaken) for words in outcomes), "it is read")
     assert machines.operator("root-key", "retire", "--file", foreign, check=False).returncode == 1
     view = status(machines)
     assert view["root_keys"] == enrolled

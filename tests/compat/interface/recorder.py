@@ -18,7 +18,9 @@ DATA_KEY = re.compile(r"[a-z]{2}-[a-z]+-\d.*|\d+|.*[:/ ].*|(mrk-)?[0-9a-f-]{32,}
 # Objects all of whose keys are data: counts by operation, error code or reason.
 DATA_OBJECTS = (".done", ".refused", ".errors")
 # Errors of commands that met an election, which a busy machine can cause at any time.
-TRANSIENT = re.compile("it may still (happen|take effect)|has no (leader that answers|reachable leader)|not revoked everywhere")
+TRANSIENT = re.compile(
+    "it may still (happen|take effect)|has no (leader that answers|reachable leader)|not revoked everywhere"
+)
 QUERY_TIMEOUT_S = 30
 USAGE_ERROR = 2
 

@@ -110,7 +110,7 @@ mod tests {
         };
         assert_eq!(
             reply.refusal().unwrap(),
-            "2 of 3 keys not promoted, the first, b: why"
+            "2 of 3 keys not promoted; the first is b: why"
         );
         assert_eq!(
             pb::RegionPromoteReply {
