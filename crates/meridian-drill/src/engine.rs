@@ -183,7 +183,7 @@ impl Context<'_> {
         let name = match outcome {
             StepOutcome::Stopped => "no stop condition is met",
             StepOutcome::Done | StepOutcome::Failed => "every step is carried out",
-            StepOutcome::Interrupted => "all steps and checks are complete",
+            StepOutcome::Interrupted => "everything is carried out and checked",
         };
         self.findings
             .checks
