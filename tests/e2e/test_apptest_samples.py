@@ -65,8 +65,8 @@ def examine(request, directory, language, traits, *flags):
 
 @pytest.mark.parametrize("language, weakness", WEAK, ids=map("-".join, WEAK))
 def test_a_weak_program_is_reported_with_its_cause(binary, request, tmp_path, language, weakness):
-    if (language, weakness) not in settings.some(WEAK, 4):
-        pytest.skip("one in four without --full")
+    if (language, weakness) not in settings.some(WEAK, 8):
+        pytest.skip("one in eight without --full")
     if weakness == "fails-when-slow" and not settings.FULL:
         pytest.skip("its timeout is too short beside a compiler, so only with --full")
     run = RUNS[weakness] if language == "python" else RUNS[weakness].replace("GenerateDataKey", "Encrypt")

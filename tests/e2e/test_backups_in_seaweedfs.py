@@ -36,6 +36,7 @@ def cluster(store, key, tmp_path, monkeypatch):
     yield from serve(Cluster(tmp_path / "data", (REGION,), nodes=1))
 
 
+@pytest.mark.full
 def test_backups_of_one_part_and_of_several_are_locked_and_never_overwritten(store, cluster, key, tmp_path):
     s3, variables = store
     s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)

@@ -234,6 +234,7 @@ def test_the_node_example_passes(api, tmp_path):
     assert [call["status"] for call in api("GET", "/v1/calls")["calls"] if call["operation"] == "Decrypt"] == [503, 200]
 
 
+@pytest.mark.full
 def test_the_java_example_passes(api, tmp_path):
     debian.program("javac", "default-jdk-headless")
     run_example(api, tmp_path, "java", EXAMPLES / "RegionLoss.java")

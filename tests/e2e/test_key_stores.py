@@ -255,6 +255,7 @@ def test_connection_errors_of_a_proxy(kms, proxy, xks):
     assert connect(kms, xks) == "CONNECTED"
 
 
+@pytest.mark.full
 def test_terraform_plans_nothing_after_apply(cluster, tokens, tmp_path):
     run = terraform.in_folder(tmp_path, cluster.env())
     in_token = {"custom_key_store_name": "a", "cloud_hsm_cluster_id": SPARE, "key_store_password": PIN}

@@ -41,6 +41,7 @@ def one(folder: pathlib.Path, pattern: str) -> pathlib.Path:
     return found
 
 
+@pytest.mark.full
 def test_the_wheel_brings_the_program_and_a_green_test(made, tmp_path):
     python = tmp_path / "venv" / "bin" / "python"
     run(sys.executable, "-m", "venv", tmp_path / "venv")

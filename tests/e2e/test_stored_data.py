@@ -139,6 +139,7 @@ def test_a_region_is_rebuilt_whole_from_its_snapshot(production, release):
     assert_nothing_was_set_aside(production)
 
 
+@pytest.mark.full
 def test_a_cluster_opens_five_years_later(local):
     cluster = local.deployment(local.clock(expiry.FIVE_YEARS))
     expiry.renew_certificates(local, cluster, "*/node-*/node.pem")

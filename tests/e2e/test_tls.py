@@ -88,6 +88,7 @@ def test_the_aws_cli(environment):
 
 
 @pytest.mark.parametrize("http", [1, 2])
+@pytest.mark.full
 def test_the_sdk_for_javascript(environment, tmp_path, http):
     if why := javascript.missing():
         pytest.skip(why)
