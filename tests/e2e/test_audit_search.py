@@ -72,6 +72,7 @@ def test_refusals_and_newest_records_are_found_by_what_they_are_about(cluster, k
     assert [event["requestParameters"]["encryptionContext"] for event in sealed["events"]] == [{"tenant": "t2"}]
     in_words = meridian("audit", "tail", "-n", "3", "--data-dir", cluster.data_dir).stdout
     assert len(in_words.splitlines()) == 4 and "records, the oldest from" in in_words
+    assert "No record matches" in meridian("audit", "denied", "--by", "nobody", "--data-dir", cluster.data_dir).stdout
     unknown = audit(cluster, "audit", "who", "alias/nobody", check=False)
     assert unknown.returncode == 1 and "alias/nobody" in unknown.stderr
 

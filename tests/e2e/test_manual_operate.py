@@ -148,6 +148,7 @@ def test_a_region_is_restored_from_a_backup_and_from_a_disk(shell):
     site.edit(US, 1, r"^data_dir = .*", f'data_dir = "{shell.root}/var/lib/meridian/data"')
     (shell.root / "backups").mkdir()
     shell.paste_through("backup key")
+    shell.run("cp backup.key.pub operator")
     for node in (1, 2):
         shell.run(f"cp backup.key.pub {site.directory(US, node)}")
         site.append(US, node, commands.localize(pages.example(BACKUP, "toml"), shell.root))
@@ -191,7 +192,7 @@ def test_one_region_of_several_is_restored(shell):
     ciphertexts = [site.encrypt(shared), site.encrypt(site.create_key())]
     shell.run(f"meridian backup create --in {US} --output saved")
     site.lose_disk(US)
-    shell.paste_rest()
+    assert "run `meridian restore` before" in shell.paste_rest()
     site.install_invitation(US)
     shell.run(f"meridian restore saved --key authority/backup.key --config {site.configuration(US)} --confirm {US}")
     site.start(US)

@@ -33,7 +33,7 @@ use crate::{
 
 /// The number of KMS requests at which a run is stopped.
 pub(crate) const MAX_CALLS: usize = 100_000;
-pub(crate) const FAULT_MESSAGE: &str = "A fault of `meridian test`.";
+pub(crate) const FAULT_MESSAGE: &str = "Injected by `meridian test`.";
 
 /// What a request meets instead of a normal response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -201,8 +201,8 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
     let mut text = format!(
         "{}; all {materials} key materials decrypt.\nChanges acknowledged after that time, {} \
          ago, are lost: newer keys are missing, and deletions and revocations are undone. \
-         `--disabled` restores keys as disabled.\nThe other old nodes of `{}` must never run \
-         again.",
+         `--keys-disabled` restores keys as disabled.\nThe other old nodes of `{}` must never \
+         run again.",
         text(about),
         Span::from_ms(age),
         about.region,
@@ -238,7 +238,7 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
 
 fn done(config: &NodeConfig, restored: &Restored) -> String {
     let mut text = format!(
-        "`{}` is restored in `{}`: start node {}, then add the others with empty data directories \
+        "`{}` is restored in `{}`: start node {}, then add any others with empty data directories \
          (`meridian node add`)",
         config.region,
         config.data_dir.display(),

@@ -54,6 +54,10 @@ impl Admin {
         };
         let in_force = matches!(result, DirectoryResult::Changed { .. });
         let summary = match in_force {
+            true if request.renews => format!(
+                "`{region}` has its new incarnation: install the invitation and run \
+                 `meridian restore` before you start its nodes"
+            ),
             true => format!("`{region}` is admitted: start its nodes with the invitation"),
             false => {
                 format!(

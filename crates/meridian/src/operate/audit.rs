@@ -285,6 +285,9 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
             "complete": gaps.is_empty(),
         });
         escape::answer(json, &answer, || {
+            if found.events.events.is_empty() {
+                say!("No record matches among those that could be searched.");
+            }
             table::events(found.events.events.iter().rev());
             table::coverage(&found.events.coverage, &found.unseen);
         });

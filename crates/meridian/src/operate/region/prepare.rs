@@ -113,7 +113,8 @@ pub(super) fn run(args: &PrepareArgs) -> Result<(), Failure> {
     marker.clear()?;
     say::answer(args.json, &prepared, || {
         say!(
-            "{} is prepared in `{}`: add it with `meridian region invite`",
+            "{} is prepared in `{}`. Next, run `meridian region invite` to add it, or \
+             `meridian region renew` to restore it.",
             args.region,
             args.output.display()
         );

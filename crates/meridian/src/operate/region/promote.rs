@@ -154,7 +154,8 @@ fn print_key(key: &PromotedKey) {
         true => "promoted",
         false => "not promoted",
     };
-    say!("{} {verdict} {}", key.key, key.detail);
+    let detail = key.detail.strip_prefix("promoted ").unwrap_or(&key.detail);
+    say!("{} {verdict} {detail}", key.key);
 }
 
 /// Thousands of keys fail for the same few reasons.
