@@ -121,3 +121,5 @@ def test_a_region_that_the_operator_directory_lacks_is_reported(cluster, tmp_pat
         result = meridian(*command, "--operator", tmp_path, check=False)
         assert result.returncode == code, result.stderr
         assert "`eu-west-1` is missing from `nodes.json`" in result.stdout
+    [report] = json.loads(meridian("region", "status", "--operator", tmp_path, "--json").stdout)
+    assert "eu-west-1" in report["unchecked_regions"]

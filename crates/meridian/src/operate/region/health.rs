@@ -14,11 +14,20 @@ pub(super) struct Report {
     pub(super) view: NodeView,
     /// Members of the Region that did not respond to this command.
     pub(super) unreachable_nodes: Vec<NodeId>,
-    /// Regions of the deployment of which no node responded to this command.
-    unreachable_regions: Vec<String>,
+    #[serde(flatten)]
+    missing: MissingRegions,
     backup_state: BackupState,
     /// Risks and things that could not be checked. Unlike alarms, they may be intended.
     pub(super) warnings: Vec<String>,
+}
+
+/// The Regions of the deployment for which there is no report.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct MissingRegions {
+    /// None of their nodes responded to this command.
+    pub(super) unreachable_regions: Vec<String>,
+    /// The operator directory does not have their addresses.
+    pub(super) unchecked_regions: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -36,7 +45,7 @@ enum BackupState {
 
 impl Report {
     /// `responses` has the view of every node that responded, in all Regions.
-    pub(super) fn new(mut view: NodeView, responses: &[NodeView], silent: &[String]) -> Self {
+    pub(super) fn new(mut view: NodeView, responses: &[NodeView], missing: MissingRegions) -> Self {
         let peers = || responses.iter().filter(|other| other.region == view.region);
         let mut alarms = Vec::new();
         let mut warnings = Vec::new();
@@ -72,7 +81,7 @@ impl Report {
         Self {
             view,
             unreachable_nodes,
-            unreachable_regions: silent.to_vec(),
+            missing,
             backup_state,
             warnings,
         }

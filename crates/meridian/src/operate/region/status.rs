@@ -5,7 +5,7 @@ use kms_admin::operator::{BackupView, DirectoryView, NodeView, PeerView};
 use kms_os::{say, span::Span};
 use kms_types::Region;
 
-use super::health::Report;
+use super::health::{MissingRegions, Report};
 use crate::{failure::Failure, operate::access::AccessArgs};
 
 /// Flags of `region status`.
@@ -23,20 +23,13 @@ pub struct StatusArgs {
 
 /// Runs the command.
 pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
-    let (reports, silent) = collect(args).await?;
-    let unlisted = match args.region {
-        Some(_) => Vec::new(),
-        None => args
-            .access
-            .open()?
-            .unlisted_regions(reports.iter().map(|report| &report.view)),
-    };
+    let (reports, missing) = collect(args).await?;
     say::answer(args.json, &reports, || {
         reports.iter().for_each(print_report);
-        for region in &silent {
+        for region in &missing.unreachable_regions {
             say!("{region}\n  alarm: no node of this Region responds");
         }
-        for region in &unlisted {
+        for region in &missing.unchecked_regions {
             let why = Failure::UnlistedRegion(region.clone());
             say!("{region}\n  not checked: {why}");
         }
@@ -44,13 +37,13 @@ pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the reports of the Regions that respond, and the names of those that do not.
-pub(super) async fn collect(args: &StatusArgs) -> Result<(Vec<Report>, Vec<String>), Failure> {
+/// Returns the reports of the Regions that respond, and the names of the others.
+pub(super) async fn collect(args: &StatusArgs) -> Result<(Vec<Report>, MissingRegions), Failure> {
     let access = args.access.open()?;
     let responses = access.views().await?;
     let mut views = responses.clone();
     let expected = access.regions().map(|(region, _)| region);
-    let silent: Vec<String> = expected
+    let unreachable_regions = expected
         .filter(|region| args.region.as_ref().is_none_or(|only| only == *region))
         .filter(|region| responses.iter().all(|view| view.region != region.as_str()))
         // The operators' folder still lists a Region that was removed.
@@ -83,8 +76,15 @@ pub(super) async fn collect(args: &StatusArgs) -> Result<(Vec<Report>, Vec<Strin
             }
         }
     }
-    let report = |view| Report::new(view, &responses, &silent);
-    Ok((views.into_iter().map(report).collect(), silent))
+    let missing = MissingRegions {
+        unreachable_regions,
+        unchecked_regions: match args.region {
+            Some(_) => Vec::new(),
+            None => access.unlisted_regions(&views),
+        },
+    };
+    let report = |view| Report::new(view, &responses, missing.clone());
+    Ok((views.into_iter().map(report).collect(), missing))
 }
 
 fn has_voter(view: &NodeView, region: &Region) -> bool {

@@ -44,16 +44,17 @@ struct RegionSummary {
 }
 
 pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
-    let (reports, silent) = collect(&args).await?;
+    let (reports, missing) = collect(&args).await?;
     let mut regions: BTreeMap<&str, RegionSummary> = BTreeMap::new();
     for report in &reports {
         regions.entry(&report.view.region).or_default().add(report);
     }
-    for region in &silent {
+    for region in &missing.unreachable_regions {
         let summary = regions.entry(region).or_default();
         summary.health = Health::Unhealthy;
         summary.alarms.insert("no node responds".into());
     }
+    // Unlike `unchecked_regions`, this also covers access without an operator directory.
     if args.region.is_none() {
         let directories = reports.iter().flat_map(|report| &report.view.directory);
         for voter in directories.flat_map(|directory| &directory.voters) {
