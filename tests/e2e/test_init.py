@@ -46,6 +46,8 @@ def test_folders_are_started_as_they_are_and_make_a_deployment(machines):
     assert not view["alarms"], view["alarms"]
     views = json.loads(machines.operator("region", "status", "--json").stdout)
     assert {view["region"] for view in views} == {HOME, SECOND, WITNESS}
+    assert [view["identity"]["lag"] for view in views if view["region"] == WITNESS] == [0]
+    assert [line for node in machines.hosts for line in machines.log(node).splitlines() if "ERROR" in line] == []
     moved = meridian("node", "transfer-leader", "--in", HOME, env={"MERIDIAN_OPERATOR": str(operator)})
     assert "is the leader" in moved.stdout
     # What is typed wins: a command that names a test cluster does not go to the deployment.

@@ -110,7 +110,8 @@ impl IdentitySync {
     pub(crate) fn status(&self, cx: &Context) -> IdentityStatus {
         let home = cx.state.identity_home().map(|(home, _)| home.clone());
         let sequence = cx.state.identity().position().sequence;
-        let known = if home.as_ref() == Some(&cx.region) {
+        // A witness stores no identities, so it lacks none.
+        let known = if home.as_ref() == Some(&cx.region) || !cx.holds_material() {
             sequence
         } else {
             self.newest.sequence

@@ -28,6 +28,8 @@ use tokio::time::Instant;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Records at a time, which are 1 MiB of hashes.
 const MOST: usize = 32_768;
+/// The refusal of a node whose directory lacks the sender, as it does briefly when either is new.
+const UNKNOWN_REGION: &str = "the Region is not known";
 
 /// Since when other Regions remember all that this node has recorded.
 #[derive(Debug, Default)]
@@ -146,6 +148,10 @@ impl Countersigning {
                     records,
                     is_agreed: false,
                 }),
+                Answer::Refused(why) if why == UNKNOWN_REGION => {
+                    tracing::info!(%to, "countersigning waits until the peer knows this Region");
+                    None
+                }
                 Answer::Refused(why) => {
                     tracing::error!(%to, why, "the Region refused to countersign this audit log");
                     None
@@ -172,7 +178,7 @@ impl RememberedLogs {
         let refused = |why: &str| Answer::Refused(why.to_owned());
         let voter = state.directory().and_then(|known| known.voters.get(region));
         let (Some(voter), Some(own)) = (voter, state.region()) else {
-            return refused("the Region is not known");
+            return refused(UNKNOWN_REGION);
         };
         // It becomes the name of a directory.
         let is_name = request.log.len() == 16 && request.log.bytes().all(|b| b.is_ascii_hexdigit());
