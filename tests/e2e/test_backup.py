@@ -174,7 +174,7 @@ def test_keys_can_come_back_disabled(cluster, restored, key, tmp_path):
     restored.by_themselves(1)
     arguments = [backup, "--key", key]
     restored.renew_identity(*arguments)
-    restored.restore(*arguments, "--keys-disabled", "--confirm", REGION)
+    assert "will be restored as disabled" in restored.restore(*arguments, "--keys-disabled", "--confirm", REGION).stdout
     restored.start(1)
     restored.wait_ready(1)
     assert key_state(restored.client(), name) == "Disabled"

@@ -554,7 +554,9 @@ def test_a_lost_home_is_replaced_with_the_recovery_key(fragile, tmp_path):
     time.sleep(3)
     fragile.kill(HOME)
     promote = ("region", "promote", HOME, "--in", SECOND, "--data-dir", fragile.data_dir, "--json")
-    said = json.loads(meridian(*promote).stdout)["access_keys"]
+    promoted = json.loads(meridian(*promote).stdout)
+    assert sum(f"`{SECOND}` is now the identity home" in key["detail"] for key in promoted["keys"]) == 1
+    said = promoted["access_keys"]
     assert "work until" in said and "--recovery-key" in said
     assert kms(fragile, SECOND, keys).list_keys()
     said = json.loads(meridian(*promote, "--recovery-key", key).stdout)["access_keys"]

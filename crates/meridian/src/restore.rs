@@ -124,8 +124,12 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         "data_dir": config.data_dir,
         "plan": plan_id,
     });
+    let keys = match args.keys_disabled {
+        true => RestoredKeys::Disabled,
+        false => RestoredKeys::AsTheyWere,
+    };
     if !args.json {
-        say!("{}", plan(&found, materials, &config));
+        say!("{}", plan(&found, materials, &config, keys));
     }
     let Some(target) = target else {
         say::answer(args.json, &answer, || {
@@ -146,10 +150,6 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
             file.disable_bootstrap()?;
         }
     }
-    let keys = match args.keys_disabled {
-        true => RestoredKeys::Disabled,
-        false => RestoredKeys::AsTheyWere,
-    };
     let restored = found.restore(target, &config, keys, now())?;
     if let Value::Object(fields) = &mut answer {
         fields.insert("made".into(), json!(restored.made));
@@ -195,14 +195,17 @@ async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Fail
 }
 
 /// What comes back, and what does not.
-fn plan(found: &Recovered, materials: u64, config: &NodeConfig) -> String {
+fn plan(found: &Recovered, materials: u64, config: &NodeConfig, keys: RestoredKeys) -> String {
     let about = found.about();
     let age = now().millis_since(about.region_time) / 1000 * 1000;
+    let key_states = match keys {
+        RestoredKeys::Disabled => "Keys will be restored as disabled",
+        RestoredKeys::AsTheyWere => "`--keys-disabled` restores keys as disabled",
+    };
     let mut text = format!(
         "{}; all {materials} key materials decrypt.\nChanges acknowledged after that time, {} \
          ago, are lost: newer keys are missing, and deletions and revocations are undone. \
-         `--keys-disabled` restores keys as disabled.\nThe other old nodes of `{}` must never \
-         run again.",
+         {key_states}.\nThe other old nodes of `{}` must never run again.",
         text(about),
         Span::from_ms(age),
         about.region,

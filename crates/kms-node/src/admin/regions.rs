@@ -11,7 +11,7 @@ use kms_state::{
 use kms_types::{KeyId, Region};
 use std::collections::BTreeMap;
 
-use super::{Admin, Reply, done, driver, other_action, parse};
+use super::{Admin, Reply, done, driver, other_action, parse, promotion::is_promoted};
 use crate::{
     admin::invitation::{HexOrder, Invitation},
     node::regions::addresses,
@@ -471,7 +471,7 @@ fn peer(
 }
 
 impl Admin {
-    /// What would make a promotion possible, for who may not know the rules (failure case 16).
+    /// Describes a result, with its consequence or what would make it succeed (failure case 16).
     pub(super) fn promotion_detail(
         &self,
         key: &KeyId,
@@ -485,6 +485,12 @@ impl Admin {
             (KeyResult::NotActiveMember, Some(record)) => stranded_advice(state, record),
             (KeyResult::Destroyed, Some(record)) if record.is_given_up() => {
                 Some("It was abandoned because no Region has its key material".to_owned())
+            }
+            _ if is_promoted(result) && state.identity_key().is_some_and(|it| it.id == *key) => {
+                let region = &self.config.region;
+                Some(format!(
+                    "This is the identity key: `{region}` is now the identity home"
+                ))
             }
             _ => None,
         };
