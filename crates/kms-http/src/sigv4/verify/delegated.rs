@@ -68,6 +68,21 @@ pub fn is_signature_parameter(pair: &str) -> bool {
 }
 
 impl SignatureClaim {
+    /// Reads the signature of an S3 upload form, which covers the form's policy. `field` returns a
+    /// field by its lowercase name. Returns `None` if the credential or the date is malformed.
+    pub fn of_upload_form<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
+        let mut credential = field("x-amz-credential")?.split('/');
+        Some(Self {
+            access_key_id: credential.next()?.to_owned(),
+            session_token: field("x-amz-security-token").map(str::to_owned),
+            region: credential.nth(1)?.to_owned(),
+            service: "s3".to_owned(),
+            time: Timestamp::parse_iso(field("x-amz-date")?)?,
+            string_to_sign: field("policy").unwrap_or_default().to_owned(),
+            signature: field("x-amz-signature").unwrap_or_default().to_owned(),
+        })
+    }
+
     /// Reads the signature of a request, and checks its form and date. The caller must check the
     /// body against `payload`, which is a hash or a marker such as `UNSIGNED-PAYLOAD`.
     pub fn read(head: &Parts, payload: &str, now: Timestamp) -> Result<Self, SignatureError> {

@@ -125,20 +125,11 @@ impl UploadForm {
 
     /// Returns `context` with the signer as its caller, if the form has Signature Version 4.
     async fn authenticate(&self, context: &Context) -> Result<Context> {
-        let Some(credential) = self.fields.non_empty("x-amz-credential") else {
+        if self.fields.non_empty("x-amz-credential").is_none() {
             return Ok(context.clone());
-        };
-        // The string to sign of a form is its policy, in base64.
-        let claim = json!({
-            "access_key_id": credential.split('/').next(),
-            "session_token": self.fields.non_empty("x-amz-security-token"),
-            "region": credential.split('/').nth(2),
-            "service": "s3",
-            "time": Timestamp::parse_iso(self.fields.text("x-amz-date")),
-            "string_to_sign": self.fields.text("policy"),
-            "signature": self.fields.text("x-amz-signature"),
-        });
-        let claim: SignatureClaim = serde_json::from_value(claim).map_err(|_| {
+        }
+        let claim = SignatureClaim::of_upload_form(|name| self.fields.non_empty(name));
+        let claim = claim.ok_or_else(|| {
             Error::client(
                 "InvalidArgument",
                 "x-amz-credential or x-amz-date is malformed.",
