@@ -24,6 +24,7 @@ class Shell:
         (programs / "meridian").symlink_to(settings.BINARY)
         path = f"{programs}:{sysconfig.get_path('scripts')}:/usr/bin:/bin"
         environment = {"PATH": path, "HOME": str(folder), "AWS_MAX_ATTEMPTS": "8", **TMPFS}
+        environment["AWS_EC2_METADATA_DISABLED"] = "true"
         self.bash = subprocess.Popen(
             ["bash"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
             cwd=folder, env=environment, text=True,

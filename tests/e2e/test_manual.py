@@ -91,7 +91,7 @@ def test_every_shell_block_is_run_by_a_test_or_marked():
     assert len(untested) > 100
     for test, locations, count in claims():
         blocks = pages.shell_blocks(*locations)
-        assert count in (None, len(blocks)), f"{locations} has {len(blocks)} shell blocks; update {test}"
+        assert count == len(blocks), f"{locations} has {len(blocks)} shell blocks; update {test}"
         untested -= set(blocks)
     places = sorted(f"{block.page}:{block.line}" for block in untested)
     assert not places, f"add a test with `manual.shell.runs` for {places}, or see MARKER in tests/manual/pages.py"

@@ -1,4 +1,8 @@
-"""Runs the manual's commands that compile Meridian, in a clone of the last commit. These tests take hours."""
+"""Runs the manual's commands that compile, verify and measure Meridian.
+
+As written, they take most of a day. These tests check the commands rather than their speed, so they
+shorten the long runs and turn off most optimization.
+"""
 
 import os
 import pathlib
@@ -7,14 +11,30 @@ import shlex
 from harness import debian, settings
 from manual.shell import runs
 
+# Kept between runs, so that cargo compiles only what has changed.
+CLONE = settings.ROOT / "target" / "manual-clone"
+VERIFICATION = "docs/internals/verification.md"
 
-def enter_clone(shell):
+
+def use_package_managers(shell):
     # The user's home has the toolchain and the package managers' settings.
     prefixes = ("CARGO_HOME", "CARGO_HTTP_", "RUSTUP_HOME", "PIP_", "CONDA_", "MAMBA_", "SSL_CERT_")
     inherited = {name: value for name, value in os.environ.items() if name.startswith(prefixes)}
     shell.export(HOME=pathlib.Path.home(), **inherited)
-    shell.timeout_s = 3 * 3600
-    shell.run(f"git clone {shlex.quote(str(settings.ROOT))} .")
+    shell.timeout_s = 3600
+
+
+def enter_clone(shell):
+    """Changes to a checkout of the last commit."""
+    use_package_managers(shell)
+    clone, origin = shlex.quote(str(CLONE)), shlex.quote(str(settings.ROOT))
+    shell.run(f"git init {clone} && cd {clone} && git fetch {origin} HEAD")
+    shell.run("git checkout --force FETCH_HEAD && git clean --force -d")
+
+
+def compile_quickly(shell, opt_level=0):
+    shell.export(CARGO_INCREMENTAL=0, CARGO_PROFILE_DEV_DEBUG="false", CARGO_PROFILE_RELEASE_LTO="off")
+    shell.export(CARGO_PROFILE_DEV_OPT_LEVEL=opt_level, CARGO_PROFILE_RELEASE_OPT_LEVEL=opt_level)
 
 
 @runs("README.md#Meridian:cargo install", blocks=1, private_network=False)
@@ -22,7 +42,7 @@ def test_the_readme_installs_the_program(shell):
     enter_clone(shell)
     shell.export(CARGO_INSTALL_ROOT=shell.root)
     shell.paste_rest()
-    shell.run(f"{shell.root}/bin/meridian version")
+    assert shell.run(f"{shell.root}/bin/meridian --version") == shell.run("meridian --version")
 
 
 @runs(
@@ -32,27 +52,63 @@ def test_the_readme_installs_the_program(shell):
     blocks=3,
     private_network=False,
 )
-def test_the_release_and_fips_builds_use_different_libraries(shell):
+def test_only_the_fips_build_uses_the_fips_module(shell):
     debian.program("cmake", "cmake")
     debian.program("go", "golang-go")
     enter_clone(shell)
+    compile_quickly(shell)
     shell.run(f"mkdir -p {shell.root}/usr/local/bin && PATH={shell.root}/usr/local/bin:$PATH")
-    assert shell.paste_through("version --crypto") != shell.run("meridian version --crypto")
+    assert "AWS-LC FIPS" in shell.paste_through("version --crypto")
+    assert "AWS-LC FIPS" not in shell.run("meridian version --crypto")
 
 
-@runs("docs/internals/verification.md", blocks=4, private_network=False)
-def test_the_checkers_fail_only_with_a_seeded_bug(shell):
+@runs(f"{VERIFICATION}#Model checking", blocks=1, private_network=False)
+def test_the_model_fails_only_with_a_seeded_bug(shell):
     enter_clone(shell)
-    shell.export(RUSTFLAGS="--cfg tokio_unstable")
-    while any("--bug " in command for command in shell.pending):
-        shell.paste_through("--bug ", code=1)
+    compile_quickly(shell, opt_level=1)
+    shell.replace("--seconds 3600", "--seconds 60")
+    shell.replace("--seed 7", "--seed 7 --seconds 60")
+    assert "destroyed" in shell.paste_through("--bug ", code=1)
+
+
+@runs(
+    f"{VERIFICATION}#Deterministic simulation",
+    f"{VERIFICATION}#Seeded bugs of the simulation",
+    blocks=2,
+    private_network=False,
+)
+def test_the_simulation_fails_only_with_a_seeded_bug(shell):
+    enter_clone(shell)
+    compile_quickly(shell)
+    shell.replace("--seeds 1000", "--seeds 1")
+    shell.replace("--seeds 100", "--seeds 1")
+    assert "A4" in shell.paste_through("--bug ", code=1)
+
+
+@runs(f"{VERIFICATION}#Fuzzing of parsers", blocks=1, private_network=False)
+def test_every_fuzz_target_runs(shell):
+    enter_clone(shell)
+    compile_quickly(shell)
+    shell.replace("tests/fuzz/run 60", "tests/fuzz/run 1")
+    fuzzed = {line.split(":")[0] for line in shell.paste_through("tests/fuzz/run").splitlines()}
+    assert fuzzed == {path.stem for path in (CLONE / "tests" / "fuzz" / "fuzz_targets").iterdir()}
+    shell.run("git diff --exit-code tests/fuzz/Cargo.lock")
     shell.paste_rest()
 
 
-@runs("docs/reference/performance.md", blocks=None, private_network=False)
+@runs("docs/reference/performance.md", blocks=3, private_network=False)
 def test_the_measurements_can_be_repeated(shell):
     for name, package in (("wrk", "wrk"), ("h2load", "nghttp2-client"), ("etcd", "etcd-server")):
         debian.program(name, package)
-    enter_clone(shell)
-    shell.run("tests/environment && cargo build --release -p meridian && PATH=$PWD/target/release:$PATH")
-    assert "Encrypt" in shell.paste_rest()
+    use_package_managers(shell)
+    for name in (".venv", "tests"):
+        (shell.cwd / name).symlink_to(settings.ROOT / name)
+    shell.run('mkdir -p target/release && ln -s "$(command -v meridian)" target/release/')
+    shell.replace("tests/speed/run", "tests/speed/run --short")
+    shell.replace("--turns 3", "--turns 1")
+    shell.replace("--seconds 0.2", "--seconds 0.01")
+    shell.replace("AUDIT_FILES=7", "AUDIT_FILES=1")
+    shell.replace("--repeat 100", "--repeat 2")
+    assert "Meridian against Vault" in shell.paste_through("calls vault")
+    assert "1 passed" in shell.paste_through("ten_million")
+    shell.paste_rest()

@@ -164,11 +164,10 @@ class Shell:
         return self.home / "output" / str(self._count)
 
 
-def runs(*locations: str, blocks: int | None, private_network: bool = True) -> Callable:
+def runs(*locations: str, blocks: int, private_network: bool = True) -> Callable:
     """Makes a `full` test of a function that takes a `Shell` and must run every command at `locations`.
 
-    `blocks` is their number, so that the default test run notices a new block. It is `None`
-    if the test runs whatever is there, without preparing anything for a particular block.
+    `blocks` is their number, so that the default test run notices a new block.
     """
 
     def decorate(scenario: Callable[[Shell], None]) -> Callable:

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 /// A call allocates some two hundred times, which takes a quarter of its time with the C library's
-/// allocator (docs/reference/performance.md).
+/// allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
