@@ -196,9 +196,11 @@ def test_encrypt_and_boto3_choose_the_same_identity_region_and_endpoint(
 ):
     env = environment(AWS_PROFILE=profile, **variables)
     wanted = [KmsCall(*expected)] if expected else []
-    theirs = subprocess.run([sys.executable, "-c", BOTO3], env=env, capture_output=True, text=True, check=False)
-    assert (theirs.returncode, mock.calls) == (1, wanted), theirs.stderr
-    mock.calls.clear()
+    # This half checks only the expectation, and takes most of the time.
+    if settings.FULL:
+        theirs = subprocess.run([sys.executable, "-c", BOTO3], env=env, capture_output=True, text=True, check=False)
+        assert (theirs.returncode, mock.calls) == (1, wanted), theirs.stderr
+        mock.calls.clear()
     ours = encrypt(env)
     assert (ours.returncode, mock.calls) == (1, wanted), ours.stderr
     assert SECRET not in ours.stderr.replace("aws_secret", "")

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sysconfig
 
+import pytest
 from harness import settings
 
 HOME, SECOND, THIRD = settings.REGIONS
@@ -66,6 +67,7 @@ echo "every ciphertext opened in every Region"
 """
 
 
+@pytest.mark.full
 def test_a_multi_region_key_from_creation_to_rotation(cluster, tmp_path):
     environment = {
         "PATH": os.pathsep.join([sysconfig.get_path("scripts"), os.environ["PATH"]]),

@@ -226,6 +226,7 @@ def run_example(api, directory, *command):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.full
 def test_the_node_example_passes(api, tmp_path):
     if reason := javascript.missing():
         pytest.skip(reason)

@@ -108,7 +108,7 @@ def test_rekey_refuses_the_file_of_another_deployment(cluster, tmp_path, name):
 def test_rotate_ends_with_one_new_root_key(cluster):
     path = cluster.data_dir / REGION / "root.key"
     listed = names(path.parent)
-    for point in kill_points.each():
+    for point in kill_points.some():
         before, enrolled = keys(path), views(cluster)[REGION]["root_keys"]
         done = interrupt(point, "root-key", "rotate", "--data-dir", cluster.data_dir)
         assert done.returncode == 0, f"{point}: {done.stderr}"

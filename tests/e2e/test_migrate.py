@@ -150,6 +150,7 @@ def test_a_local_cluster_is_whole_and_its_keys_rotate_replicate_and_survive_a_pr
     assert fingerprint(local.directory) == before
 
 
+@pytest.mark.full
 def test_a_local_cluster_is_migrated_five_years_later(local, tmp_path):
     clock = local.clock(expiry.FIVE_YEARS)
     migrate(local, "--data-dir", local.directory, "--to", tmp_path / "new", clock=clock)

@@ -150,7 +150,7 @@ def test_a_restore_that_is_killed_anywhere_is_finished_by_repeating_it(lost, sit
     probe.write_text(unused.replace(old, str(uuid.uuid4())))
 
     founding = set()
-    for point in kill_points.each():
+    for point in kill_points.some():
         reset(lost)
         for path in files[1:]:
             path.write_text(configuration)

@@ -76,6 +76,7 @@ def test_the_audit_record_tells_how_the_call_was_encrypted(cluster, kms):
     assert "tlsDetails" not in record(cluster, gateway(cluster, HOME).list_keys())
 
 
+@pytest.mark.full
 def test_the_aws_cli(environment):
     scripts = sysconfig.get_path("scripts")
     shell = {**environment, "PATH": f"{scripts}:{environment['PATH']}"}

@@ -19,6 +19,8 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+from harness import settings
+
 SOURCE = pathlib.Path(__file__).with_suffix(".c")
 TRACER_FAILED = 125
 
@@ -66,6 +68,11 @@ def each(first: int = 1, step: int = 1) -> Iterator[KillPoint]:
         if not point.killed:
             assert number > first, "the command was never killed"
             return
+
+
+def some() -> Iterator[KillPoint]:
+    """For slow commands: every third kill point, chosen by the run's seed, or all of them with `--full`."""
+    return each() if settings.FULL else each(first=1 + settings.SEED % 3, step=3)
 
 
 def unsynced(operations: Sequence[Operation]) -> list[Operation]:
