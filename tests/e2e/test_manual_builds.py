@@ -1,6 +1,6 @@
 """Runs the manual's commands that compile, verify and measure Meridian.
 
-As written, they take most of a day. These tests check the commands rather than their speed, so they
+As written, they take hours. These tests check the commands rather than their speed, so they
 shorten the long runs and turn off most optimization.
 """
 
@@ -66,9 +66,8 @@ def test_only_the_fips_build_uses_the_fips_module(shell):
 def test_the_model_fails_only_with_a_seeded_bug(shell):
     enter_clone(shell)
     compile_quickly(shell, opt_level=1)
-    shell.replace("--seconds 3600", "--seconds 60")
-    shell.replace("--seed 7", "--seed 7 --seconds 60")
-    assert "destroyed" in shell.paste_through("--bug ", code=1)
+    shell.replace("--seconds 300", "--seconds 30")
+    assert "BROKEN" in shell.paste_through("--bug ", code=1)
 
 
 @runs(

@@ -92,26 +92,41 @@ pub fn run(
         .threads(limits.threads)
         .finish_when(HasDiscoveries::AnyFailures);
     match search {
-        Search::Breadth => finish(checker.spawn_bfs(), limits, progress),
-        Search::Depth => finish(checker.spawn_dfs(), limits, progress),
-        Search::Random { seed } => finish(random(checker, seed), limits, progress),
+        Search::Breadth => finish(checker.spawn_bfs(), Some(limits), progress),
+        Search::Depth => finish(checker.spawn_dfs(), Some(limits), progress),
+        Search::Random { seed } => random(checker, seed, limits, progress),
     }
 }
 
-fn random(checker: CheckerBuilder<Protocol>, seed: u64) -> impl Checker<Protocol> {
-    checker.spawn_simulation(seed, UniformChooser)
+/// Uses stateright's own limits, because stopping the model would only start the next random run.
+fn random(
+    checker: CheckerBuilder<Protocol>,
+    seed: u64,
+    limits: Limits,
+    progress: &mut (dyn FnMut(Progress) + Send),
+) -> Report {
+    let checker = checker
+        // stateright adds this to the clock, and takes a count of zero for no limit.
+        .timeout(limits.time.min(Duration::from_secs(u32::MAX.into())))
+        .target_state_count(limits.states.max(1))
+        .spawn_simulation(seed, UniformChooser);
+    Report {
+        exhausted: false,
+        ..finish(checker, None, progress)
+    }
 }
 
 fn finish(
     mut checker: impl Checker<Protocol>,
-    limits: Limits,
+    limits: Option<Limits>,
     progress: &mut (dyn FnMut(Progress) + Send),
 ) -> Report {
     let started = Instant::now();
     let handles = checker.handles();
     while handles.iter().any(|handle| !handle.is_finished()) {
         std::thread::sleep(Duration::from_millis(20));
-        if started.elapsed() > limits.time || checker.state_count() > limits.states {
+        if limits.is_some_and(|it| started.elapsed() > it.time || checker.state_count() > it.states)
+        {
             // stateright's own limits are looked at now and then only.
             checker.model().stop(true);
         }

@@ -95,6 +95,26 @@ fn the_same_scenario_has_the_same_states_every_time() {
     );
 }
 
+#[test]
+fn a_random_search_ends_at_either_limit_and_is_never_exhaustive() {
+    for (states, time) in [(1_000, Duration::MAX), (usize::MAX, Duration::ZERO)] {
+        let limits = Limits {
+            states,
+            time,
+            threads: 1,
+        };
+        let search = Search::Random { seed: 7 };
+        let report = run(
+            scenario("join", 1).unwrap(),
+            None,
+            search,
+            limits,
+            &mut |_| {},
+        );
+        assert!(report.broken.is_empty() && !report.exhausted, "{report}");
+    }
+}
+
 /// What the lies are worth where they are believed.
 #[test]
 fn one_lie_that_is_believed_destroys_a_key() {
