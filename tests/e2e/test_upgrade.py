@@ -82,8 +82,9 @@ def assert_same_state(machines):
 
 
 def assert_refuses_to_start(machines, node: str, level: int, knows: int):
-    said = f"the Region is at feature level {level}, but this release supports levels up to {knows}"
-    wait_until(lambda: said in machines.log(node), "it says why")
+    # Releases differ in the words between the two levels.
+    said = f"the Region is at feature level {level}, .* levels up to {knows}"
+    wait_until(lambda: re.search(said, machines.log(node)), "it says why")
     assert machines.running.pop(node).wait(timeout=30) != 0
 
 
