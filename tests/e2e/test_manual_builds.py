@@ -105,7 +105,7 @@ def test_the_measurements_can_be_repeated(shell):
     shell.run('mkdir -p target/release && ln -s "$(command -v meridian)" target/release/')
     shell.replace("tests/speed/run", "tests/speed/run --short")
     shell.replace("--turns 3", "--turns 1")
-    shell.replace("--seconds 0.2", "--seconds 0.01")
+    shell.replace("--seconds 0.2", "--seconds 0.02")
     shell.replace("AUDIT_FILES=7", "AUDIT_FILES=1")
     shell.replace("--repeat 100", "--repeat 2")
     assert "Meridian against Vault" in shell.paste_through("calls vault")
