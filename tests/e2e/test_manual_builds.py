@@ -66,7 +66,8 @@ def test_only_the_fips_build_uses_the_fips_module(shell):
 def test_the_model_fails_only_with_a_seeded_bug(shell):
     enter_clone(shell)
     compile_quickly(shell, opt_level=1)
-    shell.replace("--seconds 300", "--seconds 30")
+    # With a short time limit, a busy machine would not reach every goal.
+    shell.replace("--seconds 300", "--states 4000000")
     assert "BROKEN" in shell.paste_through("--bug ", code=1)
 
 
