@@ -1,4 +1,4 @@
-"""Writes the SigV4 test vectors of `kms-http` with botocore's signer. Sends no request.
+"""Writes the SigV4 test vectors of `kms-sigv4-verify` with botocore's signer. Sends no request.
 
 Usage: .venv/bin/python tests/tools/sigv4_cases.py
 
@@ -17,7 +17,7 @@ from botocore.auth import SigV4Auth, SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-OUTPUT = pathlib.Path(__file__).resolve().parents[2] / "crates/kms-http/src/sigv4/botocore_cases.json"
+OUTPUT = pathlib.Path(__file__).resolve().parents[2] / "crates/kms-sigv4-verify/src/botocore_cases.json"
 ACCESS_KEY_ID = "AKIAMERIDIANEXAMPLE0"
 SECRET = "not/a+real=secret/MERIDIAN+EXAMPLE+KEY00"
 JSON = ("Content-Type", "application/x-amz-json-1.1")

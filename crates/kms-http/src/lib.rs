@@ -12,12 +12,12 @@ mod query;
 pub mod server;
 pub mod service;
 pub mod shapes;
-pub mod sigv4;
 pub mod target;
 mod trace_context;
 pub mod validate;
 
 pub use error::{ApiError, Message, TransportError};
+pub use kms_sigv4_verify as sigv4;
 pub use server::{ApiPort, ServerOptions, TrustedProxies, serve, serve_health};
 pub use service::{
     Admission, Answer, ApiCall, AuditFailure, IamAnswer, KmsService, Origin, QueryCall, Refused,

@@ -1,7 +1,7 @@
 //! AWS Signature Version 4: the canonical request and the signer [SIGV4].
 //!
-//! `kms-http` verifies signatures with the same canonical request. SigV4A and streaming signatures
-//! are not supported.
+//! `kms-sigv4-verify` uses the same canonical request. SigV4A and streaming signatures are not
+//! supported.
 
 pub mod canonical;
 pub mod scope;

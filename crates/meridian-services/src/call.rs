@@ -5,11 +5,11 @@ use futures::future::BoxFuture;
 use http::{Request, Response, request::Parts};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
-use kms_http::sigv4::{
+use kms_os::system::now;
+use kms_sigv4_verify::{
     SignatureError,
     delegated::{SignatureClaim, is_signature_parameter},
 };
-use kms_os::system::now;
 use kms_types::{AccountId, Region};
 use serde_json::Value;
 use std::{

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::Response;
-use kms_http::sigv4::{SignatureError, delegated::Rejection};
+use kms_sigv4_verify::{SignatureError, delegated::Rejection};
 use kms_types::Region;
 
 use crate::EmulatorUrl;

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response, request::Builder};
-use kms_http::sigv4::delegated::{self, SignatureClaim, Verification};
 use kms_os::error::FileError;
 use kms_sigv4::{PathForm, SigningContext, sign_request};
+use kms_sigv4_verify::delegated::{self, SignatureClaim, Verification};
 use kms_types::{AccountId, Region, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

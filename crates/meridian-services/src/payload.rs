@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures::stream;
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::Frame;
-use kms_http::sigv4::{SignatureError, delegated::SignatureClaim};
+use kms_sigv4_verify::{SignatureError, delegated::SignatureClaim};
 use std::{mem, sync::Arc};
 
 use crate::{

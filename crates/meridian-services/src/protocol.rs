@@ -1,11 +1,8 @@
 //! Identifies the service of a request, and formats errors in that service's protocol.
 
 use http::{Response, StatusCode, request::Parts};
-use kms_http::{
-    Api,
-    sigv4::{SignatureError, delegated::Rejection},
-};
 use kms_os::system::OsEntropy;
+use kms_sigv4_verify::{Api, SignatureError, delegated::Rejection};
 use kms_types::{Entropy, RequestId, percent};
 use serde_json::json;
 

@@ -44,6 +44,10 @@ const LAYERS: &[Layer] = &[
     ),
     layer("kms-os", &["kms-types"]),
     layer("kms-sigv4", &["kms-types", "kms-crypto"]),
+    layer(
+        "kms-sigv4-verify",
+        &["kms-types", "kms-crypto", "kms-state", "kms-sigv4"],
+    ),
     layer("kms-pki", &["kms-types", "kms-crypto", "kms-os"]),
     layer(
         "kms-client",
@@ -87,6 +91,7 @@ const LAYERS: &[Layer] = &[
             "kms-ops",
             "kms-os",
             "kms-sigv4",
+            "kms-sigv4-verify",
             "kms-pki",
         ],
     ),
@@ -151,7 +156,13 @@ const LAYERS: &[Layer] = &[
     layer("meridian-console", &["kms-types", "kms-os", "kms-client"]),
     layer(
         "meridian-services",
-        &["kms-types", "kms-crypto", "kms-os", "kms-sigv4", "kms-http"],
+        &[
+            "kms-types",
+            "kms-crypto",
+            "kms-os",
+            "kms-sigv4",
+            "kms-sigv4-verify",
+        ],
     ),
     layer(
         "meridian-local",
@@ -344,7 +355,7 @@ const NOT_FOR_CLIENTS: [&str; 7] = [
     "meridian-local",
 ];
 
-/// The agent is a server too, and verifies signatures with the code of the API.
+/// The agent is a server too, and refuses requests with the errors of the API.
 const CLIENT_EXCEPTION: (&str, &str) = ("meridian-agent", "kms-http");
 
 /// Features for tests, which nothing that ships may ask for.

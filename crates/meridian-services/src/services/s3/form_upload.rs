@@ -6,8 +6,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use kms_http::sigv4::delegated::SignatureClaim;
 use kms_os::system::now;
+use kms_sigv4_verify::delegated::SignatureClaim;
 use kms_types::Timestamp;
 use serde_json::{Value, json};
 

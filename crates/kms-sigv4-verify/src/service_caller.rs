@@ -8,7 +8,7 @@
 //! docs/access/iam.md has them. Policies see the service as `kms:ViaService`.
 
 use http::HeaderMap;
-use kms_ops::CredentialRef;
+use kms_state::CredentialRef;
 use kms_types::{OnBehalfOf, Principal, ServicePrincipal};
 use std::sync::Arc;
 

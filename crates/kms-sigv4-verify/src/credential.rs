@@ -1,5 +1,5 @@
 use kms_crypto::sigv4::SigningSecret;
-use kms_ops::CredentialRef;
+use kms_state::CredentialRef;
 use kms_types::Principal;
 use std::fmt;
 use zeroize::Zeroizing;

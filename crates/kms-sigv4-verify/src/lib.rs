@@ -20,12 +20,11 @@ mod negative_tests;
 mod suite_tests;
 
 pub use authenticated::{Authenticated, Caller};
-pub use authorization::{ClaimedCaller, claimed_caller};
-pub(crate) use authorization::{claimed_access_key_id, claimed_api};
-pub(crate) use claim::is_signed;
+pub use authorization::{ClaimedCaller, claimed_access_key_id, claimed_api, claimed_caller};
+pub use claim::is_signed;
 pub use credential::{Credential, Credentials, Validity};
 pub use error::SignatureError;
-pub use verify::{Authenticator, IamScopes, delegated, verify_for_service};
+pub use verify::{Authenticator, IamScopes, Unverified, delegated, verify_for_service};
 
 /// The APIs on one port, told apart by the service name in the credential scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +55,7 @@ impl Api {
     }
 
     /// True where refusals and answers are JSON; elsewhere they are XML.
-    pub(crate) fn speaks_json(self) -> bool {
+    pub fn speaks_json(self) -> bool {
         matches!(self, Self::Kms | Self::CloudTrail)
     }
 

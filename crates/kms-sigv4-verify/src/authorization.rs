@@ -48,7 +48,7 @@ fn claimed(head: &http::request::Parts) -> Option<Cow<'_, str>> {
 }
 
 /// The API that a request claims to be for; decides nothing but the words of a refusal.
-pub(crate) fn claimed_api(head: &http::request::Parts) -> Option<super::Api> {
+pub fn claimed_api(head: &http::request::Parts) -> Option<super::Api> {
     let claim = claimed(head)?;
     let (_, scope) = parse_credential(&claim).ok()?;
     super::Api::named(&scope.service)
@@ -75,7 +75,7 @@ pub fn claimed_caller(head: &http::request::Parts) -> Option<ClaimedCaller> {
 
 /// The access key id that a request claims, for the audit record of a refusal; cut, and only if it
 /// looks like one.
-pub(crate) fn claimed_access_key_id(head: &http::request::Parts) -> Option<String> {
+pub fn claimed_access_key_id(head: &http::request::Parts) -> Option<String> {
     let claim = claimed(head)?;
     let id: String = claim
         .chars()

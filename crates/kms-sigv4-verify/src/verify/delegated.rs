@@ -18,7 +18,7 @@ use super::{
     Authenticator, Claim, Credentials, Form, IamScopes, SignatureError, Unverified, Validity,
     covered_headers, is_signed, request_time, session_token,
 };
-use crate::sigv4::claim::NAMES;
+use crate::claim::NAMES;
 
 /// Takes an optional [`SignatureClaim`] as JSON, in a request that a service has signed.
 pub const PATH: &str = "/local/verify-signature";
@@ -181,12 +181,12 @@ impl SignatureClaim {
 
 impl Authenticator {
     /// Returns whether this node belongs to a local cluster.
-    pub(crate) fn is_local(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         self.iam_scopes == IamScopes::Any
     }
 
     /// Returns the account of the signer.
-    pub(crate) fn verify_claim(
+    pub fn verify_claim(
         &self,
         claim: &SignatureClaim,
         credentials: &dyn Credentials,

@@ -101,7 +101,7 @@ pub(super) const NAMES: [&str; 7] = [
 ];
 
 /// Whether a request claims a signature in any form.
-pub(crate) fn is_signed(head: &Parts) -> bool {
+pub fn is_signed(head: &Parts) -> bool {
     head.headers.contains_key(header::AUTHORIZATION)
         || is_presigned(head.uri.query().unwrap_or_default())
 }

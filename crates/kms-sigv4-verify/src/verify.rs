@@ -43,7 +43,7 @@ pub enum IamScopes {
 
 /// A request that is well-formed as far as its signature goes, and not verified yet.
 #[derive(Debug)]
-pub(crate) struct Unverified<'a, A = Api> {
+pub struct Unverified<'a, A = Api> {
     head: &'a Parts,
     claim: Claim<'a>,
     api: A,
@@ -95,16 +95,12 @@ impl Authenticator {
     }
 
     /// Everything that needs neither the time nor a credential.
-    pub(crate) fn read<'a>(
-        &self,
-        head: &'a Parts,
-        body: &[u8],
-    ) -> Result<Unverified<'a>, SignatureError> {
+    pub fn read<'a>(&self, head: &'a Parts, body: &[u8]) -> Result<Unverified<'a>, SignatureError> {
         Unverified::read(head, body, |scope| self.check_scope(scope))
     }
 
     /// The rest: time, credential, signature, and what a service says about itself.
-    pub(crate) fn conclude(
+    pub fn conclude(
         &self,
         request: Unverified<'_>,
         now: Timestamp,

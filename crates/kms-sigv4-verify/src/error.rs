@@ -1,7 +1,6 @@
 use kms_types::Timestamp;
 
-/// Why a request is not authenticated. `error.rs` of the crate gives each its AWS code and wire
-/// text.
+/// Why a request is not authenticated. `kms-http` gives each its AWS code and wire text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the fields are named by the messages")]
 pub enum SignatureError {

@@ -1,4 +1,4 @@
-use kms_ops::CredentialRef;
+use kms_state::CredentialRef;
 use kms_types::{Principal, ServicePrincipal};
 use std::sync::Arc;
 
@@ -8,8 +8,9 @@ use super::Api;
 /// (invariant B5).
 ///
 /// ```compile_fail
-/// fn forge(caller: kms_http::Caller, api: kms_http::Api) -> kms_http::Authenticated<()> {
-///     kms_http::Authenticated { caller, api, value: () }
+/// use kms_sigv4_verify::{Api, Authenticated, Caller};
+/// fn forge(caller: Caller, api: Api) -> Authenticated<()> {
+///     Authenticated { caller, api, value: () }
 /// }
 /// ```
 #[derive(Debug, Clone)]
