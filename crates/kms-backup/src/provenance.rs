@@ -5,7 +5,7 @@
 //! only display. Like the rest of the header, it is authenticated by the content.
 //!
 //! ```text
-//! 0.1.0+trigger.scheduled.history.<UUID>.leadership.<32 hex digits>
+//! 0.2.0+trigger.scheduled.history.<UUID>.leadership.<32 hex digits>.commit.<hex>
 //! ```
 
 use kms_state::{LeadershipId, RegionPosition, State};
@@ -33,7 +33,7 @@ impl Trigger {
 }
 
 /// The origin of a backup. All fields are `None` in the backups of earlier releases.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Provenance {
     /// What caused the backup.
     pub trigger: Option<Trigger>,
@@ -41,15 +41,17 @@ pub struct Provenance {
     pub history: Option<HistoryId>,
     /// The last leadership in the state. It tells apart copies of a disk that ran separately.
     pub leadership: Option<LeadershipId>,
+    /// The commit of the program that wrote the backup, if its build knew it.
+    pub commit: Option<String>,
 }
 
 impl Provenance {
-    /// Returns the provenance of a backup of `state`.
-    pub fn of(state: &State, trigger: Option<Trigger>) -> Self {
+    /// Sets the fields that `state` determines.
+    pub fn with_state(self, state: &State) -> Self {
         Self {
-            trigger,
             history: state.history(),
             leadership: state.leadership(),
+            ..self
         }
     }
 }
@@ -88,6 +90,7 @@ impl About {
                     let number = u128::from_str_radix(value, 16).ok();
                     provenance.leadership = number.map(|number| LeadershipId(number.to_be_bytes()));
                 }
+                "commit" => provenance.commit = Some(value.to_owned()),
                 _ => {}
             }
         }
@@ -100,11 +103,13 @@ impl About {
             trigger,
             history,
             leadership,
+            commit,
         } = provenance;
         let fields = [
             trigger.map(|trigger| format!("trigger.{}", trigger.as_str())),
             history.map(|history| format!("history.{history}")),
             leadership.map(|id| format!("leadership.{:032x}", u128::from_be_bytes(id.0))),
+            commit.map(|commit| format!("commit.{commit}")),
         ];
         let fields: Vec<String> = fields.into_iter().flatten().collect();
         let version = match fields.is_empty() {
@@ -179,10 +184,14 @@ mod tests {
             trigger: Some(Trigger::Manual),
             history: Some(HistoryId::from_random([3; 16])),
             leadership: Some(LeadershipId([4; 16])),
+            ..Provenance::default()
         };
         let version = "0.1.0+trigger.manual.history.03030303-0303-4303-8303-030303030303\
                        .leadership.04040404040404040404040404040404";
-        assert_eq!(about("0.1.0").with_provenance(provenance), about(version));
+        assert_eq!(
+            about("0.1.0").with_provenance(provenance.clone()),
+            about(version)
+        );
         let later = about(&format!("{version}.unknown.1"));
         assert_eq!((later.release(), later.provenance()), ("0.1.0", provenance));
         assert_eq!(about("0.1.0").provenance(), Provenance::default());

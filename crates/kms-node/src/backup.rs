@@ -117,7 +117,12 @@ pub(crate) fn about(applied: &Applied, trigger: Option<Trigger>) -> Option<About
         multi_region_keys,
         identity_records: u64::try_from(state.identity().len()).unwrap_or(u64::MAX),
     };
-    Some(about.with_provenance(Provenance::of(state, trigger)))
+    let provenance = Provenance {
+        trigger,
+        commit: kms_os::build_info::commit().map(str::to_owned),
+        ..Provenance::default()
+    };
+    Some(about.with_provenance(provenance.with_state(state)))
 }
 
 /// Why a state is not backed up.

@@ -3,6 +3,7 @@
 //! This crate has no Cargo features: most crates depend on it, and each would be compiled once for
 //! every set of features.
 
+pub mod build_info;
 pub mod error;
 pub mod file;
 pub mod interrupt;

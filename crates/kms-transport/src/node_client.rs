@@ -398,6 +398,7 @@ impl NodeCalls for NodeClient {
         let reply = self.ask_boot(node, peer, timeout).await?;
         Ok(Release {
             version: reply.version,
+            commit: reply.commit,
             knows: reply.level.into(),
         })
     }

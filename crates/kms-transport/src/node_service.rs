@@ -106,6 +106,8 @@ pub struct StopLease {
 pub struct Release {
     /// The version of the program.
     pub version: String,
+    /// The commit of the program, if its build knows it.
+    pub commit: Option<String>,
     /// The newest feature level that it knows.
     pub knows: Level,
 }
@@ -115,6 +117,7 @@ impl Release {
     pub fn present() -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: kms_os::build_info::commit().map(str::to_owned),
             knows: Level::NEWEST,
         }
     }
@@ -335,11 +338,16 @@ impl Node for NodeService {
     }
 
     async fn boot(&self, _: Request<pb::BootRequest>) -> Result<Response<pb::BootReply>, Status> {
-        let Release { version, knows } = self.handler.release();
+        let Release {
+            version,
+            commit,
+            knows,
+        } = self.handler.release();
         Ok(Response::new(pb::BootReply {
             boot: encode(&self.handler.boot()),
             key: encode(&self.key),
             version,
+            commit,
             level: knows.number(),
             history: self.handler.history().to_string(),
         }))

@@ -152,7 +152,7 @@ async fn show(args: &ShowArgs) -> Result<(), Failure> {
     let about = about.map_err(|error| Failure::Server(error.into()))??;
     match args.json {
         true => say!("{}", describe(&about)),
-        false => say!("{}", text(&about)),
+        false => say!("{}; {}", text(&about), describe::writer(&about)),
     }
     Ok(())
 }

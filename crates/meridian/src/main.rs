@@ -8,6 +8,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    kms_os::build_info::set_commit(env!("BUILD_COMMIT"));
     let code = meridian::cli::main();
     let Some(error) = kms_os::say::write_error() else {
         return code;

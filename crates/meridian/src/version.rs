@@ -3,6 +3,7 @@
 use clap::Args;
 use kms_crypto::modules::{ALGORITHMS, fips_module};
 use kms_os::{
+    build_info::commit,
     say,
     table::{Align::Left, Table},
 };
@@ -23,17 +24,28 @@ pub(crate) struct VersionArgs {
 
 pub(crate) fn run(args: &VersionArgs) {
     if !args.crypto {
-        return say::answer(args.json, &json!({ "version": VERSION }), || {
-            say!("meridian {VERSION}")
-        });
+        return say::answer(
+            args.json,
+            &json!({ "version": VERSION, "commit": commit() }),
+            || say!("meridian {}", with_commit(VERSION, commit())),
+        );
     }
     let answer = json!({
         "version": VERSION,
+        "commit": commit(),
         "fips_module": fips_module(),
         "certificate": certificate(),
         "algorithms": ALGORITHMS,
     });
     say::answer(args.json, &answer, print_algorithms);
+}
+
+/// Formats a build as `0.2.0 (1a2b3c4d)`. It is escaped, because it may come from a file.
+pub(crate) fn with_commit(version: &str, commit: Option<&str>) -> String {
+    let commit = commit.map(|commit| format!(" ({commit})"));
+    format!("{version}{}", commit.unwrap_or_default())
+        .escape_debug()
+        .to_string()
 }
 
 fn certificate() -> String {
@@ -45,7 +57,11 @@ fn certificate() -> String {
 }
 
 fn print_algorithms() {
-    say!("meridian {VERSION}\ncertificate: {}\n", certificate());
+    say!(
+        "meridian {}\ncertificate: {}\n",
+        with_commit(VERSION, commit()),
+        certificate()
+    );
     let mut table = Table::new("", &[Left]);
     table.row(["ALGORITHM", "LIBRARY", "USED BY"]);
     for algorithm in ALGORITHMS {

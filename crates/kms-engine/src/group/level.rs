@@ -133,8 +133,8 @@ mod tests {
     fn releases(known: &[Option<u32>]) -> Releases {
         let release = |knows: &Option<u32>| match knows {
             Some(knows) => Ok(Release {
-                version: String::new(),
                 knows: Level::from(*knows),
+                ..Release::present()
             }),
             None => Err(CallError::Malformed(String::new())),
         };

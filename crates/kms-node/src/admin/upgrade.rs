@@ -38,6 +38,7 @@ impl Admin {
             match release {
                 Ok(release) => pb::NodeRelease {
                     version: release.version.clone(),
+                    commit: release.commit.clone(),
                     knows_level: release.knows.number(),
                     ..unknown
                 },

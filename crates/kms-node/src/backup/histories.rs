@@ -4,7 +4,7 @@
 //! history's newest state provably continues it; otherwise it is the newest state of a new one. For
 //! most files the header decides this. Files of earlier releases have to be decrypted.
 
-use kms_backup::{About, BackupId, Lineage, Provenance, SealedBackup};
+use kms_backup::{About, BackupId, Lineage, SealedBackup};
 use kms_crypto::{DomainKey, RecoveryKey};
 use kms_os::error::explain;
 use kms_raft::{Applied, AppliedChanges, SnapshotError};
@@ -277,7 +277,7 @@ impl<'a> ChainReader<'a> {
         let applied = applied.map_err(|error| (file, FileError::Unusable(explain(&error))))?;
         self.chains_read.insert(whole_header.id);
         // The header of an earlier release has no provenance, but its state does.
-        let provenance = Provenance::of(&applied.state, header.about.provenance().trigger);
+        let provenance = header.about.provenance().with_state(&applied.state);
         let keys = newest_keys.unwrap_or(keys).into_iter();
         let state = Recovered {
             about: header.about.clone().with_provenance(provenance),

@@ -88,9 +88,14 @@ impl Metrics {
         page.family(
             "meridian_build_info",
             Kind::Gauge,
-            "Always 1; the version is in the label.",
+            "Always 1; the labels have the version and the commit, which is empty if unknown.",
         );
-        page.sample("meridian_build_info", &[("version", version)], 1.0);
+        let commit = kms_os::build_info::commit().unwrap_or_default();
+        page.sample(
+            "meridian_build_info",
+            &[("version", version), ("commit", commit)],
+            1.0,
+        );
         page.gauge(
             "meridian_node_ready",
             "1 while the node is ready for requests.",

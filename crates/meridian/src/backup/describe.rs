@@ -4,6 +4,8 @@ use kms_node::backup::{About, Trigger, restore::Recovered};
 use kms_types::Region;
 use serde_json::{Value, json};
 
+use crate::version::with_commit;
+
 /// Later backups that do not open, as JSON.
 pub(crate) fn left_out(found: &Recovered) -> Value {
     let files = found.left_out().iter();
@@ -33,6 +35,7 @@ pub(crate) fn describe(about: &About) -> Value {
         "deployment": about.deployment.to_string(),
         "incarnation": about.incarnation.to_string(),
         "version": about.release(),
+        "commit": provenance.commit,
         "history": provenance.history.map(|id| id.to_string()),
         "trigger": provenance.trigger.map(Trigger::as_str),
         "region_time": about.region_time.to_rfc3339(),
@@ -54,5 +57,15 @@ pub(super) fn origin(about: &About) -> String {
     };
     let trigger = provenance.trigger;
     let trigger = trigger.map_or("of an earlier release", Trigger::as_str);
-    format!("{} keys  {history}  {trigger}", about.keys)
+    format!(
+        "{} keys  {history}  {trigger}  {}",
+        about.keys,
+        writer(about)
+    )
+}
+
+/// Names the build that wrote a backup.
+pub(super) fn writer(about: &About) -> String {
+    let build = with_commit(about.release(), about.provenance().commit.as_deref());
+    format!("written by {build}")
 }

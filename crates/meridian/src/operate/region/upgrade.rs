@@ -7,7 +7,7 @@ use kms_os::say;
 use kms_types::Region;
 use serde_json::{Value, json};
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::access::AccessArgs, version::with_commit};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region upgrade --in eu-west-1                        which releases its nodes run, and what comes next
@@ -55,7 +55,8 @@ fn silent(reply: &messages::UpgradeReply) -> impl Iterator<Item = &messages::Nod
 fn as_json(reply: &messages::UpgradeReply) -> Value {
     let node = |node: &messages::NodeRelease| match node.silence.is_empty() {
         true => {
-            json!({ "node": node.node, "version": node.version, "knows_level": node.knows_level })
+            json!({ "node": node.node, "version": node.version, "commit": node.commit,
+                "knows_level": node.knows_level })
         }
         false => json!({ "node": node.node, "silence": node.silence }),
     };
@@ -80,7 +81,7 @@ fn print(reply: &messages::UpgradeReply) {
             "" => say!(
                 "  node {}  release {}, supports levels up to {}",
                 node.node,
-                node.version,
+                with_commit(&node.version, node.commit.as_deref()),
                 node.knows_level
             ),
             why => say!("  node {}  release unknown: {why}", node.node),
