@@ -10,8 +10,11 @@ const SHOWN_DIGITS: usize = 8;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed={VARIABLE}");
-    let commit = env::var(VARIABLE).ok().or_else(checked_out_commit);
-    let commit = commit.unwrap_or_default().to_ascii_lowercase();
+    let commit = env::var_os(VARIABLE).map(|value| value.to_string_lossy().into_owned());
+    let commit = commit
+        .or_else(checked_out_commit)
+        .unwrap_or_default()
+        .to_ascii_lowercase();
     // Other characters could break the pairs of a backup's version string.
     if !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return println!("cargo::error={VARIABLE} must be a commit's hex digits, or empty");

@@ -171,12 +171,12 @@ impl AdminHandler for Admin {
 
     async fn found(&self, _: pb::FoundRequest) -> Reply<pb::ChangeReply> {
         let region = &self.config.region;
-        if self.group.applied().state.is_bootstrapped() {
+        if self.group.applied().state.is_bootstrapped() && !self.founding.confirm_ticket() {
             return done(format!(
                 "`{region}` is founded already; nothing was changed"
             ));
         }
-        let founded = self.founding.request(&self.group).await;
+        let founded = self.founding.request().await;
         founded.map_err(|why| AdminError::Refused(format!("`{region}` is not founded: {why}")))?;
         // Recorded afterwards: records are dated by the Region's clock, which has only now started.
         let parameters = json!({ "history": self.group.history_id() });

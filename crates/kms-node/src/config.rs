@@ -34,7 +34,7 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use crate::api::rates::RequestRates;
+use crate::{FoundingTicket, api::rates::RequestRates};
 
 /// The configuration of one node.
 #[derive(Debug, Clone, Deserialize)]
@@ -58,6 +58,9 @@ pub struct NodeConfig {
     /// Lets this node found its Region without `meridian region found` when all nodes are empty.
     #[serde(default)]
     pub bootstrap: bool,
+    /// Where `meridian init` has left the ticket of this configuration.
+    #[serde(skip)]
+    pub founding_ticket: Option<FoundingTicket>,
     /// The log level, or levels per module. Reloaded on SIGHUP.
     #[serde(default)]
     pub log: Option<String>,

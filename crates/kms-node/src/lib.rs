@@ -15,5 +15,6 @@ mod node;
 mod telemetry;
 
 pub use config::{ConfigError, NodeConfig};
+pub use host::founding_ticket::FoundingTicket;
 pub use kms_raft::is_opening_state;
 pub use node::{NodeError, run_node};

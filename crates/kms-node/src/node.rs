@@ -314,7 +314,12 @@ impl Node {
             Ok(config) => config,
             Err(error) => return error.into(),
         };
-        match bootstrap(&config, &self.group, &self.keyring, joining).await {
+        match tokio::join!(
+            self.founding.discard_ticket_once_founded(),
+            bootstrap(&config, &self.group, &self.keyring, joining)
+        )
+        .1
+        {
             Ok(()) => std::future::pending().await,
             Err(error) => error.into(),
         }

@@ -15,6 +15,7 @@ use kms_admin::{
     node_file::{ApiTls, Credential, Listen, Member, NodeFile, Role, RootKey, Tls, Voter},
 };
 use kms_crypto::RecoveryKey;
+use kms_node::FoundingTicket;
 use kms_os::{
     error::{cannot_create, io_error},
     file::{private_dir, write_private},
@@ -49,7 +50,9 @@ pub const EXAMPLES: &str = "Examples:
   meridian init --output ./deployment --region us-east-1=10.1.0.11,10.1.0.12,10.1.0.13 \\
       --api-name kms.example.com --api-port 8443 --backup-to s3://backups/kms
   meridian server --config us-east-1-node-1/meridian.toml     on 10.1.0.11, with this directory
-  meridian region found --operator deployment/operator        once, when all nodes run";
+Nodes that start within an hour found their Region by themselves, and delete the `founding-ticket`
+beside their configuration. Later, or where they cannot delete it, run this once:
+  meridian region found --operator deployment/operator";
 
 /// Flags of `init`.
 #[derive(Debug, Args)]
@@ -135,7 +138,7 @@ fn site(text: &str) -> Result<Site, String> {
 struct Made<'a> {
     site: &'a Site,
     role: Role,
-    incarnation: String,
+    incarnation: Incarnation,
     verifying_key: String,
 }
 
@@ -176,7 +179,7 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
         Ok(Made {
             site,
             role,
-            incarnation: Incarnation::from_random(entropy.array()).to_string(),
+            incarnation: Incarnation::from_random(entropy.array()),
             verifying_key: write_region_keys(&home.join("signing.key"), root_key, entropy)?,
         })
     });
@@ -196,8 +199,13 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
             }
             let text = toml::to_string(&Configuration { node: file, backup });
             let text = text.map_err(cannot_create("a node's configuration"))?;
+            let path = home.join("meridian.toml");
+            let ticket = FoundingTicket::beside(&path);
+            ticket
+                .issue(region.incarnation, node, now())
+                .map_err(io_error("write", ticket.path()))?;
             // Last: a folder with it has everything else.
-            write_private(&home.join("meridian.toml"), text.as_bytes())?;
+            write_private(&path, text.as_bytes())?;
         }
     }
     print(args, &regions);
@@ -417,7 +425,7 @@ fn configuration(
         region: region.site.region.to_string(),
         node,
         role: region.role,
-        incarnation: region.incarnation.clone(),
+        incarnation: region.incarnation.to_string(),
         backup_recipients: Vec::new(),
         data_dir: args.node_data_dir.clone(),
         bootstrap: false,
@@ -472,7 +480,7 @@ fn voter(args: &InitArgs, region: &Made<'_>) -> Voter {
     Voter {
         name: region.site.region.to_string(),
         role: region.role,
-        incarnation: region.incarnation.clone(),
+        incarnation: region.incarnation.to_string(),
         verifying_key: region.verifying_key.clone(),
         nodes: hosts.map(|host| cluster_address(args, host)).collect(),
     }
@@ -504,7 +512,8 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
     );
     say!("authority  issues certificates and decrypts backups: keep it offline, and on no node");
     say!(
-        "Once all nodes run, found the Regions: meridian region found --operator {}",
+        "A Region founds itself if all its nodes start within an hour. Later, or with a read-only\n\
+         configuration directory, run this once: meridian region found --operator {}",
         args.output.join("operator").display()
     );
     say!("Back up every root.key, offline: without it a Region's keys are lost.");

@@ -147,6 +147,7 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         // This node's comes first: a repeated command copies the identity from it to the others.
         for file in [&own].into_iter().chain(&others) {
             file.set_incarnation(config.incarnation)?;
+            file.discard_ticket();
             file.disable_bootstrap()?;
         }
     }
@@ -162,6 +163,7 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
 /// Marks the data directory, and stops the configuration from founding the Region.
 fn begin(file: &ConfigFile, config: &NodeConfig) -> Result<UnfinishedRestore, RestoreError> {
     let target = UnfinishedRestore::begin(&config.data_dir);
+    file.discard_ticket();
     // A configuration may be read-only. The marker protects this directory in any case.
     if let Err(error) = file.disable_bootstrap() {
         let error = explain(&error);

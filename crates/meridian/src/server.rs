@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use kms_client::AwsEnvironment;
 use kms_engine::disturbance::{Disturbance, Disturbances};
 use kms_node::{
-    NodeConfig,
+    FoundingTicket, NodeConfig,
     api::rates::RateMode,
     backup::Location,
     config::{
@@ -400,6 +400,7 @@ pub(crate) fn read_config(
     let mut config: NodeConfig = toml_file::read(path)?;
     toml_file::resolve(path, paths(&mut config));
     config.data_dir = storage.locate(path, &config.data_dir)?;
+    config.founding_ticket = Some(FoundingTicket::beside(path));
     config.allow_volatile_data_dir |= storage.allow_volatile_data_dir;
     config
         .check()

@@ -166,7 +166,7 @@ impl Node {
         let readiness = Readiness::new(group.clone(), space.clone(), keyring.clone());
         let link = Arc::new(TonicRegionLink::new(config.peer_regions(), &dialer));
         let node = Self {
-            founding: Arc::new(Founding::new(config.clone(), link.clone())),
+            founding: Arc::new(Founding::new(config.clone(), group.clone(), link.clone())),
             peer_histories: Arc::new(PeerHistories::new(group.clone(), link.clone())),
             settings: Arc::new(settings),
             keyring,

@@ -1,6 +1,6 @@
 //! Edits the configurations of a Region's nodes in place, keeping their comments and layout.
 
-use kms_node::{NodeConfig, backup::restore::RestoreError};
+use kms_node::{FoundingTicket, NodeConfig, backup::restore::RestoreError};
 use kms_types::{DeploymentId, Incarnation, Region};
 use serde::Deserialize;
 use std::{
@@ -62,6 +62,15 @@ impl ConfigFile {
         };
         text.replace_range(enabled.span(), "false");
         self.write(&text)
+    }
+
+    /// Deletes the ticket from `init`, so that an empty disk does not found the Region.
+    pub(super) fn discard_ticket(&self) {
+        let ticket = FoundingTicket::beside(&self.0);
+        if let Err(error) = ticket.discard() {
+            let path = ticket.path().display();
+            eprintln!("warning: cannot delete `{path}`: {error}\nDelete it yourself.");
+        }
     }
 
     fn read(&self) -> Result<(Zeroizing<String>, Settings), RestoreError> {
