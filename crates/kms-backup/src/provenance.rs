@@ -5,11 +5,11 @@
 //! only display. Like the rest of the header, it is authenticated by the content.
 //!
 //! ```text
-//! 0.2.0+trigger.scheduled.history.<UUID>.leadership.<32 hex digits>.commit.<hex>
+//! 0.2.0+trigger.scheduled.history.<UUID>.leadership.<32 hex digits>.commit.<hex>.mode.production
 //! ```
 
 use kms_state::{LeadershipId, RegionPosition, State};
-use kms_types::HistoryId;
+use kms_types::{HistoryId, RegionMode};
 
 use crate::About;
 
@@ -43,6 +43,8 @@ pub struct Provenance {
     pub leadership: Option<LeadershipId>,
     /// The commit of the program that wrote the backup, if its build knew it.
     pub commit: Option<String>,
+    /// The Region's mode.
+    pub mode: Option<RegionMode>,
 }
 
 impl Provenance {
@@ -91,6 +93,7 @@ impl About {
                     provenance.leadership = number.map(|number| LeadershipId(number.to_be_bytes()));
                 }
                 "commit" => provenance.commit = Some(value.to_owned()),
+                "mode" => provenance.mode = RegionMode::named(value),
                 _ => {}
             }
         }
@@ -104,12 +107,14 @@ impl About {
             history,
             leadership,
             commit,
+            mode,
         } = provenance;
         let fields = [
             trigger.map(|trigger| format!("trigger.{}", trigger.as_str())),
             history.map(|history| format!("history.{history}")),
             leadership.map(|id| format!("leadership.{:032x}", u128::from_be_bytes(id.0))),
             commit.map(|commit| format!("commit.{commit}")),
+            mode.map(|mode| format!("mode.{}", mode.as_str())),
         ];
         let fields: Vec<String> = fields.into_iter().flatten().collect();
         let version = match fields.is_empty() {
@@ -195,5 +200,18 @@ mod tests {
         let later = about(&format!("{version}.unknown.1"));
         assert_eq!((later.release(), later.provenance()), ("0.1.0", provenance));
         assert_eq!(about("0.1.0").provenance(), Provenance::default());
+    }
+
+    #[test]
+    fn the_commit_and_the_mode_are_further_pairs() {
+        let provenance = Provenance {
+            trigger: Some(Trigger::Manual),
+            commit: Some("1a2b3c4d".into()),
+            mode: Some(RegionMode::Test),
+            ..Provenance::default()
+        };
+        let stored = about("0.2.0+trigger.manual.commit.1a2b3c4d.mode.test");
+        assert_eq!(stored.provenance(), provenance);
+        assert_eq!(about("0.2.0").with_provenance(provenance), stored);
     }
 }

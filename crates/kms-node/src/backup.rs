@@ -26,7 +26,7 @@ use kms_engine::keyring::RegionKeyRing;
 use kms_ops::KeyRing;
 use kms_raft::Applied;
 use kms_state::State;
-use kms_types::Entropy;
+use kms_types::{Entropy, RegionMode};
 use std::{
     collections::BTreeSet,
     io::{self, Write},
@@ -100,7 +100,11 @@ impl Source {
 }
 
 /// What a backup of this state says of itself; none before the Region is bootstrapped.
-pub(crate) fn about(applied: &Applied, trigger: Option<Trigger>) -> Option<About> {
+pub(crate) fn about(
+    applied: &Applied,
+    trigger: Option<Trigger>,
+    mode: Option<RegionMode>,
+) -> Option<About> {
     let state = &applied.state;
     let directory = state.directory()?;
     let (keys, multi_region_keys) = state.key_counts();
@@ -120,6 +124,7 @@ pub(crate) fn about(applied: &Applied, trigger: Option<Trigger>) -> Option<About
     let provenance = Provenance {
         trigger,
         commit: kms_os::build_info::commit().map(str::to_owned),
+        mode,
         ..Provenance::default()
     };
     Some(about.with_provenance(provenance.with_state(state)))
@@ -136,10 +141,14 @@ pub(crate) enum UnfitState {
 }
 
 /// Describes a new backup of this state, or refuses it.
-pub(crate) fn about_new(applied: &Applied, trigger: Trigger) -> Result<About, UnfitState> {
+pub(crate) fn about_new(
+    applied: &Applied,
+    trigger: Trigger,
+    mode: RegionMode,
+) -> Result<About, UnfitState> {
     match applied.state.is_excluded() {
         true => Err(UnfitState::Excluded),
-        false => about(applied, Some(trigger)).ok_or(UnfitState::NotBootstrapped),
+        false => about(applied, Some(trigger), Some(mode)).ok_or(UnfitState::NotBootstrapped),
     }
 }
 

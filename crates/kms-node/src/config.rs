@@ -24,7 +24,9 @@ use kms_ops::Settings;
 use kms_raft::Peer;
 use kms_state::{Directory, Level, RegionClock, RegionRole, Voter};
 use kms_transport::{ReadIndexQuestion, Release};
-use kms_types::{AccountId, DeploymentId, Incarnation, Network, NodeId, Quotas, Region};
+use kms_types::{
+    AccountId, DeploymentId, Incarnation, Network, NodeId, Quotas, Region, RegionMode,
+};
 use serde::{Deserialize, Deserializer, de::Error as _};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -119,7 +121,8 @@ pub struct NodeConfig {
     /// Automatic backups. Disabled if absent, and on a witness.
     #[serde(default)]
     pub backup: Option<BackupConfig>,
-    /// Settings of a local cluster for development and tests. All addresses must be loopback.
+    /// Settings of a local cluster for development and tests. All addresses must be loopback. The
+    /// table cannot be added or removed once the Region is founded.
     pub local: Option<LocalConfig>,
     /// Audit log retention in MiB. The oldest full files are deleted first. Defaults to unlimited,
     /// or to 1024 in a local cluster.
@@ -417,6 +420,14 @@ impl NodeConfig {
         }
     }
 
+    /// Returns the mode that this configuration asks for.
+    pub(crate) fn mode(&self) -> RegionMode {
+        match self.local {
+            Some(_) => RegionMode::Test,
+            None => RegionMode::Production,
+        }
+    }
+
     /// Only a local cluster can be a twin.
     pub(crate) fn twin(&self) -> Option<&kms_ops::SuppliedConditions> {
         self.local.as_ref()?.twin.as_ref()
@@ -447,6 +458,7 @@ impl NodeConfig {
         let rehearsed = self.local.as_ref().and_then(|local| local.knows_level);
         Release {
             knows: rehearsed.map_or(present.knows, Level::from),
+            mode: Some(self.mode()),
             ..present
         }
     }

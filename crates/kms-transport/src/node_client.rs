@@ -16,7 +16,7 @@ use bytes::Bytes;
 use kms_crypto::KeyPin;
 use kms_raft::{Boot, NodeHistory, NodePosition, Peer, PeerNodePosition};
 use kms_state::Proposal;
-use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, Timestamp};
+use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, RegionMode, Timestamp};
 use std::{sync::Arc, time::Duration};
 use tonic::async_trait;
 
@@ -399,6 +399,7 @@ impl NodeCalls for NodeClient {
         Ok(Release {
             version: reply.version,
             commit: reply.commit,
+            mode: RegionMode::named(&reply.mode),
             knows: reply.level.into(),
         })
     }

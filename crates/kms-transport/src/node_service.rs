@@ -9,7 +9,7 @@ use kms_crypto::KeyPin;
 use kms_pki::TlsPeer;
 use kms_raft::{Boot, LogId, NodeHistory, NodeIncarnation, NodePosition, PeerNodePosition};
 use kms_state::{Level, OperatorKey, Outcome, Proposal};
-use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, Timestamp};
+use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, RegionMode, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,6 +110,8 @@ pub struct Release {
     pub commit: Option<String>,
     /// The newest feature level that it knows.
     pub knows: Level,
+    /// The mode in which it runs. Releases before 0.2.0 do not report it.
+    pub mode: Option<RegionMode>,
 }
 
 impl Release {
@@ -119,6 +121,7 @@ impl Release {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: kms_os::build_info::commit().map(str::to_owned),
             knows: Level::NEWEST,
+            mode: None,
         }
     }
 }
@@ -342,12 +345,14 @@ impl Node for NodeService {
             version,
             commit,
             knows,
+            mode,
         } = self.handler.release();
         Ok(Response::new(pb::BootReply {
             boot: encode(&self.handler.boot()),
             key: encode(&self.key),
             version,
             commit,
+            mode: mode.map(RegionMode::as_str).unwrap_or_default().to_owned(),
             level: knows.number(),
             history: self.handler.history().to_string(),
         }))

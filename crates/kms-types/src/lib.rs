@@ -24,6 +24,7 @@ pub mod percent;
 mod principal;
 mod quotas;
 mod region;
+mod region_mode;
 mod signing_algorithm;
 mod time;
 
@@ -54,6 +55,7 @@ pub use principal::{
 };
 pub use quotas::{QuotaError, Quotas};
 pub use region::Region;
+pub use region_mode::{ModeMismatch, RegionMode};
 pub use time::Timestamp;
 
 /// A text that is not a well-formed identifier; quotes the input.

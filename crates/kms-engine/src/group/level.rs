@@ -100,15 +100,21 @@ impl Group {
         }
     }
 
-    /// Refuses a node that could not read what the Region writes.
-    pub(super) async fn check_release(&self, node: NodeId, peer: &Peer) -> Result<(), ChangeError> {
+    /// Refuses a node that could not read what the Region writes, or that runs in another mode.
+    pub async fn check_release(&self, node: NodeId, peer: &Peer) -> Result<(), ChangeError> {
         let needs = self.applied().state.level();
+        let own_mode = self.core.release.mode;
         // Every release knows the first level, so that nobody has to be asked.
-        if needs == Level::FIRST {
+        if needs == Level::FIRST && own_mode.is_none() {
             return Ok(());
         }
         let release = self.release_of_newcomer(node, peer).await;
         let release = release.ok_or_else(|| silent(node))?;
+        if let Some(Err(mismatch)) = release.mode.map(|mode| mode.check_data(own_mode)) {
+            return Err(ChangeError::Refused(format!(
+                "node {node} cannot join: {mismatch}"
+            )));
+        }
         match release.knows >= needs {
             true => Ok(()),
             false => Err(ChangeError::Refused(format!(

@@ -28,7 +28,8 @@ impl Admin {
         // Whatever was acknowledged before the command is in it.
         self.group.read_view().await.map_err(unconfirmed)?;
         let applied = self.group.applied();
-        let about = backup::about_new(&applied, Trigger::Manual).map_err(|error| match error {
+        let about = backup::about_new(&applied, Trigger::Manual, self.config.mode());
+        let about = about.map_err(|error| match error {
             UnfitState::NotBootstrapped => AdminError::Unavailable(error.to_string()),
             UnfitState::Excluded => AdminError::Refused(error.to_string()),
         })?;

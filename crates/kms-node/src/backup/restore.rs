@@ -14,7 +14,9 @@ use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{
     DirectoryError, RegionClock, RegionRole, Restoration, RestoredPlace, State, StopOrder, Voter,
 };
-use kms_types::{DeploymentId, Entropy, HistoryId, Incarnation, KeyId, Region, Timestamp};
+use kms_types::{
+    DeploymentId, Entropy, HistoryId, Incarnation, KeyId, ModeMismatch, Region, Timestamp,
+};
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -232,6 +234,9 @@ pub enum RestoreError {
     /// The clock of a local cluster was moved by hand.
     #[error("the Region's clock type (real or virtual) does not match the configuration")]
     Clock,
+    /// The configuration is for another mode than the data.
+    #[error(transparent)]
+    Mode(#[from] ModeMismatch),
 }
 
 fn of_region(region: Option<&Region>) -> String {
@@ -266,10 +271,10 @@ pub struct Restored {
 impl Recovered {
     /// Reads the data directory of a node that does not run.
     pub fn from_disk(dir: &Path, root_key: &FileProvider) -> Result<Self, RestoreError> {
-        let node = data_dir::node_of(dir)?;
+        let (node, mode) = data_dir::node_of(dir)?;
         let applied = kms_raft::read_stopped(dir, node)?;
         let none = || RestoreError::NoRegion(dir.to_owned());
-        let about = backup::about(&applied, None).ok_or_else(none)?;
+        let about = backup::about(&applied, None, mode).ok_or_else(none)?;
         let roots = root_key.root_keys()?;
         let domain_keys = open_domain_keys(&applied.state, &roots, root_key.path())?;
         Ok(Self {
@@ -380,6 +385,7 @@ impl Recovered {
         if is_real(self.applied.state.clock()) != is_real(config.clock()) {
             return Err(RestoreError::Clock);
         }
+        config.mode().check_data(self.about.provenance().mode)?;
         if !config.initial_members().contains_key(&config.node) {
             return Err(RestoreError::NotAMember);
         }
@@ -436,6 +442,7 @@ impl Recovered {
         data_dir::make_private(&config.data_dir)?;
         kms_raft::found(&config.data_dir, &applied)?;
         data_dir::claim_during_restore(config)?;
+        data_dir::claim_mode(config, true)?;
         self.read_back(config, &applied, &roots)?;
         Ok(Restored {
             made: target.finish()?,

@@ -15,7 +15,7 @@ use kms_engine::{
 };
 use kms_os::error::explain;
 use kms_raft::Applied;
-use kms_types::Region;
+use kms_types::{Region, RegionMode};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -42,6 +42,7 @@ pub(crate) struct BackupPlan {
     region: Region,
     pub(crate) recipients: Arc<[RecoveryPublic]>,
     retention: Retention,
+    mode: RegionMode,
     pub(crate) watch: BackupWatch,
 }
 
@@ -65,6 +66,7 @@ impl BackupPlan {
             archive,
             region: config.region.clone(),
             recipients: recipients.into(),
+            mode: config.mode(),
             retention: Retention {
                 keep: backup.keep,
                 every_s: backup.every_s,
@@ -115,6 +117,7 @@ impl Series {
                 plan.archive.clone(),
                 plan.recipients.clone(),
                 plan.retention,
+                plan.mode,
             ),
             whole_at: now,
             changes_at: now,

@@ -127,7 +127,7 @@ impl Log {
     /// Returns a backup of this state. Without a trigger it is one of an earlier release.
     fn backup(&self, trigger: Option<Trigger>, base: Option<&Link>) -> NewBackup {
         let applied = self.applied();
-        let about = about(&applied, trigger).unwrap();
+        let about = about(&applied, trigger, None).unwrap();
         NewBackup::new(Source {
             applied,
             about: match trigger {
@@ -190,7 +190,12 @@ impl Site {
             every_s: 0,
         };
         let recipients = [recovery_key().public().clone()].into();
-        ChainWriter::new(self.archive.clone(), recipients, retention)
+        ChainWriter::new(
+            self.archive.clone(),
+            recipients,
+            retention,
+            kms_types::RegionMode::Production,
+        )
     }
 
     /// A whole backup, and so many times a new key and the changes.

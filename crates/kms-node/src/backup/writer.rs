@@ -5,7 +5,7 @@ use kms_backup::{About, Lineage, Trigger};
 use kms_crypto::{DomainKey, RecoveryPublic};
 use kms_os::error::explain;
 use kms_raft::Applied;
-use kms_types::Region;
+use kms_types::{Region, RegionMode};
 use std::sync::Arc;
 
 use super::{
@@ -34,6 +34,7 @@ pub(super) struct ChainWriter {
     catalog: Catalog,
     recipients: Arc<[RecoveryPublic]>,
     retention: Retention,
+    mode: RegionMode,
     chain: Option<Chain>,
 }
 
@@ -42,11 +43,13 @@ impl ChainWriter {
         archive: Archive,
         recipients: Arc<[RecoveryPublic]>,
         retention: Retention,
+        mode: RegionMode,
     ) -> Self {
         Self {
             catalog: Catalog::new(archive),
             recipients,
             retention,
+            mode,
             chain: None,
         }
     }
@@ -62,7 +65,7 @@ impl ChainWriter {
         applied: Arc<Applied>,
         domain_keys: Vec<Arc<DomainKey>>,
     ) -> Result<(), WriteError> {
-        let about = about_new(&applied, Trigger::Scheduled)?;
+        let about = about_new(&applied, Trigger::Scheduled, self.mode)?;
         let archive = self.catalog.archive().clone();
         let place = archive.location().to_string();
         let name = BackupName::whole(about.region.clone(), about.region_time, about.log_index);
@@ -89,7 +92,7 @@ impl ChainWriter {
         applied: Arc<Applied>,
         domain_keys: Vec<Arc<DomainKey>>,
     ) -> Result<(), WriteError> {
-        let about = about_new(&applied, Trigger::Scheduled)?;
+        let about = about_new(&applied, Trigger::Scheduled, self.mode)?;
         let Some(chain) = &self.chain else {
             return Ok(());
         };
@@ -124,7 +127,7 @@ impl ChainWriter {
     ) -> Result<Option<LocationReport>, ArchiveError> {
         self.catalog.refresh_region(region).await?;
         let applied = current();
-        let Some(own) = about(&applied, None) else {
+        let Some(own) = about(&applied, None, None) else {
             return Ok(None);
         };
         let mut report = LocationReport::default();

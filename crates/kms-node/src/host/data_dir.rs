@@ -3,7 +3,7 @@
 //! A directory that belongs to another node, Region or incarnation is refused before anything is
 //! opened (invariant A5).
 
-use kms_types::{DeploymentId, Incarnation, NodeId, Region};
+use kms_types::{DeploymentId, Incarnation, ModeMismatch, NodeId, Region, RegionMode};
 use rustix::fs::{Access, access, statfs};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -35,6 +35,9 @@ struct Owner {
     region: Region,
     incarnation: Incarnation,
     node: NodeId,
+    /// Absent until a node has opened the directory. Releases before 0.2.0 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mode: Option<RegionMode>,
 }
 
 /// A data directory that cannot be used.
@@ -63,6 +66,9 @@ pub enum DataDirError {
         /// What the configuration says.
         incarnation: Incarnation,
     },
+    /// The directory holds the data of another mode.
+    #[error("cannot open `{}`: {}", .0.display(), .1)]
+    Mode(PathBuf, ModeMismatch),
     /// A restore into the directory has failed, was interrupted, or is still running.
     #[error(
         "a restore into `{}` has not finished: run `meridian restore` again. To abandon the \
@@ -230,6 +236,7 @@ pub(crate) fn claim_during_restore(config: &NodeConfig) -> Result<(), DataDirErr
         region: config.region.clone(),
         incarnation: config.incarnation,
         node: config.node,
+        mode: None,
     };
     match fs::read(&path) {
         Ok(bytes) => confirm(&path, &bytes, &own),
@@ -238,15 +245,36 @@ pub(crate) fn claim_during_restore(config: &NodeConfig) -> Result<(), DataDirErr
     }
 }
 
-/// Whose data lies in a directory that is there.
-pub(crate) fn node_of(dir: &Path) -> Result<NodeId, DataDirError> {
+/// Records the configured mode in a claimed directory. Once the directory holds a Region's data,
+/// another mode is refused.
+pub(crate) fn claim_mode(config: &NodeConfig, has_data: bool) -> Result<(), DataDirError> {
+    let dir = &config.data_dir;
+    let owner = owner_of(dir)?;
+    if has_data {
+        let checked = config.mode().check_data(owner.mode);
+        checked.map_err(|mismatch| DataDirError::Mode(dir.clone(), mismatch))?;
+    }
+    let mode = Some(config.mode());
+    if owner.mode == mode {
+        return Ok(());
+    }
+    let path = dir.join(FILE_NAME);
+    write(&path, &Owner { mode, ..owner }).map_err(|source| DataDirError::Io { path, source })
+}
+
+/// Returns the node and the recorded mode of an existing directory.
+pub(crate) fn node_of(dir: &Path) -> Result<(NodeId, Option<RegionMode>), DataDirError> {
     refuse_unfinished_restore(dir)?;
+    owner_of(dir).map(|owner| (owner.node, owner.mode))
+}
+
+fn owner_of(dir: &Path) -> Result<Owner, DataDirError> {
     let path = dir.join(FILE_NAME);
     let bytes = fs::read(&path).map_err(|source| DataDirError::Io {
         path: path.clone(),
         source,
     })?;
-    Ok(read(&path, &bytes)?.node)
+    read(&path, &bytes)
 }
 
 fn read(path: &Path, bytes: &[u8]) -> Result<Owner, DataDirError> {
@@ -258,7 +286,11 @@ fn read(path: &Path, bytes: &[u8]) -> Result<Owner, DataDirError> {
 
 fn confirm(path: &Path, bytes: &[u8], own: &Owner) -> Result<(), DataDirError> {
     let found = read(path, bytes)?;
-    if found == *own {
+    let identity = Owner {
+        mode: None,
+        ..found.clone()
+    };
+    if identity == *own {
         return Ok(());
     }
     Err(DataDirError::Foreign {

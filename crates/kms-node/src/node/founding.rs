@@ -4,7 +4,7 @@
 //! `meridian region found`, a ticket from `meridian init` or `bootstrap = true`, and no evidence of
 //! an earlier history. Admission has asked the Region's own nodes before the checks here run.
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use kms_engine::group::{AdmissionPhase, FoundingGate, Group};
 use kms_os::system::now;
 use kms_transport::{TonicRegionLink, async_trait};
@@ -163,8 +163,24 @@ impl Founding {
     }
 
     async fn find_obstacle(&self) -> Option<String> {
-        let (peer, backup) = tokio::join!(self.ask_peers(), self.search_backups());
-        peer.or(backup)
+        let (peer, backup, member) = tokio::join!(
+            self.ask_peers(),
+            self.search_backups(),
+            self.check_members()
+        );
+        peer.or(backup).or(member)
+    }
+
+    /// The first members must meet the same conditions as those that are added later.
+    async fn check_members(&self) -> Option<String> {
+        let members = self.config.initial_members();
+        let checks = members
+            .iter()
+            .map(|(node, peer)| self.group.check_release(*node, peer));
+        try_join_all(checks)
+            .await
+            .err()
+            .map(|error| error.to_string())
     }
 
     /// Silent peers are no obstacle: at a first founding they have not started yet.

@@ -136,6 +136,17 @@ impl Node {
         // takes no part yet.
         let state = group.applied().state.clone();
         check_clock(&config, &state)?;
+        // After the clock, so that a refused start does not record the wrong mode for older data.
+        let has_data = state.is_bootstrapped() || group.positions().own().last.is_some();
+        data_dir::claim_mode(&config, has_data)?;
+        // The nodes of `meridian local` have a supervisor, and their users expect test mode.
+        if config
+            .local
+            .as_ref()
+            .is_some_and(|local| local.exit.is_none())
+        {
+            tracing::warn!("[local] puts this node in test mode: do not use it for real keys");
+        }
         let invitation = read_invitation(&config, &state, &signing.newest())?;
         let certificates = Certificates::new(&config, tls.clone(), clock.clone());
         let inlets = Inlets {

@@ -1,7 +1,7 @@
 //! Describes backups as text and as JSON.
 
 use kms_node::backup::{About, Trigger, restore::Recovered};
-use kms_types::Region;
+use kms_types::{Region, RegionMode};
 use serde_json::{Value, json};
 
 use crate::version::with_commit;
@@ -36,6 +36,7 @@ pub(crate) fn describe(about: &About) -> Value {
         "incarnation": about.incarnation.to_string(),
         "version": about.release(),
         "commit": provenance.commit,
+        "mode": provenance.mode.map(RegionMode::as_str),
         "history": provenance.history.map(|id| id.to_string()),
         "trigger": provenance.trigger.map(Trigger::as_str),
         "region_time": about.region_time.to_rfc3339(),

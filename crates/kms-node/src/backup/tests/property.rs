@@ -64,7 +64,12 @@ impl World<'_> {
 
     fn new_writer(&self) -> ChainWriter {
         let recipients = [recovery_key().public().clone()].into();
-        ChainWriter::new(self.archive.clone(), recipients, self.retention)
+        ChainWriter::new(
+            self.archive.clone(),
+            recipients,
+            self.retention,
+            kms_types::RegionMode::Production,
+        )
     }
 
     /// Starts a Region beside the others, or in the place of one.
