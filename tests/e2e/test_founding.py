@@ -1,11 +1,13 @@
 """A Region is founded once, on purpose, and two histories never serve as one Region."""
 
 import json
+import os
 import shutil
 import time
 
 import pytest
 
+from harness import settings
 from harness.cluster import meridian, wait_until
 from harness.machines import Machines
 
@@ -81,6 +83,7 @@ def keys(machines, node):
 
 def test_a_new_region_is_founded_by_the_operator_and_not_again_by_an_empty_disk(deploy):
     machines = deploy(us_east_1=1)
+    machines.ticket(ONE).unlink()
     start(machines)
     stays_unready(machines, ONE, "meridian region found")
     assert "is founded" in machines.operator("region", "found").stdout
@@ -98,6 +101,63 @@ def test_a_new_region_is_founded_by_the_operator_and_not_again_by_an_empty_disk(
     start(machines)
     machines.wait_ready()
     assert keys(machines, ONE) == {key}
+
+
+def test_nodes_from_init_found_their_region_by_themselves_once(deploy):
+    machines = deploy(us_east_1=3)
+    start(machines, ONE, TWO)
+    stays_unready(machines, ONE, "node 3 does not respond")
+    assert machines.ticket(ONE).exists()
+    start(machines, THREE)
+    wait_until(lambda: all(map(machines.is_ready, machines.hosts)), "all nodes are ready")
+    assert not any(machines.ticket(node).exists() for node in machines.hosts)
+    # A script that runs the command sees what it would see without a ticket.
+    assert machines.operator("region", "found").stdout == f"`{HOME}` is founded\n"
+    assert "nothing was changed" in machines.operator("region", "found").stdout
+
+    machines.kill(ONE, TWO, THREE)
+    for node in machines.hosts:
+        shutil.rmtree(data(machines, node))
+    start(machines)
+    stays_unready(machines, ONE, "mount its data volumes")
+
+
+def test_a_copied_ticket_does_not_override_the_evidence_of_an_earlier_history(deploy):
+    machines = deploy(eu_west_1=1, us_east_1=1)
+    copy = machines.ticket(ONE).read_text()
+    start(machines)
+    machines.wait_ready()
+    create_key(machines)
+    machines.kill(ONE)
+    shutil.rmtree(data(machines, ONE))
+    machines.ticket(ONE).write_text(copy)
+    start(machines, ONE)
+    stays_unready(machines, ONE, f"Region `{PEER}` knows an earlier history")
+    machines.kill(f"{PEER}-node-1", ONE)
+    start(machines, ONE)
+    stays_unready(machines, ONE, "mount its data volumes")
+
+
+def test_a_ticket_that_cannot_be_deleted_founds_nothing(deploy, tmp_path):
+    machines = deploy(us_east_1=1)
+    program = tmp_path / "unprivileged"
+    # With its capabilities, root may delete from any directory.
+    unprivileged = "setpriv --bounding-set=-all --inh-caps=-all" if os.geteuid() == 0 else ""
+    program.write_text(f'#!/bin/sh\nexec {unprivileged} "{settings.BINARY}" "$@"\n')
+    program.chmod(0o700)
+    data(machines, ONE).mkdir(0o700)
+    (machines.output / ONE).chmod(0o500)
+    machines.start(ONE, program)
+    stays_unready(machines, ONE, "cannot be deleted")
+    machines.wait_ready()
+    assert keys(machines, ONE) == set()
+
+    # A node with a Region deletes its ticket as soon as it can.
+    machines.kill(ONE)
+    (machines.output / ONE).chmod(0o700)
+    start(machines)
+    machines.wait_ready()
+    assert not machines.ticket(ONE).exists()
 
 
 def test_a_majority_of_empty_nodes_founds_nothing(deploy):

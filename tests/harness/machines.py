@@ -30,6 +30,9 @@ class Machines:
     def configuration(self, node: str) -> pathlib.Path:
         return self.output / node / "meridian.toml"
 
+    def ticket(self, node: str) -> pathlib.Path:
+        return self.output / node / "founding-ticket"
+
     def configure(self, node: str, text: str):
         """Adds tables to its configuration."""
         path = self.configuration(node)

@@ -3,6 +3,7 @@
 //! What is opened, and in which order, is in `node/open.rs`; which tasks run is in `node/tasks.rs`.
 
 pub(crate) mod founding;
+mod mode;
 mod open;
 pub(crate) mod peer_histories;
 pub(crate) mod readiness;
@@ -35,6 +36,7 @@ use kms_raft::{SnapshotInbox, StorageError};
 use kms_rootkey::RootKeyError;
 use kms_state::RegionClock;
 use kms_transport::{CurrentTls, ServeError, TonicRegionLink};
+use kms_types::{ModeMismatch, NodeId, RegionMode};
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_util::sync::CancellationToken;
@@ -142,6 +144,22 @@ pub enum NodeError {
         has: RegionClock,
         /// The configuration's.
         asked: RegionClock,
+    },
+    /// The data directory is of a Region in the other mode.
+    #[error(transparent)]
+    Mode(#[from] ModeMismatch),
+    /// The data directory records no mode, and a member runs in the other one.
+    #[error(
+        "node {node} of this Region runs in {} mode, and this node would not: a Region's nodes \
+         must all have [local], or none. Correct this configuration. If that of node {node} is \
+         wrong instead, stop that node, start this one, and then replace that node",
+        mode.as_str()
+    )]
+    MemberMode {
+        /// The member.
+        node: NodeId,
+        /// Its mode.
+        mode: RegionMode,
     },
     /// The Region cannot be created.
     #[error(transparent)]
@@ -314,12 +332,9 @@ impl Node {
             Ok(config) => config,
             Err(error) => return error.into(),
         };
-        match tokio::join!(
-            self.founding.discard_ticket_once_founded(),
-            bootstrap(&config, &self.group, &self.keyring, joining)
-        )
-        .1
-        {
+        let founding = bootstrap(&config, &self.group, &self.keyring, joining);
+        let ((), founded) = tokio::join!(self.founding.discard_ticket_once_founded(), founding);
+        match founded {
             Ok(()) => std::future::pending().await,
             Err(error) => error.into(),
         }

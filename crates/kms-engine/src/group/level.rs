@@ -9,7 +9,7 @@ use futures::future::join_all;
 use kms_raft::Peer;
 use kms_state::{Command, Level, Origin, Proposal};
 use kms_transport::{CallError, Release};
-use kms_types::{Entropy, NodeId, ProposalId};
+use kms_types::{Entropy, NodeId, ProposalId, RegionMode};
 use std::{collections::BTreeMap, time::Duration};
 
 /// Longest wait for a member's release.
@@ -56,6 +56,19 @@ impl Group {
             present: self.applied().state.level(),
             members: join_all(asked).await.into_iter().collect(),
         }
+    }
+
+    /// Returns a member or a configured node that reports another mode than this node's.
+    pub async fn node_in_other_mode(
+        &self,
+        mut nodes: BTreeMap<NodeId, Peer>,
+    ) -> Option<(NodeId, RegionMode)> {
+        nodes.extend(self.core.members());
+        let asked = nodes.iter().map(async |(node, peer)| {
+            Some((*node, self.release_of(*node, peer).await.ok()?.mode?))
+        });
+        let mut modes = join_all(asked).await.into_iter().flatten();
+        modes.find(|(_, mode)| Some(*mode) != self.core.release.mode)
     }
 
     async fn release_of(&self, node: NodeId, peer: &Peer) -> Result<Release, CallError> {

@@ -67,6 +67,14 @@ impl Recovered {
             };
             let mut recovered = selection.choose(found)?;
             let headers = files.iter().filter_map(|file| file.header.as_ref().ok());
+            // After a rollback, the newest backup has no mode, but earlier ones of its history do.
+            let abouts = headers.clone().map(|header| &header.about);
+            let mut related = abouts.filter(|about| about.may_share_history(&recovered.about));
+            let mut provenance = recovered.about.provenance();
+            provenance.mode = provenance
+                .mode
+                .or_else(|| related.find_map(|about| about.provenance().mode));
+            recovered.about = recovered.about.with_provenance(provenance);
             recovered.other_incarnations = headers.map(|header| header.about.incarnation).collect();
             return Ok(recovered);
         }

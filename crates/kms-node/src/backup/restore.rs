@@ -381,11 +381,11 @@ impl Recovered {
         {
             return Err(RestoreError::SameIncarnation(config.incarnation));
         }
+        config.mode().check_data(self.about.provenance().mode)?;
         let is_real = |clock| matches!(clock, RegionClock::Real);
         if is_real(self.applied.state.clock()) != is_real(config.clock()) {
             return Err(RestoreError::Clock);
         }
-        config.mode().check_data(self.about.provenance().mode)?;
         if !config.initial_members().contains_key(&config.node) {
             return Err(RestoreError::NotAMember);
         }
@@ -442,7 +442,7 @@ impl Recovered {
         data_dir::make_private(&config.data_dir)?;
         kms_raft::found(&config.data_dir, &applied)?;
         data_dir::claim_during_restore(config)?;
-        data_dir::claim_mode(config, true)?;
+        data_dir::record_mode(config)?;
         self.read_back(config, &applied, &roots)?;
         Ok(Restored {
             made: target.finish()?,

@@ -408,3 +408,16 @@ async fn an_excluded_region_writes_no_backup() {
     }
     assert_eq!(site.archive.list().await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_backup_from_after_a_rollback_has_the_mode_of_its_history() {
+    let mut site = Site::new();
+    let mut writer = site.writer();
+    let written = writer.write_whole(site.log.applied(), new_domain_keys());
+    written.await.unwrap();
+    site.series(0).await;
+    let recovered = site.recovered(None).await.unwrap();
+    assert_eq!(recovered.about().log_index, site.log.index);
+    let mode = recovered.about().provenance().mode;
+    assert_eq!(mode, Some(kms_types::RegionMode::Production));
+}

@@ -3,7 +3,7 @@
 //! A directory that belongs to another node, Region or incarnation is refused before anything is
 //! opened (invariant A5).
 
-use kms_types::{DeploymentId, Incarnation, ModeMismatch, NodeId, Region, RegionMode};
+use kms_types::{DeploymentId, Incarnation, NodeId, Region, RegionMode};
 use rustix::fs::{Access, access, statfs};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -66,9 +66,6 @@ pub enum DataDirError {
         /// What the configuration says.
         incarnation: Incarnation,
     },
-    /// The directory holds the data of another mode.
-    #[error("cannot open `{}`: {}", .0.display(), .1)]
-    Mode(PathBuf, ModeMismatch),
     /// A restore into the directory has failed, was interrupted, or is still running.
     #[error(
         "a restore into `{}` has not finished: run `meridian restore` again. To abandon the \
@@ -245,15 +242,10 @@ pub(crate) fn claim_during_restore(config: &NodeConfig) -> Result<(), DataDirErr
     }
 }
 
-/// Records the configured mode in a claimed directory. Once the directory holds a Region's data,
-/// another mode is refused.
-pub(crate) fn claim_mode(config: &NodeConfig, has_data: bool) -> Result<(), DataDirError> {
+/// Records the configured mode in a claimed directory.
+pub(crate) fn record_mode(config: &NodeConfig) -> Result<(), DataDirError> {
     let dir = &config.data_dir;
     let owner = owner_of(dir)?;
-    if has_data {
-        let checked = config.mode().check_data(owner.mode);
-        checked.map_err(|mismatch| DataDirError::Mode(dir.clone(), mismatch))?;
-    }
     let mode = Some(config.mode());
     if owner.mode == mode {
         return Ok(());

@@ -10,7 +10,7 @@ use kms_os::system::now;
 use kms_transport::{TonicRegionLink, async_trait};
 use kms_types::Timestamp;
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 use tokio::{
@@ -42,6 +42,8 @@ pub(crate) struct Founding {
     obstacle: watch::Sender<Option<Obstacle>>,
     /// When the ticket was redeemed, until an operator confirms that founding.
     redeemed_at: Mutex<Option<Instant>>,
+    /// The first evidence of an earlier history, as advice to the operator.
+    earlier_history: OnceLock<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -58,6 +60,7 @@ impl Founding {
             link,
             obstacle: watch::Sender::default(),
             redeemed_at: Mutex::default(),
+            earlier_history: OnceLock::new(),
         }
     }
 
@@ -121,10 +124,11 @@ impl Founding {
     fn discard_ticket(&self) {
         if let Some(ticket) = &self.config.founding_ticket
             && let Err(error) = ticket.discard()
+            // An expired ticket is harmless, and a read-only configuration keeps it for ever.
+            && ticket.check(self.config.incarnation, self.config.node, now()).is_ok()
         {
-            // Usual for a read-only configuration, where the ticket cannot be redeemed either.
             let path = ticket.path().display();
-            tracing::info!(%path, %error, "the founding ticket is obsolete and cannot be deleted");
+            tracing::warn!(%path, %error, "cannot delete the founding ticket: delete it yourself");
         }
     }
 
@@ -155,6 +159,13 @@ impl Founding {
             found_at,
             advice: advice.clone(),
         }));
+        advice
+    }
+
+    /// Voids the ticket, which would otherwise found the Region once the evidence is out of reach.
+    fn note_earlier_history(&self, advice: String) -> String {
+        self.discard_ticket();
+        self.earlier_history.get_or_init(|| advice.clone());
         advice
     }
 
@@ -193,25 +204,25 @@ impl Founding {
                 .then_some(peer)
         });
         let peer = join_all(asked).await.into_iter().flatten().next()?;
-        Some(format!(
+        Some(self.note_earlier_history(format!(
             "its data directory is empty, but Region `{peer}` knows an earlier history of it. \
              Check that the data volumes are mounted. If the data is lost, run `meridian region \
              renew` and `meridian restore`, or `meridian region invite` to begin without it"
-        ))
+        )))
     }
 
     async fn search_backups(&self) -> Option<String> {
         let searched = timeout(BACKUP_TIMEOUT, earlier_backup(&self.config)).await;
         match searched.unwrap_or_else(|_| Err("it does not respond".to_owned())) {
             Ok(None) => None,
-            Ok(Some(backup)) => Some(format!(
+            Ok(Some(backup)) => Some(self.note_earlier_history(format!(
                 "its data directory is empty, but the Region has an earlier history: {backup}. \
                  Check that the data volumes are mounted. If the data is lost, run `meridian \
                  restore`"
-            )),
+            ))),
             Err(why) => Some(format!(
                 "its data directory is empty, and the backup location cannot be checked for an \
-                 earlier history: {why}. Make the location readable"
+                 earlier history: {why}. Create the location, or make it readable"
             )),
         }
     }
@@ -220,9 +231,13 @@ impl Founding {
 #[async_trait]
 impl FoundingGate for Founding {
     async fn check(&self) -> Result<(), String> {
-        let (incarnation, node) = (self.config.incarnation, self.config.node);
+        let incarnation = self.config.incarnation;
+        let node = self.config.node;
         if !self.is_requested() {
             if !self.config.bootstrap {
+                if let Some(advice) = self.earlier_history.get() {
+                    return Err(advice.clone());
+                }
                 self.with_ticket(|ticket| ticket.check(incarnation, node, now()))?;
             }
             let last = self.obstacle.borrow().clone();
@@ -237,7 +252,6 @@ impl FoundingGate for Founding {
         let checked_at = Instant::now();
         // The operator may have been told that the request failed while the checks ran.
         if self.config.bootstrap || self.is_requested() {
-            self.discard_ticket();
             return Ok(());
         }
         self.with_ticket(|ticket| ticket.redeem(incarnation, node, now()))

@@ -29,7 +29,7 @@ use std::{
 use tokio::{net::TcpListener, sync::mpsc};
 use zeroize::Zeroizing;
 
-use super::{Inlets, Node, NodeError};
+use super::{Inlets, Node, NodeError, mode};
 use crate::{
     admin::invitation::Invitation,
     api::xks_proxy::Tenant,
@@ -135,18 +135,10 @@ impl Node {
         // Only now is the log applied, and the stored state alone may be old or empty. The node
         // takes no part yet.
         let state = group.applied().state.clone();
+        mode::check(&config, &group).await?;
         check_clock(&config, &state)?;
-        // After the clock, so that a refused start does not record the wrong mode for older data.
-        let has_data = state.is_bootstrapped() || group.positions().own().last.is_some();
-        data_dir::claim_mode(&config, has_data)?;
-        // The nodes of `meridian local` have a supervisor, and their users expect test mode.
-        if config
-            .local
-            .as_ref()
-            .is_some_and(|local| local.exit.is_none())
-        {
-            tracing::warn!("[local] puts this node in test mode: do not use it for real keys");
-        }
+        // After both checks, so that a refused start records nothing.
+        data_dir::record_mode(&config)?;
         let invitation = read_invitation(&config, &state, &signing.newest())?;
         let certificates = Certificates::new(&config, tls.clone(), clock.clone());
         let inlets = Inlets {

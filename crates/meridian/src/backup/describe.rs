@@ -65,8 +65,12 @@ pub(super) fn origin(about: &About) -> String {
     )
 }
 
-/// Names the build that wrote a backup.
+/// Names the build that wrote a backup, and its mode.
 pub(super) fn writer(about: &About) -> String {
-    let build = with_commit(about.release(), about.provenance().commit.as_deref());
-    format!("written by {build}")
+    let provenance = about.provenance();
+    let build = with_commit(about.release(), provenance.commit.as_deref());
+    let mode = provenance
+        .mode
+        .map(|mode| format!(" in {} mode", mode.as_str()));
+    format!("written by {build}{}", mode.unwrap_or_default())
 }

@@ -195,7 +195,9 @@ async fn replace(args: &RemoveArgs) -> Result<messages::ChangeReply, Failure> {
         cluster: member.cluster,
         api: member.api,
     };
-    region.add(request).await?;
+    region.add(request).await.inspect_err(|_| {
+        eprintln!("node {node} is not a voter now: fix the cause below, and repeat this command");
+    })?;
     region.promote(*node).await
 }
 

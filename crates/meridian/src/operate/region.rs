@@ -44,7 +44,7 @@ pub enum RegionCommand {
   meridian region status
   meridian region status --admin 10.0.0.1:9101 --ca ca.pem --cert operator.pem --key-file operator.key --json")]
     Status(status::StatusArgs),
-    /// Create a new Region on its empty nodes. Needed once, after they have been started.
+    /// Create a new Region on its empty nodes. Needed where they cannot use a founding ticket.
     #[command(after_help = found::EXAMPLES)]
     Found(found::FoundArgs),
     /// Move the primary role for all keys of a lost Region, or for one key, to another Region.
