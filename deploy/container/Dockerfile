@@ -5,14 +5,15 @@ FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends cmake && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p meridian
+# Like the other packages, without the flags that the simulation needs.
+RUN RUSTFLAGS= cargo build --profile dist --locked -p meridian
 
 FROM debian:bookworm-slim
 # Backups to S3 and identity providers need the public certificate authorities.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN groupadd --system --gid 10001 meridian \
     && useradd --system --uid 10001 --gid 10001 --home-dir /var/lib/meridian --create-home meridian
-COPY --from=build /src/target/release/meridian /usr/local/bin/meridian
+COPY --from=build /src/target/dist/meridian /usr/local/bin/meridian
 USER 10001:10001
 VOLUME /var/lib/meridian
 EXPOSE 8101 8102 9101

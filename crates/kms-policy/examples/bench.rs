@@ -1,5 +1,5 @@
-//! Time per decision: `cargo run --release -p kms-policy --example bench`. Prints one line per
-//! case.
+//! Time per decision: `cargo run --profile dist -p kms-policy --example bench`.
+//! Prints one line per case.
 
 #![expect(clippy::expect_used, reason = "its inputs are its own")]
 

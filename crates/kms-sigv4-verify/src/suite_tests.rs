@@ -167,7 +167,7 @@ fn botocore_cases() -> Vec<Case> {
 }
 
 #[test]
-#[cfg_attr(not(sigv4_suite), ignore = "the published SigV4 suite is absent")]
+#[cfg_attr(not(sigv4_suite), ignore = "set MERIDIAN_SIGV4_SUITE to AWS's suite")]
 fn signed_requests_of_the_suite_verify() {
     check_signed(suite_cases());
 }
@@ -178,7 +178,7 @@ fn signed_requests_of_botocore_verify() {
 }
 
 #[test]
-#[cfg_attr(not(sigv4_suite), ignore = "the published SigV4 suite is absent")]
+#[cfg_attr(not(sigv4_suite), ignore = "set MERIDIAN_SIGV4_SUITE to AWS's suite")]
 fn bare_requests_of_the_suite_are_signed_alike() {
     check_signer(suite_cases());
 }
@@ -189,7 +189,7 @@ fn bare_requests_of_botocore_are_signed_alike() {
 }
 
 #[test]
-#[cfg_attr(not(sigv4_suite), ignore = "the published SigV4 suite is absent")]
+#[cfg_attr(not(sigv4_suite), ignore = "set MERIDIAN_SIGV4_SUITE to AWS's suite")]
 fn presigned_requests_of_the_suite_verify() {
     check_presigned(suite_cases());
 }

@@ -1,7 +1,5 @@
 //! Two histories never serve as one Region, whichever disks are emptied or put back.
 
-#![cfg(tokio_unstable)]
-
 use kms_sim::{Bug, run_empty_disks};
 
 fn seeds() -> std::ops::RangeInclusive<u64> {

@@ -1,7 +1,5 @@
 //! No request succeeds after its Region has confirmed a stop, or after the deadline of a bound.
 
-#![cfg(tokio_unstable)]
-
 use kms_sim::{Bug, run_key_stops};
 
 #[test]

@@ -4,7 +4,6 @@
 //! What is known of each, and the few that only `kms-model` finds, is in
 //! docs/internals/verification.md.
 
-#![cfg(tokio_unstable)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests")]
 
 use kms_sim::{Bug, Clients, Fault, Options, Shape, Show, run};

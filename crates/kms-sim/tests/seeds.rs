@@ -1,10 +1,5 @@
 //! A few seeds with everything that can go wrong, and whether a seed is a run.
-//!
-//! Needs `RUSTFLAGS="--cfg tokio_unstable"`: tokio's own random numbers cannot be seeded without
-//! (docs/adr/0020), and a seed that is another run each time proves little. `tests/run --only sim`
-//! has a build of its own for it.
 
-#![cfg(tokio_unstable)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests")]
 
 use kms_sim::{Clients, Fault, Options, Shape, Summary, Sweep, run, sweep};
@@ -192,4 +187,10 @@ fn what_a_hostile_region_says_harms_nobody() {
         let summary = good_runs(2, options);
         assert!(summary.lies > 50, "{}", summary.lies);
     }
+}
+
+#[test]
+#[cfg(not(tokio_unstable))]
+fn seeds_control_tokio() {
+    panic!("RUSTFLAGS replaces the flags of .cargo/config.toml: add `--cfg tokio_unstable` to it");
 }

@@ -66,7 +66,7 @@ fn of_source_tree() -> Vec<PathBuf> {
         return Vec::new();
     };
     newest_first(
-        ["release", "debug"]
+        ["dist", "release", "quick", "debug"]
             .map(|profile| tree.join("target").join(profile).join(NAME))
             .to_vec(),
     )

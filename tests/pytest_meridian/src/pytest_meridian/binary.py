@@ -7,7 +7,7 @@ import sys
 
 # This file, in an editable installation, lies in Meridian's source tree.
 SOURCE_TREE = pathlib.Path(__file__).resolve().parents[4]
-BUILDS = [SOURCE_TREE / "target" / profile / "meridian" for profile in ("release", "quick", "debug")]
+BUILDS = [SOURCE_TREE / "target" / profile / "meridian" for profile in ("dist", "release", "quick", "debug")]
 
 
 class BinaryNotFound(Exception):
