@@ -1,21 +1,22 @@
 """Nothing that a release offered to programs is removed. See tests/compat/interface/README.md."""
 
 import pytest
+import yaml
 
-from compat.interface import command_line, snapshot
+from compat.interface import command_line, control_api, snapshot
 from compat.interface.observers import OBSERVERS, observe
 from compat.interface.program import Program
+from harness import settings
 
 SECTIONS = [section for observer in OBSERVERS.values() for section in observer.sections]
+MARKS = dict.fromkeys(("test-runs", "long"), pytest.mark.slow)
 ADVICE = (
     "Programs written against a release must keep working: keep the old name beside the new one. If the old "
     "behaviour was wrong, record that in tests/compat/interface/corrections.toml."
 )
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.full] * (name == "long")) for name in OBSERVERS]
-)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=MARKS.get(name, ())) for name in OBSERVERS])
 def test_the_released_interface_is_still_there(binary, tmp_path, name):
     surface = observe(name, tmp_path)
     breaks = [line for section in OBSERVERS[name].sections for line in snapshot.breaks(section, surface[section])]
@@ -42,6 +43,27 @@ def test_removals_and_new_requirements_are_breaks_and_other_additions_are_not():
     assert snapshot.breaks("commands", recorded | {requirement}) == [f"new requirement: {requirement}"]
     additions = {"meridian local down --new takes a value", "meridian new", "meridian new requires --file"}
     assert snapshot.breaks("commands", (recorded | additions) - {"meridian server requires --config"}) == []
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_break"),
+    [
+        ("/v1/promotions:", "/v1/promote:", True),
+        ("required: [lost]", "required: [lost, in]", True),
+        ("required: [lost]", "required: []", False),
+        ("required: [calls]", "required: []", True),
+        ("required: [calls]", "required: [calls, new]", False),
+        ("name: after,", "name: after, required: true,", True),
+        ("[kill, stop,", "[stop,", True),
+        ("[kill, stop,", "[new, kill, stop,", False),
+        ("one_way: { type: boolean }", "one_way: { type: string }", True),
+    ],
+)
+def test_a_change_of_the_control_api_is_a_break_only_if_a_client_can_fail(old, new, is_break):
+    text = (settings.ROOT / "proto" / "control-api.yaml").read_text()
+    assert old in text
+    facts = set(control_api.describe(yaml.safe_load(text.replace(old, new))))
+    assert bool(snapshot.breaks("control-api-description", facts)) == is_break
 
 
 def test_a_name_that_has_become_a_hidden_alias_is_still_found(binary, tmp_path):

@@ -11,6 +11,7 @@ from compat.interface.program import Program
 from compat.interface.recorder import Recorder
 from harness import clients
 from harness.cluster import Cluster, wait_until
+from harness.watch import Watcher
 
 HOME, SECOND, WITNESS, GUEST = "us-east-1", "eu-west-1", "eu-central-1", "sa-east-1"
 ROOT = "000000000000"
@@ -27,6 +28,8 @@ def observe(program: Program) -> snapshot.Surface:
         key = create_keys(cluster)
         read_status(recorder, key)
         read_audit_log(recorder)
+        watch_audit_log(recorder, cluster)
+        compare_and_stop_keys(recorder, key)
         use_files_and_backups(recorder, cluster)
         inject_faults(recorder)
         cluster.wait_ready(HOME, SECOND, WITNESS)
@@ -77,10 +80,13 @@ def create_keys(cluster: Cluster) -> str:
 def read_status(recorder: Recorder, key: str) -> None:
     recorder.query("local env")
     recorder.run("local hosts")
+    recorder.query("local calls")
     recorder.run("local logs", "-n", 1)
     recorder.query("local clock show")
     recorder.query("region status", until=lambda regions: all(region.get("backup", True) for region in regions[:2]))
     recorder.query("local status")
+    recorder.query("status")
+    recorder.query("key list", "--in", HOME)
     recorder.query("region clock", "--in", HOME)
     recorder.query("region upgrade", "--in", HOME)
     recorder.query("region registers", "--in", HOME, "--key", key)
@@ -109,12 +115,36 @@ def read_audit_log(recorder: Recorder) -> None:
         recorder.query("audit verify")
 
 
+def watch_audit_log(recorder: Recorder, cluster: Cluster) -> None:
+    if built_in := recorder.run("audit watch", "--check", case="check"):
+        recorder.facts |= {f"audit watch has the built-in rule {name}" for name in built_in["rules"]}
+        rules = recorder.program.write("rules.json", json.dumps({"detail": {"eventName": ["Encrypt"]}}))
+        with Watcher(cluster, recorder.program.directory, "--rules", rules, "--since", "1h", "--in", HOME) as watcher:
+            alerts = wait_until(lambda: [it for it in watcher.alerts() if it["source"] == "aws.kms"], "an alert")
+        recorder.document("audit watch", alerts[0])
+
+
 def find(value: Any, name: str) -> Any:
     """The first field of this name, at any depth."""
     if isinstance(value, dict) and name in value:
         return value[name]
     inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
     return next(filter(None, (find(item, name) for item in inner)), None)
+
+
+def compare_and_stop_keys(recorder: Recorder, key: str) -> None:
+    """The replica lacks the key's alias."""
+    recorder.query("key diff", key, case="different", fails=True)
+    recorder.query("key sync", key, "--from", HOME, "--plan", case="plan")
+    recorder.run("key sync", key, "--from", HOME, case="unconfirmed", fails=True)
+    recorder.run("key sync", key, "--from", HOME, "--confirm", key)
+    recorder.query("key diff", key)
+    timeout = ("--timeout", "60s")
+    recorder.run("key bound", key, "1h", *timeout)
+    recorder.run("key stop", key, *timeout)
+    recorder.query("key status", key, *timeout)
+    recorder.run("key resume", key, *timeout)
+    recorder.run("key bound", key, "off", *timeout, case="off")
 
 
 def use_files_and_backups(recorder: Recorder, cluster: Cluster) -> None:

@@ -25,6 +25,7 @@ def observe(program: Program) -> snapshot.Surface:
         "key stores": ("server", "--config", "node.toml", "--node-data-dir", "data", "--key-stores", FILE),
         "seed": ("local", "up", "--stop-on-stdin-eof", "--wipe", "--seed", FILE),
         "site": ("drill", "run", "leader-loss", "--dry-run", "--on", FILE),
+        "test": ("test", "--config", FILE, "--", "true"),
     }
     configuration = {f"{name}: {key}" for name, command in formats.items() for key in keys(program, command, [])}
     return {"configuration": configuration, "drill-steps": set(keys(program, ("drill", "show", FILE), []))}

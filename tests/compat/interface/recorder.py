@@ -67,7 +67,8 @@ class Recorder:
 
     def _sample(self, command: str, words: tuple, case: str, as_json: bool) -> tuple[set[str], Any, str]:
         label = label_of(command, case)
-        result = self.program.run(*command.split(), *words, *(["--json"] if as_json else []))
+        end = words.index("--") if "--" in words else len(words)
+        result = self.program.run(*command.split(), *words[:end], *(["--json"] if as_json else []), *words[end:])
         # An earlier release may lack the command or one of its flags.
         if result.returncode == USAGE_ERROR and "usage error" not in case:
             print(f"{label}: {result.stderr.splitlines()[0]}", file=sys.stderr)

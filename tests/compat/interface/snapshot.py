@@ -13,7 +13,7 @@ DIRECTORY = pathlib.Path(__file__).parent
 # Additions are harmless, except these: a new required argument breaks every existing caller.
 REQUIRES = " requires "
 # Facts that depend on the machine or on chance, and are never added.
-UNSTABLE = re.compile(r" prints \.(machine\.\w+ is |counts\.errors\.)")
+UNSTABLE = re.compile(r" prints \.(machine\.\w+ is |counts\.errors\.)|^GET /v1/status.*\.(last_refusal is|refused\.)")
 
 # Facts by the name of their section.
 Surface = dict[str, set[str]]

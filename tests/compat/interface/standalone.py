@@ -5,7 +5,9 @@ import json
 from compat.interface import snapshot
 from compat.interface.program import Program
 from compat.interface.recorder import Recorder
+from compat.stored import archive
 from harness import emulator, planted
+from harness.machines import Machines
 from harness.seeded_account import SeededAccount
 
 # Every kind of entry of a report comes up: a fault, a promotion, a checkpoint and a target.
@@ -51,6 +53,9 @@ def observe_offline(program: Program) -> snapshot.Surface:
     recorder.run("cert operator", "admin", *signed)
     recorder.run("cert renew", "certificates/node-1.pem", "--ca-dir", "pki")
     recorder.run("cert status", "pki", "certificates")
+    recorder.run("cert api-authority", "kms.example", "--output", "api-pki")
+    recorder.run("cert api", "kms.example", "--ca-dir", "api-pki", "--output", "api")
+    recorder.run("twin sample")
     recorder.run("region prepare", "us-east-1", "--output", "prepared")
     recorder.run("region prepare", "us-east-1", *signed[:2], "--output", "certified", "--nodes", 1, case="certificates")
     policy = program.run("twin", "policy").stdout
@@ -58,6 +63,20 @@ def observe_offline(program: Program) -> snapshot.Surface:
         recorder.document("twin policy", json.loads(policy))
     for drill in recorder.run("drill list")["drills"]:
         recorder.run(f"drill show {drill['name']}", as_json=False)
+    archive.unpack(archive.path_of("843016f", "local"), program.directory / "old")
+    recorder.run("migrate", "--data-dir", "old/deployment", "--to", "migrated")
+    return {recorder.section: recorder.facts}
+
+
+def observe_founding(program: Program) -> snapshot.Surface:
+    """Runs `init`, `server` and `region found`, as a deployment script does."""
+    recorder = Recorder(program, "output-founding")
+    machines = Machines(program.directory / "deployment", "--region", "us-east-1=127.0.96.1")
+    try:
+        machines.start("us-east-1-node-1")
+        recorder.run("region found", "--in", "us-east-1", "--operator", machines.output / "operator")
+    finally:
+        machines.end()
     return {recorder.section: recorder.facts}
 
 
