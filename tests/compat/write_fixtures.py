@@ -19,7 +19,7 @@ import tempfile
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from compat.migration import interrupted
-from compat.stored import archive, key_stores
+from compat.stored import archive, key_stores, restrictions, services, watch
 from compat.stored.calls import to_json
 from compat.stored.clock import Clock
 from compat.stored.content import CONTEXT, MESSAGE, Content
@@ -33,7 +33,7 @@ RELEASES = list(releases.COMMITS)
 
 
 def since(first: str, release: str) -> bool:
-    return RELEASES.index(release) >= RELEASES.index(first)
+    return release in releases.since(first)
 
 
 def first_port(release: str) -> int:
@@ -74,8 +74,7 @@ def write_local(release: str, root: pathlib.Path) -> Content:
                 cluster.operator("node", "transfer-leader", node, "--in", region)
             cluster.operator("node", "snapshot", "--in", region)
             wait_for_snapshot(cluster.directory / region / f"node-{node}")
-        content.add_late_changes()
-        content.finish()
+        finish(content, release)
     finally:
         cluster.stop()
     return content
@@ -96,8 +95,15 @@ def write_production(release: str, root: pathlib.Path) -> Content:
             fill_audit_file(content, region)
         region.operator("node", "snapshot")
         wait_for_snapshot(region.config.parent)
-        content.add_late_changes()
-        content.finish()
+        finish(content, release)
+        if since("01c2dc39", release):
+            create_backup(region, root / "manual-backups")
+    if since("01c2dc39", release):
+        files = sorted([*root.rglob("*.backup"), *root.rglob("*.changes")])
+        content.details["backups"] = {
+            str(file.relative_to(root)): json.loads(region.run("backup", "show", file, "--json").stdout)
+            for file in files
+        }
     if has_backups:
         passphrase = write_secret(root / "passphrase", "the passphrase of a fixture\n")
         sealed = shutil.copy(region.directory / NODE / "root.key", root / "sealed-root.key")
@@ -121,6 +127,52 @@ def write_key_stores(release: str, root: pathlib.Path) -> Content:
     return content
 
 
+def write_killed(release: str, root: pathlib.Path) -> Content:
+    """A Region of one node that was killed just after a change, with records in its audit journal and its outbox."""
+    region = ProductionRegion(root / DEPLOYMENT, releases.binary(release), Clock())
+    configure_with_init(release, region, host=f"127.0.95.{RELEASES.index(release)}")
+    with region:
+        content = Content(region)
+        content.use(content.create_key("changed"))
+        changed = content.kms.update_key_description(KeyId=content.keys["changed"], Description="the last change")
+        region.kill()
+    content.reads.clear()
+    content.details["last_request"] = changed["ResponseMetadata"]["RequestId"]
+    return content
+
+
+def write_watch(release: str, root: pathlib.Path) -> Content:
+    """Two Regions of one node, and the checkpoint of a watcher that stopped before they did."""
+    cluster = LocalCluster(root / DEPLOYMENT, releases.binary(release), Clock())
+    try:
+        cluster.start("--regions", f"{HOME},{REPLICA}", "--nodes", 1, "--port", first_port(release) + 30)
+        content = Content(cluster)
+        watch.add(content, root)
+        content.finish()
+    finally:
+        cluster.stop()
+    return content
+
+
+def write_services(release: str, root: pathlib.Path) -> Content:
+    """Two Regions of one node in front of an emulator, with an advanced clock and a snapshot for `local reset`."""
+    cluster = LocalCluster(root / DEPLOYMENT, releases.binary(release), Clock())
+    shape = ["--regions", f"{HOME},{REPLICA}", "--nodes", 1, "--port", first_port(release) + 40]
+    with services.running_emulator(root, cluster.clock) as url:
+        try:
+            cluster.start(*shape, "--services", url)
+            content = Content(cluster)
+            resources = services.ServiceResources(content)
+            resources.add_all()
+            cluster.operator("local", "snapshot")
+            content.create_key("after the snapshot")
+            content.finish()
+            resources.add_pending_replication()
+        finally:
+            cluster.stop()
+    return content
+
+
 def add_common(content: Content, release: str) -> None:
     content.add_identities()
     if since("35d5bb8f", release):
@@ -131,6 +183,24 @@ def add_common(content: Content, release: str) -> None:
         content.deployment.operator("domain-key", "rotate", "--in", HOME)
     content.add_imported_material()
     content.add_multi_region_keys()
+    if since("01c2dc39", release):
+        content.add_common_aws_policy()
+        restrictions.add(content)
+
+
+def finish(content: Content, release: str) -> None:
+    """Makes the changes that follow the snapshot, and records the responses."""
+    content.add_late_changes()
+    if since("01c2dc39", release):
+        restrictions.add_late_stop(content)
+        restrictions.record(content)
+    content.finish()
+
+
+def create_backup(region: ProductionRegion, output: pathlib.Path) -> None:
+    output.mkdir()
+    recipient = region.directory / "operator" / "backup.key.pub"
+    region.operator("backup", "create", "--in", HOME, "--recipient", recipient, "--output", output)
 
 
 def generate_without_data(cluster: LocalCluster, *shape: object) -> None:
@@ -146,6 +216,7 @@ def generate_without_data(cluster: LocalCluster, *shape: object) -> None:
 def configure_with_init(release: str, region: ProductionRegion, host: str) -> None:
     command = [str(region.binary), "init", "--output", str(region.directory), "--region", f"{HOME}={host}"]
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+    region.needs_founding = release == "01c2dc39"
     (region.directory / "backups").mkdir()
     # Clients have the machine's clock, by which the certificate of the API will expire: they use plain HTTP.
     text = region.config.read_text().replace("plain_http = false", "plain_http = true")
@@ -191,6 +262,9 @@ KINDS = {
     "local": (write_local, "843016f"),
     "production": (write_production, "843016f"),
     "key-stores": (write_key_stores, "35d5bb8f"),
+    "killed": (write_killed, "01c2dc39"),
+    "watch": (write_watch, "01c2dc39"),
+    "services": (write_services, "01c2dc39"),
 }
 
 
@@ -204,6 +278,7 @@ def write(release: str, kind: str) -> None:
             "keys": content.keys,
             "credentials": content.credentials,
             "calls": content.reads + content.uses,
+            "details": content.details,
         }
         (root / MANIFEST).write_text(to_json(manifest))
         path = archive.path_of(release, kind)

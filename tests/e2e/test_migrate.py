@@ -15,7 +15,7 @@ from compat.migration import interrupted
 from compat.stored import expiry, fixture
 from compat.stored.calls import differences
 from compat.stored.deployment import HOME, NODE, REPLICA, WITNESS, ProductionRegion
-from harness import kill_points, settings
+from harness import kill_points, releases, settings
 from harness.clients import wait_primary, wait_state
 from harness.cluster import wait_until
 
@@ -150,7 +150,7 @@ def test_a_local_cluster_is_whole_and_its_keys_rotate_replicate_and_survive_a_pr
     assert fingerprint(local.directory) == before
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_local_cluster_is_migrated_five_years_later(local, tmp_path):
     clock = local.clock(expiry.FIVE_YEARS)
     migrate(local, "--data-dir", local.directory, "--to", tmp_path / "new", clock=clock)
@@ -328,7 +328,7 @@ def test_a_local_cluster_names_the_release_and_the_command_and_touches_nothing(l
     assert "release 843016f" in error and f"meridian migrate --data-dir '{local.directory}'" in error
 
 
-@pytest.mark.parametrize("release", ["bde43bdd", "35d5bb8f"])
+@pytest.mark.parametrize("release", releases.since("bde43bdd"))
 def test_data_of_a_later_release_needs_no_migration(binary, release, tmp_path):
     with fixture.unpack(release, "production", tmp_path) as stored:
         command = ["migrate", "--config", stored.directory / NODE / "meridian.toml", "--to", tmp_path / "new"]

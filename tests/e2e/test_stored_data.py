@@ -9,7 +9,7 @@ import shutil
 
 import pytest
 
-from compat.stored import expiry, fixture, key_stores
+from compat.stored import expiry, fixture, key_stores, restrictions
 from compat.stored.calls import differences
 from compat.stored.content import CONTEXT
 from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS
@@ -17,29 +17,34 @@ from harness import releases, settings
 from harness.clients import key_state
 from harness.cluster import wait_until
 
-RELEASES = [release for release in releases.COMMITS if release != "843016f"]
+RELEASES = releases.since("bde43bdd")
+# Every release opens, and restores its backup, in each run. Other tests repeat for the older releases only in CI.
+older_releases_are_slow = pytest.mark.parametrize(
+    "release", [pytest.param(name, marks=[pytest.mark.slow] * (name != releases.LATEST)) for name in RELEASES]
+)
 # Of two uses of a key within one second, bde43bdd kept the first by mistake. Replaying its log gives the second.
 CORRECTED_IN_REPLAY = {"bde43bdd": {fixture.USAGE}}
 # What each release's own `backup verify` read from the header of its newest backup.
 BACKUP_HEADERS = {
-    "bde43bdd": {"log_index": 104, "identity_records": 13},
-    "35d5bb8f": {"log_index": 94, "identity_records": 15},
+    "bde43bdd": {"keys": 12, "log_index": 104, "identity_records": 13},
+    "35d5bb8f": {"keys": 12, "log_index": 94, "identity_records": 15},
+    "01c2dc39": {"keys": 18, "log_index": 131, "identity_records": 18},
 }
 
 
 @pytest.fixture(params=RELEASES)
-def release(request, binary):
+def release(request):
     return request.param
 
 
 @pytest.fixture
-def local(release, tmp_path):
+def local(binary, release, tmp_path):
     with fixture.unpack(release, "local", tmp_path) as stored:
         yield stored
 
 
 @pytest.fixture
-def production(release, tmp_path):
+def production(binary, release, tmp_path):
     with fixture.unpack(release, "production", tmp_path) as stored:
         yield stored
 
@@ -99,9 +104,11 @@ def test_the_comparison_allows_new_fields_and_nothing_else(found, count):
     assert len(list(differences({"Keys": [{"Id": "a"}]}, found))) == count
 
 
+@older_releases_are_slow
 def test_a_cluster_opens_whole_before_and_after_its_feature_level_is_raised(local, release):
     with local.deployment(local.clock()) as cluster:
         local.compare(cluster)
+        restrictions.compare(local, cluster)
         local.compare_audit(cluster)
         if release != "bde43bdd":  # Which had neither countersigned audit logs nor `meridian encrypt`.
             verify_audit_logs(local, cluster)
@@ -110,6 +117,7 @@ def test_a_cluster_opens_whole_before_and_after_its_feature_level_is_raised(loca
             raise_feature_level(cluster, region)
     with cluster:
         local.compare(cluster, without={fixture.USAGE})
+        restrictions.compare(local, cluster)
         local.compare_audit(cluster)
         assert cluster.operator("node", "compare", "--in", HOME)["same"]
         # The Regions still agree on changes to the old records.
@@ -120,11 +128,13 @@ def test_a_cluster_opens_whole_before_and_after_its_feature_level_is_raised(loca
     assert_nothing_was_set_aside(local)
 
 
+@pytest.mark.slow
 def test_a_cluster_is_rebuilt_whole_from_its_logs(local, release):
     # Node 1 of each Region replays its whole log. The others start from their snapshots, and must agree with it.
     remove(local, "*/node-*/data/state", "*/node-1/data/snapshots")
     with local.deployment(local.clock()) as cluster:
         local.compare(cluster, without=CORRECTED_IN_REPLAY.get(release, ()))
+        restrictions.compare(local, cluster)
         # The nodes store the uses of this comparison within a second, which replace the earlier ones.
         command = ["node", "compare", "--in", HOME, *cluster.operator_flags()]
         wait_until(lambda: cluster.run(*command, check=False).returncode == 0, "all nodes have the same state")
@@ -132,14 +142,16 @@ def test_a_cluster_is_rebuilt_whole_from_its_logs(local, release):
     assert_nothing_was_set_aside(local)
 
 
+@older_releases_are_slow
 def test_a_region_is_rebuilt_whole_from_its_snapshot(production, release):
     remove(production, f"{NODE}/data/state")
     with production.deployment(production.clock()) as region:
         production.compare(region, without=CORRECTED_IN_REPLAY.get(release, ()))
+        restrictions.compare(production, region)
     assert_nothing_was_set_aside(production)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_cluster_opens_five_years_later(local):
     cluster = local.deployment(local.clock(expiry.FIVE_YEARS))
     expiry.renew_certificates(local, cluster, "*/node-*/node.pem")
@@ -147,6 +159,7 @@ def test_a_cluster_opens_five_years_later(local):
     with cluster:
         # The Regions confirm each other's clocks, so no operator has to.
         expiry.compare_after_five_years(local, cluster)
+        restrictions.compare(local, cluster)
         local.compare_audit(cluster)
     assert_nothing_was_set_aside(local)
 
@@ -158,6 +171,7 @@ def test_a_production_region_opens_whole_with_its_sealed_root_key(production):
     try:
         unlock(region, "--passphrase-file", production.root / "passphrase")
         production.compare(region)
+        restrictions.compare(production, region)
         production.compare_audit(region)
         raise_feature_level(region, HOME)
         region.stop()
@@ -181,6 +195,7 @@ def unlock(region, *flags):
     region.wait_for("ready")
 
 
+@older_releases_are_slow
 def test_a_production_region_opens_five_years_later(production):
     region = production.deployment(production.clock(expiry.FIVE_YEARS))
     assert expiry.days_left(region, f"{NODE}/node.pem") == [0]
@@ -193,12 +208,13 @@ def test_a_production_region_opens_five_years_later(production):
         assert key_state(region.client(), production.keys["pending deletion"]) == "PendingDeletion"
         region.operator("region", "clock", "--confirm", HOME)
         expiry.compare_after_five_years(production, region)
+        restrictions.compare(production, region)
         production.compare_audit(region)
     assert_nothing_was_set_aside(production)
 
 
-@pytest.mark.parametrize("release", [release for release in RELEASES if release != "bde43bdd"])
-@pytest.mark.parametrize("source", ["state", "log"])
+@pytest.mark.parametrize("release", releases.since("35d5bb8f"))
+@pytest.mark.parametrize("source", ["state", pytest.param("log", marks=pytest.mark.slow)])
 def test_custom_key_stores_and_a_root_key_in_tokens_open(binary, release, source, tmp_path):
     with fixture.unpack(release, "key-stores", tmp_path) as stored:
         if source == "log":
@@ -215,8 +231,18 @@ def test_a_backup_restores_whole(production, release):
     backups, key = production.directory / "backups", production.directory / "authority" / "backup.key"
     assert list(backups.glob("*.backup")) and list(backups.glob("*.changes"))
     about = json.loads(region.run("backup", "verify", backups, "--key", key, "--json").stdout)["about"]
-    counts = {"generation": 1, "keys": 12, "multi_region_keys": 1, **BACKUP_HEADERS[release]}
+    counts = {"generation": 1, "multi_region_keys": 1, **BACKUP_HEADERS[release]}
     assert {name: about[name] for name in counts} == counts
+    assert_restores_whole(production, region, backups)
+
+
+@pytest.mark.parametrize("release", releases.since("01c2dc39"))
+def test_a_manual_backup_restores_whole(production):
+    assert_restores_whole(production, production.deployment(production.clock()), production.root / "manual-backups")
+
+
+def assert_restores_whole(production, region, backups):
+    key = production.directory / "authority" / "backup.key"
     remove(production, f"{NODE}/data")
     for name in ("root.key", "signing.key"):
         (production.directory / NODE / name).unlink()
@@ -225,4 +251,5 @@ def test_a_backup_restores_whole(production, release):
     region.run("restore", backups, "--key", key, "--config", region.config, "--others", other, "--confirm", HOME)
     with region:
         production.compare(region, without={"pending deletion", "session", fixture.USAGE})
+        restrictions.compare(production, region)
         assert key_state(region.client(), production.keys["pending deletion"]) == "PendingDeletion"

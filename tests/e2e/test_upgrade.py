@@ -1,8 +1,8 @@
 """Feature levels, and a rolling upgrade from the previous release to this build and back.
 
 The test of feature levels runs this build alone, and limits the level that a node knows (`[local] knows_level`).
-The rolling upgrade runs two real binaries. The previous one is what MERIDIAN_PREVIOUS names or, with `--full`, the
-latest release, built from git history."""
+The rolling upgrade runs two real binaries. The previous one is what MERIDIAN_PREVIOUS names or, with `--full`, each
+release in `PREVIOUS`, built from git history."""
 
 import filecmp
 import json
@@ -23,6 +23,10 @@ REGION, OTHER = "us-east-1", "eu-west-1"
 NODES = [f"{REGION}-node-{number}" for number in (1, 2, 3)]
 OTHER_NODE = f"{OTHER}-node-1"
 SITE = f"{REGION}=127.0.79.1,127.0.79.2,127.0.79.3"
+# The latest release may have the feature level of this build. An upgrade from this one always raises the level.
+LOWER_LEVEL_RELEASE = "35d5bb8f"
+NAMED_BINARY = os.environ.get("MERIDIAN_PREVIOUS")
+PREVIOUS = [pytest.param(release, marks=pytest.mark.full) for release in (LOWER_LEVEL_RELEASE, releases.LATEST)]
 
 
 @pytest.fixture
@@ -41,13 +45,8 @@ def machines(binary, tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def previous() -> pathlib.Path:
-    if named := os.environ.get("MERIDIAN_PREVIOUS"):
-        path = pathlib.Path(named).resolve()
-    elif settings.FULL:
-        path = releases.binary(releases.LATEST)
-    else:
-        pytest.skip("only with --full, or with a binary in MERIDIAN_PREVIOUS")
+def previous(release) -> pathlib.Path:
+    path = pathlib.Path(NAMED_BINARY).resolve() if NAMED_BINARY else releases.binary(release)
     assert not filecmp.cmp(path, settings.BINARY, shallow=False), f"{path} is the build under test"
     return path
 
@@ -150,7 +149,8 @@ def test_a_feature_level_is_used_only_after_every_node_knows_it_and_an_operator_
     assert_same_state(machines)
 
 
-def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous_deployment, previous):
+@pytest.mark.parametrize("release", ["MERIDIAN_PREVIOUS"] if NAMED_BINARY else PREVIOUS)
+def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous_deployment, previous, release):
     machines = previous_deployment
     clients = [machines.kms(node, attempts=10) for node in NODES]
     other = machines.kms(OTHER_NODE, attempts=10)
@@ -211,10 +211,12 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
         replicate_and_rotate()
     assert_nothing_is_lost()
 
+    assert newest > level or release != LOWER_LEVEL_RELEASE
+    # The previous release refuses a raised level, and still serves if the confirmation had nothing to raise.
+    assert machines.stop(NODES[0]) == 0
+    machines.start(NODES[0], previous)
     if newest > level:
-        assert machines.stop(NODES[0]) == 0
-        machines.start(NODES[0], previous)
         assert_refuses_to_start(machines, NODES[0], level=newest, knows=level)
         machines.start(NODES[0])
-        machines.wait_ready()
-        assert_same_state(machines)
+    machines.wait_ready()
+    assert_same_state(machines)

@@ -15,6 +15,7 @@ COMMITS = {
     "843016f": "843016f2ab5506d5209754a8030bdef68f8e1841",
     "bde43bdd": "bde43bdd54b411fdb991d862b0c2bcc9ef179349",
     "35d5bb8f": "35d5bb8f689d6336ecbe1ae409bc63cbaf6ca9b6",
+    "01c2dc39": "01c2dc3908746388d8eb20b33a8c5eb16d27dd71",
 }
 LATEST = list(COMMITS)[-1]
 
@@ -24,6 +25,12 @@ BUILD_VARIABLES = ("RUSTC_WRAPPER", "RUSTC_WORKSPACE_WRAPPER", "RUSTFLAGS", "RUS
 
 class BuildError(Exception):
     """A release could not be built."""
+
+
+def since(first: str) -> list[str]:
+    """Returns `first` and every later release."""
+    names = list(COMMITS)
+    return names[names.index(first) :]
 
 
 def binary(release: str) -> pathlib.Path:

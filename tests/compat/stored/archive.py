@@ -10,7 +10,7 @@ DATA = pathlib.Path(__file__).resolve().parents[1] / "data"
 PLACEHOLDER = b"@FIXTURE@"
 CONFIGURATION = "meridian.toml"
 # Diagnostic output and the files of running processes.
-EXCLUDED = (".log", ".pid", ".sock", "console.json")
+EXCLUDED = (".log", ".pid", ".sock", "console.json", "control.json")
 
 
 def path_of(release: str, kind: str) -> pathlib.Path:

@@ -35,6 +35,8 @@ class Call:
             return {"Error": error.response["Error"]["Code"]}
         del response["ResponseMetadata"]
         assert not response.get("Truncated") and not response.get("IsTruncated"), f"{self} has a second page"
+        if "Body" in response:
+            response["Body"] = response["Body"].read()
         if "Policy" in response and self.service == "kms":
             # Releases differ in the white space of a key policy.
             response["Policy"] = json.loads(response["Policy"])

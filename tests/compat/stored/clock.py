@@ -58,3 +58,5 @@ class _Signer(SigV4Auth):
     def _modify_request_before_signing(self, request: AWSRequest) -> None:
         request.context["timestamp"] = self.clock.now().strftime(SIGV4_TIMESTAMP)
         super()._modify_request_before_signing(request)
+        if self._service_name == "s3":
+            request.headers["X-Amz-Content-SHA256"] = self.payload(request)

@@ -40,6 +40,8 @@ class Content:
         # Calls that use a key or a credential, and calls that only read. The first kind changes what the second reads.
         self.uses: list[Call] = []
         self.reads: list[Call] = []
+        # Other expected values for the manifest, by topic.
+        self.details: dict[str, Any] = {}
 
     def add_every_key_spec(self) -> None:
         for usage, specs in SPECS.items():
@@ -158,6 +160,16 @@ class Content:
                 call = Call(caller, "get_caller_identity", {}, "sts", region, self.credentials[caller])
                 wait_until(lambda call=call: "Arn" in call.send(self.deployment), f"{region} knows {caller}")
                 self.record(call)
+
+    def add_common_aws_policy(self) -> None:
+        """Adds a user whose only permissions come from an AWS managed policy of feature level 5."""
+        user, key = {"UserName": "secrets"}, {"KeyId": self.keys["shared"]}
+        self.iam.create_user(**user)
+        self.iam.attach_user_policy(**user, PolicyArn="arn:aws:iam::aws:policy/SecretsManagerReadWrite")
+        credentials = self.credentials["secrets"] = identities.keys_of(self.iam.create_access_key(**user))
+        self.reads.append(Call("identities", "list_attached_user_policies", user, "iam"))
+        self.record(Call("secrets", "describe_key", key, credentials=credentials))
+        self.record(Call("secrets", "list_grants", key, credentials=credentials), "AccessDeniedException")
 
     def add_key_states(self) -> None:
         kms, keys = self.kms, self.keys
@@ -338,7 +350,7 @@ class Content:
         for region in (HOME, *replicas):
             self.use(name, region)
 
-    def replicate(self, name: str, imported: bytes | None = None) -> None:
+    def replicate(self, name: str, imported: bytes | None = None, record: bool = True) -> None:
         key, replica = self.keys[name], self.deployment.client(region=REPLICA)
         replica_tags = [{"TagKey": "role", "TagValue": "replica"}]
         self.kms.replicate_key(KeyId=key, ReplicaRegion=REPLICA, Description=f"replica of {name}", Tags=replica_tags)
@@ -347,7 +359,7 @@ class Content:
             imports.import_material(replica, key, imported)
         wait_state(replica, key)
         self.add_reads(name, REPLICA)
-        self.use(name, REPLICA)
+        self.use(name, REPLICA, record)
 
     def arn(self, resource: str) -> str:
         return f"arn:aws:iam::{self.account}:{resource}"

@@ -28,7 +28,8 @@ class Deployment(abc.ABC):
         self.directory, self.binary, self.clock = directory, binary, clock
         self.log = directory.with_name(f"{directory.name}.log")
         self.environment = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true", "MIMALLOC_ALLOW_THP": "0"}
-        self.environment |= clock.environment
+        # The temporary directory is on tmpfs on many systems.
+        self.environment |= {"MERIDIAN_ALLOW_VOLATILE_DATA_DIR": "1", **clock.environment}
         self._process: subprocess.Popen[bytes] | None = None
         self._clients: dict[tuple[str, ...], Any] = {}
 
@@ -82,6 +83,11 @@ class Deployment(abc.ABC):
             finally:
                 process.kill()
 
+    def kill(self) -> None:
+        if self._process:
+            self._process.kill()
+        self.stop()
+
     def __enter__(self) -> Self:
         try:
             self.start()
@@ -126,6 +132,8 @@ class ProductionRegion(Deployment):
     """A Region of one node, in the layout of `meridian init`."""
 
     regions = (HOME,)
+    # Whether the first start waits for `meridian region found`.
+    needs_founding = False
 
     @property
     def config(self) -> pathlib.Path:
@@ -133,6 +141,10 @@ class ProductionRegion(Deployment):
 
     def start(self) -> None:
         self.spawn()
+        if self.needs_founding:
+            self.needs_founding = False
+            self.wait_for("health")
+            self.run("region", "found", "--in", HOME, "--operator", self.directory / "operator")
         self.wait_for("ready")
 
     def spawn(self) -> None:

@@ -22,6 +22,8 @@ DEPLOYMENT = "deployment"
 USAGE = "usage"
 # The subject of ListKeys and ListAliases for a whole Region.
 LISTINGS = "listings"
+# The kinds of fixture that hold a directory of `meridian local up`.
+LOCAL_KINDS = ("local", "watch", "services")
 
 
 class Fixture:
@@ -35,6 +37,7 @@ class Fixture:
         self.keys: dict[str, str] = manifest["keys"]
         self.credentials: dict[str, dict[str, str]] = manifest["credentials"]
         self.calls: list[Call] = manifest["calls"]
+        self.details: dict[str, Any] = manifest.get("details", {})
         # Read before another build can touch the files.
         files = audit.files_in(self.directory, "**/data/audit/audit-*")
         self.audit_records = [json.loads(line) for file in files for line in audit.whole_lines(file)]
@@ -45,7 +48,7 @@ class Fixture:
 
     def deployment(self, clock: Clock, directory: pathlib.Path | None = None) -> Any:
         """Returns the current build, not yet started, on the fixture's directory or on one made from it."""
-        runner = LocalCluster if self.kind == "local" else ProductionRegion
+        runner = LocalCluster if self.kind in LOCAL_KINDS else ProductionRegion
         return runner(directory or self.directory, settings.BINARY, clock)
 
     def recorded(self, subject: str, operation: str) -> list[Call]:
