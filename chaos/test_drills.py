@@ -6,11 +6,11 @@ import pytest
 from harness import settings
 from harness.cluster import meridian
 
-RUNS = settings.rounds("drills", 0, 100)
-ROTATIONS = settings.rounds("rotations", 0, 1000)
+RUNS = settings.rounds("drills", 1, 100)
+ROTATIONS = settings.rounds("rotations", 1, 1000)
 
 
-@pytest.mark.skipif(not RUNS, reason="long; tests/e2e/test_drill.py loses one Region")
+@pytest.mark.full
 def test_region_loss_in_a_row(binary, tmp_path):
     flags = ["--quick", "--repeat", RUNS, "--seed", settings.SEED, "--json", "--store", tmp_path / "store"]
     result = meridian("drill", "region-loss", *flags, timeout_s=120 + 60 * RUNS, check=False)
@@ -25,7 +25,7 @@ def test_region_loss_in_a_row(binary, tmp_path):
         print(f"{name}: p50 {spread['p50_ms']} ms, p99 {spread['p99_ms']} ms, most {spread['max_ms']} ms")
 
 
-@pytest.mark.skipif(not ROTATIONS, reason="long; tests/e2e/test_drill.py rotates six times")
+@pytest.mark.full
 def test_rotations_under_random_partitions(binary, tmp_path):
     flags = ["--rotations", ROTATIONS, "--seed", settings.SEED, "--json", "--store", tmp_path / "store"]
     result = meridian("drill", "run", "rotation-under-fault", *flags, timeout_s=300 + 10 * ROTATIONS, check=False)

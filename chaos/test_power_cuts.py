@@ -56,7 +56,7 @@ def disk(tmp_path):
         disk = Disk(tmp_path)
         disk.mount()
     except (OSError, subprocess.CalledProcessError) as error:
-        pytest.skip(f"no file system can be mounted here: {error}")
+        pytest.skip(f"mounting a file system needs root: {error}")
     yield disk
     disk.unmount()
     disk.image.unlink()

@@ -1,9 +1,10 @@
 """Keeps compiled dependencies outside the clone, so that a fresh clone compiles only this project.
 
-An entry is a copy of the third-party part of `target/debug`. Each clone still has its own `target`, and cargo
+An entry is a copy of the third-party part of a profile's directory. Each clone still has its own `target`, and cargo
 still checks every unit, so an outdated entry costs time but cannot change a result.
 """
 
+import contextlib
 import hashlib
 import os
 import pathlib
@@ -13,11 +14,12 @@ import subprocess
 import tempfile
 import time
 import tomllib
+from collections.abc import Iterator
 
 LOCK_FILES = ("Cargo.lock", "examples/rust-envelope/Cargo.lock")
 # These change the compiled code in ways that cargo does not notice.
 COMPILER_FILES = ("tests/rustc",)
-MAX_ENTRIES = 3
+MAX_ENTRIES = 4
 # Entries are filled from their predecessors, so units of replaced dependencies must expire.
 MAX_UNIT_AGE_S = 90 * 24 * 3600
 UNIT_HASH = re.compile(r"-([0-9a-f]{16})(?:\.|$)")
@@ -29,15 +31,37 @@ def default_directory() -> pathlib.Path:
     return pathlib.Path(cache_home) / "meridian" / "dependencies"
 
 
-class DependencyCache:
-    """The entry for one toolchain and one set of lock files."""
+@contextlib.contextmanager
+def in_use(root: pathlib.Path, profiles: set[str]) -> Iterator[None]:
+    """Restores the profiles' dependencies, and saves them at the end."""
+    for profile in profiles:
+        with best_effort("restore"):
+            if entry := DependencyCache(root, default_directory(), profile).restore():
+                print(f"-- compiled dependencies come from {entry}", flush=True)
+    yield
+    for profile in profiles:
+        with best_effort("save"):
+            DependencyCache(root, default_directory(), profile).save()
 
-    def __init__(self, root: pathlib.Path, directory: pathlib.Path) -> None:
+
+@contextlib.contextmanager
+def best_effort(action: str) -> Iterator[None]:
+    """A cache that cannot be used only costs time."""
+    try:
+        yield
+    except (OSError, subprocess.CalledProcessError) as error:
+        print(f"-- cannot {action} compiled dependencies: {error}", flush=True)
+
+
+class DependencyCache:
+    """The entry for one toolchain, one profile and one set of lock files."""
+
+    def __init__(self, root: pathlib.Path, directory: pathlib.Path, profile: str = "debug") -> None:
         self.root = root
         self.directory = directory
-        self.profile = root / "target" / "debug"
+        self.profile = root / "target" / profile
         version = subprocess.run(["rustc", "-vV"], cwd=root, capture_output=True, check=True).stdout
-        self.toolchain = digest(version, *((root / name).read_bytes() for name in COMPILER_FILES))
+        self.toolchain = digest(version, profile.encode(), *((root / name).read_bytes() for name in COMPILER_FILES))
         self.entry = directory / f"{self.toolchain}-{digest(*((root / name).read_bytes() for name in LOCK_FILES))}"
 
     def restore(self) -> pathlib.Path | None:

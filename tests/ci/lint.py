@@ -3,6 +3,7 @@
 Every file that git does not ignore is checked, unless `lint-exempt.txt` lists it.
 """
 
+import argparse
 import pathlib
 import subprocess
 import sys
@@ -52,17 +53,17 @@ def run_on(command: list[str], root: pathlib.Path, files: list[pathlib.Path]) ->
     return not files or subprocess.run([*command, *map(str, files)], cwd=root, check=False).returncode == 0
 
 
-def main() -> int:
+def main(language: str) -> int:
     files = files_to_check(ROOT)
-    python = [path for path in files if is_python(ROOT / path)]
-    # The linter's own configuration is no reason to need Node.js.
-    javascript = [
-        path for path in files if path.suffix in (".js", ".mjs", ".cjs") and ESLINT not in (ROOT / path).parents
-    ]
-    print(f"checking {len(python)} Python and {len(javascript)} JavaScript files", flush=True)
-    passed = [check_python(ROOT, python), not javascript or check_javascript(ROOT, javascript)]
-    return int(not all(passed))
+    if language == "python":
+        chosen, check = [path for path in files if is_python(ROOT / path)], check_python
+    else:
+        chosen, check = [path for path in files if path.suffix in (".js", ".mjs", ".cjs")], check_javascript
+    print(f"checking {len(chosen)} files", flush=True)
+    return int(not check(ROOT, chosen))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("language", choices=["python", "javascript"])
+    sys.exit(main(parser.parse_args().language))

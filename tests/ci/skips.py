@@ -20,12 +20,18 @@ class Skip:
 
 
 def of_pytest(report: pathlib.Path) -> list[Skip]:
-    """Returns the skipped tests of a JUnit report. A skipped module has its reason in the element's text."""
+    """Returns the skipped tests of a JUnit report."""
     return [
-        Skip(f"{case.get('classname')}::{case.get('name')}", f"{skipped.get('message', '')} {skipped.text or ''}")
+        Skip(f"{case.get('classname')}::{case.get('name')}", reason_of(skipped))
         for case in xml.etree.ElementTree.parse(report).iter("testcase")
         for skipped in case.iter("skipped")
     ]
+
+
+def reason_of(skipped: xml.etree.ElementTree.Element) -> str:
+    """A skipped module has its reason in the element's text."""
+    message = skipped.get("message", "")
+    return skipped.text or "" if message == "collection skipped" else message
 
 
 def of_cargo(output: str) -> list[Skip]:

@@ -112,7 +112,7 @@ def run(promtool, tmp_path, cases: list[dict], interval: str):
         assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_every_alert_fires_for_its_own_trouble_alone(promtool, tmp_path):
     assert {rule["alert"] for rule in rules()} == set(ILL) | ABSENCE
     run(promtool, tmp_path, [case(trouble) for trouble in ILL], "5m")

@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from harness import javascript, programs, settings
+from harness.sampling import marked, some_now
 
 # The run that shows each weakness. Without --full, only that run is made.
 RUNS = {
@@ -31,8 +32,13 @@ OTHER_LANGUAGES = [
     *(("node", weakness) for weakness in ("no-failover", "hang", "no-retry", "false-success")),
     *(("shell", weakness) for weakness in ("no-failover", "uses-refused-key", "false-success")),
 ]
-WEAK = [("python", weakness) for weakness in RUNS] + OTHER_LANGUAGES
-CORRECT = [("python", "by-grant"), ("python", "by-policy shares"), ("node", "correct"), ("shell", "correct")]
+# Its timeout is too short beside a compiler.
+SHORT_TIMEOUT = ("python", "fails-when-slow")
+WEAK = [("python", weakness) for weakness in RUNS if weakness not in SHORT_TIMEOUT] + OTHER_LANGUAGES
+CORRECT = [
+    ("python", "by-policy shares"),
+    *(marked(case, pytest.mark.full) for case in (("python", "by-grant"), ("node", "correct"), ("shell", "correct"))),
+]
 ROUNDS = range(settings.rounds("samples", 1, 5))
 
 
@@ -63,12 +69,8 @@ def examine(request, directory, language, traits, *flags):
     return done.returncode, json.loads(done.stdout)
 
 
-@pytest.mark.parametrize("language, weakness", WEAK, ids=map("-".join, WEAK))
+@pytest.mark.parametrize("language, weakness", [*some_now(WEAK, 8), marked(SHORT_TIMEOUT, pytest.mark.full)])
 def test_a_weak_program_is_reported_with_its_cause(binary, request, tmp_path, language, weakness):
-    if (language, weakness) not in settings.some(WEAK, 8):
-        pytest.skip("one in eight without --full")
-    if weakness == "fails-when-slow" and not settings.FULL:
-        pytest.skip("its timeout is too short beside a compiler, so only with --full")
     run = RUNS[weakness] if language == "python" else RUNS[weakness].replace("GenerateDataKey", "Encrypt")
     for _ in ROUNDS:
         code, report = examine(request, tmp_path, language, weakness, *([] if settings.FULL else ["--only", run]))
@@ -77,10 +79,8 @@ def test_a_weak_program_is_reported_with_its_cause(binary, request, tmp_path, la
         assert all(report["findings"][0][field] for field in ("call", "fault", "happened", "fix", "reproduce"))
 
 
-@pytest.mark.parametrize("language, variant", CORRECT, ids=map("-".join, CORRECT))
+@pytest.mark.parametrize("language, variant", CORRECT)
 def test_a_correct_program_is_reported_clean(binary, request, tmp_path, language, variant):
-    if variant != "by-policy shares" and not settings.FULL:
-        pytest.skip("only with --full")
     for _ in ROUNDS:
         code, report = examine(request, tmp_path, language, variant)
         assert (code, report["findings"]) == (0, []), json.dumps(report, indent=1)

@@ -431,7 +431,7 @@ def test_audit_records_name_the_algorithm_and_hold_no_message(cluster, kms, made
         assert len(record["resources"]) == 1
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_slow_keys_do_not_hold_up_other_calls(cluster):
     """RSA keys of 4,096 bits take a node up to seconds each; Encrypt on the same node goes on meanwhile."""
     one = node(cluster, HOME, 1, read_timeout_s=120)

@@ -234,7 +234,7 @@ def test_a_lost_node_is_reported_and_its_records_come_from_the_copy(own_cluster,
         assert set(status_alerts(watcher.alerts(), 3)) == {"Unreadable", "Readable", "Gap"}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_watcher_that_restarts_during_an_outage_reports_the_region(own_cluster, tmp_path):
     with Watcher(own_cluster, tmp_path, "--unreadable-after", "1s") as watcher:
         watcher.kill()

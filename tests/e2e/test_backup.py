@@ -205,7 +205,7 @@ def test_one_node_that_is_left_takes_the_region_over(cluster, restored):
     check(restored.client(2), f"http://{restored.address(2)}", before)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_region_whose_nodes_all_moved_says_what_helps_and_goes_on(cluster, restored):
     """Everything is there, and no node finds another where it was."""
     before = filled(cluster)

@@ -137,7 +137,7 @@ def test_backups_are_kept_in_s3_and_read_from_there(cluster, restored, key, monk
         assert wrong.returncode == 1 and "SignatureDoesNotMatch" in wrong.stderr
 
 
-@pytest.mark.skipif(not settings.FULL, reason="it makes a hundred thousand keys: --full")
+@pytest.mark.full
 def test_a_region_of_a_hundred_thousand_keys_is_away_for_less_than_a_minute(binary, tmp_path):
     size = ["--keys", 100_000, "--clients", 50, "--data-dir", tmp_path]
     figures = json.loads(meridian("bench", "restore", *size, "--json", timeout_s=3_600).stdout)

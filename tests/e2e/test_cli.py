@@ -67,7 +67,7 @@ echo "every ciphertext opened in every Region"
 """
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_multi_region_key_from_creation_to_rotation(cluster, tmp_path):
     environment = {
         "PATH": os.pathsep.join([sysconfig.get_path("scripts"), os.environ["PATH"]]),

@@ -226,7 +226,7 @@ def run_example(api, directory, *command):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_node_example_passes(api, tmp_path):
     if reason := javascript.missing():
         pytest.skip(reason)
@@ -235,7 +235,7 @@ def test_the_node_example_passes(api, tmp_path):
     assert [call["status"] for call in api("GET", "/v1/calls")["calls"] if call["operation"] == "Decrypt"] == [503, 200]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_java_example_passes(api, tmp_path):
     debian.program("javac", "default-jdk-headless")
     run_example(api, tmp_path, "java", EXAMPLES / "RegionLoss.java")

@@ -28,7 +28,7 @@ def small(binary, tmp_path):
         ["mount", "-t", "tmpfs", "-o", f"size={SIZE_MIB}m", "tmpfs", disk], capture_output=True, text=True, check=False
     )
     if mounted.returncode != 0:
-        pytest.skip(f"no file system can be mounted here: {mounted.stderr.strip()}")
+        pytest.skip(f"mounting a file system needs root: {mounted.stderr.strip()}")
     try:
         yield from serve(Cluster(disk / "data", (REGION,), nodes=1))
     finally:

@@ -11,11 +11,10 @@ from harness.cluster import Cluster, meridian, wait_until
 from harness.drills import ESCAPE, Running, check_junit, check_page, drill, held, measure, on_terminal, processes_under
 from harness.fixtures import serve
 from harness.outsider import Outsider, standstill_ms
+from harness.sampling import marked, some_now
 
 # All on one cluster: each of these leaves it whole, which is what they promise.
 SHARED = ["primary-failover", "leader-loss", "region-return", "partition", "split-promotion"]
-# test_faults.py has the short form of what it checks.
-SHARED += ["clock-jump"] if settings.FULL else []
 
 
 @pytest.fixture(scope="module")
@@ -63,7 +62,7 @@ def test_region_loss_loses_nothing_and_its_figures_are_those_of_a_client_outside
     assert all(abs(ours - seen) < 500 + max(ours, seen) / 2 for _, _, ours, seen in compared), compared
 
 
-@pytest.mark.parametrize("name", settings.some(SHARED, 2))
+@pytest.mark.parametrize("name", [*some_now(SHARED, 2), marked("clock-jump", pytest.mark.slow)])
 def test_drill_on_the_running_cluster(cluster, tmp_path, name):
     report = drill(tmp_path / "store", name, "--quick", "--use-running", "--data-dir", cluster.data_dir)
     assert [checkpoint["missing"] for checkpoint in report["checkpoints"]] == [0] * len(report["checkpoints"])
@@ -88,7 +87,7 @@ def test_rotations_complete_while_regions_are_cut_off(cluster, tmp_path):
     assert report["counts"]["cross_region_decrypts"] > 0
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_node_is_replaced_and_the_new_one_is_one_of_the_cluster(binary, tmp_path):
     data = tmp_path / "cluster"
     report = drill(tmp_path / "store", "node-replace", "--quick", "--data-dir", data, "--keep")
@@ -279,7 +278,7 @@ def test_wrong_definition_is_refused_before_anything_starts(binary, tmp_path):
     assert result.returncode == 1 and "region-loss" in result.stderr
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_region_that_went_back_is_found_out(binary, tmp_path):
     report = drill(tmp_path / "store", "restore", "--quick", "--nodes", 1)
     events = [event["event"] for event in report["timeline"]]

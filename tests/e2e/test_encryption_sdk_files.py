@@ -123,7 +123,7 @@ def test_an_unsupported_keyring_is_named(reader: Reader) -> None:
     assert reader.decrypt(encrypt(keyring=both)) == PLAINTEXT
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_every_suite_of_the_javascript_sdk_decrypts(reader: Reader, tmp_path: pathlib.Path) -> None:
     if reason := javascript.missing():
         pytest.skip(reason)

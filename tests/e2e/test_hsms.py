@@ -65,8 +65,8 @@ def restart(machines):
         ("key-wrap", "unsupported", "CKM_AES_KEY_WRAP"),
         ("key-wrap-pad", "unsupported", "CKM_AES_KEY_WRAP_PAD"),
         ("rsa-oaep", "unsupported", OAEP),
-        pytest.param("yubihsm2", "unsupported", OAEP, marks=pytest.mark.full),
-        pytest.param("nethsm", "unsupported", OAEP, marks=pytest.mark.full),
+        pytest.param("yubihsm2", "unsupported", OAEP, marks=pytest.mark.slow),
+        pytest.param("nethsm", "unsupported", OAEP, marks=pytest.mark.slow),
     ],
 )
 def test_the_check_names_the_mechanism_and_leaves_no_key(tokens, device, key_store, root_key):
@@ -132,7 +132,7 @@ def test_a_key_store_works_with_the_mechanisms_of_cloudhsm_and_is_refused_withou
     refused(lambda: kms.decrypt(CiphertextBlob=ciphertext), "InvalidCiphertextException")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_tpm_holds_the_root_key(deploy, tmp_path, monkeypatch):
     machines = deploy("127.0.147.2")
     monkeypatch.setenv("PIN", PIN)

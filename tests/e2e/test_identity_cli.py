@@ -124,7 +124,7 @@ def everywhere(cluster, credentials, blob, expected):
         assert on_every_node(cluster, region, credentials, blob) == {expected}, region
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_given_used_and_taken_away(cluster, aws, key, tmp_path):
     name, managed = "cli-ann", f"arn:aws:iam::{settings.ACCOUNT}:policy/cli-use"
     assert aws("iam", "create-user", "--user-name", name)["User"]["UserId"].startswith("AIDA")

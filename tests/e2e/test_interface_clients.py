@@ -58,7 +58,7 @@ def test_the_plugin_tests_that_meet_a_guard_pass(release, tmp_path):
     assert passed_tests(release, tmp_path, PLUGIN_TESTS, "-k", GUARDED, MERIDIAN_LOCAL_ASSUME_YES="1") == 2
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_other_plugin_tests_pass(release, tmp_path):
     assert passed_tests(release, tmp_path, PLUGIN_TESTS, "-k", f"not ({GUARDED})") == 8
 

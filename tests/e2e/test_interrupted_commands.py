@@ -145,7 +145,7 @@ def test_seal_ends_with_shares_that_open_the_file(binary, tmp_path):
         assert newest_name(path, "--share", shares / "1.share", "--share", shares / "2.share") == name, point
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_seal_ends_with_a_passphrase_that_opens_the_file(binary, tmp_path):
     passphrase = write_secret(tmp_path / "passphrase", "correct horse\n")
     for point in kill_points.each():

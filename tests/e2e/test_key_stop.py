@@ -155,7 +155,7 @@ def test_a_region_restored_from_an_earlier_backup_is_stopped(own_regions: Cluste
         guest.stop()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_new_region_gets_the_stop(own_regions: Cluster) -> None:
     key = multi_region_key(own_regions, HOME)
     confirmed(own_regions, "bound", key, "10s")
@@ -168,7 +168,7 @@ def test_a_new_region_gets_the_stop(own_regions: Cluster) -> None:
     wait_response(own_regions, "sa-east-1", key, SERVED)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_region_at_an_earlier_level_stops_once_it_is_upgraded(binary: pathlib.Path, tmp_path: pathlib.Path) -> None:
     machines = Machines(tmp_path / "deployment", "--region", f"{HOME}=127.0.143.1", "--region", f"{FAR}=127.0.143.2")
     new, old = f"{HOME}-node-1", f"{FAR}-node-1"
@@ -195,7 +195,7 @@ def test_a_region_at_an_earlier_level_stops_once_it_is_upgraded(binary: pathlib.
         machines.end()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_drill_passes(own_regions: Cluster, tmp_path: pathlib.Path) -> None:
     report = drill(tmp_path / "store", "key-stop", "--use-running", "--data-dir", own_regions.data_dir)
     assert held(report, "confirmed the stop") and held(report, "after its bound") and held(report, "in contact again")

@@ -150,7 +150,7 @@ def test_an_unhealthy_status_has_no_key_id(scripted):
     assert "unavailable" in health and key_id == ""
 
 
-@pytest.mark.parametrize("delay_s", [0.9, pytest.param(1.8, marks=pytest.mark.full)])
+@pytest.mark.parametrize("delay_s", [0.9, pytest.param(1.8, marks=pytest.mark.slow)])
 def test_a_slow_fallback_behind_a_silent_region_is_healthy(scripted, delay_s):
     plugin, home, second = scripted
     home.delay_s, second.delay_s = 3600, delay_s

@@ -48,7 +48,7 @@ def timed(what: str):
 
 def write_records(folder: pathlib.Path, model: str, keys: list[str]):
     """Full files of a record's like, an hour each: 300 roles, 1,000 tenants, and one call in 1,000 denied."""
-    chosen = random.Random(str(folder))
+    chosen = random.Random(f"{settings.SEED} {folder.parts[-3:]}")
     denied = '{"errorCode":"AccessDeniedException",' + model[1:]
     for file in range(FILES):
         at = time.gmtime(time.time() - (FILES - file) * 3600)

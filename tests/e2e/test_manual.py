@@ -19,6 +19,7 @@ E2E = pathlib.Path(__file__).parent
 # Blocks that a test runs without `manual.shell.runs`: their location, their number, and the test.
 FIRST_DEPLOYMENT = "test_first_deployment.py::test_the_page_works_when_pasted"
 RUN_ELSEWHERE = [
+    ("README.md#:cargo run", 1, "test_first_command.py::test_the_first_command_passes_the_drill"),
     ("README.md#:meridian test", 1, "test_readme.py::test_the_example_has_the_weaknesses_that_the_readme_shows"),
     ("docs/start/quick-start.md", 6, "test_readme.py::test_the_quick_start"),
     ("docs/test/applications.md#Python", 1, "test_readme.py::test_the_path_of_a_python_user"),
@@ -49,7 +50,7 @@ RUN_ELSEWHERE = [
         "test_install.py::test_cargo_installs_the_program",
     ),
     # This test checks that CI runs the command.
-    ("README.md#:./tests/run\n", 1, "test_readme.py::test_the_first_screen_installs_runs_and_tests"),
+    ("README.md#:./tests/run\n", 1, "test_readme.py::test_the_first_screen_has_one_command_to_run_and_one_to_test"),
 ]
 
 

@@ -37,7 +37,7 @@ def compile_quickly(shell, opt_level=0):
     shell.export(CARGO_PROFILE_DEV_OPT_LEVEL=opt_level, CARGO_PROFILE_RELEASE_OPT_LEVEL=opt_level)
 
 
-@runs("README.md#Meridian:cargo install", blocks=1, private_network=False)
+@runs("README.md#:cargo install", blocks=1, private_network=False)
 def test_the_readme_installs_the_program(shell):
     enter_clone(shell)
     shell.export(CARGO_INSTALL_ROOT=shell.root)
@@ -103,7 +103,7 @@ def test_the_measurements_can_be_repeated(shell):
     use_package_managers(shell)
     for name in (".venv", "tests"):
         (shell.cwd / name).symlink_to(settings.ROOT / name)
-    shell.run('mkdir -p target/release && ln -s "$(command -v meridian)" target/release/')
+    shell.run('mkdir -p target/dist && ln -s "$(command -v meridian)" target/dist/')
     shell.replace("tests/speed/run", "tests/speed/run --short")
     shell.replace("--turns 3", "--turns 1")
     shell.replace("--seconds 0.2", "--seconds 0.02")

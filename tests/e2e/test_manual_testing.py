@@ -3,6 +3,8 @@
 import json
 import shlex
 
+import pytest
+
 from harness import debian, emulator, programs, services, settings
 from manual.clusters import AP, EU, US, Deployment, Kms, host, local_cluster
 from manual.shell import runs
@@ -19,10 +21,9 @@ def region_names(shell):
     return {region["name"] for region in shell.json("meridian local status --json")["regions"]}
 
 
-@runs("README.md#Meridian:meridian drill", blocks=1)
-def test_the_readme_runs_a_drill_and_a_cluster(shell):
+@runs("README.md#:meridian local up", blocks=1)
+def test_the_readme_starts_a_cluster(shell):
     cluster = shell.paste_in_background("local up")
-    assert report(shell)["passed"]
     shell.wait_for("meridian status")
     assert region_names(shell) == {US, EU, AP}
     shell.stop(cluster)
@@ -88,6 +89,7 @@ def test_a_program_without_failover_passes_unless_it_must_survive(shell):
     assert "no-failover" in shell.paste_through("--must-survive", code=1)
 
 
+@pytest.mark.full
 @runs(f"{DRILLS}#Drills", blocks=1)
 def test_drills_run_and_are_compared(shell):
     shell.replace("--rto 5s", "--rto 5m")  # Tests do not assert on speed.
@@ -117,6 +119,7 @@ def test_a_drill_stops_and_starts_a_deployments_nodes(shell):
     assert report(shell)["passed"] and (shell.cwd / f"{US}.log").exists()
 
 
+@pytest.mark.full
 @runs("docs/test/drill-probes.md", blocks=1)
 def test_drills_probe_a_started_and_a_running_service(shell):
     shell.write_script("make-keys", programs.notes("setup"))
@@ -130,6 +133,7 @@ def test_drills_probe_a_started_and_a_running_service(shell):
     assert report(shell)["application"]["probes"] > 0
 
 
+@pytest.mark.full
 @runs("docs/test/twin.md", blocks=3)
 def test_a_twin_is_read_judged_and_started(shell):
     shell.paste_through("twin lose", code=1)

@@ -86,7 +86,7 @@ def test_calls_are_counted_and_timed_by_what_became_of_them(cluster):
     assert total("meridian_api_call_seconds_bucket", operation="Encrypt", le="+Inf") == timed_before + 2
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_alarms_of_a_rotation_held_up_and_of_a_region_behind(regions):
     key = multi_region_key(regions, HOME, SECOND, THIRD)
     before = scrape(regions, HOME)

@@ -6,11 +6,10 @@ import os
 import pathlib
 import subprocess
 import sys
-import tarfile
 import time
 
 import pytest
-from harness import settings
+from harness import debian, settings
 from harness.sandbox import Service
 
 PACKAGE = settings.ROOT / "deploy" / "package"
@@ -41,7 +40,7 @@ def one(folder: pathlib.Path, pattern: str) -> pathlib.Path:
     return found
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_wheel_brings_the_program_and_a_green_test(made, tmp_path):
     python = tmp_path / "venv" / "bin" / "python"
     run(sys.executable, "-m", "venv", tmp_path / "venv")
@@ -59,6 +58,7 @@ def test_the_wheel_brings_the_program_and_a_green_test(made, tmp_path):
 
 
 def test_the_debian_package_is_one(made, tmp_path):
+    debian.program("dpkg-deb", "dpkg")
     package = one(made, "*.deb")
     assert run("dpkg-deb", "--field", package, "Package").strip() == "meridian"
     run("dpkg-deb", "--extract", package, tmp_path)
@@ -77,15 +77,15 @@ def test_the_tarball_has_man_pages(made):
 
 def test_the_image_has_all_that_the_program_needs(made, tmp_path):
     image, root = tmp_path / "image", tmp_path / "root"
-    with tarfile.open(one(made, "*-image.tar")) as archive:
-        archive.extractall(image, filter="data")
+    image.mkdir()
+    root.mkdir()
+    run("tar", "xf", one(made, "*-image.tar"), "-C", image)
     for blob in (image / "blobs" / "sha256").iterdir():
         assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name
     index = json.loads((image / "index.json").read_text())
     load = lambda entry: image / "blobs" / entry["digest"].replace(":", "/")  # noqa: E731
     manifest = json.loads(load(index["manifests"][0]).read_text())
-    with tarfile.open(load(manifest["layers"][0])) as layer:
-        layer.extractall(root, filter="data")
+    run("tar", "xf", load(manifest["layers"][0]), "--no-same-owner", "-C", root)
     # With its own loader and libraries, as in a container.
     loader = next(path for path in root.rglob("ld-linux*") if path.is_file())
     libraries = os.pathsep.join({str(path.parent) for path in root.rglob("lib*.so*")})
@@ -109,7 +109,7 @@ def test_the_sums_are_right_and_the_bill_names_what_is_in_it(made):
     assert {"openraft", "sled", "aes-gcm", "kms-node"} <= names and "proptest" not in names
 
 
-@pytest.mark.skipif(not settings.FULL, reason="`tests/run --full`")
+@pytest.mark.slow
 def test_the_same_bytes_twice(made, tmp_path):
     run(PACKAGE, "--binary", settings.BINARY, "--level", 1, "--output", tmp_path)
     assert (tmp_path / "SHA256SUMS").read_text() == (made / "SHA256SUMS").read_text()

@@ -25,15 +25,14 @@ def blocks(language: str, text: str = GUIDE) -> list[str]:
 BLOCKS = blocks("sh")
 
 
-def test_the_first_screen_installs_runs_and_tests():
-    install, run, test = blocks("sh", "\n".join(README.splitlines()[:30]))
-    assert install == "cargo install --locked --profile quick --path crates/meridian\n"
-    assert re.findall(r"(?m)^(.*?) +#", run) == ["meridian drill region-loss", "meridian local up"]
+def test_the_first_screen_has_one_command_to_run_and_one_to_test():
+    run, test = blocks("sh", "\n".join(README.splitlines()[:30]))[:2]
+    assert run == "cargo run --locked --profile quick -p meridian -- drill region-loss\n"
     assert test == "./tests/run\n"
-    assert "exec ./tests/run" in (settings.ROOT / ".ci" / "run").read_text()
+    assert (settings.ROOT / ".ci" / "run").read_text().endswith("\n./tests/run\n./tests/run --slow\n")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_example_has_the_weaknesses_that_the_readme_shows(binary, tmp_path):
     _, *arguments = next(block for block in blocks("sh", README) if block.startswith("meridian test")).split()
     environment = programs.environment(tmp_path)
@@ -116,6 +115,7 @@ def test_the_path_of_a_python_user(binary, tmp_path):
     assert "2 passed" in paste(commands, tmp_path, PIP_COMPILE="0")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("cargo"), reason="there is no cargo")
 def test_the_path_of_a_rust_user(binary, tmp_path):
     """The same with an empty project. What the source tree has compiled already is used, by its profile and its versions."""
@@ -131,6 +131,7 @@ def test_the_path_of_a_rust_user(binary, tmp_path):
     shutil.copy(settings.ROOT / "examples" / "profile.toml", tmp_path / ".cargo" / "config.toml")
     shared = {
         "CARGO_TARGET_DIR": str(settings.ROOT / "target"),
+        "RUSTFLAGS": os.environ.get("RUSTFLAGS", "--cfg tokio_unstable"),  # as in .cargo/config.toml
         "AWS_LC_SYS_NO_JITTER_ENTROPY": "1",  # as in .cargo/config.toml
     }
     printed = paste(commands, tmp_path, **shared)

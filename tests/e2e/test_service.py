@@ -97,7 +97,7 @@ def test_a_root_key_may_be_readable_by_its_group_only_if_root_provides_it(binary
     assert "is not writable" in service.sandbox.run(*service.command, "--node-data-dir=/etc/meridian/data").stderr
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_systemd_accepts_the_unit(binary, tmp_path):
     unit = tmp_path / UNIT.name
     unit.write_text(UNIT.read_text().replace("/usr/local/bin/meridian", str(binary)))

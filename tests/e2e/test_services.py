@@ -16,7 +16,7 @@ RELAYED = "(Service: AWSKMS; Status Code: 400; Error Code: "
 ZONE = f"{HOME}a"
 
 
-@pytest.fixture(scope="module", params=["ministack", pytest.param("moto", marks=pytest.mark.full)])
+@pytest.fixture(scope="module", params=["ministack", pytest.param("moto", marks=pytest.mark.slow)])
 def cloud(request: Any, binary: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cloud]:
     yield from start(request.param, tmp_path_factory.mktemp("services"))
 
@@ -149,7 +149,7 @@ class TestS3:
             assert (read["Body"].read(), read["SSEKMSKeyId"], read["ReplicationStatus"]) == (b"x", key, "REPLICA")
             assert far.list_objects_v2(Bucket=target)["KeyCount"] == 1
 
-    @pytest.mark.full
+    @pytest.mark.slow
     def test_replication_catches_up_when_the_destination_returns(self, cloud: Cloud) -> None:
         s3 = cloud.root("s3")
         source, target = self.replicated_buckets(cloud, {"a": cloud.key(region=FAR)})
@@ -269,7 +269,7 @@ class TestParameterStore:
         with fails("AccessDeniedException"):
             cloud.ann("ssm").get_parameters(Names=["absent", name], WithDecryption=True)
 
-    @pytest.mark.full
+    @pytest.mark.slow
     def test_an_advanced_value_is_an_encryption_sdk_message(self, cloud: Cloud) -> None:
         import aws_encryption_sdk
         from aws_encryption_sdk.key_providers.kms import KMSMasterKey

@@ -31,7 +31,7 @@ PAGE = settings.ROOT / "docs" / "test" / "services.md"
 SIGNER = SigV4Auth(Credentials("test", "test"), "s3", HOME)
 
 
-@pytest.fixture(scope="module", params=["ministack", pytest.param("moto", marks=pytest.mark.full)])
+@pytest.fixture(scope="module", params=["ministack", pytest.param("moto", marks=pytest.mark.slow)])
 def cloud(request: Any, binary: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cloud]:
     yield from start(request.param, tmp_path_factory.mktemp("front"))
 
@@ -246,7 +246,7 @@ def test_uploads_are_streamed_and_kms_outlives_the_emulator(binary: Any, tmp_pat
         assert root("kms").create_key()["KeyMetadata"]["Enabled"]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_wrong_secret_is_refused_under_listen(cloud: Cloud, tmp_path: pathlib.Path) -> None:
     cluster = Cluster(tmp_path / "data", regions=[HOME], nodes=1)
     with contextlib.contextmanager(serve)(cluster, "--services", cloud.emulator.url, "--listen", "0.0.0.0"):
@@ -257,7 +257,7 @@ def test_a_wrong_secret_is_refused_under_listen(cloud: Cloud, tmp_path: pathlib.
             Caller(endpoint, key, "test")("s3").list_buckets()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_aws_cli_transfers_a_large_file_over_tls(cloud: Cloud, tmp_path: pathlib.Path) -> None:
     env = programs.environment(tmp_path) | json.loads(cloud.cluster.local("env", "--json", "--https").stdout)
     bucket, data = f"s3://{cloud.bucket(cloud.key())}", bytes(range(256)) * 40_000
@@ -281,7 +281,7 @@ def documents(action: str, bucket: str) -> str:
     return shlex.join(programs.python("documents.py", action, bucket))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_meridian_test_finds_a_program_that_ignores_its_replica(cloud: Cloud, tmp_path: pathlib.Path) -> None:
     for action, exit_code in (("read", 0), ("read-primary", 1)):
         bucket = unique()
@@ -299,7 +299,7 @@ def test_meridian_test_finds_a_program_that_ignores_its_replica(cloud: Cloud, tm
         assert result.returncode == exit_code, result.stdout + result.stderr
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_drill_reads_the_replica_after_the_loss(cloud: Cloud, tmp_path: pathlib.Path) -> None:
     bucket = unique()
     flags = ["--quick", "--nodes", "1", "--json", "--store", tmp_path / "store", "--services", cloud.emulator.url]
@@ -308,7 +308,7 @@ def test_a_drill_reads_the_replica_after_the_loss(cloud: Cloud, tmp_path: pathli
     assert json.loads(result.stdout)["passed"]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_path: pathlib.Path) -> None:
     s3, where = cloud.root("s3", signature_version="s3v4"), {"Bucket": cloud.bucket(cloud.key()), "Key": "a"}
     s3.put_object(**where, Body=b"x")
@@ -334,7 +334,7 @@ def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_pat
         assert len(failed) == failed_checks and all("app" in name for name in failed), failed
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_pytest_plugin_redirects_every_service(cloud: Cloud, tmp_path: pathlib.Path) -> None:
     (tmp_path / "test_app.py").write_text(
         "import boto3, pytest\n"

@@ -76,7 +76,7 @@ def test_the_audit_record_tells_how_the_call_was_encrypted(cluster, kms):
     assert "tlsDetails" not in record(cluster, gateway(cluster, HOME).list_keys())
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_aws_cli(environment):
     scripts = sysconfig.get_path("scripts")
     shell = {**environment, "PATH": f"{scripts}:{environment['PATH']}"}
@@ -89,7 +89,7 @@ def test_the_aws_cli(environment):
 
 
 @pytest.mark.parametrize("http", [1, 2])
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_sdk_for_javascript(environment, tmp_path, http):
     if why := javascript.missing():
         pytest.skip(why)
@@ -102,7 +102,7 @@ def test_the_sdk_for_javascript(environment, tmp_path, http):
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
 def test_curl(environment, version):
     if not shutil.which("curl"):
-        pytest.skip("no curl")
+        pytest.skip("no curl: run `sudo apt-get install curl`")
     command = ["curl", "--silent", "--show-error", "--include", version, "--cacert", environment["AWS_CA_BUNDLE"]]
     command += ["--aws-sigv4", f"aws:amz:{HOME}:kms", "--user", "test:test", "--data", '{"NumberOfBytes": 8}']
     command += ["-H", "Content-Type: application/x-amz-json-1.1", "-H", "X-Amz-Target: TrentService.GenerateRandom"]

@@ -322,7 +322,7 @@ def test_reading_and_looking_up_go_on_where_they_were_interrupted(aws, tmp_path)
     assert [cause["cause"] for cause in small.lose("--to", emulator.NOT_ENABLED)["causes"]] == ["unavailable"]
 
 
-@pytest.mark.parametrize("code", ["AccessDeniedException", pytest.param("ServerError", marks=pytest.mark.full)])
+@pytest.mark.parametrize("code", ["AccessDeniedException", pytest.param("ServerError", marks=pytest.mark.slow)])
 def test_reading_continues_when_a_region_or_an_optional_service_fails(aws, tmp_path, code):
     a = SeededAccount(aws, settings.SEED + 10 + len(code))
     small, broken = Twin(a, tmp_path), "sa-east-1"
@@ -399,7 +399,7 @@ def nothing_is_found_again(mended: Twin, folder: pathlib.Path):
     assert (findings(report), report["not_judged"]) == (set(), {})
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_commands_mend_everything(aws, tmp_path):
     mended = with_faults(aws, tmp_path, settings.SEED + 2).judge()
     subprocess.run(

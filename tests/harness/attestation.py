@@ -10,6 +10,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
+from harness import debian
+
 IMAGE, BOOT = b"\xaa" * 48, b"\xbb" * 48
 MODULE = "i-0123456789abcdef0-enc0123456789abcdef"
 
@@ -58,7 +60,7 @@ class Enclave:
         private = self.key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
         (folder / "enclave.pem").write_bytes(private)
         (folder / "envelope.der").write_bytes(envelope)
-        command = ["openssl", "cms", "-decrypt", "-inform", "DER", "-binary"]
+        command = [debian.program("openssl", "openssl"), "cms", "-decrypt", "-inform", "DER", "-binary"]
         command += ["-in", folder / "envelope.der", "-inkey", folder / "enclave.pem"]
         return subprocess.run(command, check=True, capture_output=True).stdout
 

@@ -4,8 +4,11 @@ import fcntl
 import os
 import shutil
 import subprocess
+import warnings
 
 import pytest
+
+from ci.report import INSTALLED
 
 
 def program(name: str, *packages: str) -> str:
@@ -14,6 +17,15 @@ def program(name: str, *packages: str) -> str:
     if not shutil.which(name) and os.geteuid() == 0 and shutil.which("apt-get"):
         with open(__file__) as turn:  # Tests run side by side, and apt does not.
             fcntl.flock(turn, fcntl.LOCK_EX)
-            for command in (["apt-get", "update", "-q"], install):
-                subprocess.run(command, capture_output=True, timeout=300, check=False)
-    return shutil.which(name) or pytest.skip(f"no {name}, and `{' '.join(install)}` gives none")
+            subprocess.run(["apt-get", "update", "-q"], capture_output=True, timeout=300, check=False)
+            if subprocess.run(install, capture_output=True, timeout=300, check=False).returncode == 0:
+                report_installed(*packages)
+    return shutil.which(name) or pytest.skip(f"no {name}: run `sudo apt-get install {' '.join(packages)}`")
+
+
+def report_installed(*packages: str) -> None:
+    """Tells the user, both in pytest's warnings and in the summary of `tests/run`."""
+    warnings.warn(f"installed with apt-get: {' '.join(packages)}", stacklevel=2)
+    INSTALLED.parent.mkdir(parents=True, exist_ok=True)
+    with INSTALLED.open("a") as installed:
+        print(*packages, file=installed)

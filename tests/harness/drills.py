@@ -82,8 +82,14 @@ def why(result) -> str:
     return "\n".join([f"exit code {result.returncode}, seed {report['seed']}", *broken])
 
 
+def seeded(flags: tuple) -> tuple:
+    """Adds the seed of the test run, unless the test has chosen one."""
+    return flags if "--seed" in flags else ("--seed", settings.SEED, *flags)
+
+
 def drill(store: pathlib.Path, name, *flags, expect: int = 0, timeout_s: float = 600) -> dict:
     """Runs a drill to its end; its report, which the files in `latest` and the exit code agree with."""
+    flags = seeded(flags)
     result = meridian("drill", "run", name, "--json", "--store", store, *flags, timeout_s=timeout_s, check=False)
     assert result.returncode == expect, why(result)
     report = json.loads(result.stdout)
@@ -144,7 +150,7 @@ class Running:
 
     def __init__(self, store: pathlib.Path, name, *flags):
         self.log = pathlib.Path(store).parent / "progress.txt"
-        command = [str(settings.BINARY), "drill", "run", str(name), "--store", str(store), *map(str, flags)]
+        command = [str(settings.BINARY), "drill", "run", str(name), "--store", str(store), *map(str, seeded(flags))]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
 

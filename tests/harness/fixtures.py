@@ -61,7 +61,7 @@ def pytest_report_header():
 
 
 def pytest_collection_modifyitems(items):
-    """What is marked `full` waits for minutes."""
     for item in items:
-        if item.get_closest_marker("full") and not settings.FULL:
-            item.add_marker(pytest.mark.skip(reason="only with --full"))
+        for level, is_enabled in (("full", settings.FULL), ("slow", settings.SLOW)):
+            if item.get_closest_marker(level) and not is_enabled:
+                item.add_marker(pytest.mark.skip(reason=f"only with --{level}, or MERIDIAN_TEST_{level.upper()}=1"))

@@ -16,7 +16,7 @@ OLDEST_NODE = 20  # what the SDK asks for
 def missing() -> str | None:
     """Why the SDK cannot run here, if it cannot."""
     if not shutil.which("node") or not shutil.which("npm"):
-        return "the AWS SDK for JavaScript needs node and npm"
+        return f"no npm: install Node.js {OLDEST_NODE} or later"
     version = subprocess.run(["node", "--version"], capture_output=True, text=True, timeout=60, check=True).stdout
     if int(version.lstrip("v").split(".")[0]) < OLDEST_NODE:
         return f"the AWS SDK for JavaScript needs node {OLDEST_NODE} or later, not {version.strip()}"

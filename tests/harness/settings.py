@@ -5,8 +5,11 @@ import pathlib
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 FULL = os.environ.get("MERIDIAN_TEST_FULL", "0") not in ("", "0")
+SLOW = FULL or os.environ.get("MERIDIAN_TEST_SLOW", "0") not in ("", "0")
 BINARY = pathlib.Path(os.environ.get("MERIDIAN_BINARY", ROOT / "target" / "debug" / "meridian"))
-SEED = int(os.environ.get("MERIDIAN_TEST_SEED", "0")) or int.from_bytes(os.urandom(4), "big")
+SEED = int(os.environ.get("MERIDIAN_TEST_SEED") or int.from_bytes(os.urandom(4), "big"))
+# pytest's workers import this module again, and must not draw seeds of their own.
+os.environ["MERIDIAN_TEST_SEED"] = str(SEED)
 
 # The temporary directory is on tmpfs on many systems.
 os.environ.setdefault("MERIDIAN_ALLOW_VOLATILE_DATA_DIR", "1")

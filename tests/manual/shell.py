@@ -165,7 +165,7 @@ class Shell:
 
 
 def runs(*locations: str, blocks: int, private_network: bool = True) -> Callable:
-    """Makes a `full` test of a function that takes a `Shell` and must run every command at `locations`.
+    """Makes a slow test of a function that takes a `Shell` and must run every command at `locations`.
 
     `blocks` is their number, so that the default test run notices a new block.
     """
@@ -181,6 +181,7 @@ def runs(*locations: str, blocks: int, private_network: bool = True) -> Callable
             shutil.rmtree(shell.cwd)
 
         vars(test)["covers"] = (locations, blocks)
-        return pytest.mark.full(test)
+        # Most tests that need the network compile Meridian or install large programs.
+        return (pytest.mark.slow if private_network else pytest.mark.full)(test)
 
     return decorate

@@ -52,7 +52,8 @@ def test_only_listed_skips_are_allowed(tmp_path):
     cargo = "test a ... ok\ntest b ... ignored\ntest c ... ignored, writes tests/fuzz/corpus\n"
     found = skips.of_pytest(tmp_path / "report.xml") + skips.of_cargo(cargo)
     assert len(found) == 5
-    assert sorted(skip.test for skip in skips.unlisted(found)) == ["::test_b", "b", "test_a::test_x"]
+    unlisted = sorted(skip.test for skip in skips.unlisted(found))
+    assert unlisted == ["::test_b", "b", "test_a::test_long", "test_a::test_x"]
 
 
 @pytest.mark.parametrize(

@@ -1,14 +1,12 @@
-"""The server that e2e and chaos test has no feature that is for tests.
+"""The program that ships has no feature for tests, and an edit of its API server recompiles few crates."""
 
-`tests/run` builds it together with everybody's dev-dependencies, whose features it therefore gets.
-"""
-
+import subprocess
 import tomllib
 
 from harness import settings
 
 FOR_TESTS = {"seeded-bugs", "simulation"}
-# Built apart from the server.
+# Not shipped.
 APART = {"kms-sim"}
 
 
@@ -23,3 +21,18 @@ def test_only_the_simulation_asks_for_test_features():
                     asked.setdefault(path.parent.name, []).append(name)
     assert asked, "the simulation asks for some"
     assert set(asked) <= APART, asked
+
+
+def tree(*words):
+    command = ["cargo", "tree", "--locked", "--package=meridian", "--edges=normal", "--prefix=none", *words]
+    return subprocess.run(command, cwd=settings.ROOT, capture_output=True, text=True, check=True).stdout
+
+
+def test_a_build_of_the_program_gets_no_test_features():
+    features = set(tree("--format={f}").replace(",", " ").split())
+    assert "default" in features and not features & FOR_TESTS
+
+
+def test_only_servers_depend_on_the_api_server():
+    dependents = {line.split()[0] for line in tree("--invert=kms-http").splitlines()}
+    assert dependents == {"kms-http", "kms-node", "meridian-agent", "meridian"}

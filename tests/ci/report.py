@@ -1,0 +1,63 @@
+"""The text that `tests/run` prints before and after its steps."""
+
+import os
+
+from ci import dependency_cache
+from ci.runner import StepResult
+from ci.steps import LOGS, Level
+
+# harness/debian.py appends the system packages that it installs.
+INSTALLED = LOGS / "installed-packages"
+MAX_NAMED_TESTS = 3
+
+
+def installation_notice() -> str:
+    system = "no system packages: a test that lacks a program is skipped, and listed at the end"
+    if os.geteuid() == 0:
+        system = (
+            "SYSTEM PACKAGES with apt-get, because you are root: programs that a test lacks, such as\n"
+            "     chromium, softhsm2 and opensc. They are listed at the end. Other users skip these tests"
+        )
+    return (
+        "-- As its steps need them, this run installs:\n"
+        "   * crates into cargo's cache, and their compiled form into target/ and\n"
+        f"     {dependency_cache.default_directory()}\n"
+        "   * the Python packages of tests/requirements.txt into .venv, and AWS emulators into target/\n"
+        "   * with npm, ESLint into tests/ci/eslint and AWS's SDKs into temporary directories\n"
+        "   * with --full, more programs from these registries and conda-forge into target/\n"
+        f"   * {system}"
+    )
+
+
+def summary(results: dict[str, StepResult], seconds: float, repeat: str, level: Level) -> str:
+    lines = [f"\n== summary\n{'step':<20} {'time':>8} {'CPU':>8}"]
+    lines += [row(name, result.seconds, result.cpu_s, result.verdict) for name, result in results.items()]
+    lines.append(row("all", seconds, sum(result.cpu_s for result in results.values()), ""))
+    if INSTALLED.exists() and (packages := INSTALLED.read_text().split()):
+        lines.append(f"\nInstalled with apt-get: {' '.join(packages)}")
+    lines += skipped(results)
+    lines.append("")
+    if level == Level.DEFAULT:
+        lines.append("The seeded bugs and other slower suites run with `./tests/run --slow`.")
+    lines.append(f"To repeat this run: {repeat}")
+    passed = sum(result.passed for result in results.values())
+    failed = sum(result.failed for result in results.values())
+    lines.append(f"{passed} passed, {failed} failed, {sum(len(result.skipped) for result in results.values())} skipped")
+    return "\n".join(lines)
+
+
+def row(name: str, seconds: float, cpu_s: float, verdict: str) -> str:
+    return f"{name:<20} {seconds:6.0f} s {cpu_s:6.0f} s  {verdict}".rstrip()
+
+
+def skipped(results: dict[str, StepResult]) -> list[str]:
+    by_reason: dict[str, list[str]] = {}
+    for result in results.values():
+        for skip in result.skipped:
+            by_reason.setdefault(skip.reason, []).append(skip.test)
+    lines = ["\nSkipped, and so not checked:"] if by_reason else []
+    for reason, tests in by_reason.items():
+        lines += [f"  {reason}", *(f"    {test}" for test in tests[:MAX_NAMED_TESTS])]
+        if len(tests) > MAX_NAMED_TESTS:
+            lines.append(f"    and {len(tests) - MAX_NAMED_TESTS} more")
+    return lines

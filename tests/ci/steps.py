@@ -1,0 +1,237 @@
+"""The steps of `tests/run`, and the levels at which each one runs."""
+
+import dataclasses
+import enum
+import os
+import pathlib
+import sys
+from collections.abc import Callable
+
+from harness import javascript
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+LOGS = ROOT / "target" / "test-logs"
+PYTHON = ".venv/bin/python"
+# The tests of a file share a cluster, so a worker gets whole files. Workers wait more than half of the time.
+WORKERS = ("--numprocesses=3", "--dist=loadfile")
+
+
+class Level(enum.Flag):
+    DEFAULT = enum.auto()
+    SLOW = enum.auto()
+    FULL = enum.auto()
+
+
+@dataclasses.dataclass
+class Step:
+    """One command. `--only` selects it by its name or by its group."""
+
+    name: str
+    group: str
+    command: list[str]
+    needs: tuple[str, ...] = ()
+    levels: Level = Level.DEFAULT | Level.FULL
+    environment: dict[str, str] = dataclasses.field(default_factory=dict)
+    # Returns what the machine lacks for this step, and how to get it. The step is then skipped.
+    missing: Callable[[], str | None] = lambda: None
+    # The directory under target/ whose dependencies are cached for it.
+    profile: str = "debug"
+
+    def at(self, levels: Level) -> "Step":
+        return dataclasses.replace(self, levels=levels)
+
+
+def cargo(name: str, group: str, words: str, *needs: str) -> Step:
+    return Step(name, group, ["cargo", *words.split()], needs)
+
+
+def rust_tests(name: str, group: str, targets: str, need: str) -> Step:
+    """Always of the whole workspace, like plain `cargo test`: other packages would get other features."""
+    return cargo(name, group, f"test --locked --workspace --no-fail-fast {targets}", need)
+
+
+def checker(name: str, tests: set[str], need: str) -> Step:
+    """These tests only compute, so they get the CPU time that clusters and compilers leave."""
+    step = rust_tests(name, name, test_flags(tests), need)
+    step.command += ["--config", "target.'cfg(unix)'.runner = ['tests/behind', '19']"]
+    return step
+
+
+def integration_tests(crate: str) -> set[str]:
+    files = {path.stem for path in ROOT.glob(f"crates/{crate}/tests/*.rs")}
+    return files | {path.parent.name for path in ROOT.glob(f"crates/{crate}/tests/*/main.rs")}
+
+
+def test_flags(tests: set[str]) -> str:
+    return " ".join(f"--test {name}" for name in sorted(tests))
+
+
+def pytest(name: str, group: str, *words: str) -> Step:
+    return Step(name, group, [PYTHON, "-m", "pytest", f"--junitxml={LOGS / name}.xml", *words], ("build", "python"))
+
+
+def suite(name: str, level: Level, *words: str) -> Step:
+    """Our own Python tests of one level. The group is the first word of the name."""
+    markers = {Level.DEFAULT: "not slow and not full", Level.SLOW: "slow and not full", Level.FULL: ""}
+    options = ["-c", "tests/pytest.ini", "--rootdir=.", "--durations=20", "-m", markers[level]]
+    step = pytest(name, name.split("-")[0], *options, *words).at(level)
+    if level != Level.DEFAULT:
+        step.environment[f"MERIDIAN_TEST_{level.name}"] = "1"
+    return step
+
+
+def shipped(name: str, level: Level, *files: str) -> Step:
+    """Tests the build of the README's first command, which has no features for tests."""
+    step = suite(name, level, *files).at(SLOWER)
+    step.needs = ("build-quick", "python")
+    step.environment["MERIDIAN_BINARY"] = str(ROOT / "target" / "quick" / "meridian")
+    return step
+
+
+def e2e(*names: str) -> list[str]:
+    return [f"tests/e2e/test_{name}.py" for name in names]
+
+
+def without(words: list[str]) -> list[str]:
+    return [f"--ignore={word}" for word in dict.fromkeys(words) if word.endswith(".py")]
+
+
+SLOWER = Level.SLOW | Level.FULL
+# These test the checkers rather than the product.
+SEEDED_BUGS = {"known_bugs", "seeded_bugs"}
+SIMULATION = integration_tests("kms-sim") - SEEDED_BUGS
+MODEL = integration_tests("kms-model") - SEEDED_BUGS
+TESTKIT = integration_tests("meridian-testkit")
+OTHER_TESTS = integration_tests("*") - SEEDED_BUGS - SIMULATION - MODEL - TESTKIT
+EXAMPLE = "--manifest-path examples/rust-envelope/Cargo.toml --target-dir target --config examples/profile.toml"
+
+# Drills promise recovery within seconds, which they cannot keep beside other clusters.
+DRILLS = e2e("drill", "drill_application")
+FIRST_COMMAND = e2e("first_command")
+# It compiles what the Rust example compiles, and would wait for it.
+README = e2e("readme")
+
+# The parts of `--full`. Each is meant to take under an hour, except for the soak, which lasts one.
+PARTS = {
+    "e2e-drills-full": DRILLS,
+    "e2e-samples-python": [*e2e("apptest_samples"), "-k", "python and weak"],
+    "e2e-samples-other": [*e2e("apptest_samples"), "-k", "not (python and weak)"],
+    "e2e-large": e2e("large"),
+    "e2e-outside": e2e("helm", "kubernetes", "services", "services_front", "storage_recipes", "twin"),
+    "e2e-releases": e2e("interface", "interface_clients", "migrate", "stored_data", "upgrade"),
+    "e2e-install": e2e("install"),
+    "e2e-manual": e2e("manual_access", "manual_integrate", "manual_operate", "manual_testing"),
+    "e2e-builds-program": [*e2e("manual_builds"), "-k", "readme or fips"],
+    "e2e-builds-checkers": [*e2e("manual_builds"), "-k", "seeded"],
+    "e2e-builds-other": [*e2e("manual_builds"), "-k", "not (readme or fips or seeded)"],
+    "chaos-losses": ["chaos/test_drills.py", "-k", "region_loss"],
+    "chaos-rotations": ["chaos/test_drills.py", "-k", "not region_loss"],
+    "chaos-soak": ["chaos/test_soak.py"],
+}
+OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND)
+
+# The steps of a lane run one after another, and the lanes side by side.
+LANES = [
+    [
+        cargo("fmt", "fmt", "fmt --all --check"),
+        # With tests among the targets, every crate gets the features that `cargo test` gives it.
+        cargo("build", "build", "build --locked --workspace --bins --examples --test *"),
+        Step("tidy", "tidy", ["target/debug/xtask", "tidy"], ("build",)),
+        checker("model", MODEL, "build"),
+        checker("sim", SIMULATION, "build"),
+        checker("seeded-bugs", SEEDED_BUGS, "build").at(SLOWER),
+        Step("fuzz", "fuzz", ["nice", "tests/fuzz/run"], (), Level.FULL),
+    ],
+    [
+        rust_tests("sdk", "sdk", test_flags(TESTKIT), "build"),
+        cargo("cargo-build", "cargo", "test --locked --workspace --no-run", "build"),
+        rust_tests("cargo-tests", "cargo", f"--lib --bins {test_flags(OTHER_TESTS)}", "cargo-build"),
+        rust_tests("cargo-doc", "cargo", "--doc", "build"),
+        Step("clippy-tests", "clippy", [sys.executable, "tests/ci/clippy.py"]),
+        cargo("clippy-shipped", "clippy", "clippy --locked --package meridian -- -D warnings").at(Level.FULL),
+        Step(
+            "build-quick",
+            "shipped",
+            "cargo build --locked --profile quick -p meridian".split(),
+            (),
+            SLOWER,
+            profile="quick",
+        ),
+        cargo("example-rust", "examples", f"test --locked {EXAMPLE}", "build").at(SLOWER),
+    ],
+    [
+        Step("python", "python", ["tests/environment"]),
+        suite("e2e-main", Level.DEFAULT, "tests/unit", "tests/e2e", *without(DRILLS), *WORKERS),
+        suite("e2e-drills", Level.DEFAULT, *DRILLS),
+        suite("chaos-main", Level.DEFAULT, "chaos"),
+        suite("e2e-slow", Level.SLOW, "tests/unit", "tests/e2e", *without(DRILLS + FIRST_COMMAND + README), *WORKERS),
+        suite("e2e-drills-slow", Level.SLOW, *DRILLS, *README, "chaos"),
+        shipped("shipped-drill", Level.SLOW, *FIRST_COMMAND),
+        shipped("shipped-api", Level.DEFAULT, *e2e("operations", "first_deployment")),
+        suite("e2e-full", Level.FULL, "tests/unit", "tests/e2e", *OUTSIDE_PARTS, *WORKERS),
+        suite("chaos-full", Level.FULL, "chaos", *OUTSIDE_PARTS),
+        *(suite(name, Level.FULL, *words) for name, words in PARTS.items()),
+        Step("tools", "tools", [PYTHON, "tests/tools/page"], ("build", "python"), Level.FULL),
+    ],
+    [
+        Step("lint-python", "lint", [PYTHON, "tests/ci/lint.py", "python"], ("python",)),
+        Step(
+            "lint-javascript",
+            "lint",
+            [sys.executable, "tests/ci/lint.py", "javascript"],
+            missing=javascript.missing,
+        ),
+        pytest("plugin", "plugin", "-c", "tests/pytest.ini", "--rootdir=.", "tests/pytest_meridian/tests"),
+        pytest("example-python", "examples", "examples/python-envelope"),
+    ],
+]
+STEPS = {step.name: step for lane in LANES for step in lane}
+
+
+def select(level: Level, only: list[str] | None) -> list[list[Step]]:
+    """Returns the lanes with the chosen steps and all that they need. Raises LookupError for an unknown name."""
+    of_level = {name for name, step in STEPS.items() if level in step.levels}
+    names = set() if only else of_level
+    for word in only or []:
+        matching = {name for name, step in STEPS.items() if word in (name, step.group)}
+        if not matching:
+            raise LookupError(f"there is no group or step `{word}`; see --list")
+        # A step of another level is taken if the level has none of that name, unless it takes very long.
+        chosen = (matching & of_level) or {name for name in matching if STEPS[name].levels != Level.FULL}
+        if not chosen:
+            raise LookupError(f"`{word}` runs only with --full")
+        names |= chosen
+    while more := {need for name in names for need in STEPS[name].needs} - names:
+        names |= more
+    return [[step for step in lane if step.name in names] for lane in LANES]
+
+
+def listing(lanes: list[list[Step]]) -> str:
+    groups: dict[str, list[str]] = {}
+    for lane in lanes:
+        for step in lane:
+            groups.setdefault(step.group, []).append(step.name)
+    return "\n".join(f"{group:<12} {' '.join(names)}" for group, names in sorted(groups.items()))
+
+
+def environment(level: Level, seed: int) -> dict[str, str]:
+    """Returns the variables of all steps. None of them may make cargo compile other units than `cargo test` does."""
+    defaults = {
+        "CARGO_TERM_COLOR": "always" if sys.stdout.isatty() else "never",
+        "MERIDIAN_BINARY": str(ROOT / "target" / "debug" / "meridian"),
+        # Hundreds of nodes live for seconds: clearing huge pages for them is a tenth of their time.
+        "MIMALLOC_ALLOW_THP": "0",
+        "RUSTC_WRAPPER": str(ROOT / "tests" / "rustc"),
+    }
+    variables = defaults | dict(os.environ)
+    variables |= dict.fromkeys(("MERIDIAN_TEST_SEED", "PROPTEST_RNG_SEED", "PYTHONHASHSEED"), str(seed))
+    # Without bytecode, each of hundreds of processes compiles boto3 anew.
+    variables |= {"PYTHONDONTWRITEBYTECODE": "", "AWS_EC2_METADATA_DISABLED": "true"}
+    # The tests look for the programs in target/.
+    variables.pop("CARGO_TARGET_DIR", None)
+    # RUSTFLAGS replaces the flags of .cargo/config.toml.
+    if "tokio_unstable" not in variables.get("RUSTFLAGS", "tokio_unstable"):
+        variables["RUSTFLAGS"] += " --cfg tokio_unstable"
+    if level == Level.FULL:
+        variables["MERIDIAN_TEST_FULL"] = "1"
+    return variables

@@ -1,0 +1,155 @@
+"""`tests/run` leaves no test out, and reports what it has run, skipped and spent."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from ci import report, steps
+from ci.runner import Runner
+from ci.steps import ROOT, Level, Step
+
+
+def run_steps(tmp_path, *lane, limit_s=300, **variables):
+    return Runner([list(lane)], os.environ | {"CI": ""} | variables, [], limit_s, tmp_path).run()
+
+
+def output(*command, **options):
+    return subprocess.run(command, **{"cwd": ROOT} | options, capture_output=True, text=True, check=True).stdout
+
+
+def commands(*levels):
+    return [step.command for level in levels for lane in steps.select(level, None) for step in lane]
+
+
+def test_a_failed_step_stops_only_those_that_need_it(tmp_path):
+    lane = Step("a", "", ["sh", "-c", "kill -9 $$"]), Step("b", "", ["true"], ("a",)), Step("c", "", ["true"])
+    results = run_steps(tmp_path, *lane)
+    assert [result.verdict for result in results.values()] == ["FAILED (137)", "not run: a failed", "ok"]
+    assert report.summary(results, 0, "", Level.DEFAULT).endswith("\n1 passed, 2 failed, 0 skipped")
+
+
+def test_a_filter_that_matches_no_test_fails_the_run(tmp_path):
+    (tmp_path / "test_it.py").write_text("def test_one(): pass\ndef test_two(): pass")
+    step = Step("a", "", [sys.executable, "-m", "pytest", f"--junitxml={tmp_path}/a.xml", str(tmp_path), "-k", "one"])
+    for name, failed in (("one", 0), ("two", 1)):
+        results = Runner([[step]], dict(os.environ), ["-k", name], 300, tmp_path).run()
+        assert sum(result.failed for result in results.values()) == failed
+
+
+def test_only_the_full_level_starts_a_very_long_step():
+    assert all(step.levels != Level.FULL for lane in steps.select(Level.SLOW, ["chaos"]) for step in lane)
+    with pytest.raises(LookupError, match="--full"):
+        steps.select(Level.DEFAULT, ["chaos-soak"])
+
+
+def test_a_step_is_stopped_at_its_time_limit(tmp_path):
+    assert run_steps(tmp_path, Step("a", "", ["sleep", "600"]), limit_s=2)["a"].verdict == "FAILED (too long)"
+
+
+def test_without_npm_the_javascript_lint_is_listed_as_skipped_and_fails_only_in_ci(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    step = steps.STEPS["lint-javascript"]
+    summary = report.summary(run_steps(tmp_path, step), 0, "", Level.DEFAULT)
+    assert "no npm: install Node.js" in summary and summary.endswith("0 passed, 0 failed, 1 skipped")
+    assert run_steps(tmp_path, step, CI="true")[step.name].failed == 1
+
+
+def test_the_cpu_time_includes_detached_processes(tmp_path):
+    (tmp_path / "burn.py").write_text("import os, time\nwhile time.process_time() < 0.5: pass\nprint(os.getpid())")
+    script = f"pid=$(setsid --fork {sys.executable} {tmp_path}/burn.py); while kill -0 $pid; do sleep 0.1; done"
+    assert run_steps(tmp_path, Step("a", "", ["sh", "-c", script]))["a"].cpu_s >= 0.5
+
+
+@pytest.mark.parametrize("user", [0, 1000])
+def test_root_is_told_about_system_packages(monkeypatch, user):
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    assert ("apt-get" in report.installation_notice()) == (user == 0)
+
+
+def test_workers_use_the_seed_that_is_printed(tmp_path):
+    shutil.copy(ROOT / "tests/e2e/conftest.py", tmp_path)
+    (tmp_path / "test_seed.py").write_text("from harness.settings import SEED\ndef test(): print(f'seed: {SEED}')")
+    env = {"PYTHONPATH": str(ROOT / "tests")}
+    printed = output(sys.executable, "-m", "pytest", "--numprocesses=1", "-rP", cwd=tmp_path, env=env)
+    header, worker = re.findall(r"seed: (\d+)", printed)
+    assert header == worker
+
+
+def test_cargo_gets_no_setting_that_plain_cargo_test_lacks(monkeypatch):
+    monkeypatch.setattr(os, "environ", {})
+    for_cargo = {name for name in steps.environment(Level.DEFAULT, 1) if name.startswith(("CARGO", "RUST"))}
+    assert for_cargo == {"CARGO_TERM_COLOR", "RUSTC_WRAPPER"}
+    compiling = [command for command in commands(Level.DEFAULT) if command[0] == "cargo" and command[1] != "fmt"]
+    assert compiling
+    for command in compiling:
+        assert "--workspace" in command and not {"--features", "--exclude", "-p"} & set(command), command
+
+
+def test_ci_and_plain_cargo_test_run_every_rust_test():
+    packages = json.loads(output("cargo", "metadata", "--no-deps", "--format-version=1"))["packages"]
+    in_ci = {word for command in commands(Level.DEFAULT, Level.SLOW) for word in command}
+    assert {"seeded_bugs", "known_bugs", "--lib", "--bins", "--doc"} <= in_ci
+    for package in packages:
+        for target in (target for target in package["targets"] if target["kind"] == ["test"]):
+            assert target["name"] in in_ci
+            assert set(target.get("required-features", [])) <= set(package["features"].get("default", []))
+            assert "#![cfg(" not in (ROOT / target["src_path"]).read_text()
+
+
+def collected(*levels):
+    suites = [command for command in commands(*levels) if "--durations=20" in command]
+    dropped = ("--junitxml", *steps.WORKERS)
+    return set().union(*(collect(*(word for word in suite if not word.startswith(dropped))) for suite in suites))
+
+
+def collect(*command):
+    return {line for line in output(*command, "--collect-only", "--quiet").splitlines() if "::" in line}
+
+
+EVERYTHING = [
+    sys.executable,
+    "-m",
+    "pytest",
+    "-c",
+    "tests/pytest.ini",
+    "--rootdir=.",
+    "tests/unit",
+    "tests/e2e",
+    "chaos",
+]
+
+
+@pytest.mark.slow
+def test_ci_runs_every_python_test_that_is_not_marked_full():
+    in_ci = collected(Level.DEFAULT, Level.SLOW)
+    assert in_ci == collect(*EVERYTHING, "-m", "not full")
+    assert "tests/e2e/test_package.py::test_the_wheel_brings_the_program_and_a_green_test" in in_ci
+    assert "tests/e2e/test_drill.py::test_region_that_went_back_is_found_out" in in_ci
+
+
+@pytest.mark.slow
+def test_the_parts_of_the_full_run_cover_every_python_test():
+    assert collected(Level.FULL) == collect(*EVERYTHING)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wrapper", [str(ROOT / "tests" / "rustc"), ""], ids=["tests-run", "plain-cargo"])
+def test_clippy_finds_a_lint_whoever_has_compiled_the_crate(tmp_path, wrapper):
+    (tmp_path / "crates").mkdir()
+    manifest = (
+        '[package]\nname = "sample"\nedition = "2024"\n[lib]\npath = "crates/lib.rs"\ntest = false\nbench = false'
+    )
+    (tmp_path / "Cargo.toml").write_text(manifest)
+    shutil.copy(ROOT / "rust-toolchain.toml", tmp_path)
+    options = {"cwd": tmp_path, "env": os.environ | {"RUSTC_WRAPPER": wrapper}}
+    for body, is_clean in (("1", True), ("return 1;", False)):
+        (tmp_path / "crates" / "lib.rs").write_text(f"pub fn one() -> u8 {{ {body} }}")
+        output("cargo", "build", **options)
+        done = subprocess.run([sys.executable, ROOT / "tests/ci/clippy.py"], **options, capture_output=True, text=True)
+        assert (done.returncode == 0) == is_clean == ("needless_return" not in done.stdout + done.stderr)
+        assert ("Checking" in done.stderr) == (not wrapper)
