@@ -21,6 +21,7 @@ from harness import clients, settings
 from harness.cluster import wait_until
 
 # In a folder of its own and without its dependencies, because it pins another botocore than tests/requirements.txt.
+# A newer version must still read the state that the `services` fixture in tests/compat/data holds.
 PACKAGES = (
     "ministack==1.5.33 hypercorn==0.18.0 defusedxml==0.7.1 h11==0.16.0 h2==4.4.1 hpack==4.2.0 hyperframe==6.2.1 "
     "priority==2.0.0 wsproto==1.3.2"

@@ -7,6 +7,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 FULL = os.environ.get("MERIDIAN_TEST_FULL", "0") not in ("", "0")
 SLOW = FULL or os.environ.get("MERIDIAN_TEST_SLOW", "0") not in ("", "0")
 BINARY = pathlib.Path(os.environ.get("MERIDIAN_BINARY", ROOT / "target" / "debug" / "meridian"))
+if not (os.environ.get("MERIDIAN_TEST_SEED") or "0").isdecimal():
+    raise SystemExit("MERIDIAN_TEST_SEED must be a number, as an earlier run has printed it")
 SEED = int(os.environ.get("MERIDIAN_TEST_SEED") or int.from_bytes(os.urandom(4), "big"))
 # pytest's workers import this module again, and must not draw seeds of their own.
 os.environ["MERIDIAN_TEST_SEED"] = str(SEED)
