@@ -13,6 +13,7 @@ use crate::{
     caller::Caller,
     caller_history::{self, Participation},
     caller_incarnation,
+    connections::ConnectionState,
     node_service::NodeHandler,
 };
 use kms_admin::operator_key;
@@ -26,7 +27,7 @@ use std::{
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
-use tonic::{Code, Status, body::Body, codegen::http};
+use tonic::{Code, Status, body::Body, codegen::http, transport::server::TlsConnectInfo};
 
 /// How often a message of a Region that was removed is taken.
 const REMOVED_REGION_PAUSE: Duration = Duration::from_secs(1);
@@ -86,7 +87,14 @@ impl AccessCheck {
         request: &http::Request<Body>,
         target: Target,
     ) -> Result<TlsPeer, Status> {
-        let Caller { peer, key } = Caller::of(request.extensions())?;
+        let caller = Caller::of(request.extensions())?;
+        if let Some(info) = request
+            .extensions()
+            .get::<TlsConnectInfo<Arc<ConnectionState>>>()
+        {
+            info.get_ref().note_welcome(|| self.knows(&caller));
+        }
+        let Caller { peer, key } = caller;
         match self.access.rule(&peer, target) {
             Rule::Admitted => {}
             Rule::Operator if self.members.is_revoked(&operator_key(key)) => {

@@ -26,6 +26,7 @@ use tonic::transport::server::Connected;
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionState {
     caller: OnceLock<Result<Caller, TlsPeerError>>,
+    was_welcome: AtomicBool,
     ended: AtomicBool,
     reader: AtomicWaker,
 }
@@ -38,6 +39,14 @@ impl ConnectionState {
         read: impl FnOnce() -> Result<Caller, TlsPeerError>,
     ) -> &Result<Caller, TlsPeerError> {
         self.caller.get_or_init(read)
+    }
+
+    /// Only a connection that was once welcome is ended. Any other has no calls in progress, and
+    /// its caller must get the refusal, which says what is wrong.
+    pub(crate) fn note_welcome(&self, is_welcome: impl FnOnce() -> bool) {
+        if !self.was_welcome.load(Ordering::Acquire) && is_welcome() {
+            self.was_welcome.store(true, Ordering::Release);
+        }
     }
 
     fn end(&self) {
@@ -89,6 +98,7 @@ impl Connections {
     pub(crate) fn retain(&self, is_welcome: impl Fn(&Caller) -> bool) {
         for state in self.open().states.values() {
             if let Some(Ok(caller)) = state.caller.get()
+                && state.was_welcome.load(Ordering::Acquire)
                 && !is_welcome(caller)
                 && state.check().is_ok()
             {
@@ -187,6 +197,15 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_caller_that_was_never_welcome_keeps_its_connection_for_the_refusal() {
+        let all = Connections::default();
+        let (refused, _far) = connection(&all, TlsPeer::Operator).await;
+        refused.state.note_welcome(|| false);
+        all.retain(|_| false);
+        assert!(refused.state.check().is_ok());
+    }
+
+    #[tokio::test]
     async fn k4_who_is_removed_loses_a_connection_that_waits() {
         let all = Connections::default();
         let node = TlsPeer::Node {
@@ -195,6 +214,8 @@ mod tests {
         };
         let (mut removed, _far) = connection(&all, node).await;
         let (mut stays, _also_far) = connection(&all, TlsPeer::Operator).await;
+        removed.state.note_welcome(|| true);
+        stays.state.note_welcome(|| true);
         let waits = tokio::spawn(async move { removed.read_u8().await });
         tokio::task::yield_now().await;
         all.retain(|caller| caller.peer == TlsPeer::Operator);
