@@ -27,6 +27,7 @@ mod proto;
 mod raft_codec;
 mod raft_network;
 mod raft_service;
+mod raft_wire;
 mod region_link;
 mod region_service;
 mod server;

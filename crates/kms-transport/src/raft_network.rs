@@ -12,7 +12,8 @@ use crate::{
     limits::APPEND_TIMEOUT,
     peer_links::{Lane, Link, PeerLinks},
     proto::raft::{self as pb, raft_client::RaftClient},
-    raft_codec::{after_cut, decode, encode, pack_append, pack_transfer},
+    raft_codec::{after_cut, pack_append, pack_transfer},
+    raft_wire::WireMessage,
     snapshot_outbox,
 };
 use futures::{Stream, future::BoxFuture, stream::BoxStream};
@@ -29,7 +30,6 @@ use openraft::{
     network::{Backoff, RPCOption, stream_append_sequential},
     raft::{SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse},
 };
-use serde::de::DeserializeOwned;
 use std::{sync::Arc, time::Duration};
 
 /// Makes Raft clients for the nodes of the Region.
@@ -139,8 +139,8 @@ impl RaftConnection {
         }
     }
 
-    fn decoded<T: DeserializeOwned>(&self, bytes: &[u8]) -> Answer<T> {
-        decode(bytes).map_err(|e| RPCError::Network(NetworkError::from_string(e.message())))
+    fn decoded<T: WireMessage>(&self, bytes: &[u8]) -> Answer<T> {
+        T::from_wire(bytes).map_err(|e| RPCError::Network(NetworkError::from_string(e.message())))
     }
 
     /// Heartbeats must not outlive their interval. Entries may: they wait for a disk, and sending
@@ -178,7 +178,7 @@ impl RaftConnection {
         pre: PreVote,
     ) -> Answer<VoteResponse> {
         let message = pb::VoteRequest {
-            request: encode(&request),
+            request: request.to_wire(),
         };
         let call = async |channel| match pre {
             PreVote::Yes => client(channel).pre_vote(message).await,

@@ -6,7 +6,8 @@ use crate::{
     access::AccessCheck,
     caller::Caller,
     proto::raft::{self as pb, raft_server::Raft as RaftRpc, snapshot_part::Part},
-    raft_codec::{decode, encode, unpack_append, unpack_transfer},
+    raft_codec::{decode, unpack_append, unpack_transfer},
+    raft_wire::WireMessage,
     snapshot_assembly::{SnapshotAssembly, SnapshotId},
 };
 use futures::{StreamExt, stream::BoxStream};
@@ -65,7 +66,7 @@ impl RaftService {
             self.positions.followed();
         }
         Ok(pb::AppendEntriesReply {
-            response: encode(&answer),
+            response: answer.to_wire(),
         })
     }
 
@@ -96,7 +97,7 @@ impl RaftService {
         request: Request<pb::VoteRequest>,
         pre: bool,
     ) -> Result<Response<pb::VoteReply>, Status> {
-        let vote: VoteRequest = decode(&request.get_ref().request)?;
+        let vote = VoteRequest::from_wire(&request.get_ref().request)?;
         speaks_for(sender(&request)?, &vote.vote)?;
         let raft = self.takes_part()?;
         let answer = match pre {
@@ -104,7 +105,7 @@ impl RaftService {
             false => raft.vote(vote).await,
         };
         Ok(Response::new(pb::VoteReply {
-            response: encode(&answer.map_err(stopped)?),
+            response: answer.map_err(stopped)?.to_wire(),
         }))
     }
 }
@@ -243,7 +244,7 @@ impl RaftRpc for RaftService {
             self.until_durable(last).await?;
         }
         Ok(Response::new(pb::SnapshotReply {
-            response: encode(&answer),
+            response: answer.to_wire(),
         }))
     }
 
@@ -259,7 +260,7 @@ impl RaftRpc for RaftService {
             .await
             .map_err(stopped)?;
         Ok(Response::new(pb::TransferLeaderReply {
-            response: encode(&answer),
+            response: answer.to_wire(),
         }))
     }
 }
