@@ -30,4 +30,4 @@ pub use error::{ConfirmError, OperatorError};
 pub use order::{OperatorOrders, operator_key, operator_of};
 pub use order_action::OrderedRequest;
 pub use service::{AdminClient, AdminError, AdminHandler, AdminService, BackupParts};
-pub use tls::client_tls;
+pub use tls::{client_tls, connector};

@@ -11,5 +11,5 @@ pub const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// One that takes the longer the more keys there are: to add a node, and commands that operators
 /// sign. Longer than a node works on it.
 pub const LONG_ADMIN_TIMEOUT: Duration = Duration::from_secs(960);
-/// The time limit for connecting to a node.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit for TCP's handshake with a node, and again for that of TLS.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);

@@ -260,18 +260,16 @@ impl Operator {
             address: address.to_owned(),
             after: STATUS_TIMEOUT,
         };
-        let ask = async {
-            let mut client = self.connect(address).await?;
-            let request = messages::StatusRequest {
-                // It would read the whole state.
-                with_state_hash: false,
-            };
-            client.status(request).await.map_err(at(address))
+        let mut client = self.connect(address).await?;
+        let request = messages::StatusRequest {
+            // It would read the whole state.
+            with_state_hash: false,
         };
-        tokio::time::timeout(STATUS_TIMEOUT, ask)
+        tokio::time::timeout(STATUS_TIMEOUT, client.status(request))
             .await
             .map_err(silent)?
             .map(view)
+            .map_err(at(address))
     }
 }
 

@@ -7,7 +7,7 @@
 use crate::{
     OrderedRequest,
     admin_messages::{self as pb, admin_client::AdminClient as Rpc, admin_server::Admin},
-    client_tls,
+    client_tls, connector,
     limits::{
         ADMIN_TIMEOUT, CONNECT_TIMEOUT, LONG_ADMIN_TIMEOUT, MAX_ADMIN_MESSAGE_BYTES,
         MAX_ORDER_REPLY_BYTES,
@@ -284,11 +284,11 @@ impl AdminClient {
             // An operator names an address and no node, so every node's certificate will do.
             .tls_config(client_tls(tls, &any_node_name()).timeout(CONNECT_TIMEOUT))
             .map_err(|e| AdminError::Invalid(explain(&e)))?
-            .connect_timeout(CONNECT_TIMEOUT)
             // A node that is gone is not waited for as long as a call may take.
             .http2_keep_alive_interval(ADMIN_TIMEOUT / 2)
             .keep_alive_timeout(ADMIN_TIMEOUT / 2);
-        let channel = endpoint.connect().await.map_err(unreachable)?;
+        let channel = endpoint.connect_with_connector(connector(address, CONNECT_TIMEOUT));
+        let channel = channel.await.map_err(unreachable)?;
         Ok(Self {
             rpc: Rpc::new(channel).max_decoding_message_size(MAX_ADMIN_MESSAGE_BYTES),
             orders: OrderSigner::new(tls),

@@ -9,6 +9,7 @@ use hyper_util::{
     },
     rt::TokioIo,
 };
+use kms_os::net::{self, Staleness};
 use std::{
     io,
     net::IpAddr,
@@ -19,7 +20,6 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
     time::timeout,
 };
 use tokio_rustls::{
@@ -46,10 +46,15 @@ impl Connector {
     async fn connect(self, uri: Uri) -> io::Result<Stream> {
         let mut to_proxy = HttpConnector::new();
         to_proxy.set_nodelay(true);
+        let staleness = match self.tls {
+            Some(_) => Staleness::Allowed,
+            None => Staleness::Refused,
+        };
         let tcp = match &self.proxy {
-            None => TcpStream::connect(&self.address).await?,
+            None => net::connect(&self.address, staleness, CONNECT_TIMEOUT).await?,
             Some(proxy) if self.tls.is_none() => {
-                let connected = to_proxy.oneshot(proxy.uri().clone()).await;
+                let connected =
+                    timeout(CONNECT_TIMEOUT, to_proxy.oneshot(proxy.uri().clone())).await?;
                 connected.map_err(io::Error::other)?.into_inner()
             }
             Some(proxy) => {
@@ -57,18 +62,18 @@ impl Connector {
                 if let Some(credentials) = proxy.basic_auth() {
                     tunnel = tunnel.with_auth(credentials.clone());
                 }
-                let connected = tunnel.oneshot(uri.clone()).await;
+                let connected = timeout(CONNECT_TIMEOUT, tunnel.oneshot(uri.clone())).await?;
                 connected.map_err(io::Error::other)?.into_inner()
             }
         };
-        tcp.set_nodelay(true)?;
         let is_forwarded = self.proxy.is_some() && self.tls.is_none();
         let io: Box<dyn Io> = match self.tls {
             None => Box::new(tcp),
             Some(tls) => {
                 let name = ServerName::try_from(host_of(&uri).to_owned());
                 let name = name.map_err(io::Error::other)?;
-                Box::new(TlsConnector::from(tls).connect(name, tcp).await?)
+                let handshake = TlsConnector::from(tls).connect(name, tcp);
+                Box::new(timeout(CONNECT_TIMEOUT, handshake).await??)
             }
         };
         Ok(Stream { io, is_forwarded })
@@ -85,8 +90,8 @@ impl tower::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let connecting = timeout(CONNECT_TIMEOUT, self.clone().connect(uri));
-        Box::pin(async { connecting.await?.map(TokioIo::new) })
+        let connecting = self.clone().connect(uri);
+        Box::pin(async { connecting.await.map(TokioIo::new) })
     }
 }
 

@@ -193,7 +193,8 @@ impl Connections {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
-                    let address = peer.ip();
+                    // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
+                    let address = peer.ip().to_canonical();
                     // One connection at a time waits here; what comes after it stays in the backlog
                     // and costs this process nothing.
                     let slot = server.slots.take(address).await;

@@ -7,7 +7,7 @@ use crate::{
 };
 use http::Uri;
 use hyper_util::client::legacy::connect::{HttpConnector, proxy::Tunnel};
-use kms_admin::client_tls;
+use kms_admin::{client_tls, connector};
 use kms_pki::TlsIdentity;
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 use tonic::transport::{Channel, Endpoint, Error};
@@ -69,8 +69,6 @@ impl Dialer {
     ) -> Result<Channel, Error> {
         let endpoint = Endpoint::from_shared(format!("https://{address}"))?
             .tls_config(client_tls(tls, name).timeout(self.connect_timeout))?
-            .connect_timeout(self.connect_timeout)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             // Otherwise the next call would be the one to find out that the peer has vanished.
@@ -78,8 +76,10 @@ impl Dialer {
             .initial_stream_window_size(2 << 20)
             .initial_connection_window_size(4 << 20);
         Ok(match self.exit {
-            None => endpoint.connect_lazy(),
-            Some(exit) => endpoint.connect_with_connector_lazy(tunnel(exit)),
+            None => endpoint.connect_with_connector_lazy(connector(address, self.connect_timeout)),
+            Some(exit) => endpoint
+                .connect_timeout(self.connect_timeout)
+                .connect_with_connector_lazy(tunnel(exit)),
         })
     }
 }

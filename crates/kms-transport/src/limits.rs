@@ -16,7 +16,7 @@ pub const MAX_REGION_MESSAGE_BYTES: usize = 4 << 20;
 /// Room for the frame around a payload of the largest size.
 pub(crate) const FRAME_BYTES: usize = 1024;
 
-/// A connection, TLS included, that is not up by then counts as failed.
+/// The time limit for TCP's handshake, and again for that of TLS. Name lookups have their own.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same to another Region, which may be a satellite away: TCP and TLS take two round trips.
 /// Messages that wait for it are given up earlier (DELIVER_TIMEOUT), the connection is not.

@@ -110,6 +110,7 @@ impl Link {
         dialer: &Dialer,
         stamp: &CallerIncarnation,
     ) -> Self {
+        kms_os::net::prefetch(address);
         Self {
             address: address.to_owned(),
             name: name.to_owned(),

@@ -19,6 +19,7 @@ use kms_node::FoundingTicket;
 use kms_os::{
     error::{cannot_create, io_error},
     file::{private_dir, write_private},
+    net::with_port,
     say,
     system::{OsEntropy, now},
 };
@@ -123,14 +124,20 @@ struct Site {
 
 fn site(text: &str) -> Result<Site, String> {
     let (region, hosts) = text.split_once('=').ok_or("write REGION=HOST,HOST,HOST")?;
-    let hosts: Vec<String> = hosts.split(',').map(str::to_owned).collect();
-    let is_host = |host: &String| !host.is_empty() && !host.contains([':', '/', ' ']);
-    match hosts.iter().all(is_host) {
-        true => Ok(Site {
-            region: region.parse().map_err(|error| format!("{error}"))?,
-            hosts,
-        }),
-        false => Err("a host is a name or an IPv4 address, without a port".to_owned()),
+    Ok(Site {
+        hosts: hosts.split(',').map(host).collect::<Result<_, _>>()?,
+        region: region.parse().map_err(|error| format!("{error}"))?,
+    })
+}
+
+fn host(text: &str) -> Result<String, &'static str> {
+    let bare = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    match bare.unwrap_or(text).parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(_) if !text.is_empty() && !text.contains([':', '/', ' ', '[']) => Ok(text.to_owned()),
+        Err(_) => Err("a host is a name, or an IPv4 or IPv6 address, without a port"),
     }
 }
 
@@ -342,7 +349,7 @@ fn contacts(args: &InitArgs, sites: &[(&Site, Role)]) -> Result<(), Failure> {
 }
 
 fn cluster_address(args: &InitArgs, host: &str) -> String {
-    format!("{host}:{}", args.cluster_port)
+    with_port(host, args.cluster_port.get())
 }
 
 fn folder(output: &Path, region: &Region, node: NodeId) -> PathBuf {
@@ -419,7 +426,7 @@ fn configuration(
     let host = host.and_then(|index| region.site.hosts.get(index));
     // A name may lead to an address that only others see.
     let own = host.filter(|host| host.parse::<IpAddr>().is_ok());
-    let listen = |port: NonZeroU16| format!("{}:{port}", own.map_or("0.0.0.0", String::as_str));
+    let listen = |port: NonZeroU16| with_port(own.map_or("::", String::as_str), port.get());
     NodeFile {
         deployment: deployment.to_owned(),
         region: region.site.region.to_string(),
@@ -471,7 +478,7 @@ fn member(args: &InitArgs, id: NodeId, host: &str) -> Member {
     Member {
         id,
         cluster: cluster_address(args, host),
-        api: format!("{host}:{}", args.api_port),
+        api: with_port(host, args.api_port.get()),
     }
 }
 

@@ -455,7 +455,7 @@ async fn open_xks_proxy(config: &NodeConfig) -> Result<Option<(ApiPort, Vec<Tena
 }
 
 async fn listen(address: SocketAddr, what: &'static str) -> Result<TcpListener, NodeError> {
-    TcpListener::bind(address)
+    kms_os::net::listen(address)
         .await
         .map_err(|source| NodeError::Listen {
             address,
