@@ -277,6 +277,8 @@ components:
             required: [name, nodes]
             properties:
               name: { type: string }
+              availability: { type: string, enum: [healthy, degraded, down, unknown] }
+              alarms: { type: array, items: { type: string } }
               leader: { type: [integer, "null"] }
               nodes:
                 type: array

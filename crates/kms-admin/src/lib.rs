@@ -5,6 +5,7 @@ pub mod backup;
 pub mod confirm;
 mod error;
 pub mod first_keys;
+pub mod health;
 pub mod key_stop;
 pub mod limits;
 pub mod node_file;

@@ -37,6 +37,12 @@ pub struct NodeView {
     pub members: Vec<MemberView>,
     /// Why the node takes no part in its Region, if it does not.
     pub not_admitted: Option<String>,
+    /// The result of `GET /ready`. Releases before 0.2.0 do not report it.
+    pub ready: Option<bool>,
+    /// Why it is not ready.
+    pub not_ready: Option<String>,
+    /// The incarnation of its Region. Releases before 0.2.0 do not report it.
+    pub incarnation: Option<String>,
     /// The id of the history that the node belongs to; none below feature level 5.
     pub history: Option<String>,
     /// Region time, in milliseconds since the epoch.
@@ -176,7 +182,7 @@ pub struct PeerView {
     pub role: String,
     /// Time since its last valid message.
     pub last_heard_ms: Option<u64>,
-    /// Records that it has not acknowledged.
+    /// Its log entries that are not known here. Unknown while it is silent.
     pub lag: Option<u64>,
     /// What an operator should look at.
     pub alarms: Vec<String>,
@@ -291,7 +297,7 @@ impl From<messages::PromotedKey> for PromotedKey {
     }
 }
 
-fn view(status: messages::NodeStatus) -> NodeView {
+pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
     NodeView {
         region: status.region.clone(),
         node: status.node,
@@ -309,6 +315,9 @@ fn view(status: messages::NodeStatus) -> NodeView {
         snapshot: status.snapshot_index,
         members: status.members.into_iter().map(member).collect(),
         not_admitted: status.not_admitted,
+        ready: status.ready,
+        not_ready: status.not_ready,
+        incarnation: status.incarnation,
         region_time_ms: status.region_time_ms,
         keys: status.key_count,
         multi_region_keys: status.multi_region_key_count,

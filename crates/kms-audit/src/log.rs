@@ -4,6 +4,7 @@ pub(crate) mod active_file;
 pub(crate) mod queue;
 pub(crate) mod retention;
 pub(crate) mod writer;
+use kms_os::write_monitor::{WriteMonitor, WriteState};
 use kms_tlog::Frontier;
 use kms_types::{NodeId, Timestamp};
 use serde_json::Value;
@@ -83,6 +84,7 @@ struct Handle {
 /// What a log and its writer have in common.
 pub(crate) struct Shared {
     pub(crate) queue: Queue,
+    pub(crate) monitor: WriteMonitor,
     pub(crate) failure: OnceLock<Arc<io::Error>>,
     pub(crate) records: AtomicU64,
     pub(crate) syncs: AtomicU64,
@@ -96,6 +98,7 @@ impl Shared {
     fn new(batch_bytes: u32) -> Self {
         Self {
             queue: Queue::new(batch_bytes),
+            monitor: WriteMonitor::default(),
             failure: OnceLock::new(),
             records: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
@@ -192,6 +195,19 @@ impl AuditLog {
         // barrier. For a lone call that would wake another thread to find nothing.
         if self.0.shared.last_batch.load(Ordering::Relaxed) > 1 {
             tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns how the log's writes fare.
+    pub fn writes(&self) -> WriteState {
+        self.0.shared.monitor.state()
+    }
+
+    /// Tests the disk with a durable write that adds no record. [`Self::writes`] has the result.
+    pub async fn probe(&self) {
+        if let Some(outcome) = self.0.shared.queue.push_probe() {
+            self.0.wake_writer();
+            outcome.wait().await;
         }
     }
 

@@ -6,7 +6,7 @@
 
 use kms_crypto::{KeyPin, RootKey, SigningKey};
 use kms_ops::{AuditFacts, Call, Error, Response, Settings};
-use kms_raft::{Applied, Leases, NodePositions, Raft, SnapshotInbox};
+use kms_raft::{Applied, ElectionTiming, Elections, Leases, NodePositions, Raft, SnapshotInbox};
 use kms_region::{DirectoryResult, EvictScope, Force, Losses, OrderedAction, PromoteScope};
 use kms_rootkey::RootKeys;
 use kms_state::{Directory, DirectoryChange, LastUsage, Proposal, SignedOrder};
@@ -26,8 +26,8 @@ use crate::{
     disturbance::Disturbance,
     entropy::OsEntropy,
     group::{
-        AuditRecords, FoundingGate, Group, GroupParts, Rest, run_admission, run_history_watch,
-        run_pinning, run_pulse, run_region_clock,
+        AuditRecords, FoundingGate, Group, GroupParts, Rest, run_admission, run_handover,
+        run_history_watch, run_pinning, run_probes, run_raft_timers, run_region_clock,
     },
     keyring::RegionKeyRing,
     region_driver::{self, DriverError, KeyResults, RegionHandle, RegionLink, UnsignedOrders},
@@ -166,6 +166,12 @@ impl SimulatedNode {
             node: config.node,
             key: parts.key,
             release: config.release.clone(),
+            elections: Elections::new(
+                parts.raft.clone(),
+                parts.positions.clone(),
+                ElectionTiming::default(),
+            ),
+            regions: parts.link.clone(),
             raft: parts.raft,
             positions: parts.positions,
             leases: parts.leases,
@@ -214,7 +220,9 @@ impl SimulatedNode {
             founding,
         ));
         tokio::spawn(run_pinning(group.clone()));
-        tokio::spawn(run_pulse(group.clone()));
+        tokio::spawn(run_raft_timers(group.clone()));
+        tokio::spawn(run_probes(group.clone()));
+        tokio::spawn(run_handover(group.clone()));
         tokio::spawn(region.task);
         tokio::spawn(run_region_clock(group.clone(), OsEntropy));
         let due = timers::run(

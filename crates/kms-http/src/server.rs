@@ -23,9 +23,9 @@ use std::{future::Future, io, net::IpAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    sync::watch,
+    sync::{Notify, watch},
     task::JoinSet,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use self::{
@@ -99,6 +99,9 @@ pub struct ApiPort {
     pub options: ServerOptions,
     /// Who may say for whom it speaks.
     pub proxies: TrustedProxies,
+    /// While this is false, no connection is kept open. A load balancer moves only new connections
+    /// away from an unready node.
+    pub ready: watch::Receiver<bool>,
 }
 
 /// Serves the API on `port` until `shutdown` ends, then lets calls under way finish.
@@ -120,7 +123,7 @@ pub async fn serve(
         calls: Some(calls),
     };
     run(
-        Server::new(Speaks::Api(context), port.tls, options),
+        Server::new(Speaks::Api(context), port.tls, options, port.ready),
         port.listener,
         shutdown,
     )
@@ -142,7 +145,7 @@ pub async fn serve_health(
         calls: None,
     };
     run(
-        Server::new(Speaks::Api(context), None, options),
+        Server::new(Speaks::Api(context), None, options, watch::channel(true).1),
         listener,
         shutdown,
     )
@@ -162,7 +165,7 @@ pub async fn serve_protocol(
         body_timeout: options.body_timeout,
         proxies: port.proxies,
     };
-    let server = Server::new(Speaks::Other(context), port.tls, options);
+    let server = Server::new(Speaks::Other(context), port.tls, options, port.ready);
     run(server, port.listener, shutdown).await;
 }
 
@@ -232,6 +235,7 @@ struct Server {
     tls: Option<Arc<ApiTls>>,
     options: ServerOptions,
     slots: Slots,
+    ready: watch::Receiver<bool>,
     http: Builder<TokioExecutor>,
 }
 
@@ -247,8 +251,14 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 impl Server {
-    fn new(context: Speaks, tls: Option<Arc<ApiTls>>, options: ServerOptions) -> Self {
+    fn new(
+        context: Speaks,
+        tls: Option<Arc<ApiTls>>,
+        options: ServerOptions,
+        ready: watch::Receiver<bool>,
+    ) -> Self {
         Self {
+            ready,
             context: Arc::new(context),
             tls,
             options,
@@ -290,20 +300,34 @@ impl Server {
         let Some((stream, tls)) = opened else {
             return Ok(());
         };
-        let client = Arc::new(Client {
+        let client = Client {
             address,
             tls,
             slot: slot.clone(),
-        });
-        let context = self.context.clone();
+        };
+        let mut ready = self.ready.clone();
+        ready.mark_unchanged();
+        let last_response = Arc::new(Notify::new());
+        let shared = Arc::new((
+            self.context.clone(),
+            client,
+            ready.clone(),
+            last_response.clone(),
+        ));
         let service = service_fn(move |request: hyper::Request<Incoming>| {
-            let context = context.clone();
-            let client = client.clone();
+            let shared = shared.clone();
             async move {
-                match &*context {
-                    Speaks::Api(api) => handler::handle(api, &client, request).await,
-                    Speaks::Other(other) => protocol::handle(other, &client, request).await,
+                let (context, client, ready, last_response) = &*shared;
+                let version = request.version();
+                let response = match &**context {
+                    Speaks::Api(api) => handler::handle(api, client, request).await,
+                    Speaks::Other(other) => protocol::handle(other, client, request).await,
+                };
+                if *ready.borrow() {
+                    return response;
                 }
+                last_response.notify_one();
+                response.map(|response| handler::closing(response, version))
             }
         });
         let connection = self.http.serve_connection(TokioIo::new(stream), service);
@@ -316,6 +340,8 @@ impl Server {
         tokio::select! {
             ended = connection.as_mut() => return ended,
             () = slot.unused(patience, Instant::now()) => {}
+            () = last_response.notified() => {}
+            () = until_unready(ready) => {}
             _ = closing.wait_for(|closing| *closing) => {}
         }
         // Calls under way end with their answers; half a request is not waited for.
@@ -323,6 +349,8 @@ impl Server {
         tokio::select! {
             ended = connection => ended,
             () = slot.unused(|| LAST_BYTES, Instant::now()) => Ok(()),
+            // A request may be waiting for a hung disk.
+            () = sleep(self.options.drain_timeout) => Ok(()),
         }
     }
 
@@ -347,6 +375,16 @@ impl Server {
         stream.shutdown().await?;
         Ok(None)
     }
+}
+
+/// Completes when the node stops being ready. A connection that was opened later gets one response.
+async fn until_unready(mut ready: watch::Receiver<bool>) {
+    while ready.changed().await.is_ok() {
+        if !*ready.borrow() {
+            return;
+        }
+    }
+    std::future::pending().await
 }
 
 /// To who calls a port with TLS by `http://`: a handshake alert would not tell why.

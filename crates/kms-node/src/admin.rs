@@ -46,6 +46,7 @@ use crate::{
 
 /// The administration of one node.
 pub(crate) struct Admin {
+    pub(crate) readiness: Arc<crate::node::readiness::Readiness>,
     pub(crate) config: NodeConfig,
     /// Where other Regions are reached that the directory says nothing of.
     pub(crate) addresses: BTreeMap<Region, Vec<String>>,

@@ -21,7 +21,7 @@ pub use traces::{HeaderList, TracesConfig};
 use kms_crypto::{KeyPin, RecipientId, VerifyingKey};
 use kms_engine::EngineConfig;
 use kms_ops::Settings;
-use kms_raft::Peer;
+use kms_raft::{ElectionTiming, Peer};
 use kms_state::{Directory, Level, RegionClock, RegionRole, Voter};
 use kms_transport::{ReadIndexQuestion, Release};
 use kms_types::{
@@ -159,6 +159,9 @@ pub struct NodeConfig {
     /// A quorum then confirms every request (docs/adr/0057-serving-leases.md).
     #[serde(default = "default_serving_leases")]
     pub serving_leases: bool,
+    /// The timing of leader elections.
+    #[serde(default)]
+    pub election: ElectionTiming,
 }
 
 fn default_audit_compress() -> bool {

@@ -2,4 +2,5 @@
 
 pub(crate) mod calls;
 pub(crate) mod metrics;
+pub(crate) mod task_alarms;
 pub(crate) mod traces;

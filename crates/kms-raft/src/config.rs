@@ -4,15 +4,15 @@
 use crate::rules;
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
-/// What an operator may change.
+/// openraft abandons a heartbeat after its heartbeat interval, and a vote after its election
+/// timeout. Neither can change at run time, so both are long enough for a slow disk, and
+/// [`crate::Elections`] does the timing.
+const APPEND_LIMIT_MS: u64 = 2_000;
+const VOTE_LIMIT_MS: u64 = 10_000;
+
+/// The sizes that tests change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tuning {
-    /// Time between heartbeats.
-    pub heartbeat_ms: u64,
-    /// Shortest wait for a leader before an election.
-    pub election_min_ms: u64,
-    /// Longest wait for a leader before an election.
-    pub election_max_ms: u64,
     /// Entries between two snapshots.
     pub snapshot_every_entries: u64,
     /// Entries kept in the log although a snapshot covers them, for followers that are a little
@@ -27,11 +27,6 @@ pub struct Tuning {
 impl Default for Tuning {
     fn default() -> Self {
         Self {
-            // From the end of a leader to the next write takes 0.5 s with these three
-            // (docs/adr/0001-consensus-library.md).
-            heartbeat_ms: 100,
-            election_min_ms: 150,
-            election_max_ms: 300,
             snapshot_every_entries: 4096,
             kept_entries: 1024,
             message_entries: 64,
@@ -46,9 +41,10 @@ impl Default for Tuning {
 pub fn raft_config(region: &str, tuning: Tuning) -> Result<Config, ConfigError> {
     Config {
         cluster_name: region.to_owned(),
-        heartbeat_interval: tuning.heartbeat_ms,
-        election_timeout_min: tuning.election_min_ms,
-        election_timeout_max: tuning.election_max_ms,
+        enable_tick: false,
+        heartbeat_interval: APPEND_LIMIT_MS,
+        election_timeout_min: VOTE_LIMIT_MS,
+        election_timeout_max: VOTE_LIMIT_MS + 1,
         // A node that comes back from a partition must not depose a working leader.
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(rules::restores_leader()),
@@ -73,17 +69,8 @@ mod tests {
     #[test]
     fn defaults_are_valid() {
         let config = raft_config("us-east-1", Tuning::default()).unwrap();
-        assert_eq!(config.heartbeat_interval, 100);
+        assert!(!config.enable_tick);
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.enable_leader_restore, Some(false));
-    }
-
-    #[test]
-    fn elections_faster_than_heartbeats_are_refused() {
-        let tuning = Tuning {
-            election_min_ms: 40,
-            ..Tuning::default()
-        };
-        assert!(raft_config("us-east-1", tuning).is_err());
     }
 }

@@ -4,6 +4,7 @@
 //! Deliberately absent: what the files mean.
 
 use crate::preallocated::Preallocated;
+use kms_os::write_monitor::WriteFault;
 use std::any::Any;
 use std::error::Error;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
@@ -51,6 +52,10 @@ pub trait DiskFile: Send {
     fn sync(&mut self) -> io::Result<()>;
     /// Cuts the file, durably.
     fn cut(&mut self, len_bytes: u64) -> io::Result<()>;
+    /// Checks that a restart would find this file. Only files that stay open need to.
+    fn check_linked(&self) -> Option<WriteFault> {
+        None
+    }
 }
 
 /// A file to read.

@@ -10,6 +10,8 @@ mod checkpoint;
 mod config;
 mod decoder;
 mod disk;
+mod election_timing;
+mod elections;
 mod fatal;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -47,6 +49,8 @@ pub use applied_changes::AppliedChanges;
 pub use checkpoint::Checkpoint;
 pub use config::{Tuning, raft_config};
 pub use disk::{DirLock, Disk, DiskFile, DiskRead, is_full, lacks_room};
+pub use election_timing::{ElectionTiming, TimingError};
+pub use elections::{Elections, NotServed};
 pub use fatal::{FATAL_EXIT_CODE, FatalHook, exit_process};
 pub use history_mark::{HistoryMark, NodeHistory, ParseHistoryError};
 pub use leases::{Grantor, LEASE, LeasedRead, Leases};

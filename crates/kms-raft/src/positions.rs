@@ -8,6 +8,7 @@ use crate::mutex::lock;
 use crate::position::{Boot, NodeIncarnation, NodePosition, PeerNodePosition, acknowledged};
 use crate::segment_log::{LogError, SegmentLog};
 use crate::{AppendResponse, HistoryMark, LogId, NodeHistory, Peer, Vote};
+use kms_os::write_monitor::WriteState;
 use kms_types::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -103,6 +104,33 @@ impl NodePositions {
         self.log.save_boot(self.boot).await?;
         self.admitted.store(true, Ordering::Release);
         Ok(())
+    }
+
+    /// Returns how the log's writes fare.
+    pub fn log_writes(&self) -> WriteState {
+        self.log.monitor.state()
+    }
+
+    /// Tests the disk with a durable write that changes nothing.
+    pub async fn probe_log(&self) {
+        // Before admission, this record would change something. A failed write ends the process.
+        if self.is_admitted() {
+            let _ = self.log.save_boot(self.boot).await;
+        }
+    }
+
+    /// Returns `true` if the disk alone justifies a successful response to `request`: it has the
+    /// sender's vote, and the sender's own entry at which this heartbeat is anchored.
+    ///
+    /// A newer vote has no effect on any other node until it is stored, so this node has not yet
+    /// helped to replace the sender (B1).
+    pub(crate) fn confirms(&self, request: &crate::AppendRequest) -> bool {
+        let index = self.log.index();
+        let is_held =
+            |id: LogId| id.leader_id == request.vote.leader_id && Some(id) <= index.last_durable();
+        request.entries.is_empty()
+            && index.vote == Some(request.vote)
+            && request.prev_log_id.is_none_or(is_held)
     }
 
     /// This node takes part no more.

@@ -2,10 +2,11 @@
 //! data (docs/adr/0062-barriers-over-written-blocks.md).
 
 use crate::disk::{DiskFile, is_full};
+use kms_os::write_monitor::{WriteFault, check_linked};
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
 /// Written with zeros: blocks that are only reserved cost a barrier as much as new ones. One at a
 /// time, since a larger write gets a larger page of the kernel's cache, which each barrier walks.
@@ -15,6 +16,8 @@ const AHEAD_BYTES: u64 = 256 << 10;
 
 pub(crate) struct Preallocated {
     file: File,
+    path: PathBuf,
+    inode: u64,
     /// Where the next write goes.
     end_bytes: u64,
     /// Where the zeros end.
@@ -25,9 +28,12 @@ impl Preallocated {
     /// Goes on behind all that the file has.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file = File::options().write(true).open(path)?;
-        let end_bytes = file.metadata()?.len();
+        let metadata = file.metadata()?;
+        let end_bytes = metadata.len();
         Ok(Self {
             file,
+            path: path.to_owned(),
+            inode: metadata.ino(),
             end_bytes,
             allocated_bytes: end_bytes,
         })
@@ -59,6 +65,10 @@ impl DiskFile for Preallocated {
 
     fn sync(&mut self) -> io::Result<()> {
         self.file.sync()
+    }
+
+    fn check_linked(&self) -> Option<WriteFault> {
+        check_linked(&self.path, self.inode)
     }
 
     fn cut(&mut self, len_bytes: u64) -> io::Result<()> {

@@ -34,23 +34,27 @@ pub(crate) async fn answer(node: SimulatedNode, from: Address, request: Request)
     let group = &node.group;
     Ok(match request {
         Request::Append(request) => {
-            let request = Arc::unwrap_or_clone(request);
-            Reply::Append(
-                takes_part(&node)?
-                    .append_entries(request)
-                    .await
-                    .map_err(stopped)?,
-            )
+            takes_part(&node)?;
+            let response = group
+                .elections()
+                .append(Arc::unwrap_or_clone(request))
+                .await;
+            Reply::Append(response.map_err(stopped)?)
         }
         Request::Vote(request) => {
-            Reply::Vote(takes_part(&node)?.vote(request).await.map_err(stopped)?)
+            takes_part(&node)?;
+            Reply::Vote(group.elections().vote(request).await.map_err(stopped)?)
         }
-        Request::PreVote(request) => Reply::Vote(
-            takes_part(&node)?
-                .pre_vote(request)
+        Request::PreVote(request) => {
+            takes_part(&node)?;
+            Reply::Vote(group.elections().pre_vote(request).await.map_err(stopped)?)
+        }
+        Request::Probe(kind) => Reply::Probe(
+            NodeHandler::probe(group, from.node, kind)
                 .await
-                .map_err(stopped)?,
+                .map_err(CallError::Refused)?,
         ),
+        Request::RegionEcho => Reply::RegionMessage,
         Request::Snapshot { vote, meta, bytes } => {
             let raft = takes_part(&node)?;
             // Through the files of a real node, so that a power cut may meet it half written.

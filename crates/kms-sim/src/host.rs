@@ -40,9 +40,6 @@ const SEGMENT_BYTES: u64 = 48 << 10;
 const CACHE_BYTES: usize = 24 << 10;
 /// Small numbers, so that logs are purged and those who were away get snapshots.
 const TUNING: Tuning = Tuning {
-    heartbeat_ms: 100,
-    election_min_ms: 150,
-    election_max_ms: 300,
     snapshot_every_entries: 80,
     kept_entries: 20,
     message_entries: 64,
@@ -247,10 +244,7 @@ impl Host {
             positions: positions.clone(),
             leases: leases.clone(),
         };
-        let mut settings = raft_config(config.region.as_str(), TUNING).map_err(other)?;
-        // Until the node is admitted (A5), as in kms-node.
-        settings.enable_elect = false;
-        let settings = Arc::new(settings);
+        let settings = Arc::new(raft_config(config.region.as_str(), TUNING).map_err(other)?);
         let raft = Raft::new(config.node, settings, exit.clone(), log, machine)
             .await
             .map_err(other)?;
@@ -314,7 +308,7 @@ impl Host {
         let own = self.endpoint();
         let from = sender.address;
         // Messages between Regions say themselves whose they are (rule 13).
-        let refused = if matches!(request, Request::RegionMessage(_)) {
+        let refused = if matches!(request, Request::RegionMessage(_) | Request::RegionEcho) {
             None
         } else if sender.incarnation != own.incarnation {
             Some(CallError::Refused("of another incarnation".to_owned()))

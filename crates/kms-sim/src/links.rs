@@ -12,8 +12,9 @@ use kms_raft::{
 };
 use kms_state::Proposal;
 use kms_transport::{
-    Acknowledged, CallError, DeliverAnswer, ForwardAnswer, LinkError, NodeCalls, Opinion, Purpose,
-    ReadIndexAnswer, ReadIndexQuestion, Release, StopLease, async_trait,
+    Acknowledged, CallError, DeliverAnswer, ForwardAnswer, LinkError, NodeCalls, Opinion,
+    ProbeKind, ProbeReply, Purpose, ReadIndexAnswer, ReadIndexQuestion, Release, StopLease,
+    async_trait,
 };
 use kms_types::{KeyId, KeyState, NodeId, Region, Timestamp};
 use openraft::RPCTypes;
@@ -26,8 +27,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+/// Stands for TCP's retransmission, without which one lost heartbeat would cause an election.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(200);
 /// As in kms-transport.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// As in kms-transport.
 const DELIVER_TIMEOUT: Duration = Duration::from_secs(2);
 const SNAPSHOT_CHUNK_BYTES: usize = 1 << 16;
@@ -127,8 +130,8 @@ impl RaftNetworkV2<TypeConfig> for RaftLink {
         option: RPCOption,
     ) -> Asked<AppendResponse> {
         let limit = match self.purpose {
-            Purpose::Heartbeats => option.soft_ttl(),
-            Purpose::Entries => option.soft_ttl().max(APPEND_TIMEOUT),
+            Purpose::Heartbeats => HEARTBEAT_TIMEOUT,
+            Purpose::Entries => option.soft_ttl(),
         };
         let vote = request.vote;
         let previous = request.prev_log_id;
@@ -178,10 +181,10 @@ impl RaftNetworkV2<TypeConfig> for RaftLink {
         .map_err(|error| self.failed(RPCTypes::Vote, error))
     }
 
-    async fn pre_vote(&mut self, request: VoteRequest, option: RPCOption) -> Asked<VoteResponse> {
+    async fn pre_vote(&mut self, request: VoteRequest, _: RPCOption) -> Asked<VoteResponse> {
         match self
             .exit
-            .ask(self.to, Request::PreVote(request), option.soft_ttl())
+            .ask(self.to, Request::PreVote(request), PRE_VOTE_TIMEOUT)
             .await
         {
             // A pre-vote binds nobody, so that there is nothing to remember.
@@ -258,6 +261,22 @@ impl RaftNetworkV2<TypeConfig> for RaftLink {
 
 #[async_trait]
 impl NodeCalls for Exit {
+    async fn probe(
+        &self,
+        node: NodeId,
+        _: &Peer,
+        kind: ProbeKind,
+        timeout: Duration,
+    ) -> Result<Option<ProbeReply>, CallError> {
+        match self
+            .ask(self.neighbour(node), Request::Probe(kind), timeout)
+            .await?
+        {
+            Reply::Probe(reply) => Ok(Some(reply)),
+            _ => nonsense(),
+        }
+    }
+
     async fn forward(
         &self,
         node: NodeId,
@@ -453,6 +472,25 @@ impl MessageLink {
 
 #[async_trait]
 impl RegionLink for MessageLink {
+    async fn probe(&self, to: &Region) -> bool {
+        let mut regions = REGIONS.iter().zip(&self.nodes).enumerate();
+        let Some((region, (_, count))) = regions.find(|(_, (name, _))| **name == to.as_str())
+        else {
+            return false;
+        };
+        for node in 1..=*count {
+            let echo = self.exit.ask(
+                Address { region, node },
+                Request::RegionEcho,
+                DELIVER_TIMEOUT / 4,
+            );
+            if echo.await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError> {
         let unknown = || LinkError::UnknownRegion(to.clone());
         let number = REGIONS

@@ -8,7 +8,8 @@ use kms_raft::{
 };
 use kms_state::Proposal;
 use kms_transport::{
-    DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion, StopLease,
+    DeliverAnswer, ForwardAnswer, Opinion, ProbeKind, ProbeReply, ReadIndexAnswer,
+    ReadIndexQuestion, StopLease,
 };
 use kms_types::{KeyId, KeyState, Region, Timestamp};
 use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};
@@ -35,6 +36,8 @@ pub(crate) enum Request {
     Boot,
     History,
     StopLease,
+    Probe(ProbeKind),
+    RegionEcho,
     /// Of another Region, handed to the leader.
     DeliverRegion(Bytes),
     /// The state of a key in another Region, from the leader.
@@ -71,6 +74,7 @@ pub(crate) enum Reply {
     Boot(Boot, KeyPin),
     History(NodeHistory),
     StopLease(Option<StopLease>),
+    Probe(ProbeReply),
     DeliverRegion(DeliverAnswer),
     KeyState(Option<KeyState>),
     RegionMessage,
@@ -104,6 +108,8 @@ impl fmt::Display for Request {
                 )
             }
             Self::StopLease => f.write_str("stop lease?"),
+            Self::Probe(kind) => write!(f, "probe {kind:?}"),
+            Self::RegionEcho => f.write_str("echo?"),
             Self::History => f.write_str("history?"),
             Self::Boot => f.write_str("who is there?"),
             Self::DeliverRegion(bytes) => write!(f, "Region message inside, {} bytes", bytes.len()),
@@ -138,6 +144,7 @@ impl fmt::Display for Reply {
                 )
             }
             Self::StopLease(lease) => write!(f, "{lease:?}"),
+            Self::Probe(reply) => write!(f, "{reply:?}"),
             Self::History(history) => write!(f, "history {history}"),
             Self::Boot(boot, _) => write!(f, "start {}", boot.number),
             Self::DeliverRegion(answer) => write!(f, "{answer:?}"),

@@ -49,7 +49,10 @@ pub use node_service::{
     ReadIndexAnswer, ReadIndexQuestion, Release, StateHashes, StopLease, TokenHandler,
 };
 pub use peer_links::PeerLinks;
-pub use proto::{raft::KeepAuditRequest, region as region_messages};
+pub use proto::{
+    raft::{Fitness, KeepAuditRequest, ProbeKind, ProbeReply},
+    region as region_messages,
+};
 pub use raft_network::{RaftConnection, RaftNetwork};
 pub use region_link::{LinkError, TonicRegionLink};
 pub use region_service::{RegionHandler, RegionRefusal};

@@ -31,8 +31,12 @@ pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const CALLED_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// A ping without an answer by then ends the connection.
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Entries that are not acknowledged by then are sent again.
-pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// A pre-vote waits for no disk, and one that is granted later says little about the present.
+pub(crate) const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(2);
+/// More than an Ethernet packet holds, so that a probe fails on a path that loses full packets.
+pub(crate) const PROBE_PADDING: &[u8] = &[0; 2048];
+/// A Region's other nodes are probed too if the preferred one has not responded by then.
+pub(crate) const PROBE_HEDGE_DELAY: Duration = Duration::from_millis(500);
 /// A snapshot whose next chunk has not come by then is given up: its sender may have vanished, and
 /// the next leader's has to wait for it.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(8);

@@ -1,9 +1,9 @@
 //! Calls of the node service, typed. Retries nothing: the group decides what may be repeated.
 
 use crate::{
-    call_error::CallError,
+    call_error::{CallError, if_implemented},
     caller_incarnation::PeerChannel,
-    limits::MAX_RAFT_MESSAGE_BYTES,
+    limits::{MAX_RAFT_MESSAGE_BYTES, PROBE_PADDING},
     node_service::{
         DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion, Release,
         StateHashes, StopLease,
@@ -158,6 +158,15 @@ pub trait NodeCalls: Send + Sync + 'static {
         Err(CallError::Refused("states are not hashed".to_owned()))
     }
 
+    /// Probes a node. Returns `None` if it responds, but its release has no probes.
+    async fn probe(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        kind: pb::ProbeKind,
+        timeout: Duration,
+    ) -> Result<Option<pb::ProbeReply>, CallError>;
+
     /// A node that could not be reached is back: the next call to it is not held back.
     fn came_back(&self, node: NodeId);
 
@@ -202,6 +211,31 @@ impl NodeClient {
 
 #[async_trait]
 impl NodeCalls for NodeClient {
+    async fn probe(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        kind: pb::ProbeKind,
+        timeout: Duration,
+    ) -> Result<Option<pb::ProbeReply>, CallError> {
+        use pb::ProbeKind::{Echo, Fitness, Link, Read, ReadAgain};
+        let (lane, padding) = match kind {
+            Link | Read | ReadAgain => (Lane::Calls, PROBE_PADDING),
+            Echo => (Lane::Replication, PROBE_PADDING),
+            // It must get through wherever heartbeats keep a bad leader in office.
+            Fitness => (Lane::Heartbeat, [].as_slice()),
+        };
+        let message = pb::ProbeRequest {
+            kind: kind.into(),
+            padding: padding.into(),
+        };
+        let call = async |channel| if_implemented(rpc(channel).probe(message).await);
+        self.links
+            .link(node, &peer.cluster, lane)
+            .call(timeout, call)
+            .await
+    }
+
     async fn forward(
         &self,
         node: NodeId,

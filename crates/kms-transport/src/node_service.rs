@@ -186,6 +186,8 @@ pub trait NodeHandler: Send + Sync + 'static {
     async fn introduced(&self, node: NodeId, position: NodePosition) -> Opinion;
     /// Remembers the position of another node; none when that cannot be stored.
     async fn announced(&self, node: NodeId, position: PeerNodePosition) -> Option<Opinion>;
+    /// Responds to a probe. The error says which test has failed.
+    async fn probe(&self, from: NodeId, kind: pb::ProbeKind) -> Result<pb::ProbeReply, String>;
     /// This node's start.
     fn boot(&self) -> Boot;
     /// What this node runs.
@@ -211,6 +213,20 @@ pub(crate) struct NodeService {
 
 #[tonic::async_trait]
 impl Node for NodeService {
+    async fn probe(
+        &self,
+        request: Request<pb::ProbeRequest>,
+    ) -> Result<Response<pb::ProbeReply>, Status> {
+        let reply = self
+            .handler
+            .probe(sender(&request)?, request.get_ref().kind())
+            .await;
+        Ok(Response::new(pb::ProbeReply {
+            padding: request.into_inner().padding,
+            ..reply.map_err(Status::failed_precondition)?
+        }))
+    }
+
     async fn forward(
         &self,
         request: Request<pb::ForwardRequest>,

@@ -9,7 +9,7 @@ use crate::{
     call_error::CallError,
     caller_incarnation::PeerChannel,
     commit_notices::coalesced,
-    limits::APPEND_TIMEOUT,
+    limits::PRE_VOTE_TIMEOUT,
     peer_links::{Lane, Link, PeerLinks},
     proto::raft::{self as pb, raft_client::RaftClient},
     raft_codec::{after_cut, pack_append, pack_transfer},
@@ -30,7 +30,7 @@ use openraft::{
     network::{Backoff, RPCOption, stream_append_sequential},
     raft::{SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse},
 };
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 /// Makes Raft clients for the nodes of the Region.
 #[derive(Debug, Clone)]
@@ -81,7 +81,7 @@ impl RaftNetwork {
         RaftConnection {
             own: self.own,
             target,
-            lane,
+            control: self.links.link(target, &peer.cluster, Lane::Heartbeat),
             link,
             appends: AppendStream::default(),
             acknowledged: Acknowledged::new(purpose),
@@ -113,7 +113,8 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 pub struct RaftConnection {
     own: NodeId,
     target: NodeId,
-    lane: Lane,
+    /// For leadership transfers, which are needed most when entries are stuck.
+    control: Arc<Link>,
     link: Arc<Link>,
     appends: AppendStream,
     acknowledged: Acknowledged,
@@ -141,15 +142,6 @@ impl RaftConnection {
 
     fn decoded<T: WireMessage>(&self, bytes: &[u8]) -> Answer<T> {
         T::from_wire(bytes).map_err(|e| RPCError::Network(NetworkError::from_string(e.message())))
-    }
-
-    /// Heartbeats must not outlive their interval. Entries may: they wait for a disk, and sending
-    /// them again would not make it faster.
-    fn append_timeout(&self, option: &RPCOption) -> Duration {
-        match self.lane {
-            Lane::Heartbeat => option.soft_ttl(),
-            _ => option.soft_ttl().max(APPEND_TIMEOUT),
-        }
     }
 
     /// Remembers what the node acknowledges, and refuses to go on with one that has lost it
@@ -184,9 +176,13 @@ impl RaftConnection {
             PreVote::Yes => client(channel).pre_vote(message).await,
             PreVote::No => client(channel).vote(message).await,
         };
+        let limit = match pre {
+            PreVote::Yes => PRE_VOTE_TIMEOUT,
+            PreVote::No => option.soft_ttl(),
+        };
         let reply = self
             .link
-            .call(option.soft_ttl(), call)
+            .call(limit, call)
             .await
             .map_err(|e| self.failed(RPCTypes::Vote, e))?;
         let answer: VoteResponse = self.decoded(&reply.response)?;
@@ -225,9 +221,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             return Err(self.failed(RPCTypes::AppendEntries, deposed));
         }
         let packed = pack_append(&request);
-        let timeout = self.append_timeout(&option);
         let call = |channel| self.appends.send(channel, packed.message);
-        let reply = self.link.call(timeout, call).await;
+        let reply = self.link.call(option.soft_ttl(), call).await;
         let reply = reply.map_err(|e| self.failed(RPCTypes::AppendEntries, e))?;
         let answer = after_cut(self.decoded(&reply.response)?, packed.cut_after);
         // What the node holds if it agrees. A heartbeat brings nothing, and confirms the entry that
@@ -300,7 +295,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             request: pack_transfer(&request),
         };
         let call = async |channel| client(channel).transfer_leader(message).await;
-        let reply = self.link.call(option.soft_ttl(), call).await;
+        let reply = self.control.call(option.soft_ttl(), call).await;
         let reply = reply.map_err(|e| self.failed(RPCTypes::TransferLeader, e))?;
         self.decoded(&reply.response)
     }

@@ -13,7 +13,7 @@ use crate::{
 use futures::{StreamExt, stream::BoxStream};
 use kms_pki::TlsPeer;
 use kms_raft::{
-    AppendResponse, LogId, NodePositions, Raft, SnapshotInbox, SnapshotMeta, Vote, VoteRequest,
+    Elections, LogId, NodePositions, Raft, SnapshotInbox, SnapshotMeta, Vote, VoteRequest,
 };
 use kms_types::NodeId;
 use openraft::{Snapshot, vote::RaftLeaderId};
@@ -28,6 +28,7 @@ const DURABILITY_POLL: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub(crate) struct RaftService {
     raft: Raft,
+    elections: Arc<Elections>,
     positions: Arc<NodePositions>,
     snapshots: Arc<SnapshotAssembly>,
     access_check: AccessCheck,
@@ -38,6 +39,7 @@ pub(crate) struct RaftService {
 impl RaftService {
     pub(crate) fn new(
         raft: Raft,
+        elections: Arc<Elections>,
         positions: Arc<NodePositions>,
         inbox: SnapshotInbox,
         access_check: AccessCheck,
@@ -45,6 +47,7 @@ impl RaftService {
     ) -> Self {
         Self {
             raft,
+            elections,
             positions,
             snapshots: Arc::new(SnapshotAssembly::new(inbox)),
             access_check,
@@ -59,12 +62,8 @@ impl RaftService {
     ) -> Result<pb::AppendEntriesReply, Status> {
         let append = unpack_append(request)?;
         speaks_for(sender, &append.vote)?;
-        let raft = self.takes_part()?;
-        let answer = raft.append_entries(append).await.map_err(stopped)?;
-        // Whoever is refused for a higher vote does not lead any more.
-        if !matches!(answer, AppendResponse::HigherVote(_)) {
-            self.positions.followed();
-        }
+        self.takes_part()?;
+        let answer = self.elections.append(append).await.map_err(unavailable)?;
         Ok(pb::AppendEntriesReply {
             response: answer.to_wire(),
         })
@@ -99,13 +98,13 @@ impl RaftService {
     ) -> Result<Response<pb::VoteReply>, Status> {
         let vote = VoteRequest::from_wire(&request.get_ref().request)?;
         speaks_for(sender(&request)?, &vote.vote)?;
-        let raft = self.takes_part()?;
+        self.takes_part()?;
         let answer = match pre {
-            true => raft.pre_vote(vote).await,
-            false => raft.vote(vote).await,
+            true => self.elections.pre_vote(vote).await,
+            false => self.elections.vote(vote).await,
         };
         Ok(Response::new(pb::VoteReply {
-            response: answer.map_err(stopped)?.to_wire(),
+            response: answer.map_err(unavailable)?.to_wire(),
         }))
     }
 }
@@ -125,6 +124,10 @@ fn sender<T>(request: &Request<T>) -> Result<NodeId, Status> {
         Some(TlsPeer::Node { node, .. }) => Ok(*node),
         _ => Err(Status::permission_denied("the caller is not a node")),
     }
+}
+
+fn unavailable(error: impl Display) -> Status {
+    Status::unavailable(error.to_string())
 }
 
 /// openraft fails here only when it has stopped: this node takes part no more.

@@ -4,15 +4,18 @@
 //! by its timers.
 
 use crate::{
-    call_error::CallError,
+    call_error::{CallError, if_implemented},
     caller_incarnation::CallerIncarnation,
     dialer::Dialer,
-    limits::{DELIVER_TIMEOUT, DELIVERIES_IN_FLIGHT, MAX_REGION_MESSAGE_BYTES, REMEMBER_TIMEOUT},
+    limits::{
+        DELIVER_TIMEOUT, DELIVERIES_IN_FLIGHT, MAX_REGION_MESSAGE_BYTES, PROBE_HEDGE_DELAY,
+        PROBE_PADDING, REMEMBER_TIMEOUT,
+    },
     peer_links::Link,
     proto::region::{self as pb, region_client::RegionClient},
 };
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use kms_pki::tls_peer::region_name;
 use kms_types::{Incarnation, NodeId, Region};
 use std::{
@@ -123,6 +126,34 @@ impl TonicRegionLink {
     pub fn is_down(&self, to: &Region) -> bool {
         let is_down = |peer: Arc<PeerRegion>| peer.nodes.iter().all(Link::is_backing_off);
         self.peer(to).is_ok_and(is_down)
+    }
+
+    /// Returns `true` if a node of the Region echoes a message of full-sized packets.
+    pub async fn probe(&self, to: &Region) -> bool {
+        let Ok(peer) = self.peer(to) else {
+            return false;
+        };
+        let preferred = peer.preferred.load(Ordering::Relaxed);
+        let mut echoes = FuturesUnordered::new();
+        for (position, node) in peer.nodes.iter().enumerate() {
+            echoes.push(async move {
+                if position != preferred {
+                    tokio::time::sleep(PROBE_HEDGE_DELAY).await;
+                }
+                let padding = pb::Padding {
+                    padding: PROBE_PADDING.into(),
+                };
+                let call =
+                    async |channel| if_implemented(RegionClient::new(channel).echo(padding).await);
+                node.call(DELIVER_TIMEOUT, call).await.is_ok()
+            });
+        }
+        while let Some(has_responded) = echoes.next().await {
+            if has_responded {
+                return true;
+            }
+        }
+        false
     }
 
     fn peer(&self, region: &Region) -> Result<Arc<PeerRegion>, LinkError> {

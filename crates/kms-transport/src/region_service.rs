@@ -39,6 +39,10 @@ pub(crate) struct RegionService(pub(crate) Arc<dyn RegionHandler>);
 
 #[tonic::async_trait]
 impl RegionRpc for RegionService {
+    async fn echo(&self, request: Request<pb::Padding>) -> Result<Response<pb::Padding>, Status> {
+        Ok(Response::new(request.into_inner()))
+    }
+
     async fn history(
         &self,
         request: Request<pb::HistoryRequest>,

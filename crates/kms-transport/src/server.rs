@@ -27,7 +27,7 @@ use kms_admin::{
     limits::MAX_ADMIN_MESSAGE_BYTES,
 };
 use kms_crypto::KeyPin;
-use kms_raft::{NodePositions, Raft, SnapshotInbox};
+use kms_raft::{Elections, NodePositions, Raft, SnapshotInbox};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::{
     convert::Infallible,
@@ -56,6 +56,8 @@ pub struct ServeError(#[from] tonic::transport::Error);
 pub struct Services {
     /// The Raft group.
     pub raft: Raft,
+    /// Receives its votes and entries.
+    pub elections: Arc<Elections>,
     /// Whether this node takes part, and how far the others have come.
     pub positions: Arc<NodePositions>,
     /// Where snapshots are received into.
@@ -253,6 +255,7 @@ impl Dispatch {
     ) -> Self {
         let Services {
             raft,
+            elections,
             positions,
             snapshots,
             node,
@@ -260,7 +263,14 @@ impl Dispatch {
             tokens,
             admin,
         } = services;
-        let raft = RaftService::new(raft, positions, snapshots, access_check.clone(), stopped);
+        let raft = RaftService::new(
+            raft,
+            elections,
+            positions,
+            snapshots,
+            access_check.clone(),
+            stopped,
+        );
         let raft = RaftServer::new(raft);
         let node = NodeService {
             tokens,

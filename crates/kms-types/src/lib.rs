@@ -6,6 +6,7 @@
 mod account;
 mod alias;
 mod arn;
+mod availability;
 mod encryption_context;
 mod entropy;
 mod epoch;
@@ -31,6 +32,7 @@ mod time;
 pub use account::AccountId;
 pub use alias::AliasName;
 pub use arn::{AliasArn, KeyArn};
+pub use availability::Availability;
 pub use encryption_context::EncryptionContext;
 pub use entropy::Entropy;
 pub use epoch::{Epoch, RecordVersion};

@@ -63,6 +63,10 @@ pub struct RegionView {
     pub is_witness: bool,
     /// Its nodes.
     pub nodes: Vec<Node>,
+    /// The verdict that `meridian status` gives too.
+    pub availability: kms_types::Availability,
+    /// What needs attention.
+    pub alarms: Vec<String>,
     /// The node that leads.
     pub leader: Option<u64>,
     /// The other Regions, as its leader hears them.

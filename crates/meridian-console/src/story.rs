@@ -434,6 +434,8 @@ mod tests {
             is_witness: false,
             nodes: processes.iter().zip(1..).map(node).collect(),
             leader: Some(1),
+            availability: Default::default(),
+            alarms: Vec::new(),
             peers: Vec::new(),
         }
     }

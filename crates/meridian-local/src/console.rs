@@ -279,6 +279,8 @@ fn region(region: &RegionStatus) -> Option<shown::RegionView> {
         is_witness: region.role == Role::Witness,
         nodes: region.nodes.iter().map(node).collect(),
         leader: region.leader,
+        availability: region.availability,
+        alarms: region.alarms.clone(),
         peers: region.peers.iter().filter_map(peer).collect(),
     })
 }

@@ -3,9 +3,11 @@
 
 use futures::future::join_all;
 use kms_admin::{
+    health::Observations,
     node_file::Role,
     operator::{NodeView, Operator, PeerView},
 };
+use kms_types::Availability;
 use meridian_services::ServicesReport;
 use serde::Serialize;
 
@@ -51,6 +53,10 @@ pub struct RegionStatus {
     pub role: Role,
     /// Its own endpoint.
     pub endpoint: Option<String>,
+    /// Whether it serves requests.
+    pub availability: Availability,
+    /// What needs attention.
+    pub alarms: Vec<String>,
     /// The node that leads, if any is known to.
     pub leader: Option<u64>,
     /// Raft term.
@@ -116,11 +122,16 @@ pub async fn collect(dir: &DataDir, report: &Report) -> Result<ClusterStatus, Er
 
 async fn region_status(operator: &Operator, region: &RegionReport) -> RegionStatus {
     let nodes = join_all(region.nodes.iter().map(|node| node_status(operator, node))).await;
-    let views: Vec<&NodeView> = nodes.iter().filter_map(|node| node.raft.as_ref()).collect();
-    let best = views
-        .iter()
-        .max_by_key(|view| (view.is_leader(), view.term, view.applied));
+    let seen = Observations {
+        views: nodes.iter().filter_map(|node| node.raft.clone()).collect(),
+        is_local: true,
+        ..Observations::default()
+    };
+    let health = seen.judge(region.name.as_str());
+    let best = seen.best_view(region.name.as_str());
     RegionStatus {
+        availability: health.availability,
+        alarms: health.alarms,
         name: region.name.to_string(),
         role: region.role,
         endpoint: region.endpoint.clone(),
@@ -155,7 +166,8 @@ async fn node_status(operator: &Operator, node: &NodeReport) -> NodeStatus {
         id: node.id,
         process: node.process.clone(),
         pid: node.pid,
-        ready: node.ready,
+        // The supervisor's last probe may be seconds old.
+        ready: node.ready && raft.as_ref().is_none_or(|view| view.ready != Some(false)),
         restarts: node.restarts,
         disk_full: node.disk_full,
         skew_ms: node.skew_ms,

@@ -24,6 +24,7 @@ pub(crate) mod tests;
 pub use tail::ActiveTail;
 pub(crate) use tail::SharedTail;
 
+use kms_os::write_monitor::{WriteFault, check_linked};
 use kms_tlog::Hash;
 use kms_types::{NodeId, Timestamp};
 use std::{
@@ -202,6 +203,22 @@ impl ActiveFile {
         if let Err(error) = self.watermark.write(records) {
             tracing::debug!(%error, "cannot update the watermark of the audit log");
         }
+    }
+
+    /// Tests the disk by saving the watermark durably.
+    pub(crate) fn probe(&self) -> Result<(), AppendError> {
+        self.check_room(0)?;
+        let records = self.lock_tree().now().size();
+        self.watermark
+            .write_durably(records)
+            .map_err(|error| match is_full(&error) {
+                true => AppendError::Full(error),
+                false => AppendError::Failed(error),
+            })
+    }
+
+    pub(crate) fn check_linked(&self) -> Option<WriteFault> {
+        check_linked(&self.path, self.inode)
     }
 
     fn lock_tree(&self) -> MutexGuard<'_, RecordTree> {

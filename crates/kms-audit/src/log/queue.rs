@@ -23,6 +23,8 @@ pub(crate) struct Batch {
     pub(crate) leaves: Vec<Hash>,
     /// The time of the first.
     pub(crate) first: Option<Timestamp>,
+    /// The writer takes the batch even without lines.
+    has_probe: bool,
     outcome: Outcome,
 }
 
@@ -91,6 +93,13 @@ impl Queue {
         })
     }
 
+    /// Asks for a write, with or without lines. Returns `None` once the queue is closed.
+    pub(crate) fn push_probe(&self) -> Option<Outcome> {
+        let mut waiting = self.waiting();
+        waiting.batch.has_probe |= !waiting.is_closed;
+        (!waiting.is_closed).then(|| waiting.batch.outcome.clone())
+    }
+
     /// Parks the thread until there is a line, and takes only what is there then: no record waits
     /// for others to fill its batch. None once the queue is closed and empty.
     ///
@@ -99,7 +108,7 @@ impl Queue {
         buffer.clear();
         loop {
             let mut waiting = self.waiting();
-            waiting.is_resting = waiting.batch.first.is_none();
+            waiting.is_resting = waiting.batch.first.is_none() && !waiting.batch.has_probe;
             if !waiting.is_resting {
                 let mut next = Batch::default();
                 next.lines = buffer;

@@ -2,6 +2,7 @@
 //! retries: a failed sync may have dropped the pages it failed on, so the next one would succeed
 //! over a hole. A disk without room is no such failure: nothing was written, and it goes on.
 
+use kms_os::write_monitor::WriteFault;
 use std::{
     io, mem,
     sync::{Arc, atomic::Ordering},
@@ -23,8 +24,16 @@ pub(crate) fn run(mut file: ActiveFile, shared: &Shared) {
     while let Some(mut batch) = shared.queue.next(buffer) {
         let records = batch.leaves.len();
         shared.last_batch.store(records, Ordering::Relaxed);
-        let first = batch.first.unwrap_or_default();
-        let written = file.append_durably(&batch.lines, &batch.leaves, first);
+        shared.monitor.begin();
+        let written = match batch.first {
+            Some(first) => file.append_durably(&batch.lines, &batch.leaves, first),
+            None => file.probe(),
+        };
+        shared.monitor.end(match written {
+            Ok(()) => file.check_linked(),
+            Err(AppendError::Full(_)) => Some(WriteFault::Full),
+            Err(AppendError::Failed(_)) => Some(WriteFault::Failed),
+        });
         buffer = mem::take(&mut batch.lines);
         if let Err(error) = finish(batch, written, shared) {
             tracing::error!(
@@ -59,6 +68,7 @@ impl Drop for End<'_> {
 /// it recorded.
 fn finish(batch: Batch, written: Result<(), AppendError>, shared: &Shared) -> io::Result<()> {
     let answer = match written {
+        Ok(()) if batch.leaves.is_empty() => Ok(()),
         Ok(()) => {
             shared
                 .records

@@ -59,8 +59,7 @@ impl Watermark {
                 gap: Gap::between(Some(from_s), Some(until_s)),
             };
             record_loss(&active.with_extension(LOST), loss)?;
-            watermark.write(records)?;
-            watermark.file.sync_data()?;
+            watermark.write_durably(records)?;
         }
         Ok(watermark)
     }
@@ -71,6 +70,11 @@ impl Watermark {
         let (oldest_s, newest_s) = known.unwrap_or((time_s, time_s));
         // The other records of the batch may be a moment newer.
         self.times_s = Some((oldest_s.min(time_s), newest_s.max(time_s.saturating_add(1))));
+    }
+
+    pub(crate) fn write_durably(&self, records: u64) -> io::Result<()> {
+        self.write(records)?;
+        self.file.sync_data()
     }
 
     pub(crate) fn write(&self, records: u64) -> io::Result<()> {

@@ -214,7 +214,15 @@ impl GroupParts {
         // Not about leading: it tells this node from one that has to be called.
         match self.find_leader(Some(voter))? {
             Leader::Here => Some(self.clock.now()),
-            Leader::There(id, peer) => self.client.clock(id, &peer, SAMPLE_TIMEOUT).await.ok(),
+            Leader::There(id, peer) => self
+                .client
+                .clock(
+                    id,
+                    &peer,
+                    SAMPLE_TIMEOUT.max(self.elections.timing().timeout()),
+                )
+                .await
+                .ok(),
         }
     }
 }

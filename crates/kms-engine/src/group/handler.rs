@@ -3,7 +3,7 @@
 //! Answers for itself only: a request that it cannot serve names the leader it knows, and the
 //! caller goes there.
 
-use super::{Group, LEADER_CALL_TIMEOUT, RegionInput, leader::Leader};
+use super::{Group, LEADER_CALL_TIMEOUT, PROPOSE_DEADLINE, RegionInput, leader::Leader};
 use bytes::Bytes;
 use kms_crypto::KeyPin;
 use kms_pki::TlsPeer;
@@ -14,8 +14,8 @@ use kms_transport::region_messages::{
 };
 use kms_transport::{
     DeliverAnswer, ForwardAnswer, KeepAuditRequest, MembersOpinion, NodeHandler, Opinion,
-    Participation, ReadIndexAnswer, ReadIndexQuestion, RegionHandler, RegionRefusal, Release,
-    StateHashes, StopLease, async_trait,
+    Participation, ProbeKind, ProbeReply, ReadIndexAnswer, ReadIndexQuestion, RegionHandler,
+    RegionRefusal, Release, StateHashes, StopLease, async_trait,
 };
 use kms_types::{Incarnation, KeyId, KeyState, NodeId, Region, Timestamp};
 
@@ -57,10 +57,17 @@ impl NodeHandler for Group {
         }
         // Before it is proposed: whoever has the files of a member could hand in a change that no
         // other record knows of (G3, K4).
-        if !self.core.records.record(from, &proposal).await {
+        if !self.core.records.record(from, &proposal).await || self.has_lost_files() {
             return ForwardAnswer::NotLeader(None);
         }
-        self.core.write_here(proposal, LEADER_CALL_TIMEOUT).await
+        // The caller decides when to give up an attempt.
+        self.core
+            .write_here(proposal, self.elections().extend(PROPOSE_DEADLINE))
+            .await
+    }
+
+    async fn probe(&self, from: NodeId, kind: ProbeKind) -> Result<ProbeReply, String> {
+        self.respond_to_probe(from, kind).await
     }
 
     async fn read_index(&self, from: NodeId, question: ReadIndexQuestion) -> ReadIndexAnswer {
@@ -73,7 +80,8 @@ impl NodeHandler for Group {
     }
 
     async fn deliver_region(&self, message: Bytes) -> DeliverAnswer {
-        match self.core.is_leader() {
+        // Senders stay with a node that accepts their messages, even one that was deposed unawares.
+        match self.core.is_leader() && !self.has_lost_its_quorum() {
             // Not waited for: the sender repeats, and a full queue is its reason to slow down.
             true => match self
                 .core

@@ -5,9 +5,7 @@
 use super::{Group, GroupParts};
 use kms_raft::{Peer, TypeConfig};
 use kms_types::NodeId;
-use openraft::{
-    Instant, ServerState, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics,
-};
+use openraft::{async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
 use std::time::Duration;
 
 /// Several of the longest election time-outs: who is merely busy is not taken for cut off.
@@ -50,16 +48,8 @@ impl Group {
     /// have elected another. The only voter of a Region is its quorum: there is nobody to
     /// acknowledge anything.
     pub fn has_lost_its_quorum(&self) -> bool {
-        let metrics = self.core.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
-        let alone = metrics
-            .membership_config
-            .voter_ids()
-            .all(|voter| voter == self.core.node);
-        metrics.state == ServerState::Leader
-            && !alone
-            && acknowledged.is_none_or(|age| age > CUT_OFF_AFTER)
+        let silence = self.elections().quorum_silence();
+        self.is_leader() && silence.is_none_or(|silence| silence > CUT_OFF_AFTER)
     }
 
     /// True while this node follows, and has not heard its leader for so long that it is cut off or

@@ -7,6 +7,7 @@ use super::{Group, leader::Leader};
 use crate::entropy::OsEntropy;
 use kms_admin::admin_messages::Member;
 use kms_raft::{NodeHistory, NodeIncarnation, Peer, TypeConfig};
+use kms_transport::CallError;
 use kms_types::{Entropy, NodeId};
 use openraft::{
     ChangeMembers,
@@ -53,6 +54,12 @@ pub enum ChangeError {
     /// Not finished in time; it may still happen.
     #[error("the change did not finish within {0:?}; it may still take effect")]
     TimedOut(Duration),
+    /// A learner takes no entries.
+    #[error(
+        "node {0} is a learner, but has not received the log: check that it runs, and what `meridian \
+         status` says about it. Then repeat the command, or remove the node"
+    )]
+    NotReplicating(NodeId),
     /// No other voter can take over.
     #[error("no other voter can take over")]
     NoSuccessor,
@@ -140,8 +147,27 @@ impl Group {
         };
         self.written(|| self.core.raft.add_learner(node, peer.clone(), true))
             .await?;
-        // The consensus library also ends its wait, as a success, when there is nobody to wait for.
+        self.until_replicating(node).await?;
+        // Both waits also end, as a success, when there is nobody to wait for.
         self.check_led(node, &peer)
+    }
+
+    /// Waits until a member has the newest list of members. openraft takes a node without any
+    /// entry for caught up, as long as the log is short.
+    async fn until_replicating(&self, node: NodeId) -> Result<(), ChangeError> {
+        let wait = self.core.raft.wait(Some(CHANGE_TIMEOUT));
+        let reached = wait.metrics(
+            |metrics| {
+                // The caller's next step refuses a stranger, and a node that does not lead.
+                let matched = metrics.replication.as_ref().and_then(|all| all.get(&node));
+                matched.is_none_or(|matched| matched >= metrics.membership_config.log_id())
+            },
+            "the node replicates",
+        );
+        reached
+            .await
+            .map(drop)
+            .map_err(|_| ChangeError::NotReplicating(node))
     }
 
     /// Refuses a newcomer with a log that may be of another history. One that is silent now is
@@ -150,6 +176,12 @@ impl Group {
         let answer = self.core.client.history(node, peer, HISTORY_TIMEOUT).await;
         let is_foreign = match &answer {
             Ok(history) => *history == Some(NodeHistory::Unidentified),
+            Err(CallError::Refused(why)) => {
+                return Err(refused(format!(
+                    "node {node} refuses this Region's leader: {why}. Stop it, move its data \
+                     directory away, give it the leader's `incarnation`, start it, and add it again"
+                )));
+            }
             Err(error) => !self.foreign_among([(node, error)].into_iter()).is_empty(),
         };
         match is_foreign {
@@ -182,7 +214,9 @@ impl Group {
         let began = Instant::now();
         loop {
             let added = self.add_learner(node, cluster.into(), api.into()).await;
-            let (Err(ChangeError::TimedOut(_)), Some(peer)) = (&added, self.core.peer(node)) else {
+            let (Err(ChangeError::TimedOut(_) | ChangeError::NotReplicating(_)), Some(peer)) =
+                (&added, self.core.peer(node))
+            else {
                 return added;
             };
             let is_on_its_way = began.elapsed() < CATCH_UP_TIMEOUT
@@ -191,7 +225,10 @@ impl Group {
             self.check_led(node, &peer)?;
             if !is_on_its_way {
                 let waited = Duration::from_secs(began.elapsed().as_secs());
-                return Err(ChangeError::TimedOut(waited));
+                return added.map_err(|error| match error {
+                    ChangeError::TimedOut(_) => ChangeError::TimedOut(waited),
+                    other => other,
+                });
             }
         }
     }
@@ -199,6 +236,9 @@ impl Group {
     /// Makes a learner a voter.
     pub async fn promote(&self, node: NodeId) -> Result<(), ChangeError> {
         let _changing = self.changes.read().await;
+        if self.core.raft.voter_ids().all(|voter| voter != node) {
+            self.until_replicating(node).await?;
+        }
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([node]));
         self.written(|| self.core.raft.change_membership(change.clone(), true))
             .await
@@ -283,6 +323,10 @@ impl Group {
         if !self.is_leader() {
             return Err(self.not_leader());
         }
+        // openraft would stop serving, and wait for an election that it never starts.
+        if to == Some(self.node()) {
+            return Ok(self.node());
+        }
         let to = to
             .or_else(|| self.most_advanced_voter())
             .ok_or(ChangeError::NoSuccessor)?;
@@ -296,7 +340,10 @@ impl Group {
             .await
             .map_err(refused)?;
         // The request returns once it is sent. The successor may still fail to be elected.
-        let wait = self.core.raft.wait(Some(TRANSFER_TIMEOUT));
+        let wait = self
+            .core
+            .raft
+            .wait(Some(self.elections().extend(TRANSFER_TIMEOUT)));
         let moved = wait
             .metrics(
                 |metrics| metrics.current_leader == Some(to),

@@ -8,6 +8,7 @@ mod admission;
 mod clock;
 mod elsewhere;
 mod handler;
+mod handover;
 mod history;
 mod leader;
 mod lease;
@@ -16,8 +17,9 @@ mod majority;
 mod membership;
 mod news;
 mod pins;
+mod probes;
 mod propose;
-mod pulse;
+mod raft_timers;
 mod read;
 mod records;
 mod rest;
@@ -35,14 +37,16 @@ pub use admission::{AdmissionPhase, FoundingGate, run_admission};
 pub use clock::run_region_clock;
 pub use clock::until_time_begins;
 pub use elsewhere::{KeyStateQuestion, RegionInput};
+pub use handover::run_handover;
 pub use history::run_history_watch;
 pub use level::Releases;
 pub use majority::run_majority_watch;
 pub use membership::{ChangeError, VotersLeft};
 pub use news::run_group_news;
 pub use pins::run_pinning;
+pub use probes::{StorageFault, run_probes};
 pub use propose::{Committed, ProposeError};
-pub use pulse::run_pulse;
+pub use raft_timers::run_raft_timers;
 pub use read::{ReadError, View};
 pub use rest::Rest;
 pub use rest::rested_ms;
@@ -50,11 +54,12 @@ pub use state_check::run_state_check;
 pub use stop_lease::run_stop_lease;
 pub use wait::WaitTimedOut;
 
-use crate::clock::Clock;
+use crate::{clock::Clock, region_driver::RegionLink};
 use access::ReportedMembers;
 use bytes::Bytes;
 use kms_crypto::KeyPin;
-use kms_raft::{Applied, Leases, NodePositions, Raft};
+use kms_os::write_monitor::WriteState;
+use kms_raft::{Applied, Elections, Leases, NodePositions, Raft};
 use kms_state::Proposal;
 use kms_transport::{
     KeepAuditRequest, NodeCalls, ReadIndexQuestion, Release, async_trait,
@@ -82,6 +87,14 @@ pub trait AuditRecords: Send + Sync {
     ///
     /// Returns once the record is durable; false when it cannot be, so that nothing is proposed.
     async fn record(&self, from: NodeId, proposal: &Proposal) -> bool;
+
+    /// Returns how the log's writes fare.
+    fn writes(&self) -> WriteState {
+        WriteState::default()
+    }
+
+    /// Tests the disk with a durable write that adds no record.
+    async fn probe(&self) {}
 
     /// Returns the encoded result of an encoded query.
     async fn search(&self, _: Bytes) -> Result<Bytes, String> {
@@ -114,6 +127,8 @@ pub struct GroupParts {
     pub release: Release,
     /// The consensus library's handle.
     pub raft: Raft,
+    /// Times its elections, and adapts other time limits.
+    pub elections: Arc<Elections>,
     /// How far this node has come, and what it remembers of the others.
     pub positions: Arc<NodePositions>,
     /// The serving leases that it holds and grants; its network has the same.
@@ -124,6 +139,8 @@ pub struct GroupParts {
     pub applied: watch::Receiver<Arc<Applied>>,
     /// Calls to the other nodes.
     pub client: Arc<dyn NodeCalls>,
+    /// The link to other Regions, for probes.
+    pub regions: Arc<dyn RegionLink>,
     /// This node's clock.
     pub clock: Arc<dyn Clock>,
     /// Whether it keeps the Region's time up to date.
@@ -153,6 +170,8 @@ pub struct Group {
     changes: Arc<RwLock<()>>,
     confirmed_time: Arc<clock::ConfirmedTime>,
     stop_lease: Arc<stop_lease::LeaseStart>,
+    probes: Arc<probes::ProbeResults>,
+    handover: Arc<handover::LastHandover>,
 }
 
 impl fmt::Debug for Group {
@@ -175,6 +194,8 @@ impl Group {
             changes: Arc::default(),
             confirmed_time: Arc::default(),
             stop_lease: Arc::default(),
+            probes: Arc::default(),
+            handover: Arc::default(),
         }
     }
 
@@ -207,6 +228,11 @@ impl Group {
     /// How far this node has come, and what it remembers of the others.
     pub fn positions(&self) -> &Arc<NodePositions> {
         &self.core.positions
+    }
+
+    /// Receives votes and entries, for the transport.
+    pub fn elections(&self) -> &Arc<Elections> {
+        &self.core.elections
     }
 
     /// Has another node ask a PKCS#11 token; none without an answer.

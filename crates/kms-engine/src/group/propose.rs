@@ -81,7 +81,8 @@ impl Group {
         limit: Duration,
     ) -> Result<Committed, ProposeError> {
         let proposal = proposal.into();
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + self.elections().extend(limit);
+        let mut attempt_limit = self.elections().extend(LEADER_CALL_TIMEOUT);
         let mut sent = Sent::Never;
         let mut hint = None;
         while let Some(left) = deadline
@@ -89,7 +90,8 @@ impl Group {
             .filter(|left| !left.is_zero())
         {
             let repeated = rules::repeated(&proposal);
-            let time = left.min(LEADER_CALL_TIMEOUT);
+            let time = left.min(attempt_limit);
+            let began = Instant::now();
             match self.core.attempt(&repeated, hint.take(), time).await {
                 Attempt::Done(committed) => return Ok(committed),
                 Attempt::NotProposed(leader) => hint = leader,
@@ -97,6 +99,8 @@ impl Group {
                 // to be unknown, whatever the later ones say.
                 Attempt::Unknown => sent = Sent::Perhaps,
             }
+            // Other nodes' disks may be slow, and every attempt adds an entry for them to write.
+            attempt_limit = attempt_limit.max(began.elapsed() * 2);
             self.core.pause(RETRY_PAUSE.min(left)).await;
         }
         Err(match sent {
@@ -152,6 +156,10 @@ impl GroupParts {
         );
         if !is_tick && !self.wake().await {
             return ForwardAnswer::NotLeader(self.leader_id());
+        }
+        // Without a quorum, a certain refusal is better than an entry with an unknown outcome.
+        if self.elections.quorum_silence() > Some(self.elections.extend(Duration::ZERO)) {
+            return ForwardAnswer::NotLeader(None);
         }
         let write = timeout(limit, self.raft.client_write(proposal));
         // Biased: an answer that is there counts, even if the leadership has just ended.

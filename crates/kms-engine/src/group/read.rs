@@ -83,7 +83,8 @@ pub enum ReadError {
 impl Group {
     /// A linearizable view, on any node. Never a stale one: without a quorum it fails.
     pub async fn read_view(&self) -> Result<View, ReadError> {
-        self.read_view_within(READ_DEADLINE).await
+        self.read_view_within(self.elections().extend(READ_DEADLINE))
+            .await
     }
 
     /// As [`Group::read_view`], with another deadline.
@@ -104,7 +105,7 @@ impl Group {
     /// the view holds at a moment between the change and the answer, both of them the caller's
     /// (B1).
     pub async fn view_from(&self, index: u64) -> Result<View, ReadError> {
-        let limit = READ_DEADLINE;
+        let limit = self.elections().extend(READ_DEADLINE);
         let applied = self.applied_within(index, limit).await;
         let applied = applied.ok_or(ReadError::Behind { index, limit })?;
         Ok(View::of(&applied))
@@ -190,7 +191,7 @@ impl GroupParts {
                 self.take_answer(answer, grantor, asked_at)
             }
             Leader::There(id, peer) => {
-                let limit = CONFIRM_TIMEOUT + RETRY_PAUSE;
+                let limit = self.elections.extend(CONFIRM_TIMEOUT) + RETRY_PAUSE;
                 // A leader that is deposed meanwhile may never answer, and everybody waits for this
                 // one call: it is given up.
                 let answer = tokio::select! {
@@ -205,10 +206,10 @@ impl GroupParts {
 
     /// Confirms with a quorum that this node leads.
     pub(super) async fn confirm_with_quorum(&self) -> ReadIndexAnswer {
+        let limit = self.elections.extend(CONFIRM_TIMEOUT);
         // Zero: only acknowledgements of heartbeats sent after this request count; never a lease.
-        let fresh =
-            LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(CONFIRM_TIMEOUT);
-        match timeout(CONFIRM_TIMEOUT, self.raft.get_read_linearizer(fresh)).await {
+        let fresh = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(limit);
+        match timeout(limit, self.raft.get_read_linearizer(fresh)).await {
             Ok(Ok(linearizer)) => ReadIndexAnswer::Index(linearizer.read_log_id().index()),
             Ok(Err(error)) => match error.forward_to_leader() {
                 Some(forward) => ReadIndexAnswer::NotLeader(forward.leader_id),

@@ -32,6 +32,9 @@ pub trait RegionLink: Send + Sync + 'static {
     /// Hands bytes to some node of a Region. Success means queued there, nothing more.
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError>;
 
+    /// Tests whether this node reaches a Region.
+    async fn probe(&self, to: &Region) -> bool;
+
     /// True when it is known that a message would be dropped now.
     fn is_down(&self, _to: &Region) -> bool {
         false
@@ -40,6 +43,10 @@ pub trait RegionLink: Send + Sync + 'static {
 
 #[async_trait]
 impl RegionLink for TonicRegionLink {
+    async fn probe(&self, to: &Region) -> bool {
+        TonicRegionLink::probe(self, to).await
+    }
+
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError> {
         TonicRegionLink::send(self, to, bytes).await
     }

@@ -435,6 +435,12 @@ pub(super) fn peers(state: &State, known: &BTreeMap<Region, PeerStatus>) -> Vec<
         .collect()
 }
 
+/// Lag is computed from a peer's last message, so it is unknown once the next one is overdue.
+pub(super) fn is_current(peer: &PeerStatus) -> bool {
+    const OVERDUE_MS: u64 = 3_000;
+    peer.last_heard_ms.is_some_and(|ms| ms < OVERDUE_MS)
+}
+
 fn peer(
     state: &State,
     region: &Region,
@@ -450,7 +456,7 @@ fn peer(
     };
     if let Some(status) = known {
         shown.last_heard_ms = status.last_heard_ms;
-        shown.lag = status.lag;
+        shown.lag = status.lag.filter(|_| is_current(status));
         shown.canary_age_ms = Some(status.canary_age_ms);
         shown.alarms = status.alarms.clone();
         shown.rotations_waiting = status.rotations_waiting;

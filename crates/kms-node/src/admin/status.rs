@@ -10,6 +10,7 @@ use super::{Admin, Reply, clock, domain_keys, hash, millis, regions};
 use crate::{
     config::Role,
     keys::access_keys::{self},
+    telemetry::task_alarms,
 };
 
 impl Admin {
@@ -20,7 +21,17 @@ impl Admin {
             true => Some(hash(state.clone()).await?),
             false => None,
         };
+        let not_ready = self.readiness.check().err().map(|why| why.to_string());
+        let peers = self.region.peers();
+        let home = state.identity_home().and_then(|(home, _)| peers.get(home));
+        let identity = self
+            .region
+            .identity()
+            .filter(|_| home.is_none_or(regions::is_current));
         Ok(pb::NodeStatus {
+            ready: Some(not_ready.is_none()),
+            not_ready,
+            incarnation: Some(self.config.incarnation.to_string()),
             region: self.config.region.to_string(),
             region_role: match self.config.role {
                 Role::Data => "data".into(),
@@ -29,7 +40,7 @@ impl Admin {
             key_count,
             multi_region_key_count,
             state_hash,
-            peer_regions: regions::peers(&state, &self.region.peers()),
+            peer_regions: regions::peers(&state, &peers),
             directory: regions::directory_status(&state),
             unsettled_keys: self.region.link().map(|link| link.unsettled_keys),
             alarms: self
@@ -49,7 +60,7 @@ impl Admin {
                 .map(|(home, _)| home.to_string())
                 .unwrap_or_default(),
             identity_sequence: state.identity().position().sequence,
-            identity_lag: self.region.identity().map(|identity| identity.lag),
+            identity_lag: identity.map(|identity| identity.lag),
             identity_ready: state
                 .identity_key()
                 .is_some_and(|key| key.state(&self.config.region) == KeyState::Enabled),
@@ -82,6 +93,7 @@ impl Admin {
             .alarm()
             .into_iter()
             .chain(self.audit_scrub.alarm())
+            .chain(task_alarms::current())
             .chain(self.certificates.alarms())
             .chain(self.group.history_alarms())
             .chain(self.group.state_alarms())

@@ -46,6 +46,9 @@ use record::identity_of;
 /// What a caller hears while the last room on the disk is the log's.
 const NO_ROOM: &str =
     "The disk of this node is nearly full. Send the request again, or to another node.";
+const NO_STORAGE: &str = "This node cannot write to its disk. Send the request to another node.";
+/// Requests stop queueing behind an audit write that has taken this long.
+const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// What a caller hears in a Region that is excluded.
 const EXCLUDED: &str = "This Region was removed from its deployment, or rolled back to an \
                         earlier state. Send the request to another Region.";
@@ -86,6 +89,9 @@ impl Service {
         if self.readiness.lacks_room() {
             return Err(Error::Unavailable(NO_ROOM));
         }
+        if self.is_audit_hung() || self.decider.group.has_lost_files() {
+            return Err(Error::Unavailable(NO_STORAGE));
+        }
         // Asked first: without being admitted there is no leader to confirm a view with.
         if !self.decider.group.takes_part().await {
             return Err(Error::Unavailable(NOT_ADMITTED));
@@ -103,6 +109,10 @@ impl Service {
             return self.decider.view().await;
         }
         Ok(view)
+    }
+
+    fn is_audit_hung(&self) -> bool {
+        self.audit.writes().busy_for > Some(HUNG_AFTER)
     }
 
     async fn carry_out(

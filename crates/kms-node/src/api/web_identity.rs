@@ -33,6 +33,7 @@ use tokio::{
 };
 
 use crate::config::OidcIssuerEntry;
+use crate::telemetry::task_alarms;
 
 /// How often a file is looked at, as certificates are.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -231,7 +232,9 @@ impl Issuer {
     async fn follow(&self) {
         let mut told = None;
         loop {
-            let (pause, failure) = match self.read().await {
+            let read = self.read().await;
+            task_alarms::observe(&format!("read the keys of {}", self.url), &read);
+            let (pause, failure) = match read {
                 Ok(keys) => {
                     let count = keys.keys.len();
                     let before = std::mem::replace(

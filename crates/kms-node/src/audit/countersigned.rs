@@ -2,6 +2,7 @@
 //! of every other Region, which remembers them and countersigns how far the log has come. Who
 //! rewrites a log, its tree and its signatures has not been there.
 
+use crate::telemetry::task_alarms;
 use futures::future::join_all;
 use kms_audit::{AuditLog, Growth, Memory, MemoryError};
 use kms_engine::{
@@ -138,12 +139,16 @@ impl Countersigning {
             leaves: growth.leaves.concat().into(),
             checkpoint: checkpoint.to_string(),
         };
+        let task = format!("have {to} countersign the audit log");
         match self.link.remember(to, self.node, request).await {
             Ok(reply) => match reply.answer? {
-                Answer::Countersigned(_) => Some(Remembered {
-                    records: tree.size(),
-                    is_agreed: true,
-                }),
+                Answer::Countersigned(_) => {
+                    task_alarms::clear(&task);
+                    Some(Remembered {
+                        records: tree.size(),
+                        is_agreed: true,
+                    })
+                }
                 Answer::Remembered(records) => Some(Remembered {
                     records,
                     is_agreed: false,
@@ -154,6 +159,7 @@ impl Countersigning {
                 }
                 Answer::Refused(why) => {
                     tracing::error!(%to, why, "the Region refused to countersign this audit log");
+                    task_alarms::observe::<()>(&task, &Err(why));
                     None
                 }
             },

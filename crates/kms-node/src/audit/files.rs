@@ -22,6 +22,7 @@ use std::{
 use tokio::time::Instant;
 
 use crate::audit::copies::{audit_copy_holders, copy_audit_file, has_partial_audit_copy};
+use crate::telemetry::task_alarms;
 
 /// Between two looks at whether there is something to do.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -76,7 +77,11 @@ impl AuditFiles {
                 continue;
             }
             let copies = self.copies.clone();
-            if let Ok(Err(error)) = blocking(move || copies.delete_outdated(now)).await {
+            let deleted = blocking(move || copies.delete_outdated(now))
+                .await
+                .flatten();
+            task_alarms::observe("delete old copies of audit files", &deleted);
+            if let Err(error) = deleted {
                 tracing::warn!(%error, "cannot delete old copies of audit files");
             }
         }
@@ -122,7 +127,9 @@ impl AuditFiles {
                 }),
             None => Ok(()),
         };
+        task_alarms::observe("archive audit files", &archived);
         let deleted = self.delete_outdated(files, done).await;
+        task_alarms::observe("delete old audit files", &deleted);
         let deleted =
             deleted.inspect_err(|error| tracing::warn!(%error, "cannot delete old audit files"));
         is_compressed && is_copied && archived.is_ok() && deleted.is_ok()
@@ -139,7 +146,12 @@ impl AuditFiles {
         let until = Instant::now() + INTERVAL;
         let compress = move || {
             while let Some(file) = files.pop_if(|_| Instant::now() < until) {
-                let Err(error) = file.compress() else {
+                let compressed = file.compress();
+                task_alarms::observe(
+                    &format!("compress the audit file {}", file.name()),
+                    &compressed,
+                );
+                let Err(error) = compressed else {
                     continue;
                 };
                 let file = file.name();

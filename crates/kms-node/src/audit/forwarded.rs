@@ -40,6 +40,14 @@ pub(crate) struct ForwardedChanges {
 
 #[async_trait]
 impl AuditRecords for ForwardedChanges {
+    fn writes(&self) -> kms_os::write_monitor::WriteState {
+        self.audit.writes()
+    }
+
+    async fn probe(&self) {
+        self.audit.probe().await;
+    }
+
     async fn record(&self, from: NodeId, proposal: &Proposal) -> bool {
         if is_bookkeeping(&proposal.command) {
             return true;

@@ -16,6 +16,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::copies::{audit_copy_holders, copy_audit_tail};
+use crate::telemetry::task_alarms;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a fallback node gets the records before the preferred one is tried again.
@@ -69,7 +70,9 @@ impl AuditMirror {
         loop {
             next_round(INTERVAL).await;
             let began = Instant::now();
-            match self.copy().await {
+            let copied = self.copy().await;
+            task_alarms::observe("copy new audit records to another node", &copied);
+            match copied {
                 Ok(()) => {
                     self.copied.send_replace(began);
                     has_warned = false;

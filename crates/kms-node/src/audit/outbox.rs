@@ -29,7 +29,9 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::audit::search::search_region;
+use crate::telemetry::task_alarms;
 
+const RECOVERY_TASK: &str = "recover the audit records of some changes";
 /// The pause between rounds while the outbox has entries.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// A record is acknowledged after this time even without a copy, which bounds the outbox.
@@ -156,10 +158,14 @@ impl AuditOutbox {
                 (applied.index, is_empty)
             };
             if is_empty && self.claims().is_empty() {
+                // Another node may have done what this one could not.
+                task_alarms::clear(RECOVERY_TASK);
                 self.group.until_entry_after(index).await;
                 continue;
             }
-            match self.recover().await {
+            let recovered = self.recover().await;
+            task_alarms::observe(RECOVERY_TASK, &recovered);
+            match recovered {
                 Ok(()) => has_warned = false,
                 Err(error) if !has_warned => {
                     tracing::warn!(%error, "audit records of some changes are not recovered yet");

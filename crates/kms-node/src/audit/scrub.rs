@@ -1,6 +1,7 @@
 //! Reads the compressed audit files of this node and its copies after each start, whenever one has
 //! changed, and once a week, and tells the operator of damage.
 
+use crate::telemetry::task_alarms;
 use kms_audit::{AuditLog, Copies, FullFile, Scrub};
 use kms_engine::rounds::next_round;
 use kms_raft::blocking;
@@ -47,6 +48,7 @@ impl AuditScrub {
             let mut files = None;
             if now >= next_listing {
                 let listed = self.files().await;
+                task_alarms::observe("list the audit files", &listed);
                 files = listed
                     .inspect_err(|error| tracing::warn!(%error, "cannot list the audit files"))
                     .ok();

@@ -91,6 +91,9 @@ pub enum ConfigError {
     /// A token or a proxy that cannot be as it is described.
     #[error("{0}")]
     KeyStores(String),
+    /// Election times that are out of range.
+    #[error(transparent)]
+    Election(#[from] kms_raft::TimingError),
     /// The identity home is no data Region.
     #[error("identity_home `{0}` is not a [[voter]] of role `data`")]
     IdentityHome(Region),
@@ -105,6 +108,7 @@ impl NodeConfig {
         self.check_credentials()?;
         self.check_identity_home()?;
         self.check_local()?;
+        self.election.check()?;
         self.check_key_stores().map_err(ConfigError::KeyStores)?;
         let of_proxy = self.xks_proxy.iter().map(|proxy| &proxy.tls);
         of_proxy.chain(&self.api_tls).try_for_each(check_clients)?;

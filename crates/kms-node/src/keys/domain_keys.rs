@@ -1,6 +1,7 @@
 //! The Region's leader moves materials under the newest domain key, and retires those that nothing
 //! needs any more (docs/adr/0038-the-root-of-trust.md). Which materials: `kms-ops/src/rewrap.rs`.
 
+use crate::telemetry::task_alarms;
 use kms_engine::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing, rounds::next_round};
 use kms_ops::{Env, Settings, rewrap_batch};
 use kms_state::{Command, Outcome, State};
@@ -76,6 +77,10 @@ impl Rewrapping {
             }
             sleep(PAUSE).await;
         }
+        let unwrapped = (unopened == 0)
+            .then_some(())
+            .ok_or("some does not unwrap with its domain key");
+        task_alarms::observe("rewrap all key material", &unwrapped);
         match unopened {
             0 => tracing::info!(
                 newest,

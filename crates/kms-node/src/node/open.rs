@@ -17,7 +17,7 @@ use kms_http::{ApiPort, ServerOptions, TrustedProxies};
 use kms_ops::Settings;
 use kms_os::file::read_secret;
 use kms_pki::{TlsError, api_tls::ApiTls};
-use kms_raft::{LEASE, Storage, StorageOptions, Tuning, raft_config};
+use kms_raft::{Elections, LEASE, Storage, StorageOptions, Tuning, raft_config};
 use kms_state::{RegionClock, State};
 use kms_transport::{CurrentTls, Dialer, NodeClient, PeerLinks, RaftNetwork, TonicRegionLink};
 use kms_types::Entropy;
@@ -26,7 +26,10 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, RwLock},
 };
-use tokio::{net::TcpListener, sync::mpsc};
+use tokio::{
+    net::TcpListener,
+    sync::{mpsc, watch},
+};
 use zeroize::Zeroizing;
 
 use super::{Inlets, Node, NodeError, mode};
@@ -98,7 +101,8 @@ impl Node {
             Some(address) => Some(listen(address, "health").await?),
             None => None,
         };
-        let xks_proxy = open_xks_proxy(&config).await?;
+        let ready = watch::Sender::new(false);
+        let xks_proxy = open_xks_proxy(&config, ready.subscribe()).await?;
         let cluster = listen(config.listen.cluster, "cluster").await?;
         // What this node has written before.
         let space = Space::of(&config.data_dir).map_err(|source| DataDirError::Io {
@@ -120,7 +124,9 @@ impl Node {
         let dialer = dialer(&config, &tls);
         let snapshots = storage.inbox.clone();
         let (region_inbox, region_messages) = mpsc::channel(REGION_INBOX);
+        let link = Arc::new(TonicRegionLink::new(config.peer_regions(), &dialer));
         let outside = Outside {
+            link: link.clone(),
             dialer: &dialer,
             key: tls.now().key(),
             clock: clock.clone(),
@@ -166,8 +172,7 @@ impl Node {
             refused_here: config.data_dir.join("refused-pins"),
         });
         let key_stores = CustomKeyStores::open(&config, keyring.clone(), logins.clone());
-        let readiness = Readiness::new(group.clone(), space.clone(), keyring.clone());
-        let link = Arc::new(TonicRegionLink::new(config.peer_regions(), &dialer));
+        let readiness = Readiness::new(group.clone(), space.clone(), keyring.clone(), ready);
         let node = Self {
             founding: Arc::new(Founding::new(config.clone(), group.clone(), link.clone())),
             peer_histories: Arc::new(PeerHistories::new(group.clone(), link.clone())),
@@ -205,6 +210,7 @@ impl Node {
 /// What the group needs beside its storage.
 struct Outside<'a> {
     dialer: &'a Dialer,
+    link: Arc<TonicRegionLink>,
     key: KeyPin,
     clock: Arc<dyn Clock>,
     region_inbox: mpsc::Sender<RegionInput>,
@@ -222,6 +228,7 @@ async fn join_group(
     outside: Outside<'_>,
 ) -> Result<Group, NodeError> {
     let Outside {
+        link,
         dialer,
         key,
         clock,
@@ -251,10 +258,8 @@ async fn join_group(
         positions.clone(),
         leases.clone(),
     );
-    let mut settings = raft_config(config.region.as_str(), Tuning::default())
+    let settings = raft_config(config.region.as_str(), Tuning::default())
         .map_err(|e| NodeError::Raft(e.to_string()))?;
-    // Until the node is admitted (invariant A5).
-    settings.enable_elect = false;
     let settings = Arc::new(settings);
     let raft = network
         .start(settings, storage.log, storage.machine)
@@ -272,6 +277,8 @@ async fn join_group(
         node: config.node,
         key,
         release: config.release(),
+        elections: Elections::new(raft.clone(), positions.clone(), config.election),
+        regions: link,
         raft,
         positions,
         leases,
@@ -438,7 +445,10 @@ fn open_audit(config: &NodeConfig, space: &Space) -> Result<AuditLog, NodeError>
     Ok(AuditLog::open_with(dir, config.node, options)?)
 }
 
-async fn open_xks_proxy(config: &NodeConfig) -> Result<Option<(ApiPort, Vec<Tenant>)>, NodeError> {
+async fn open_xks_proxy(
+    config: &NodeConfig,
+    ready: watch::Receiver<bool>,
+) -> Result<Option<(ApiPort, Vec<Tenant>)>, NodeError> {
     let Some(proxy) = &config.xks_proxy else {
         return Ok(None);
     };
@@ -446,6 +456,7 @@ async fn open_xks_proxy(config: &NodeConfig) -> Result<Option<(ApiPort, Vec<Tena
     let tenants: Result<_, _> = proxy.tenants.iter().map(Tenant::open).collect();
     let tls = ApiTls::load(proxy.tls.clone()).await;
     let port = ApiPort {
+        ready,
         tls: Some(Arc::new(tls.map_err(|error| failed(error.to_string()))?)),
         listener: listen(proxy.listen, "xks_proxy").await?,
         options: ServerOptions::default(),

@@ -1,16 +1,9 @@
-//! Whether a node may be sent calls.
-//!
-//! A node serves once its Region's calendar has moved since it started: before that it could
-//! neither date a signature nor know that a leader reaches it. It stops when it shuts down, its
-//! audit log fails (failure case 28), it leads without a quorum, or it follows a leader that it
-//! does not hear: cut off from the others, it could neither read nor write, and would not know that
-//! another leads. It pauses while it catches up, its disk is nearly full, or its root key is
-//! sealed. It stops for good when it, or its Region, was removed or went back to an earlier state
-//! (invariant A5).
+//! Whether a node may be sent requests. It never depends on other Regions, backups or the archive.
 
 use kms_engine::{
-    group::{Group, READ_DEADLINE},
+    group::{Group, READ_DEADLINE, StorageFault},
     keyring::RegionKeyRing,
+    rounds::next_round,
 };
 use kms_state::State;
 use kms_types::{Timestamp, limits::MOST_CLOCK_STEP_MS};
@@ -18,13 +11,42 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
 };
-use tokio::time::timeout;
+use std::time::Duration;
+use tokio::{sync::watch, time::timeout};
 
 use crate::host::space::Space;
 
 /// A call waits for all that is committed. So many entries are a fraction of a second of the most
 /// that a Region writes, and come within a call's deadline over a link of 2 Mbit/s.
 const MOST_ENTRIES_BEHIND: u64 = 512;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a node is not ready.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotReady {
+    #[error(transparent)]
+    Storage(StorageFault),
+    #[error("it is shutting down, or its audit log has failed")]
+    Refusing,
+    #[error("its disk is nearly full")]
+    DiskFull,
+    #[error("it is not admitted to its Region")]
+    NotAdmitted,
+    #[error("it has no contact with a leader that has a quorum")]
+    NoQuorum,
+    #[error("it is catching up with the log")]
+    Behind,
+    #[error("its Region was removed or rolled back")]
+    Excluded,
+    /// It could not check the date of a signature.
+    #[error("Region time has not advanced since it started")]
+    Starting,
+    #[error("its root key is sealed, or does not unlock the Region")]
+    Sealed,
+    #[error("it cannot confirm a read: {0}")]
+    Unconfirmed(String),
+}
 
 /// The answer of `GET /ready`.
 pub(crate) struct Readiness {
@@ -33,17 +55,24 @@ pub(crate) struct Readiness {
     keyring: Arc<RegionKeyRing>,
     started_at: Timestamp,
     refusing: AtomicBool,
+    published: watch::Sender<bool>,
 }
 
 impl Readiness {
     /// Not ready until the Region's calendar moves, which it may do backwards.
-    pub(crate) fn new(group: Group, space: Arc<Space>, keyring: Arc<RegionKeyRing>) -> Self {
+    pub(crate) fn new(
+        group: Group,
+        space: Arc<Space>,
+        keyring: Arc<RegionKeyRing>,
+        published: watch::Sender<bool>,
+    ) -> Self {
         let started_at = group.applied().state.calendar_time();
         Self {
             group,
             space,
             keyring,
             started_at,
+            published,
             refusing: AtomicBool::new(false),
         }
     }
@@ -83,13 +112,56 @@ impl Readiness {
 
     /// True when calls can be served.
     pub(crate) fn is_ready(&self) -> bool {
-        !self.refusing.load(Ordering::Relaxed)
-            && !self.lacks_room()
-            && self.group.is_admitted()
-            && self.group.hears_its_region()
-            && self.group.entries_behind() <= MOST_ENTRIES_BEHIND
-            && !self.group.applied().state.is_excluded()
-            && self.keyring.opens(&self.group.applied().state)
-            && self.has_moved(&self.group.applied().state)
+        self.check().is_ok()
+    }
+
+    /// Also tells the ports, so that they agree with what `/ready` has said.
+    pub(crate) fn check(&self) -> Result<(), NotReady> {
+        let result = self.evaluate();
+        let is_ready = result.is_ok();
+        if self
+            .published
+            .send_if_modified(|was| std::mem::replace(was, is_ready) != is_ready)
+        {
+            match &result {
+                Ok(()) => tracing::info!("this node is ready"),
+                Err(NotReady::Refusing) => {}
+                Err(why) => tracing::warn!("this node is no longer ready: {why}"),
+            }
+        }
+        result
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
+        self.published.subscribe()
+    }
+
+    /// Keeps the ports informed while nobody asks. Runs until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            next_round(CHECK_INTERVAL).await;
+            self.is_ready();
+        }
+    }
+
+    fn evaluate(&self) -> Result<(), NotReady> {
+        let require = |holds: bool, otherwise| holds.then_some(()).ok_or(otherwise);
+        let group = &self.group;
+        let state = &group.applied().state;
+        if let Some(fault) = group.storage_fault() {
+            return Err(NotReady::Storage(fault));
+        }
+        require(!self.refusing.load(Ordering::Relaxed), NotReady::Refusing)?;
+        require(!self.lacks_room(), NotReady::DiskFull)?;
+        require(group.is_admitted(), NotReady::NotAdmitted)?;
+        require(group.hears_its_region(), NotReady::NoQuorum)?;
+        require(
+            group.entries_behind() <= MOST_ENTRIES_BEHIND,
+            NotReady::Behind,
+        )?;
+        require(!state.is_excluded(), NotReady::Excluded)?;
+        require(self.has_moved(state), NotReady::Starting)?;
+        require(self.keyring.opens(state), NotReady::Sealed)?;
+        group.check_confirmed().map_err(NotReady::Unconfirmed)
     }
 }

@@ -5,8 +5,9 @@ use kms_engine::{
     decide::Decider,
     entropy::OsEntropy,
     group::{
-        Group, run_admission, run_group_news, run_history_watch, run_majority_watch, run_pinning,
-        run_pulse, run_region_clock, run_state_check, run_stop_lease, until_time_begins,
+        Group, run_admission, run_group_news, run_handover, run_history_watch, run_majority_watch,
+        run_pinning, run_probes, run_raft_timers, run_region_clock, run_state_check,
+        run_stop_lease, until_time_begins,
     },
     region_driver::{self, RegionHandle},
     timers, usage,
@@ -147,6 +148,7 @@ impl Node {
             regions,
         };
         let services = Services {
+            elections: self.group.elections().clone(),
             raft: self.group.raft().clone(),
             positions: self.group.positions().clone(),
             snapshots,
@@ -224,7 +226,9 @@ impl Node {
             let end = ending.clone().cancelled_owned();
             tasks.add(kms_http::serve_health(health, service.clone(), end));
         }
+        tasks.add_endless(self.readiness.clone().run());
         let port = ApiPort {
+            ready: self.readiness.subscribe(),
             listener: api,
             tls: api_tls,
             options: ServerOptions::default(),
@@ -269,7 +273,9 @@ impl Node {
             std::future::pending().await
         });
         tasks.add_endless(run_pinning(self.group.clone()));
-        tasks.add_endless(run_pulse(self.group.clone()));
+        tasks.add_endless(run_raft_timers(self.group.clone()));
+        tasks.add_endless(run_probes(self.group.clone()));
+        tasks.add_endless(run_handover(self.group.clone()));
         tasks.add_endless(run_stop_lease(self.group.clone()));
         tasks.add_endless(run_majority_watch(self.group.clone()));
         tasks.add_endless(run_group_news(self.group.clone()));
@@ -352,6 +358,7 @@ impl Node {
         access_keys: Arc<AccessKeys>,
     ) -> Admin {
         Admin {
+            readiness: self.readiness.clone(),
             operators: self.operators.clone(),
             founding: self.founding.clone(),
             peer_histories: self.peer_histories.clone(),

@@ -24,6 +24,7 @@ use tokio::{
 
 use self::collector::{Collector, SettingsError};
 use crate::config::TracesConfig;
+use crate::telemetry::task_alarms;
 
 /// Calls that wait for the collector.
 const MOST_WAITING: usize = 4096;
@@ -150,7 +151,9 @@ impl Exporter {
             let spans: u64 = calls.iter().map(Traced::span_count).sum();
             let body =
                 otlp::request(&calls, &self.region, self.node, otlp::Clocks::now()).to_string();
-            match self.collector.export(body.into()).await {
+            let exported = self.collector.export(body.into()).await;
+            task_alarms::observe("export request traces", &exported);
+            match exported {
                 Ok(rejected) => {
                     let rejected = rejected.min(spans);
                     self.counts.rejected.fetch_add(rejected, Relaxed);

@@ -47,6 +47,7 @@ use crate::mutex::lock;
 use crate::rules;
 use crate::{Boot, Entry, FatalHook, LogId, PeerNodePosition, TypeConfig, Vote};
 use index::{Index, Place};
+use kms_os::write_monitor::WriteMonitor;
 use openraft::storage::IOFlushed;
 use record::Record;
 use sector::{DATA_BYTES, SECTOR_BYTES, Sector};
@@ -75,6 +76,7 @@ pub(crate) struct SegmentLog {
     disk: Arc<dyn Disk>,
     index: Arc<Mutex<Index>>,
     writer: Arc<WriterHandle>,
+    pub(crate) monitor: Arc<WriteMonitor>,
 }
 
 struct WriterHandle {
@@ -118,7 +120,9 @@ impl SegmentLog {
             segment_bytes,
             cache_bytes,
         } = options;
+        let monitor = Arc::<WriteMonitor>::default();
         let writing = WriterOptions {
+            monitor: monitor.clone(),
             dir: dir.to_owned(),
             node,
             disk: disk.clone(),
@@ -133,6 +137,7 @@ impl SegmentLog {
             disk,
             index,
             writer: Arc::new(spawn(dir, writer, by)?),
+            monitor,
         })
     }
 

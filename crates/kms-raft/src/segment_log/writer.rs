@@ -13,6 +13,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::mutex::lock;
 use crate::rules;
 use crate::{Boot, FatalHook, LogId, PeerNodePosition, TypeConfig, Vote};
+use kms_os::write_monitor::WriteMonitor;
 use openraft::storage::IOFlushed;
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -24,6 +25,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 /// Largest group written at once, if no single request is larger: the first in the queue waits for
 /// all of it.
 const GROUP_BYTES: usize = 4 << 20;
+const HUNG_DISK_POLL: Duration = Duration::from_millis(50);
 
 /// What a record changes in the writer's own picture.
 #[derive(Debug, Clone)]
@@ -66,8 +68,8 @@ pub enum LogWriter {
     /// A task of the current runtime that waits before each write; for simulated disks, which do
     /// not block.
     Task {
-        /// How long the next write takes.
-        delay: Arc<dyn Fn() -> Duration + Send + Sync>,
+        /// How long the next write takes, or `None` while the disk hangs.
+        delay: Arc<dyn Fn() -> Option<Duration> + Send + Sync>,
     },
 }
 
@@ -80,6 +82,7 @@ pub(super) struct WriterOptions {
     pub(super) node: u64,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) fatal: FatalHook,
+    pub(super) monitor: Arc<WriteMonitor>,
     pub(super) coverage: Coverage,
     pub(super) segment_bytes: u64,
     pub(super) cache_bytes: usize,
@@ -149,6 +152,7 @@ impl Writer {
     /// Works until every sender is gone or a write fails.
     pub(super) fn run(mut self, mut jobs: UnboundedReceiver<Job>) {
         while let Some(first) = jobs.blocking_recv() {
+            self.options.monitor.begin();
             if self.work(group(first, &mut jobs)).is_err() {
                 return;
             }
@@ -159,10 +163,16 @@ impl Writer {
     pub(super) async fn run_slowly(
         mut self,
         mut jobs: UnboundedReceiver<Job>,
-        delay: Arc<dyn Fn() -> Duration + Send + Sync>,
+        delay: Arc<dyn Fn() -> Option<Duration> + Send + Sync>,
     ) {
         while let Some(first) = jobs.recv().await {
-            tokio::time::sleep(delay()).await;
+            self.options.monitor.begin();
+            loop {
+                match delay() {
+                    Some(delay) => break tokio::time::sleep(delay).await,
+                    None => tokio::time::sleep(HUNG_DISK_POLL).await,
+                }
+            }
             if self.work(group(first, &mut jobs)).is_err() {
                 return;
             }
@@ -174,6 +184,7 @@ impl Writer {
     fn work(&mut self, group: Vec<Job>) -> Result<(), LogError> {
         let committed = self.commit(&group);
         rules::end_on_failure(committed, |error| self.end_process(error))?;
+        self.options.monitor.end(self.active.file.check_linked());
         // Answered before the clean-up, which nobody waits for.
         group.into_iter().for_each(finish);
         self.remove_covered()
@@ -304,6 +315,8 @@ impl Writer {
             .front()
             .filter(|k| k.max_index.is_none_or(|i| i < below))
         {
+            // The disk may begin to hang here as well.
+            self.options.monitor.begin();
             let path = segment::path(&self.options.dir, oldest.sequence);
             self.options
                 .disk
@@ -312,14 +325,15 @@ impl Writer {
             self.sealed.pop_front();
             removed = true;
         }
-        match removed {
-            true => self
-                .options
+        if removed {
+            let dir = &self.options.dir;
+            self.options
                 .disk
-                .sync_dir(&self.options.dir)
-                .map_err(LogError::io("sync", &self.options.dir)),
-            false => Ok(()),
+                .sync_dir(dir)
+                .map_err(LogError::io("sync", dir))?;
+            self.options.monitor.end(self.active.file.check_linked());
         }
+        Ok(())
     }
 }
 

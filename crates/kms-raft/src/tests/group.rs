@@ -138,14 +138,17 @@ async fn transfer(from: &mut SnapshotFile, inbox: &SnapshotInbox) -> io::Result<
 
 pub(super) async fn start(net: &Net, dir: &Path, id: u64) {
     let tuning = Tuning {
-        heartbeat_ms: 100,
-        election_min_ms: 600,
-        election_max_ms: 1200,
         snapshot_every_entries: 50,
         kept_entries: 10,
         ..Tuning::default()
     };
-    let config = Arc::new(raft_config("us-east-1", tuning).unwrap());
+    let config = Arc::new(openraft::Config {
+        enable_tick: true,
+        heartbeat_interval: 100,
+        election_timeout_min: 600,
+        election_timeout_max: 1200,
+        ..raft_config("us-east-1", tuning).unwrap()
+    });
     let Storage {
         log,
         machine,

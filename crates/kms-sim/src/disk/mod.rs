@@ -66,13 +66,24 @@ struct Medium {
     /// Nothing works any more until the next start.
     off: bool,
     full: bool,
-    slow: bool,
+    speed: DiskSpeed,
     /// The power goes after so many more operations.
     cut_after: Option<u64>,
     draw: Draw,
     /// What was lost in power cuts so far.
     lost_bytes: u64,
     torn_writes: u64,
+}
+
+/// How long a write of the log takes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum DiskSpeed {
+    BetweenMs(u64, u64),
+    Hung,
+}
+
+impl DiskSpeed {
+    pub(crate) const FAST: Self = Self::BetweenMs(0, 3);
 }
 
 impl SimDisk {
@@ -87,7 +98,7 @@ impl SimDisk {
             next_file: 0,
             off: false,
             full: false,
-            slow: false,
+            speed: DiskSpeed::FAST,
             cut_after: None,
             draw,
             lost_bytes: 0,
@@ -136,15 +147,19 @@ impl SimDisk {
         medium.off || medium.full
     }
 
-    pub(crate) fn set_slow(&self, slow: bool) {
-        self.medium().slow = slow;
+    pub(crate) fn set_speed(&self, speed: DiskSpeed) {
+        self.medium().speed = speed;
     }
 
-    /// How long the next write of the log takes.
-    pub(crate) fn delay(&self) -> Duration {
+    /// How long the next write of the log takes, or `None` while the disk hangs.
+    pub(crate) fn delay(&self) -> Option<Duration> {
         let mut medium = self.medium();
-        let (low, high) = if medium.slow { (30, 300) } else { (0, 3) };
-        Duration::from_millis(medium.draw.between(low, high))
+        match medium.speed {
+            DiskSpeed::BetweenMs(low, high) => {
+                Some(Duration::from_millis(medium.draw.between(low, high)))
+            }
+            DiskSpeed::Hung => None,
+        }
     }
 
     /// Flips a bit of what is stored in some log file; false when there is none.

@@ -1,6 +1,7 @@
 //! Disks that are full, slow or damaged (invariants A2 and A4).
 
 use super::{Context, Kind, Needs, Target};
+use crate::disk::DiskSpeed;
 use crate::host::Host;
 use crate::invariants::{Violation, broken};
 use crate::operators::Repair;
@@ -30,13 +31,18 @@ pub(super) const SLOW_DISK: Kind = Kind {
     needs: Needs::OneRegion,
     begin: |context, target| {
         let victim = target.victim;
-        context.log(format_args!("the disk of {victim} is slow"));
+        let speed = match context.ongoing.draw.between(0, 3) {
+            0 => DiskSpeed::Hung,
+            1 => DiskSpeed::BetweenMs(300, 900),
+            _ => DiskSpeed::BetweenMs(30, 300),
+        };
+        context.log(format_args!("the disk of {victim} is slow: {speed:?}"));
         if let Some(host) = context.deployment.hosts.get(&victim) {
-            host.disk.set_slow(true);
+            host.disk.set_speed(speed);
         }
         context.end_at(target.until_ms, move |context| {
             if let Some(host) = context.deployment.hosts.get(&victim) {
-                host.disk.set_slow(false);
+                host.disk.set_speed(DiskSpeed::FAST);
             }
             Ok(())
         });

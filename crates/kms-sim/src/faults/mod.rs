@@ -133,7 +133,7 @@ faults! {
     DaysPass: clocks::DAYS_PASS,
     /// A disk is full.
     DiskFull: disks::DISK_FULL,
-    /// A disk is slow.
+    /// A disk is slow, or hangs.
     SlowDisk: disks::SLOW_DISK,
     /// All nodes of a Region are gone for long; another Region takes over its keys.
     RegionLoss: stops::REGION_LOSS,
@@ -266,7 +266,7 @@ impl Faults {
             // A power cut that has not happened yet would be a new fault.
             host.disk.disarm();
             host.disk.set_full(false);
-            host.disk.set_slow(false);
+            host.disk.set_speed(crate::disk::DiskSpeed::FAST);
             host.skew_ms.store(0, Ordering::Relaxed);
             start::start(host, log)?;
         }

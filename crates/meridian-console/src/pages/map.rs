@@ -1,6 +1,7 @@
 //! The map: what is true now, Regions with their nodes, links, the heartbeat between Regions, what
 //! is broken, and the keys that need a look.
 
+use kms_types::Availability;
 use kms_types::Region;
 use maud::{Markup, html};
 use std::fmt::Write;
@@ -81,10 +82,10 @@ pub(crate) fn regions(now: &Now) -> Markup {
 fn card(now: &Now, region: &RegionView) -> Markup {
     let condition = Condition::of(region);
     let name = region.name.as_str();
-    let mood = match condition {
-        Condition::Serves => "ok",
-        Condition::Hurt(_) => "warn",
-        _ => "bad",
+    let mood = match region.availability {
+        Availability::Healthy => "ok",
+        Availability::Degraded | Availability::Unknown => "warn",
+        Availability::Down => "bad",
     };
     let since = now.lost.get(&region.name).copied().flatten().map(since);
     let led = now.keys.led_by(&region.name);
@@ -109,6 +110,9 @@ fn card(now: &Now, region: &RegionView) -> Markup {
                 @for node in &region.nodes { (circle(&now.view, region, node)) }
             }
             p.facts {
+                span.availability title=(region.alarms.join("\n")) {
+                    (region.availability.as_str())
+                }
                 @if region.is_witness {
                     span { "witness: votes, but holds no keys" }
                 } @else {
@@ -212,8 +216,10 @@ impl Link {
         let lost = [a, b].into_iter().find(|region| !region.serves());
         let distance = match lag {
             _ if lost.is_some() => "unreachable".to_owned(),
-            0 if ends.is_empty() => "no contact".to_owned(),
-            0 if silent > 5 => format!("silent for {silent} s"),
+            0 if ends.iter().all(|peer| peer.silent_s.is_none()) => "no contact".to_owned(),
+            0 if ends.iter().any(|peer| peer.lag.is_none()) && silent > 0 => {
+                format!("silent for {silent} s")
+            }
             0 => "in sync".to_owned(),
             1 => "1 change behind".to_owned(),
             lag => format!("{lag} changes behind"),

@@ -66,11 +66,15 @@ fn render_region(text: &mut String, region: &RegionStatus) {
         render_node(&mut nodes, node, &region.members);
     }
     text.push_str(&nodes.to_string());
+    let _ = writeln!(text, "  availability  {}", region.availability.as_str());
+    for alarm in &region.alarms {
+        let _ = writeln!(text, "    alarm: {alarm}");
+    }
     let leader = region
         .nodes
         .iter()
         .filter_map(|node| node.raft.as_ref())
-        .find(|view| view.is_leader());
+        .find(|view| view.is_leader() && Some(view.node) == region.leader);
     leader
         .into_iter()
         .for_each(|view| render_identities(text, &view.identity));
@@ -116,9 +120,6 @@ fn render_node(table: &mut Table, node: &NodeStatus, members: &[u64]) {
         ),
         format!("{}{member}{restarts}", node.api),
     ]);
-    if let Some(why) = raft.and_then(|view| view.not_admitted.as_ref()) {
-        table.note(&format!("not participating: {why}"));
-    }
 }
 
 fn render_peer(text: &mut String, peer: &PeerView) {

@@ -5,6 +5,7 @@ use clap::{ArgMatches, Args, FromArgMatches, error::ErrorKind, parser::ValueSour
 use futures::future::join_all;
 use kms_admin::{
     AdminClient, OperatorError,
+    health::Observations,
     key_stop::RegionContact,
     node_file::Role,
     operator::{NodeView, Operator},
@@ -25,6 +26,8 @@ use std::{
     time::Duration,
 };
 
+use tokio::time::Instant;
+
 use crate::failure::Failure;
 
 /// A Region elects a leader well within this time.
@@ -32,6 +35,9 @@ const LEADER_ATTEMPTS: u32 = 20;
 const LEADER_PAUSE: Duration = Duration::from_millis(250);
 /// A node that has just been started listens within a second or two.
 const START_ATTEMPTS: u32 = 10;
+/// Attempts also end after these times, because each may wait for a dead name server.
+const LEADER_WAIT: Duration = Duration::from_secs(30);
+const START_WAIT: Duration = Duration::from_secs(5);
 /// How often a command follows the lead to another node.
 const MOST_LEADERS: u32 = 5;
 
@@ -205,10 +211,13 @@ impl Access {
             Way::Regions(contacts) => contacts,
         };
         let contact = contact_of(contacts, region)?;
+        let began = Instant::now();
         let mut attempt = 1;
         loop {
             match self.leader_among(contact).await {
-                Err(_) if attempt < LEADER_ATTEMPTS => tokio::time::sleep(LEADER_PAUSE).await,
+                Err(_) if attempt < LEADER_ATTEMPTS && began.elapsed() < LEADER_WAIT => {
+                    tokio::time::sleep(LEADER_PAUSE).await
+                }
                 done => return done,
             }
             attempt += 1;
@@ -225,11 +234,14 @@ impl Access {
                 nodes.first().ok_or(Failure::NoNode)?
             }
         };
+        let began = Instant::now();
         let mut attempt = 1;
         loop {
             match status_in(&self.operator, address, region).await {
                 Ok(_) => return Ok(self.operator.connect(address).await?),
-                Err(_) if attempt < LEADER_ATTEMPTS => tokio::time::sleep(LEADER_PAUSE).await,
+                Err(_) if attempt < LEADER_ATTEMPTS && began.elapsed() < LEADER_WAIT => {
+                    tokio::time::sleep(LEADER_PAUSE).await
+                }
                 Err(error) => return Err(error),
             }
             attempt += 1;
@@ -347,10 +359,18 @@ impl Access {
     /// What every node says that can be found. An error only if nobody answers, also after the
     /// moment that nodes take to start.
     pub async fn views(&self) -> Result<Vec<NodeView>, Failure> {
+        Ok(self.observe().await?.views)
+    }
+
+    /// Like [`Self::views`], with the errors of the nodes that do not respond.
+    pub async fn observe(&self) -> Result<Observations, Failure> {
+        let began = Instant::now();
         let mut attempt = 1;
         loop {
             match self.views_now().await {
-                Err(_) if attempt < START_ATTEMPTS => tokio::time::sleep(LEADER_PAUSE).await,
+                Err(_) if attempt < START_ATTEMPTS && began.elapsed() < START_WAIT => {
+                    tokio::time::sleep(LEADER_PAUSE).await
+                }
                 done => return done,
             }
             attempt += 1;
@@ -358,7 +378,7 @@ impl Access {
     }
 
     /// Those that are known, and the members that they name.
-    async fn views_now(&self) -> Result<Vec<NodeView>, Failure> {
+    async fn views_now(&self) -> Result<Observations, Failure> {
         let known: Vec<&String> = match &self.way {
             Way::Node(address) => vec![address],
             Way::Regions(contacts) => contacts.iter().flat_map(|region| &region.nodes).collect(),
@@ -369,7 +389,9 @@ impl Access {
             let first = answers.into_iter().find_map(Result::err);
             return Err(first.map_or(Failure::NoNode, Failure::from));
         }
-        let mut views: Vec<NodeView> = answers.into_iter().flatten().collect();
+        let mut seen = Observations::default();
+        seen.extend(answers);
+        let views = &seen.views;
         let members = views.iter().flat_map(|view| {
             let members = view.members.iter();
             members.map(|member| (view.region.clone(), member.node, member.cluster.clone()))
@@ -387,8 +409,8 @@ impl Access {
         let asked = others
             .iter()
             .map(|(_, _, address)| self.operator.status(address));
-        views.extend(join_all(asked).await.into_iter().flatten());
-        Ok(views)
+        seen.extend(join_all(asked).await);
+        Ok(seen)
     }
 
     /// The Regions that commands can be sent to by name, and whether they hold keys; none where one

@@ -2,7 +2,7 @@
 //! drills, with the caller's own access key, and on this machine alone.
 
 use clap::Args;
-use kms_admin::{node_file::Role, operator::NodeView};
+use kms_admin::{health::Observations, node_file::Role};
 use kms_client::AwsEnvironment;
 use kms_os::{
     error::{explain, io_error},
@@ -20,7 +20,7 @@ use meridian_local::{
     layout::loopback,
     running::own_program,
 };
-use std::{collections::BTreeMap, path::Path, process::Stdio, sync::Arc};
+use std::{path::Path, process::Stdio, sync::Arc};
 use tokio::{net::TcpListener, process::Command};
 
 use crate::{
@@ -104,7 +104,7 @@ struct Own(Access);
 impl Deployment for Own {
     fn view(&self) -> Reply<'_, View> {
         Box::pin(async {
-            let views = self.0.views().await.map_err(refused)?;
+            let views = self.0.observe().await.map_err(refused)?;
             Ok(view(&self.0, &views))
         })
     }
@@ -137,21 +137,17 @@ fn refused(failure: Failure) -> Refused {
 }
 
 /// Regions in the order of the operators' folder; those that it does not know follow.
-fn view(access: &Access, views: &[NodeView]) -> View {
-    let mut all: BTreeMap<&str, Vec<&NodeView>> = BTreeMap::new();
-    for view in views {
-        all.entry(&view.region).or_default().push(view);
-    }
-    let known = access.regions().map(|(region, role)| {
-        let views = all.remove(region.as_str()).unwrap_or_default();
-        region_view(region.clone(), role, access.nodes_of(region), &views)
-    });
+fn view(access: &Access, seen: &Observations) -> View {
+    let views = &seen.views;
+    let known = access
+        .regions()
+        .map(|(region, role)| region_view(region, role, access.nodes_of(region), seen));
     let mut regions: Vec<RegionView> = known.collect();
-    let others = all.into_iter().filter_map(|(name, views)| {
-        let region = name.parse().ok()?;
-        Some(region_view(region, Role::Data, views.len(), &views))
-    });
-    regions.extend(others);
+    for name in views.iter().filter_map(|view| view.region.parse().ok()) {
+        if regions.iter().all(|region| region.name != name) {
+            regions.push(region_view(&name, Role::Data, 0, seen));
+        }
+    }
     let leaders = views.iter().filter(|view| view.is_leader());
     let newest = leaders.max_by_key(|view| view.identity.sequence);
     View {
@@ -165,28 +161,30 @@ fn view(access: &Access, views: &[NodeView]) -> View {
 }
 
 /// `count` is how many nodes there are to be heard.
-fn region_view(name: Region, role: Role, count: usize, views: &[&NodeView]) -> RegionView {
-    let newest = views
-        .iter()
-        .max_by_key(|view| (view.is_leader(), view.term));
+fn region_view(name: &Region, role: Role, count: usize, seen: &Observations) -> RegionView {
+    let health = seen.judge(name.as_str());
+    let newest = seen.best_view(name.as_str());
     let members = newest.map(|view| view.members.iter().map(|member| member.node).collect());
     let numbers: Vec<u64> = members.unwrap_or_else(|| (1..).take(count).collect());
     let node = |number: &u64| {
-        let view = views.iter().find(|view| view.node == *number);
-        let takes_part = |view: &&&NodeView| view.leader.is_some() && view.not_admitted.is_none();
+        let view = seen
+            .views_of(name.as_str())
+            .find(|view| view.node == *number);
         Node {
             number: *number,
             process: view.map_or(Process::Unheard, |_| Process::Running),
-            serves: view.filter(takes_part).is_some(),
+            serves: health.serving.contains(number),
             disk_full: false,
             skew_ms: 0,
         }
     };
     RegionView {
-        name,
+        name: name.clone(),
         is_witness: role == Role::Witness,
         nodes: numbers.iter().map(node).collect(),
-        leader: newest.and_then(|view| view.leader),
+        leader: health.leader,
+        availability: health.availability,
+        alarms: health.alarms,
         peers: newest.map_or_else(Vec::new, |view| {
             view.peers.iter().filter_map(peer).collect()
         }),

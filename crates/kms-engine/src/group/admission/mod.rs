@@ -268,8 +268,6 @@ impl Admission {
             tracing::error!(%error, "cannot record this node's start on disk");
             return false;
         }
-        // Not before this start is durable: whoever is elected has promised something.
-        core.raft.runtime_config().elect(true);
         tracing::info!(node = core.node, start = number, "admitted to the Region");
         self.enter(AdmissionPhase::Admitted { founding });
         true
@@ -410,7 +408,12 @@ impl Admission {
         let sent = due.iter().map(async |(node, peer)| {
             let answer = core
                 .client
-                .announce(*node, peer, position, ANNOUNCE_TIMEOUT)
+                .announce(
+                    *node,
+                    peer,
+                    position,
+                    core.elections.extend(ANNOUNCE_TIMEOUT),
+                )
                 .await;
             self.take_opinion(*node, answer)
         });

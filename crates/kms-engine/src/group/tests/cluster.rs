@@ -5,7 +5,8 @@ use crate::{
     clock::Clock,
     entropy::OsEntropy,
     group::{
-        AuditRecords, Group, GroupParts, RegionInput, Rest, run_admission, run_pinning, run_pulse,
+        AuditRecords, Group, GroupParts, RegionInput, Rest, run_admission, run_pinning,
+        run_raft_timers,
     },
 };
 use kms_admin::{AdminError, AdminHandler, BackupParts, admin_messages as admin};
@@ -146,13 +147,6 @@ impl TestCluster {
 
     pub(super) async fn start_tuned(count: NodeId, tuning: Tuning) -> Self {
         let turn = TURN.lock().await;
-        // Slower than in production: other tests of this machine must not look like failures.
-        let tuning = Tuning {
-            heartbeat_ms: 100,
-            election_min_ms: 500,
-            election_max_ms: 900,
-            ..tuning
-        };
         let mut cluster = Self {
             region: "us-east-1".parse().unwrap(),
             authority: Authority::generate(wall_clock()).unwrap(),
@@ -365,11 +359,12 @@ async fn start_node(
     );
     let leases = storage.log.leases(kms_raft::LEASE);
     let network = RaftNetwork::new(node, links.clone(), positions.clone(), leases.clone());
-    let config = raft_config(region.as_str(), tuning).unwrap();
-    let config = Arc::new(openraft::Config {
-        enable_elect: false,
-        ..config
-    });
+    let config = Arc::new(raft_config(region.as_str(), tuning).unwrap());
+    // Slower than in production: other tests of this machine must not look like failures.
+    let timing = kms_raft::ElectionTiming {
+        timeout_ms: 900,
+        ..Default::default()
+    };
     let raft = network
         .start(config, storage.log, storage.machine)
         .await
@@ -388,6 +383,11 @@ async fn start_node(
         release: kms_transport::Release::present(),
         records: forwarded.clone(),
         raft: raft.clone(),
+        elections: kms_raft::Elections::new(raft.clone(), positions.clone(), timing),
+        regions: Arc::new(kms_transport::TonicRegionLink::new(
+            BTreeMap::new(),
+            &Dialer::direct(tls.clone()),
+        )),
         positions: positions.clone(),
         leases,
         asks: kms_transport::ReadIndexQuestion::IndexAndLease,
@@ -405,11 +405,12 @@ async fn start_node(
         Arc::new(FoundAtOnce),
     ));
     let pinning = tokio::spawn(run_pinning(group.clone()));
-    let pulse = tokio::spawn(run_pulse(group.clone()));
+    let pulse = tokio::spawn(run_raft_timers(group.clone()));
     let handler = Arc::new(group.clone());
     let admin = Arc::new(TestAdmin(group.clone()));
     let snapshots = storage.inbox;
     let services = Services {
+        elections: group.elections().clone(),
         raft,
         positions,
         snapshots,

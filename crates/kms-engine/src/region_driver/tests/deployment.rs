@@ -223,6 +223,10 @@ pub(super) struct Post {
 
 #[async_trait]
 impl RegionLink for Post {
+    async fn probe(&self, _: &Region) -> bool {
+        unreachable!("the driver sends no probes")
+    }
+
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError> {
         self.sent.lock().unwrap().push((to.clone(), bytes.clone()));
         let inbox = self.inboxes.lock().unwrap().get(to).cloned();

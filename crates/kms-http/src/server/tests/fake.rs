@@ -274,6 +274,7 @@ pub(super) async fn start_port(options: ServerOptions, tls: Option<Arc<ApiTls>>)
     let stopped = stop.clone();
     let task = tokio::spawn(async move {
         let port = ApiPort {
+            ready: tokio::sync::watch::channel(true).1,
             listener,
             tls,
             options,

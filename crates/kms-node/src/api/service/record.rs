@@ -56,7 +56,11 @@ impl Service {
             if let Some(claim) = claim {
                 claim.written();
             }
-            Ok(())
+            // This request's own writes may have been the first to notice.
+            match self.decider.group.has_lost_files() {
+                true => Err(AuditFailure),
+                false => Ok(()),
+            }
         }
     }
 
@@ -76,6 +80,9 @@ impl Service {
     }
 
     pub(super) async fn record_refusal(&self, refused: Refused) -> Result<(), AuditFailure> {
+        if self.is_audit_hung() {
+            return Err(AuditFailure);
+        }
         // Who is identified is answerable for its calls, and has a record of each (G3).
         let left_out = match &refused.caller {
             Some(_) => 0,

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::CustomKeyStores;
+use crate::telemetry::task_alarms;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Between two health checks, and after a key could not be destroyed.
@@ -57,7 +58,9 @@ impl CustomKeyStores {
             (_, Backend::Proxy(_)) => {
                 sleep(LONG_PAUSE).await;
                 // As in AWS the store stays CONNECTED, and serves as soon as its proxy does.
-                if let Err(fault) = self.health(&store, "KmsHealthCheck").await {
+                let checked = self.health(&store, "KmsHealthCheck").await;
+                task_alarms::observe(&format!("reach the proxy of {}", store.id), &checked);
+                if let Err(fault) = checked {
                     tracing::warn!(store = store.id, %fault, "a health check has failed");
                 }
             }
@@ -107,7 +110,9 @@ impl CustomKeyStores {
         };
         let mut has_failed = false;
         for (key, label) in discarded {
-            match self.clusters.run(store, Operation::DestroyKey(label)).await {
+            let removed = self.clusters.run(store, Operation::DestroyKey(label)).await;
+            task_alarms::observe(&format!("remove deleted keys from {}", store.id), &removed);
+            match removed {
                 Ok(_) => self.propose(KeyStoreChange::ForgetKey(key)).await,
                 Err(fault) => {
                     tracing::warn!(%key, %fault, "a deleted key is not removed from the token yet");

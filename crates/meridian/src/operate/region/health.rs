@@ -1,17 +1,15 @@
-//! Finds what is absent from the status of a Region: nodes that do not respond, a leader, backups.
+//! The report on a Region: one node's view, the verdict, and the state of its backups.
 
-use kms_admin::operator::{MemberView, NodeView};
-use kms_types::NodeId;
+use kms_admin::{health::Observations, operator::NodeView};
+use kms_types::{Availability, NodeId};
 use serde::Serialize;
-
-/// A leader hears a running node several times in this period, also in an idle Region.
-const HEARD_WITHIN_MS: u64 = 5_000;
 
 /// The view of one node, with what only the responses of all nodes together show.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     #[serde(flatten)]
     pub(super) view: NodeView,
+    pub(super) availability: Availability,
     /// Members of the Region that did not respond to this command.
     pub(super) unreachable_nodes: Vec<NodeId>,
     #[serde(flatten)]
@@ -44,43 +42,24 @@ enum BackupState {
 }
 
 impl Report {
-    /// `responses` has the view of every node that responded, in all Regions.
-    pub(super) fn new(mut view: NodeView, responses: &[NodeView], missing: MissingRegions) -> Self {
-        let peers = || responses.iter().filter(|other| other.region == view.region);
-        let mut alarms = Vec::new();
-        let mut warnings = Vec::new();
-        let is_unreachable = |member: &&MemberView| peers().all(|other| other.node != member.node);
-        let unreachable: Vec<&MemberView> = view.members.iter().filter(is_unreachable).collect();
-        for member in &unreachable {
-            let what = format!(
-                "node {} at {} does not respond",
-                member.node, member.cluster
-            );
-            match member.last_heard_ms {
-                Some(ms) if ms < HEARD_WITHIN_MS => warnings.push(format!(
-                    "{what} to this command and was not checked; the leader had contact with it \
-                     {ms} ms ago"
-                )),
-                Some(ms) => alarms.push(format!("{what}; last contact {} s ago", ms / 1_000)),
-                None => alarms.push(what),
-            }
-        }
-        if !view.is_leader() {
-            alarms.push("no node that responds is the leader of this Region".to_owned());
-        }
+    pub(super) fn new(mut view: NodeView, seen: &Observations, missing: MissingRegions) -> Self {
+        let health = seen.judge(&view.region);
+        let mut warnings = health.unchecked;
         let backup_state = BackupState::of(&view);
         warnings.extend(backup_state.warning(&view));
         if view.backups_configured == Some(true) {
-            let without = peers().filter(|other| other.backups_configured == Some(false));
+            let without = seen
+                .views_of(&view.region)
+                .filter(|other| other.backups_configured == Some(false));
             warnings.extend(without.map(|NodeView { node, .. }| {
                 format!("node {node} has no [backup] section: backups stop when it leads")
             }));
         }
-        let unreachable_nodes = unreachable.iter().map(|member| member.node).collect();
-        view.alarms.extend(alarms);
+        view.alarms = health.alarms;
         Self {
             view,
-            unreachable_nodes,
+            availability: health.availability,
+            unreachable_nodes: health.unreachable,
             missing,
             backup_state,
             warnings,

@@ -1,7 +1,10 @@
 //! `meridian region status`.
 
 use clap::Args;
-use kms_admin::operator::{BackupView, DirectoryView, NodeView, PeerView};
+use kms_admin::{
+    health::Observations,
+    operator::{BackupView, DirectoryView, NodeView, PeerView},
+};
 use kms_os::{say, span::Span};
 use kms_types::Region;
 
@@ -23,11 +26,15 @@ pub struct StatusArgs {
 
 /// Runs the command.
 pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
-    let (reports, missing) = collect(args).await?;
+    let (reports, missing, seen) = collect(args).await?;
     say::answer(args.json, &reports, || {
         reports.iter().for_each(print_report);
         for region in &missing.unreachable_regions {
             say!("{region}\n  alarm: no node of this Region responds");
+            say!(
+                "  availability  {}",
+                seen.judge(region).availability.as_str()
+            );
         }
         for region in &missing.unchecked_regions {
             let why = Failure::UnlistedRegion(region.clone());
@@ -38,9 +45,12 @@ pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
 }
 
 /// Returns the reports of the Regions that respond, and the names of the others.
-pub(super) async fn collect(args: &StatusArgs) -> Result<(Vec<Report>, MissingRegions), Failure> {
+pub(super) async fn collect(
+    args: &StatusArgs,
+) -> Result<(Vec<Report>, MissingRegions, Observations), Failure> {
     let access = args.access.open()?;
-    let responses = access.views().await?;
+    let seen = access.observe().await?;
+    let responses = &seen.views;
     let mut views = responses.clone();
     let expected = access.regions().map(|(region, _)| region);
     let unreachable_regions = expected
@@ -57,25 +67,10 @@ pub(super) async fn collect(args: &StatusArgs) -> Result<(Vec<Report>, MissingRe
         }
     }
     // Whoever leads knows most; of a Region without a leader everybody is shown.
-    let led: Vec<String> = views
-        .iter()
-        .filter(|v| v.is_leader())
-        .map(|v| v.region.clone())
-        .collect();
-    let (mut views, others): (Vec<NodeView>, Vec<NodeView>) = views
-        .into_iter()
-        .partition(|view| view.is_leader() || !led.contains(&view.region));
-    // What is wrong with another node, its disk or its certificate, is not known to the leader.
-    for view in &mut views {
-        view.alarms.extend(refusal(view));
-        for other in others.iter().filter(|other| other.region == view.region) {
-            for alarm in other.alarms.iter().cloned().chain(refusal(other)) {
-                if !view.alarms.contains(&alarm) {
-                    view.alarms.push(format!("node {}: {alarm}", other.node));
-                }
-            }
-        }
-    }
+    views.retain(|view| {
+        let leader = seen.best_view(&view.region).filter(|best| best.is_leader());
+        leader.is_none_or(|leader| leader.node == view.node)
+    });
     let missing = MissingRegions {
         unreachable_regions,
         unchecked_regions: match args.region {
@@ -83,8 +78,8 @@ pub(super) async fn collect(args: &StatusArgs) -> Result<(Vec<Report>, MissingRe
             None => access.unlisted_regions(&views),
         },
     };
-    let report = |view| Report::new(view, &responses, missing.clone());
-    Ok((views.into_iter().map(report).collect(), missing))
+    let report = |view| Report::new(view, &seen, missing.clone());
+    Ok((views.into_iter().map(report).collect(), missing, seen))
 }
 
 fn has_voter(view: &NodeView, region: &Region) -> bool {
@@ -92,12 +87,14 @@ fn has_voter(view: &NodeView, region: &Region) -> bool {
     voters.any(|voter| voter == region.as_str())
 }
 
-fn refusal(view: &NodeView) -> Option<String> {
-    let why = view.not_admitted.as_ref()?;
-    Some(format!("is not participating in its Region: {why}"))
-}
-
-fn print_report(Report { view, warnings, .. }: &Report) {
+fn print_report(
+    Report {
+        view,
+        warnings,
+        availability,
+        ..
+    }: &Report,
+) {
     say!(
         "{}  node {} ({})  term {}  applied {}  keys {} ({} multi-Region)",
         view.region,
@@ -109,7 +106,8 @@ fn print_report(Report { view, warnings, .. }: &Report) {
         view.keys,
         view.multi_region_keys
     );
-    if view.knows_level > view.level {
+    say!("  availability  {}", availability.as_str());
+    if view.knows_level > view.level && view.directory.is_some() {
         say!(
             "  feature level {}, and node {} supports {}: `meridian region upgrade --in {}`",
             view.level,

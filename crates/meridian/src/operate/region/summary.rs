@@ -1,12 +1,18 @@
 //! `meridian status`: one line for each Region, and a verdict.
 
+use kms_admin::{health::RegionHealth, operator::NodeView};
 use kms_os::{
     say,
     table::{Align, Table},
 };
+use kms_types::Availability;
 use serde::Serialize;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
 
 use super::{
     health::Report,
@@ -14,13 +20,17 @@ use super::{
 };
 use crate::failure::Failure;
 
-const MAX_REPLICATION_LAG_MS: u64 = 60_000;
+/// A node is not ready for a moment after a founding, its start or an election, and scripts run
+/// this command right after each.
+const READY_WAIT: Duration = Duration::from_secs(3);
+const READY_PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) const EXAMPLES: &str = "Examples:
   meridian status                                the local cluster
   meridian status --operator deployment/operator --json
-Exits with 0 only if every Region is healthy. A Region with an alarm is unhealthy, and one that
-could not be checked completely is unknown. `meridian region status` shows more detail.";
+Exits with 0 only if every node serves and there is no alarm. A Region with an alarm is unhealthy:
+degraded while a node still serves, and otherwise down. One that could not be checked completely is
+unknown. `meridian region status` shows more detail.";
 
 /// Ordered from best to worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -35,24 +45,36 @@ enum Health {
 #[derive(Default, Serialize)]
 struct RegionSummary {
     health: Health,
+    availability: Availability,
     leader: Option<u64>,
     nodes: Option<usize>,
     responding_nodes: usize,
+    serving_nodes: usize,
     keys: Option<u64>,
     alarms: BTreeSet<String>,
     warnings: BTreeSet<String>,
 }
 
 pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
-    let (reports, missing) = collect(&args).await?;
+    let began = Instant::now();
+    let is_unready = |view: &NodeView| view.ready == Some(false) && view.not_admitted.is_none();
+    let (reports, missing, seen) = loop {
+        let (reports, missing, seen) = collect(&args).await?;
+        if began.elapsed() >= READY_WAIT || !seen.views.iter().any(is_unready) {
+            break (reports, missing, seen);
+        }
+        sleep(READY_PAUSE).await;
+    };
+    let summarize = |region: &str| RegionSummary::new(seen.judge(region), seen.best_view(region));
     let mut regions: BTreeMap<&str, RegionSummary> = BTreeMap::new();
     for report in &reports {
-        regions.entry(&report.view.region).or_default().add(report);
+        let region = regions.entry(&report.view.region);
+        region
+            .or_insert_with_key(|name| summarize(name))
+            .add_warnings(report);
     }
     for region in &missing.unreachable_regions {
-        let summary = regions.entry(region).or_default();
-        summary.health = Health::Unhealthy;
-        summary.alarms.insert("no node responds".into());
+        regions.insert(region, summarize(region));
     }
     // Unlike `unchecked_regions`, this also covers access without an operator directory.
     if args.region.is_none() {
@@ -66,7 +88,12 @@ pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
     }
     let worst = regions.values().map(|region| region.health).max();
     let health = worst.unwrap_or_default();
-    let answer = json!({ "health": health, "regions": regions });
+    let availability = regions
+        .values()
+        .map(|region| region.availability)
+        .max()
+        .unwrap_or_default();
+    let answer = json!({ "health": health, "availability": availability, "regions": regions });
     say::answer(args.json, &answer, || print(&regions));
     match health {
         Health::Healthy => Ok(()),
@@ -85,56 +112,55 @@ impl Health {
 }
 
 impl RegionSummary {
-    /// A Region without a leader has one report for each node that responded.
-    fn add(&mut self, report: &Report) {
-        let view = &report.view;
-        self.leader = self.leader.or(view.is_leader().then_some(view.node));
-        self.nodes = Some(view.members.len());
-        self.responding_nodes = view.members.len() - report.unreachable_nodes.len();
-        self.keys = Some(view.keys);
-        self.warnings.extend(report.warnings.iter().cloned());
-        self.alarms.extend(view.alarms.iter().cloned());
-        if self.responding_nodes * 2 <= view.members.len() {
-            self.alarms.insert("no majority of nodes responds".into());
+    fn new(verdict: RegionHealth, best: Option<&NodeView>) -> Self {
+        let nodes = best.map(|view| view.members.len());
+        Self {
+            health: match (verdict.alarms.is_empty(), verdict.unreachable.is_empty()) {
+                (false, _) => Health::Unhealthy,
+                (true, false) => Health::Unknown,
+                (true, true) => Health::Healthy,
+            },
+            availability: verdict.availability,
+            leader: verdict.leader,
+            nodes,
+            responding_nodes: nodes.unwrap_or_default() - verdict.unreachable.len(),
+            serving_nodes: verdict.serving.len(),
+            keys: best.map(|view| view.keys),
+            alarms: verdict.alarms.into_iter().collect(),
+            warnings: BTreeSet::new(),
         }
-        for peer in &view.peers {
+    }
+
+    /// A Region without a leader has one report for each node that responded.
+    fn add_warnings(&mut self, report: &Report) {
+        self.warnings.extend(report.warnings.iter().cloned());
+        for peer in &report.view.peers {
             // Nodes keep these after their cause has gone.
             let describe = |alarm| format!("earlier alarm about {}: {alarm}", peer.region);
             self.warnings.extend(peer.alarms.iter().map(describe));
-            if peer
-                .canary_age_ms
-                .is_some_and(|ms| ms > MAX_REPLICATION_LAG_MS)
-            {
-                self.alarms.insert(format!(
-                    "replication from {} is over a minute behind",
-                    peer.region
-                ));
-            }
         }
-        let directory = view.directory.as_ref();
-        if directory.is_some_and(|it| it.removed || it.rolled_back_by.is_some()) {
-            let alarm = "this Region was removed or rolled back, and does not serve requests";
-            self.alarms.insert(alarm.into());
-        }
-        self.health = match (self.alarms.is_empty(), report.unreachable_nodes.is_empty()) {
-            (false, _) => Health::Unhealthy,
-            (true, false) => Health::Unknown,
-            (true, true) => Health::Healthy,
-        };
     }
 }
 
 fn print(regions: &BTreeMap<&str, RegionSummary>) {
     let mut table = Table::new("", &[Align::Left]);
-    table.row(["REGION", "HEALTH", "NODES", "LEADER", "KEYS"]);
+    table.row([
+        "REGION",
+        "HEALTH",
+        "NODES",
+        "LEADER",
+        "KEYS",
+        "AVAILABILITY",
+    ]);
     for (name, region) in regions {
-        let responding = region.responding_nodes;
+        let serving = region.serving_nodes;
         let cells = [
             Some((*name).to_owned()),
             Some(region.health.name().to_owned()),
-            region.nodes.map(|all| format!("{responding} of {all}")),
+            region.nodes.map(|all| format!("{serving} of {all}")),
             region.leader.map(|node| format!("node {node}")),
             region.keys.map(|keys| keys.to_string()),
+            Some(region.availability.as_str().to_owned()),
         ];
         table.row(cells.map(|cell| cell.unwrap_or_else(|| "-".into())));
         for alarm in &region.alarms {

@@ -1,0 +1,253 @@
+//! The one verdict on a Region, from the reports of its nodes.
+
+use kms_types::{Availability, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    OperatorError,
+    operator::{MemberView, NodeView},
+};
+
+/// A leader hears a running node several times in this period, also in an idle Region.
+const HEARD_WITHIN_MS: u64 = 5_000;
+/// Regions exchange messages every few seconds, and a handover for bad links takes less than this.
+const MAX_PEER_SILENCE_MS: u64 = 20_000;
+const MAX_REPLICATION_LAG_MS: u64 = 60_000;
+
+/// What asking the nodes of a deployment has shown.
+#[derive(Debug, Clone, Default)]
+pub struct Observations {
+    /// The reports of the nodes that responded, in all Regions.
+    pub views: Vec<NodeView>,
+    /// Why each of the others did not, by cluster address.
+    pub errors: BTreeMap<String, String>,
+    /// The observer runs on the nodes' machine, so a node that is silent does not serve.
+    pub is_local: bool,
+}
+
+/// The verdict on a Region, with its reasons.
+#[derive(Debug, Clone, Default)]
+pub struct RegionHealth {
+    /// The verdict.
+    pub availability: Availability,
+    /// The node that leads, in the newest term and with a quorum.
+    pub leader: Option<NodeId>,
+    /// The nodes that serve requests.
+    pub serving: Vec<NodeId>,
+    /// The members that did not respond.
+    pub unreachable: Vec<NodeId>,
+    /// Everything that needs attention, including the nodes' own alarms.
+    pub alarms: Vec<String>,
+    /// What could not be checked.
+    pub unchecked: Vec<String>,
+}
+
+impl Observations {
+    /// Adds the results of [`crate::operator::Operator::status`].
+    pub fn extend(&mut self, results: Vec<Result<NodeView, OperatorError>>) {
+        for result in results {
+            match result {
+                Ok(view) => self.views.push(view),
+                Err(OperatorError::Node { address, error }) => {
+                    _ = self.errors.insert(address, error.to_string())
+                }
+                // A timeout adds nothing to "does not respond".
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns the reports of one Region.
+    pub fn views_of<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a NodeView> {
+        self.views.iter().filter(move |view| view.region == region)
+    }
+
+    /// Returns the report of the node that knows most. A deposed leader has an older term.
+    pub fn best_view<'a>(&'a self, region: &'a str) -> Option<&'a NodeView> {
+        self.views_of(region).max_by_key(|view| {
+            let is_admitted = view.not_admitted.is_none();
+            (
+                is_admitted,
+                view.leader.is_some(),
+                view.term,
+                view.is_leader(),
+                view.applied,
+            )
+        })
+    }
+
+    /// Judges one Region.
+    pub fn judge(&self, region: &str) -> RegionHealth {
+        let Some(best) = self.best_view(region) else {
+            return self.judge_silent(region);
+        };
+        let mut health = RegionHealth {
+            leader: has_quorum(best).then_some(best.node),
+            alarms: best.alarms.clone(),
+            ..RegionHealth::default()
+        };
+        self.views_of(region)
+            .for_each(|view| health.add_node(view, best));
+        for member in &best.members {
+            if self.views_of(region).all(|view| view.node != member.node) {
+                health.add_silent(member, self);
+            }
+        }
+        health.add_region(best);
+        health.alarms.extend(self.split_alarm(region));
+        health.availability = match (
+            health.serving.is_empty(),
+            &*health.alarms,
+            &*health.unchecked,
+        ) {
+            (true, ..) if self.may_serve_unseen(best, &health.unreachable) => Availability::Unknown,
+            (true, ..) => Availability::Down,
+            (false, [], []) => Availability::Healthy,
+            (false, [], _) => Availability::Unknown,
+            (false, ..) => Availability::Degraded,
+        };
+        health
+    }
+
+    fn judge_silent(&self, region: &str) -> RegionHealth {
+        RegionHealth {
+            availability: match self.is_local || self.is_lost_to_peers(region) {
+                true => Availability::Down,
+                false => Availability::Unknown,
+            },
+            alarms: vec!["no node responds".into()],
+            ..RegionHealth::default()
+        }
+    }
+
+    /// Whether silent members could be serving: as a majority, or under a leader that is in contact.
+    fn may_serve_unseen(&self, best: &NodeView, silent: &[NodeId]) -> bool {
+        let is_silent = |member: &MemberView| silent.contains(&member.node);
+        let has_leader =
+            has_quorum(best) || best.leader.is_some_and(|leader| silent.contains(&leader));
+        let is_possible = is_majority(best, is_silent) || has_leader && !silent.is_empty();
+        is_possible && !self.is_local && !self.is_lost_to_peers(&best.region)
+    }
+
+    fn is_lost_to_peers(&self, region: &str) -> bool {
+        let peers = self.views.iter().flat_map(|view| &view.peers);
+        let silences = peers
+            .filter(|peer| peer.region == region)
+            .filter_map(|peer| peer.last_heard_ms.or(peer.canary_age_ms));
+        silences.min() > Some(HEARD_WITHIN_MS)
+    }
+
+    fn split_alarm(&self, region: &str) -> Option<String> {
+        let admitted = || {
+            self.views_of(region)
+                .filter(|view| view.not_admitted.is_none())
+        };
+        let differ = |id: fn(&NodeView) -> Option<&String>| {
+            admitted().filter_map(id).collect::<BTreeSet<_>>().len() > 1
+        };
+        (differ(|view| view.incarnation.as_ref()) || differ(|view| view.history.as_ref())).then(|| {
+            "its nodes run separate copies of the Region, which share no changes: keep one copy, \
+             and empty and add the other nodes"
+                .to_owned()
+        })
+    }
+}
+
+impl RegionHealth {
+    fn add_node(&mut self, view: &NodeView, best: &NodeView) {
+        let node = view.node;
+        let member = best.members.iter().find(|member| member.node == node);
+        let others = view
+            .alarms
+            .iter()
+            .filter(|alarm| !best.alarms.contains(alarm));
+        self.alarms
+            .extend(others.map(|alarm| format!("node {node}: {alarm}")));
+        let is_led = self.leader.is_some() && member.is_some_and(|member| is_heard(best, member));
+        let problem = match (&view.not_admitted, view.ready) {
+            (Some(why), _) => format!("is not participating in its Region: {why}"),
+            // The operator directory still lists a node that was removed, and it may still run.
+            (None, _) if member.is_none() && !view.is_leader() => return,
+            (None, Some(true)) => return self.serving.push(node),
+            (None, Some(false)) => format!(
+                "is not ready: {}",
+                view.not_ready.as_deref().unwrap_or_default()
+            ),
+            (None, None) if is_led => {
+                self.unchecked.push(format!(
+                    "node {node} runs a release that does not report its readiness"
+                ));
+                return self.serving.push(node);
+            }
+            (None, None) => "has no known contact with a leader that has a quorum".to_owned(),
+        };
+        self.alarms.push(format!("node {node}: {problem}"));
+    }
+
+    fn add_silent(&mut self, member: &MemberView, seen: &Observations) {
+        self.unreachable.push(member.node);
+        let what = format!(
+            "node {} at {} does not respond",
+            member.node, member.cluster
+        );
+        let cause = seen.errors.get(&member.cluster);
+        let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+        match member.last_heard_ms {
+            Some(ms) if ms < HEARD_WITHIN_MS && !seen.is_local => self.unchecked.push(format!(
+                "{what} to this command and was not checked; the leader had contact with it {ms} ms \
+                 ago{cause}"
+            )),
+            Some(ms) => self.alarms.push(format!("{what}; last contact {} s ago{cause}", ms / 1_000)),
+            None => self.alarms.push(what + &cause),
+        }
+    }
+
+    fn add_region(&mut self, best: &NodeView) {
+        let mut raise =
+            |applies: bool, alarm: &str| self.alarms.extend(applies.then(|| alarm.to_owned()));
+        raise(
+            !best.is_leader(),
+            "no node that responds is the leader of this Region",
+        );
+        raise(
+            best.is_leader() && self.leader.is_none(),
+            "the last leader has lost its quorum",
+        );
+        raise(
+            self.unreachable.len() * 2 >= best.members.len().max(1),
+            "no majority of nodes responds",
+        );
+        let directory = best.directory.as_ref();
+        raise(
+            directory.is_some_and(|it| it.removed || it.rolled_back_by.is_some()),
+            "this Region was removed or rolled back, and does not serve requests",
+        );
+        for peer in &best.peers {
+            let region = &peer.region;
+            raise(
+                peer.canary_age_ms > Some(MAX_REPLICATION_LAG_MS),
+                &format!("replication from {region} is over a minute behind"),
+            );
+            raise(
+                peer.last_heard_ms.or(peer.canary_age_ms) > Some(MAX_PEER_SILENCE_MS),
+                &format!("no messages arrive from {region}"),
+            );
+        }
+    }
+}
+
+fn is_heard(leader: &NodeView, member: &MemberView) -> bool {
+    member.node == leader.node || member.last_heard_ms.is_some_and(|ms| ms < HEARD_WITHIN_MS)
+}
+
+fn has_quorum(view: &NodeView) -> bool {
+    view.is_leader() && is_majority(view, |member| is_heard(view, member))
+}
+
+fn is_majority(view: &NodeView, counts: impl Fn(&MemberView) -> bool) -> bool {
+    let voters = || view.members.iter().filter(|member| member.voter);
+    voters().filter(|member| counts(member)).count() * 2 > voters().count()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+//! Turns an error that keeps repeating in a background task into an alarm.
+//!
+//! Like the log, this belongs to the process, so that any task can report to it.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// An alarm needs so many failures in a row, over so long that an election does not cause one.
+const MIN_FAILURES: u32 = 3;
+const MIN_DURATION: Duration = Duration::from_secs(9);
+/// A task that stays silent for so long has ended, for example with this node's leadership. Every
+/// task repeats a failed attempt sooner.
+const FORGET_AFTER: Duration = Duration::from_secs(180);
+
+static FAILING: Mutex<BTreeMap<String, FailureStreak>> = Mutex::new(BTreeMap::new());
+
+struct FailureStreak {
+    first: Instant,
+    last: Instant,
+    count: u32,
+    error: String,
+}
+
+/// Notes the result of one attempt. `task` completes the sentence "cannot ...".
+pub(crate) fn observe<T>(task: &str, result: &Result<T, impl Display>) {
+    let mut failing = failing();
+    let before = failing.remove(task);
+    if let Err(error) = result {
+        let last = Instant::now();
+        let (first, count) = before.map_or((last, 1), |it| (it.first, it.count.saturating_add(1)));
+        let error = error.to_string();
+        failing.insert(
+            task.to_owned(),
+            FailureStreak {
+                first,
+                last,
+                count,
+                error,
+            },
+        );
+    }
+}
+
+/// Notes that a task has nothing left to do.
+pub(crate) fn clear(task: &str) {
+    failing().remove(task);
+}
+
+/// Returns an alarm for each task that keeps failing.
+pub(crate) fn current() -> Vec<String> {
+    failing()
+        .iter()
+        .filter(|(_, it)| it.count >= MIN_FAILURES && it.last - it.first >= MIN_DURATION)
+        .map(|(task, it)| format!("cannot {task}: {}", it.error))
+        .collect()
+}
+
+fn failing() -> MutexGuard<'static, BTreeMap<String, FailureStreak>> {
+    let mut failing = FAILING.lock().unwrap_or_else(PoisonError::into_inner);
+    failing.retain(|_, streak| streak.last.elapsed() < FORGET_AFTER);
+    failing
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::advance;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_alarm_lasts_from_the_third_failure_until_a_success_or_the_end_of_the_task() {
+        let is_raised = || current().contains(&"cannot test: broken".to_owned());
+        for (attempt, expected) in "xx.xxxx.xxx".chars().zip("-----!!---!".chars()) {
+            advance(Duration::from_secs(5)).await;
+            observe("test", &(attempt == '.').then_some(()).ok_or("broken"));
+            assert_eq!(is_raised(), expected == '!');
+        }
+        advance(FORGET_AFTER).await;
+        assert!(!is_raised());
+    }
+}
