@@ -110,6 +110,8 @@ DRILLS = e2e("drill", "drill_application")
 FIRST_COMMAND = e2e("first_command")
 # It compiles what the Rust example compiles, and would wait for it.
 README = e2e("readme")
+# These mostly wait for a fault to settle, so they run beside other steps.
+HOSTS = ["chaos/test_hosts.py", "chaos/test_host_examples.py"]
 
 # The parts of `--full`. Each is meant to take under an hour, except for the soak, which lasts one.
 PARTS = {
@@ -126,6 +128,7 @@ PARTS = {
     "e2e-builds-other": [*e2e("manual_builds"), "-k", "not (readme or fips or seeded)"],
     "chaos-losses": ["chaos/test_drills.py", "-k", "region_loss"],
     "chaos-rotations": ["chaos/test_drills.py", "-k", "not region_loss"],
+    "chaos-hosts-full": [*HOSTS, "--numprocesses=4", "--override-ini=faulthandler_timeout=1800"],
     "chaos-soak": ["chaos/test_soak.py"],
 }
 OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND)
@@ -165,7 +168,7 @@ LANES = [
         suite("e2e-drills", Level.DEFAULT, *DRILLS),
         suite("chaos-main", Level.DEFAULT, "chaos"),
         suite("e2e-slow", Level.SLOW, "tests/unit", "tests/e2e", *without(DRILLS + FIRST_COMMAND + README), *WORKERS),
-        suite("e2e-drills-slow", Level.SLOW, *DRILLS, *README, "chaos"),
+        suite("e2e-drills-slow", Level.SLOW, *DRILLS, *README, "chaos", *without(HOSTS)),
         shipped("shipped-drill", Level.SLOW, *FIRST_COMMAND),
         shipped("shipped-api", Level.DEFAULT, *e2e("operations", "first_deployment")),
         suite("e2e-full", Level.FULL, "tests/unit", "tests/e2e", *OUTSIDE_PARTS, *WORKERS),
@@ -183,6 +186,7 @@ LANES = [
         ),
         pytest("plugin", "plugin", "-c", "tests/pytest.ini", "--rootdir=.", "tests/pytest_meridian/tests"),
         pytest("example-python", "examples", "examples/python-envelope"),
+        suite("chaos-hosts", Level.SLOW, *HOSTS),
     ],
 ]
 STEPS = {step.name: step for lane in LANES for step in lane}

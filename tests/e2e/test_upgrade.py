@@ -185,7 +185,11 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
             machines.start(node, binary)
             machines.wait_ready()
             calls = load.calls
+            # Every ordered pair of nodes, so from each release to the other.
+            for leader in (1, 2, 3, 1, 3, 2, 1):
+                machines.operator("node", "transfer-leader", leader, "--in", REGION)
             replicate_and_rotate()
+            wait_until(lambda: machines.operator("status", check=False).returncode == 0, "the mix is healthy")
             wait_until(lambda calls=calls: load.calls > calls + len(clients), "the load continues")
 
     def assert_nothing_is_lost():

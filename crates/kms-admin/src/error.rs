@@ -34,6 +34,13 @@ pub enum OperatorError {
     /// No node of the Region says anything.
     #[error("`{0}` has no reachable node")]
     NoNode(Region),
+    /// The nodes of a Region were founded or restored separately.
+    #[error(
+        "the nodes run separate copies of the Region, which share no changes. Keep one copy: stop \
+         the other nodes, move their data away, give them its `incarnation`, and add them. Until \
+         then, choose a copy with --admin"
+    )]
+    SeparateCopies,
     /// A Region refused.
     #[error("`{region}`: {error}")]
     Region {

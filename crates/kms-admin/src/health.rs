@@ -94,7 +94,8 @@ impl Observations {
             }
         }
         health.add_region(best);
-        health.alarms.extend(self.split_alarm(region));
+        let split = check_one_copy(self.views_of(region)).err();
+        health.alarms.extend(split.map(|error| error.to_string()));
         health.availability = match (
             health.serving.is_empty(),
             &*health.alarms,
@@ -136,20 +137,19 @@ impl Observations {
             .filter_map(|peer| peer.last_heard_ms.or(peer.canary_age_ms));
         silences.min() > Some(HEARD_WITHIN_MS)
     }
+}
 
-    fn split_alarm(&self, region: &str) -> Option<String> {
-        let admitted = || {
-            self.views_of(region)
-                .filter(|view| view.not_admitted.is_none())
-        };
-        let differ = |id: fn(&NodeView) -> Option<&String>| {
-            admitted().filter_map(id).collect::<BTreeSet<_>>().len() > 1
-        };
-        (differ(|view| view.incarnation.as_ref()) || differ(|view| view.history.as_ref())).then(|| {
-            "its nodes run separate copies of the Region, which share no changes: keep one copy, \
-             and empty and add the other nodes"
-                .to_owned()
-        })
+/// Checks that these nodes of one Region run the same copy of it.
+pub fn check_one_copy<'a>(views: impl Iterator<Item = &'a NodeView>) -> Result<(), OperatorError> {
+    let mut incarnations = BTreeSet::new();
+    let mut histories = BTreeSet::new();
+    for view in views.filter(|view| view.not_admitted.is_none()) {
+        incarnations.extend(&view.incarnation);
+        histories.extend(&view.history);
+    }
+    match incarnations.len().max(histories.len()) {
+        0 | 1 => Ok(()),
+        _ => Err(OperatorError::SeparateCopies),
     }
 }
 

@@ -108,7 +108,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        Ok(self.read(start, end, READ_LIMIT_BYTES).await?)
+        let entries = self.read(start, end, READ_LIMIT_BYTES).await?;
+        // openraft 0.10.0-alpha.37 may purge under a replication stream that is ending, which would
+        // then send entries that do not follow its `prev_log_id`.
+        match entries.first() {
+            Some(first) if first.log_id.index == start => Ok(entries),
+            _ => Ok(Vec::new()),
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -243,7 +243,11 @@ impl SnapshotStore {
         self.trust(&path);
         // One that is being sent stays readable until it is closed.
         for (_, path) in self.list()?.into_iter().skip(KEPT) {
-            self.disk.remove(&path)?;
+            match self.disk.remove(&path) {
+                // A snapshot that is built and one that is received can both get here.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
         }
         // From here on the log files that both snapshots cover may go: the new name is durable.
         self.coverage.fetch_max(self.covered()?, Ordering::AcqRel);

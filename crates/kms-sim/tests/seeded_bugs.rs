@@ -129,7 +129,10 @@ fn assert_found(name: &str, first: u64, how: Options) {
         .into_iter()
         .find(|bug| format!("{bug:?}") == name)
         .unwrap();
-    for seed in first..first + MOST_SEEDS {
+    // A change of timing changes what every seed does. A wider search then finds the new ones.
+    let seeds =
+        std::env::var("MERIDIAN_SEARCH_SEEDS").map_or(MOST_SEEDS, |count| count.parse().unwrap());
+    for seed in first..first + seeds {
         let options = Options { seed, ..how };
         let found = run(Options {
             bug: Some(bug),
@@ -143,7 +146,7 @@ fn assert_found(name: &str, first: u64, how: Options) {
             return assert_good(options);
         }
     }
-    panic!("{name} is not found in {MOST_SEEDS} seeds");
+    panic!("{name} is not found in {seeds} seeds: search further with MERIDIAN_SEARCH_SEEDS");
 }
 
 /// Several bugs are found by one seed, and a seed is the same run each time: the first makes it.

@@ -194,3 +194,10 @@ fn what_a_hostile_region_says_harms_nobody() {
 fn seeds_control_tokio() {
     panic!("RUSTFLAGS replaces the flags of .cargo/config.toml: add `--cfg tokio_unstable` to it");
 }
+
+#[test]
+fn a_region_serves_while_disks_are_slow_or_hung() {
+    let seeds = std::env::var_os("MERIDIAN_TEST_FULL").map_or(32, |_| 1_000);
+    let failed = |seed| Some((seed, kms_sim::run_slow_disks(seed).err()?));
+    assert_eq!((0..seeds).filter_map(failed).collect::<Vec<_>>(), []);
+}

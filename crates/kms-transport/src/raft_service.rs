@@ -18,7 +18,7 @@ use kms_raft::{
 use kms_types::NodeId;
 use openraft::{Snapshot, vote::RaftLeaderId};
 use std::{fmt::Display, sync::Arc, time::Duration};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tonic::{Request, Response, Status, Streaming};
 
 /// How often a snapshot's acknowledgement checks whether the disk has caught up.
@@ -31,6 +31,7 @@ pub(crate) struct RaftService {
     elections: Arc<Elections>,
     positions: Arc<NodePositions>,
     snapshots: Arc<SnapshotAssembly>,
+    installing: Arc<Mutex<()>>,
     access_check: AccessCheck,
     /// True once the port closes.
     stopped: watch::Receiver<bool>,
@@ -50,6 +51,7 @@ impl RaftService {
             elections,
             positions,
             snapshots: Arc::new(SnapshotAssembly::new(inbox)),
+            installing: Arc::default(),
             access_check,
             stopped,
         }
@@ -239,10 +241,16 @@ impl RaftRpc for RaftService {
             return Err(Status::data_loss(error.to_string()));
         }
         let last = meta.last_log_id;
-        let answer = raft
-            .install_full_snapshot(vote, Snapshot { meta, snapshot })
-            .await
-            .map_err(stopped)?;
+        // In openraft 0.10.0-alpha.37, applying can overtake an install that is queued behind
+        // another, and panic. The task keeps the lock even if the sender gives up.
+        let turn = self.installing.clone().lock_owned().await;
+        let raft = raft.clone();
+        let install = tokio::spawn(async move {
+            let _turn = turn;
+            raft.install_full_snapshot(vote, Snapshot { meta, snapshot })
+                .await
+        });
+        let answer = install.await.map_err(stopped)?.map_err(stopped)?;
         if answer.vote == vote {
             self.until_durable(last).await?;
         }

@@ -147,3 +147,39 @@ async fn a_heartbeat_wakes_who_waits_for_one() {
     assert!(futures::poll!(followed).is_ready());
     assert!(positions.followed_ago().is_some());
 }
+
+#[tokio::test]
+async fn replication_reads_nothing_from_a_range_whose_start_is_purged() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut storage = open(dir.path());
+    append(&mut storage, 0..=20).await;
+    storage.log.purge(log_id(2, 10)).await.unwrap();
+    for (start, count) in [(5, 0), (11, 4)] {
+        let entries = storage.log.limited_get_log_entries(start, 15).await;
+        assert_eq!(entries.unwrap().len(), count);
+    }
+}
+
+#[tokio::test]
+async fn b1_the_disk_confirms_only_a_heartbeat_of_the_stored_vote_at_a_stored_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut storage = open(dir.path());
+    append(&mut storage, 0..=5).await;
+    let positions = positions(&storage, 1);
+    let confirms = |term, prev_log_id, entries| {
+        let vote = Vote::new_committed(term, 1);
+        positions.confirms(&crate::AppendRequest {
+            vote,
+            prev_log_id,
+            entries,
+            leader_commit: None,
+        })
+    };
+    assert!(confirms(2, Some(log_id(2, 5)), vec![]));
+    assert!(!confirms(2, Some(log_id(2, 5)), vec![blank(2, 6)]));
+    assert!(!confirms(2, Some(log_id(2, 6)), vec![]));
+    assert!(!confirms(2, Some(log_id(1, 3)), vec![]));
+    assert!(!confirms(3, None, vec![]));
+    storage.log.save_vote(&Vote::new(3, 2)).await.unwrap();
+    assert!(!confirms(2, Some(log_id(2, 5)), vec![]));
+}

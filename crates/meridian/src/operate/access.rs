@@ -5,7 +5,7 @@ use clap::{ArgMatches, Args, FromArgMatches, error::ErrorKind, parser::ValueSour
 use futures::future::join_all;
 use kms_admin::{
     AdminClient, OperatorError,
-    health::Observations,
+    health::{Observations, check_one_copy},
     key_stop::RegionContact,
     node_file::Role,
     operator::{NodeView, Operator},
@@ -259,6 +259,8 @@ impl Access {
                 Err(error) => silence = silence.or(Some(error)),
             }
         }
+        // The command would succeed in one copy, chosen by chance.
+        check_one_copy(views.iter().filter(|view| view.ready == Some(true)))?;
         // One that is cut off may still take itself for the leader, in an older term.
         let newest = views
             .iter()
