@@ -101,3 +101,19 @@ def test_the_lag_of_an_isolated_region_is_unknown(binary, tmp_path, request):
     wait_until(lambda: lags() == {None}, "the lag is unknown", 15)
     cluster.kill(REGION)
     assert cluster.region(REGION)["availability"] == "down"
+
+
+@pytest.mark.slow
+def test_leadership_neither_goes_to_a_dead_node_nor_stays_with_a_sealed_one(deploy, tmp_path):
+    machines = deploy("127.0.151.1,127.0.151.2,127.0.151.3")
+    assert machines.stop(FIRST) == 0
+    wait_until(lambda: "unhealthy" in status(machines).stdout, "the node is missed", every_s=1)
+    assert "does not respond" in machines.operator("node", "transfer-leader", 1, check=False).stderr
+    passphrase = tmp_path / "passphrase"
+    passphrase.touch(0o600)
+    passphrase.write_text("correct horse")
+    meridian("root-key", "seal", "--file", machines.output / FIRST / "root.key", "--new-passphrase-file", passphrase)
+    machines.start(FIRST)
+    wait_until(lambda: "not ready: its root key is sealed" in status(machines).stdout, "the node takes part")
+    machines.operator("node", "transfer-leader", 1)
+    wait_until(lambda: "transferring leadership to node" in machines.log(FIRST), "it hands over")

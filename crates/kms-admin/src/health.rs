@@ -79,7 +79,7 @@ impl Observations {
     /// Judges one Region.
     pub fn judge(&self, region: &str) -> RegionHealth {
         let Some(best) = self.best_view(region) else {
-            return self.judge_silent(region);
+            return self.judge_silent();
         };
         let mut health = RegionHealth {
             leader: has_quorum(best).then_some(best.node),
@@ -110,9 +110,10 @@ impl Observations {
         health
     }
 
-    fn judge_silent(&self, region: &str) -> RegionHealth {
+    /// Even a Region that no other Region hears may be serving its own clients.
+    fn judge_silent(&self) -> RegionHealth {
         RegionHealth {
-            availability: match self.is_local || self.is_lost_to_peers(region) {
+            availability: match self.is_local {
                 true => Availability::Down,
                 false => Availability::Unknown,
             },
@@ -127,15 +128,7 @@ impl Observations {
         let has_leader =
             has_quorum(best) || best.leader.is_some_and(|leader| silent.contains(&leader));
         let is_possible = is_majority(best, is_silent) || has_leader && !silent.is_empty();
-        is_possible && !self.is_local && !self.is_lost_to_peers(&best.region)
-    }
-
-    fn is_lost_to_peers(&self, region: &str) -> bool {
-        let peers = self.views.iter().flat_map(|view| &view.peers);
-        let silences = peers
-            .filter(|peer| peer.region == region)
-            .filter_map(|peer| peer.last_heard_ms.or(peer.canary_age_ms));
-        silences.min() > Some(HEARD_WITHIN_MS)
+        is_possible && !self.is_local
     }
 }
 

@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use kms_os::{error::explain, system::now};
 use kms_pki::{TlsIdentity, tls_peer::any_node_name};
 use kms_region::Order;
-use std::{fmt, sync::Arc, time::Duration};
+use std::{error::Error, fmt, sync::Arc, time::Duration};
 use tonic::{
     Code, Request, Response, Status,
     transport::{Channel, Endpoint},
@@ -278,7 +278,11 @@ impl fmt::Debug for AdminClient {
 impl AdminClient {
     /// Connects to the `cluster` address of any node of the deployment.
     pub async fn connect(address: &str, tls: &TlsIdentity) -> Result<Self, AdminError> {
-        let unreachable = |e: tonic::transport::Error| AdminError::Unavailable(explain(&e));
+        let unreachable = |error: tonic::transport::Error| {
+            // tonic's layers only repeat the cause.
+            let chain = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
+            AdminError::Unavailable(chain.last().unwrap_or(&error).to_string())
+        };
         let endpoint = Endpoint::from_shared(format!("https://{address}"))
             .map_err(|e| AdminError::Invalid(format!("`{address}`: {e}")))?
             // An operator names an address and no node, so every node's certificate will do.

@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use http::Uri;
 use hyper_util::{
     client::{
-        legacy::connect::{Connected, Connection, HttpConnector, proxy::Tunnel},
+        legacy::connect::{Connected, Connection, proxy::Tunnel},
         proxy::matcher::{Intercept, Matcher},
     },
     rt::TokioIo,
@@ -31,6 +31,8 @@ use tower::ServiceExt;
 use crate::AwsEnvironment;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Includes the lookup of the proxy's name.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Connects to one server.
 #[derive(Clone)]
@@ -44,25 +46,32 @@ pub(crate) struct Connector {
 
 impl Connector {
     async fn connect(self, uri: Uri) -> io::Result<Stream> {
-        let mut to_proxy = HttpConnector::new();
-        to_proxy.set_nodelay(true);
         let staleness = match self.tls {
             Some(_) => Staleness::Allowed,
             None => Staleness::Refused,
         };
+        let to_proxy = tower::service_fn(move |proxy: Uri| async move {
+            if proxy.scheme_str() != Some("http") {
+                return Err(io::Error::other(
+                    "the proxy's address must begin with http://",
+                ));
+            }
+            let address = net::with_port(host_of(&proxy), proxy.port_u16().unwrap_or(80));
+            net::connect(&address, staleness, CONNECT_TIMEOUT)
+                .await
+                .map(TokioIo::new)
+        });
         let tcp = match &self.proxy {
             None => net::connect(&self.address, staleness, CONNECT_TIMEOUT).await?,
             Some(proxy) if self.tls.is_none() => {
-                let connected =
-                    timeout(CONNECT_TIMEOUT, to_proxy.oneshot(proxy.uri().clone())).await?;
-                connected.map_err(io::Error::other)?.into_inner()
+                to_proxy.oneshot(proxy.uri().clone()).await?.into_inner()
             }
             Some(proxy) => {
                 let mut tunnel = Tunnel::new(proxy.uri().clone(), to_proxy);
                 if let Some(credentials) = proxy.basic_auth() {
                     tunnel = tunnel.with_auth(credentials.clone());
                 }
-                let connected = timeout(CONNECT_TIMEOUT, tunnel.oneshot(uri.clone())).await?;
+                let connected = timeout(TUNNEL_TIMEOUT, tunnel.oneshot(uri.clone())).await?;
                 connected.map_err(io::Error::other)?.into_inner()
             }
         };

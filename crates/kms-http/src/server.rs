@@ -349,8 +349,8 @@ impl Server {
         tokio::select! {
             ended = connection => ended,
             () = slot.unused(|| LAST_BYTES, Instant::now()) => Ok(()),
-            // A request may be waiting for a hung disk.
-            () = sleep(self.options.drain_timeout) => Ok(()),
+            // Slow disks extend the deadlines of requests, and on a hung one they never end.
+            () = sleep(self.options.drain_timeout * 2) => Ok(()),
         }
     }
 

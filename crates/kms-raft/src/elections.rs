@@ -91,7 +91,9 @@ impl Elections {
         if !request.entries.is_empty() {
             self.check_log()?;
         }
-        let is_confirmed = self.positions.confirms(&request);
+        // A node that cannot store entries must not look like part of a working quorum.
+        let is_confirmed =
+            self.positions.confirms(&request) && self.positions.log_writes().fault.is_none();
         let appended = self.raft.append_entries(request);
         // openraft responds only after all earlier entries are flushed. On a slow disk, that would
         // delay every read, and the next heartbeat.
@@ -104,6 +106,7 @@ impl Elections {
         if !matches!(response, AppendResponse::HigherVote(_)) {
             self.positions.followed();
         }
+        self.check_log()?;
         Ok(response)
     }
 

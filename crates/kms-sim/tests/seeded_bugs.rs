@@ -130,8 +130,8 @@ fn assert_found(name: &str, first: u64, how: Options) {
         .find(|bug| format!("{bug:?}") == name)
         .unwrap();
     // A change of timing changes what every seed does. A wider search then finds the new ones.
-    let seeds =
-        std::env::var("MERIDIAN_SEARCH_SEEDS").map_or(MOST_SEEDS, |count| count.parse().unwrap());
+    let seeds = std::env::var_os("MERIDIAN_SEARCH_SEEDS")
+        .map_or(MOST_SEEDS, |count| count.to_string_lossy().parse().unwrap());
     for seed in first..first + seeds {
         let options = Options { seed, ..how };
         let found = run(Options {

@@ -14,7 +14,10 @@ use kms_types::{NodeId, Region};
 use std::{
     cmp::{Ordering, Reverse},
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -30,12 +33,19 @@ const COOLDOWN: Duration = Duration::from_secs(15);
 const SLOW_WRITE_MS: u64 = 250;
 const SLOWER_FACTOR: u64 = 4;
 
-/// When this node last handed over by itself.
-pub(super) type LastHandover = Mutex<Option<Instant>>;
+/// A successor that lacks more committed entries would refuse, or keep the Region waiting.
+const MAX_SUCCESSOR_LAG: u64 = 512;
+
+#[derive(Debug, Default)]
+pub(super) struct HandoverState {
+    /// When this node last handed over by itself.
+    last: Mutex<Option<Instant>>,
+    is_sealed: AtomicBool,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 enum HandoverReason {
-    #[error("this node cannot write to its disk")]
+    #[error("this node cannot write to its disk, or its root key is sealed")]
     Storage,
     #[error("it reaches more nodes or Regions")]
     Links,
@@ -94,13 +104,13 @@ async fn find_successor(group: &Group) -> (NodeId, HandoverReason) {
 
 /// Says why `follower` should lead a Region of so many voters instead of `leader`.
 fn compare(leader: Fitness, follower: Fitness, voters: u64) -> Option<HandoverReason> {
-    if follower.cannot_write || follower.is_stalled || follower.voters <= voters / 2 {
+    if follower.cannot_serve || follower.is_stalled || follower.voters <= voters / 2 {
         return None;
     }
     let is_faster =
         leader.write_ms > SLOW_WRITE_MS.max(follower.write_ms.saturating_mul(SLOWER_FACTOR));
     match (follower.voters, follower.regions).cmp(&(leader.voters, leader.regions)) {
-        _ if leader.cannot_write || leader.is_stalled && is_faster => Some(HandoverReason::Storage),
+        _ if leader.cannot_serve || leader.is_stalled && is_faster => Some(HandoverReason::Storage),
         Ordering::Greater => Some(HandoverReason::Links),
         Ordering::Equal if is_faster => Some(HandoverReason::Speed),
         Ordering::Equal | Ordering::Less => None,
@@ -108,6 +118,11 @@ fn compare(leader: Fitness, follower: Fitness, voters: u64) -> Option<HandoverRe
 }
 
 impl Group {
+    /// Notes whether this node lacks its root key, which a leader needs for rotations and backups.
+    pub fn set_sealed(&self, is_sealed: bool) {
+        self.handover.is_sealed.store(is_sealed, Relaxed);
+    }
+
     /// Returns `true` if other nodes should get the first chance in an election.
     pub(super) fn is_poor_candidate(&self) -> bool {
         self.storage_fault().is_some() || self.is_cooling_down()
@@ -130,14 +145,17 @@ impl Group {
     }
 
     fn storage_fitness(&self) -> Fitness {
-        let mut fitness = Fitness::default();
+        let mut fitness = Fitness {
+            cannot_serve: self.handover.is_sealed.load(Relaxed),
+            ..Fitness::default()
+        };
         for (_, log) in self.logs() {
             let write_ms = u64::try_from(log.latency.as_millis()).unwrap_or(u64::MAX);
             fitness.write_ms = fitness.write_ms.max(write_ms);
             match log.fault {
                 Some(WriteFault::Stalled(_)) => fitness.is_stalled = true,
                 Some(WriteFault::Missing | WriteFault::Full | WriteFault::Failed) => {
-                    fitness.cannot_write = true
+                    fitness.cannot_serve = true
                 }
                 None => {}
             }
@@ -146,7 +164,9 @@ impl Group {
     }
 
     async fn leads_well(&self) -> bool {
-        self.storage_fitness().write_ms <= SLOW_WRITE_MS
+        let own = self.storage_fitness();
+        !own.cannot_serve
+            && own.write_ms <= SLOW_WRITE_MS
             && self.serves_all_voters()
             && !self.probe_regions().await.contains(&false)
     }
@@ -172,6 +192,10 @@ impl Group {
         };
         let voters = 1 + followers.len() as u64;
         let mut followers: Vec<_> = followers.into_iter().flatten().collect();
+        // A transfer cannot be undone, and without its log this node cannot vote for the successor.
+        let lost_votes = u64::from(self.positions().log_writes().fault.is_some());
+        followers
+            .retain(|(node, it)| it.voters > voters / 2 + lost_votes && self.is_caught_up(*node));
         followers.sort_by_key(|(_, it)| (Reverse((it.voters, it.regions)), it.write_ms));
         let judge = |(node, fitness)| Some((node, compare(own, fitness, voters)?));
         followers.into_iter().filter_map(judge).collect()
@@ -195,13 +219,28 @@ impl Group {
         join_all(others.into_iter().map(probe)).await
     }
 
+    fn is_caught_up(&self, node: NodeId) -> bool {
+        let status = self.status();
+        let needed = status
+            .committed_index
+            .unwrap_or_default()
+            .saturating_sub(MAX_SUCCESSOR_LAG);
+        status
+            .members
+            .iter()
+            .any(|member| member.node == node && member.matched_index >= Some(needed))
+    }
+
     fn is_cooling_down(&self) -> bool {
         self.last_handover()
             .is_some_and(|at| at.elapsed() < COOLDOWN)
     }
 
     fn last_handover(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.handover.lock().unwrap_or_else(PoisonError::into_inner)
+        self.handover
+            .last
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -216,7 +255,7 @@ mod tests {
                 all.push(Fitness {
                     write_ms,
                     is_stalled: write_ms > 2_000,
-                    cannot_write: case >= 9,
+                    cannot_serve: case >= 9,
                     voters: 1 + case % 3,
                     regions: case / 3 % 3,
                 });

@@ -333,6 +333,14 @@ impl Group {
         if !self.core.raft.voter_ids().any(|voter| voter == to) {
             return Err(refused(format!("node {to} is not a voter")));
         }
+        // This node stops serving as the transfer begins. A new leader has not heard anybody yet.
+        let asked_at = Instant::now();
+        while self.silent_members().contains(&to) {
+            if asked_at.elapsed() >= SILENT_AFTER {
+                return Err(refused(format!("node {to} does not respond to the leader")));
+            }
+            sleep(LEADERSHIP_PAUSE).await;
+        }
         self.core
             .raft
             .trigger()
@@ -361,6 +369,7 @@ impl Group {
     }
 
     fn most_advanced_voter(&self) -> Option<NodeId> {
+        let silent = self.silent_members();
         let metrics = self.core.raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref()?;
@@ -370,9 +379,12 @@ impl Group {
             .filter(|voter| *voter != self.core.node);
         // What a successor lacks it has to get before it can lead.
         voters.max_by_key(|voter| {
-            matched
-                .get(voter)
-                .and_then(|log_id| log_id.map(|id| id.index))
+            (
+                !silent.contains(voter),
+                matched
+                    .get(voter)
+                    .and_then(|log_id| log_id.map(|id| id.index)),
+            )
         })
     }
 

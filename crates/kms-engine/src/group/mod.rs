@@ -171,7 +171,7 @@ pub struct Group {
     confirmed_time: Arc<clock::ConfirmedTime>,
     stop_lease: Arc<stop_lease::LeaseStart>,
     probes: Arc<probes::ProbeResults>,
-    handover: Arc<handover::LastHandover>,
+    handover: Arc<handover::HandoverState>,
 }
 
 impl fmt::Debug for Group {

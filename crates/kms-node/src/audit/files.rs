@@ -26,6 +26,8 @@ use crate::telemetry::task_alarms;
 
 /// Between two looks at whether there is something to do.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// An archive is listed about once a minute, and less often if it is so large that this takes long.
+const LISTING_PAUSE_FACTOR: u32 = 300;
 /// After this many failures a node is left alone until the next round: it is probably down.
 const MAX_FAILED_COPIES: usize = 4;
 
@@ -49,6 +51,8 @@ struct Done {
     copied: BTreeMap<FullFile, BTreeMap<NodeId, bool>>,
     /// What the archive has; not known before it was asked.
     archived: Option<BTreeSet<String>>,
+    /// When to check again that the archive is still there.
+    next_listing: Option<Instant>,
 }
 
 /// While this stays the same, nothing new is to be done. There may be many thousands of files.
@@ -204,6 +208,14 @@ impl AuditFiles {
                 }
             }
         }
+        let is_safe = done
+            .copied
+            .values()
+            .all(|copies| copies.values().any(|has_copy| *has_copy));
+        task_alarms::observe(
+            "copy full audit files",
+            &is_safe.then_some(()).ok_or("no other node takes them"),
+        );
         is_done
     }
 
@@ -223,14 +235,15 @@ impl AuditFiles {
         files: &[FullFile],
         done: &mut Done,
     ) -> Result<(), BoxError> {
-        let archived = match &mut done.archived {
-            Some(archived) => archived,
-            None => {
-                let stored = archive.list().await?.into_iter();
-                done.archived
-                    .insert(stored.map(|stored| stored.name).collect())
-            }
-        };
+        let began = Instant::now();
+        if done.next_listing.is_none_or(|due| due <= began) {
+            let stored = archive.list().await?.into_iter();
+            // Only the first listing counts, so that what a lifecycle rule deletes stays deleted.
+            done.archived
+                .get_or_insert_with(|| stored.map(|stored| stored.name).collect());
+            done.next_listing = Some(began + began.elapsed() * LISTING_PAUSE_FACTOR);
+        }
+        let archived = done.archived.get_or_insert_default();
         for file in files {
             if !self.is_among(archived, file) {
                 let file = file.clone();

@@ -29,6 +29,7 @@ use crate::audit::{
 /// Writes the records, and finds them.
 pub(crate) struct ForwardedChanges {
     pub(crate) audit: AuditLog,
+    pub(crate) data_dir: std::path::PathBuf,
     pub(crate) search: Arc<Search>,
     /// Of other nodes' files.
     pub(crate) copies: Arc<Copies>,
@@ -36,6 +37,16 @@ pub(crate) struct ForwardedChanges {
     /// Says what time it is.
     pub(crate) applied: watch::Receiver<Arc<Applied>>,
     pub(crate) remembered: Arc<RememberedLogs>,
+}
+
+impl ForwardedChanges {
+    /// Storing another node's records would create a missing data directory again.
+    async fn check_data_dir(&self) -> Result<(), String> {
+        let found = tokio::fs::metadata(&self.data_dir).await;
+        found
+            .map(drop)
+            .map_err(|error| format!("the node's data directory: {error}"))
+    }
 }
 
 #[async_trait]
@@ -106,6 +117,7 @@ impl AuditRecords for ForwardedChanges {
     }
 
     async fn keep_copy(&self, from: NodeId, piece: KeepAuditRequest) -> Result<u64, String> {
+        self.check_data_dir().await?;
         let now = self.applied.borrow().state.region_time();
         let copies = self.copies.clone();
         let kept = blocking(move || {
@@ -128,6 +140,9 @@ impl AuditRecords for ForwardedChanges {
         node: NodeId,
         growth: RememberRequest,
     ) -> RememberAnswer {
+        if let Err(why) = self.check_data_dir().await {
+            return RememberAnswer::Refused(why);
+        }
         let applied = self.applied.borrow().clone();
         let region = region.clone();
         let remembered = self.remembered.clone();

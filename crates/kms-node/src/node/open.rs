@@ -266,6 +266,7 @@ async fn join_group(
         .await
         .map_err(|e| NodeError::Raft(e.to_string()))?;
     let recorder = ForwardedChanges {
+        data_dir: config.data_dir.clone(),
         audit,
         remembered: Arc::new(RememberedLogs { memory, signing }),
         search,

@@ -8,11 +8,14 @@ use kms_engine::{
 use kms_state::State;
 use kms_types::{Timestamp, limits::MOST_CLOCK_STEP_MS};
 use std::sync::{
-    Arc,
+    Arc, Mutex, PoisonError,
     atomic::{AtomicBool, Ordering},
 };
 use std::time::Duration;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 use crate::host::space::Space;
 
@@ -21,6 +24,8 @@ use crate::host::space::Space;
 const MOST_ENTRIES_BEHIND: u64 = 512;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Requests wait through an ordinary election, so their connections stay open that long.
+const ELECTION_GRACE: Duration = Duration::from_secs(2);
 
 /// Why a node is not ready.
 #[derive(Debug, thiserror::Error)]
@@ -55,6 +60,7 @@ pub(crate) struct Readiness {
     keyring: Arc<RegionKeyRing>,
     started_at: Timestamp,
     refusing: AtomicBool,
+    ready_at: Mutex<Instant>,
     published: watch::Sender<bool>,
 }
 
@@ -72,6 +78,7 @@ impl Readiness {
             space,
             keyring,
             started_at,
+            ready_at: Mutex::new(Instant::now()),
             published,
             refusing: AtomicBool::new(false),
         }
@@ -115,10 +122,20 @@ impl Readiness {
         self.check().is_ok()
     }
 
-    /// Also tells the ports, so that they agree with what `/ready` has said.
+    /// Also tells the ports, which close their connections while the node is not ready.
     pub(crate) fn check(&self) -> Result<(), NotReady> {
         let result = self.evaluate();
         let is_ready = result.is_ok();
+        let mut ready_at = self.ready_at.lock().unwrap_or_else(PoisonError::into_inner);
+        match result {
+            Ok(()) => *ready_at = Instant::now(),
+            Err(NotReady::NoQuorum)
+                if ready_at.elapsed() < self.group.elections().extend(ELECTION_GRACE) =>
+            {
+                return result;
+            }
+            Err(_) => {}
+        }
         if self
             .published
             .send_if_modified(|was| std::mem::replace(was, is_ready) != is_ready)
@@ -161,7 +178,9 @@ impl Readiness {
         )?;
         require(!state.is_excluded(), NotReady::Excluded)?;
         require(self.has_moved(state), NotReady::Starting)?;
-        require(self.keyring.opens(state), NotReady::Sealed)?;
+        let is_unlocked = self.keyring.opens(state);
+        group.set_sealed(!is_unlocked);
+        require(is_unlocked, NotReady::Sealed)?;
         group.check_confirmed().map_err(NotReady::Unconfirmed)
     }
 }

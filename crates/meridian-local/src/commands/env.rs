@@ -62,8 +62,8 @@ pub(super) fn run(args: &EnvArgs) -> Result<(), Error> {
     let cluster = Cluster::open(&dir)?;
     env_files::write(&dir, &cluster)?;
     let endpoint = match (&args.host, args.https) {
-        (Some(host), true) => format!("https://{host}:{}", cluster.gateway),
-        (Some(host), false) => format!("http://{host}:{}", cluster.gateway),
+        (Some(host), true) => format!("https://{}", kms_os::net::with_port(host, cluster.gateway)),
+        (Some(host), false) => format!("http://{}", kms_os::net::with_port(host, cluster.gateway)),
         (None, true) => cluster.https_endpoint(),
         (None, false) => cluster.endpoint(),
     };

@@ -262,8 +262,16 @@ impl Access {
         // The command would succeed in one copy, chosen by chance.
         check_one_copy(views.iter().filter(|view| view.ready == Some(true)))?;
         // One that is cut off may still take itself for the leader, in an older term.
+        let is_outdated = |view: &NodeView| {
+            views.iter().any(|other| {
+                other.ready == Some(true)
+                    && other.incarnation == view.incarnation
+                    && other.term > view.term
+            })
+        };
         let newest = views
             .iter()
+            .filter(|view| !is_outdated(view))
             .max_by_key(|view| (view.is_leader(), view.term));
         let Some(newest) = newest else {
             return Err(silence.map_or(Failure::NoNode, Failure::from));
