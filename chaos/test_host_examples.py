@@ -6,6 +6,7 @@ import socket
 
 import boto3
 import pytest
+
 from harness import daemons, debian, hosts, settings
 from harness.cluster import wait_until
 from harness.host_faults import TCP, break_dns, cut

@@ -6,6 +6,7 @@ import random
 import time
 
 import pytest
+
 from harness import host_faults, hosts, settings
 from harness.host_judge import Judge
 

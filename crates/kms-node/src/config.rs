@@ -21,7 +21,7 @@ pub use traces::{HeaderList, TracesConfig};
 use kms_crypto::{KeyPin, RecipientId, VerifyingKey};
 use kms_engine::EngineConfig;
 use kms_ops::Settings;
-use kms_raft::{ElectionTiming, Peer};
+use kms_raft::Peer;
 use kms_state::{Directory, Level, RegionClock, RegionRole, Voter};
 use kms_transport::{ReadIndexQuestion, Release};
 use kms_types::{
@@ -161,7 +161,7 @@ pub struct NodeConfig {
     pub serving_leases: bool,
     /// The timing of leader elections.
     #[serde(default)]
-    pub election: ElectionTiming,
+    pub election: kms_raft::ElectionTiming,
 }
 
 fn default_audit_compress() -> bool {

@@ -70,15 +70,13 @@ async fn campaign_when_due(group: &Group) {
         if !is_due || timer.due(group) > Instant::now() {
             continue;
         }
-        // The metrics do not show a vote that is still being stored.
-        if elections
-            .current_vote()
-            .await
-            .is_ok_and(|vote| vote == timer.vote)
-            && group.is_admitted()
-        {
+        // The metrics show the stored vote. The current one is newer while it is being stored, and
+        // older on a leader that has restarted.
+        match elections.current_vote().await {
+            Ok(vote) if vote > timer.vote => timer.observe(vote),
             // A node that cannot campaign says why in its readiness.
-            let _ = elections.campaign(timer.vote).await;
+            Ok(vote) if group.is_admitted() => _ = elections.campaign(vote).await,
+            _ => {}
         }
         timer.restart();
     }
@@ -111,7 +109,7 @@ impl ElectionTimer {
     }
 
     fn observe(&mut self, vote: Vote) {
-        if vote != self.vote {
+        if vote > self.vote {
             self.terms = self
                 .terms
                 .saturating_add((vote.leader_id.term > self.vote.leader_id.term).into());
