@@ -126,6 +126,15 @@ async fn a_compressed_file_that_is_overwritten_is_noticed_by_a_query_that_needs_
     let log = open(&folder, 1);
     append(&log, 0..3).await;
     let file = log.full_files().unwrap().remove(1);
+    // A late indexer would still have the plain file open, and index its undamaged content.
+    let index = file.compressed_path().with_extension("");
+    let indexed = async {
+        while !index.with_extension("index").exists() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let limit = Duration::from_secs(120);
+    tokio::time::timeout(limit, indexed).await.unwrap();
     file.compress().unwrap();
     assert_eq!(coverage(&folder, &log).gaps, []);
     // Times of files are as coarse as the kernel's tick.
