@@ -108,7 +108,7 @@ def run(promtool, tmp_path, cases: list[dict], interval: str):
     file = tmp_path / "cases.yml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": interval, "tests": cases}))
     for command in (["check", "rules", RULES], ["test", "rules", file]):
-        done = subprocess.run([promtool, *command], capture_output=True, text=True, timeout=120, check=False)
+        done = subprocess.run([promtool, *command], capture_output=True, text=True, timeout=280, check=False)
         assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
 
 

@@ -122,7 +122,7 @@ impl Observations {
         }
     }
 
-    /// Whether silent members could be serving: as a majority, or under a leader that is in contact.
+    /// Whether silent members could be serving: as a majority, or under a leader with a quorum.
     fn may_serve_unseen(&self, best: &NodeView, silent: &[NodeId]) -> bool {
         let is_silent = |member: &MemberView| silent.contains(&member.node);
         let has_leader =

@@ -222,7 +222,7 @@ impl NodeCalls for NodeClient {
         let (lane, padding) = match kind {
             Link | Read | ReadAgain => (Lane::Calls, PROBE_PADDING),
             Echo => (Lane::Replication, PROBE_PADDING),
-            // It must get through wherever heartbeats keep a bad leader in office.
+            // It must get through wherever heartbeats keep a bad leader from being replaced.
             Fitness => (Lane::Heartbeat, [].as_slice()),
         };
         let message = pb::ProbeRequest {

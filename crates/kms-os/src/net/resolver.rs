@@ -65,7 +65,8 @@ fn begin_lookup(
     let name = names.entry(address.to_owned()).or_default();
     if name.borrow().running_since.is_none() {
         name.send_modify(|lookups| lookups.running_since = Some(Instant::now()));
-        let (shared, owned) = (name.clone(), address.to_owned());
+        let shared = name.clone();
+        let owned = address.to_owned();
         // A lookup cannot be cancelled, and a command would wait for tokio's threads as it exits.
         let started = thread::Builder::new().spawn(move || finish(&shared, &owned, lookup(&owned)));
         if let Err(error) = started {
