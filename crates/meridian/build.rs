@@ -10,6 +10,8 @@ const SHOWN_DIGITS: usize = 8;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed={VARIABLE}");
+    let profile = env::var_os("PROFILE").unwrap_or_default();
+    println!("cargo::rustc-env=BUILD_PROFILE={}", profile.display());
     let commit = env::var_os(VARIABLE).map(|value| value.to_string_lossy().into_owned());
     let commit = commit
         .or_else(checked_out_commit)

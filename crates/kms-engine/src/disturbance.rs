@@ -17,6 +17,10 @@ pub struct Disturbance {
     /// By Region: how long key material from there waits before it is installed, and how long this
     /// node waits before it asks for promises, in milliseconds.
     pub slow_replication_ms: BTreeMap<Region, u64>,
+    /// How much longer each write to the Raft log or the audit log takes.
+    pub disk_delay_ms: Option<u64>,
+    /// The node keeps earlier versions of its state, to simulate eventual consistency.
+    pub keeps_versions: bool,
 }
 
 /// Follows what is wrong.

@@ -21,7 +21,7 @@ pub use kms_sigv4_verify as sigv4;
 pub use server::{ApiPort, ServerOptions, TrustedProxies, serve, serve_health};
 pub use service::{
     Admission, Answer, ApiCall, AuditFailure, IamAnswer, KmsService, Origin, QueryCall, Refused,
-    RefusedCall, Reply, Throttled,
+    RefusedCall, Reply, StaleMark, Throttled,
 };
 pub use shapes::response_json;
 pub use sigv4::{

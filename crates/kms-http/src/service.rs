@@ -9,7 +9,12 @@ use kms_ops::{
 use kms_pki::api_tls::TlsSession;
 use kms_types::{Operation, Principal, Region, RequestId, Timestamp};
 use serde_json::{Map, Value};
-use std::{future::Future, net::IpAddr, pin::Pin, sync::Arc};
+use std::{
+    future::Future,
+    net::IpAddr,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+};
 
 use crate::{ApiError, Authenticated, Caller, Credentials, TraceContext};
 
@@ -130,6 +135,17 @@ pub struct Origin {
     pub host: Option<String>,
     /// The caller's span, if it has one.
     pub trace: Option<TraceContext>,
+    /// Present only in a local cluster that simulates eventual consistency.
+    pub stale: Option<Arc<StaleMark>>,
+}
+
+/// Asks the service to hide recent changes from a request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct StaleMark {
+    /// Which changes.
+    pub staleness: kms_os::staleness::Staleness,
+    /// Set by the service if hiding them has changed the result.
+    pub hit: OnceLock<()>,
 }
 
 /// A typed request; whose it is stands beside it.

@@ -11,6 +11,7 @@ pub mod net;
 pub mod say;
 pub mod slots;
 pub mod span;
+pub mod staleness;
 pub mod stdin;
 pub mod stop;
 pub mod system;

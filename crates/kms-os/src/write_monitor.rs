@@ -4,13 +4,28 @@ use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    thread,
     time::Duration,
 };
 use tokio::time::Instant;
 
 /// A disk that takes longer for one write cannot commit a change within its deadline.
 const STALL_THRESHOLD: Duration = Duration::from_secs(2);
+
+/// How often a delayed write checks whether its fault has been healed.
+const HEAL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// For the whole process, like the disk that it stands for.
+static INJECTED_DELAY_MS: AtomicU64 = AtomicU64::new(0);
+
+/// Delays every log write of this process. Only the nodes of a local cluster call this.
+pub fn inject_delay(delay_ms: u64) {
+    INJECTED_DELAY_MS.store(delay_ms, Relaxed);
+}
 
 /// Why a log cannot be relied on. Each message continues a sentence that names the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -55,9 +70,17 @@ struct Writes {
 }
 
 impl WriteMonitor {
-    /// Marks the start of a write.
+    /// Marks the start of a write, and blocks for the delay of [`inject_delay`].
     pub fn begin(&self) {
-        self.writes().began = Some(Instant::now());
+        let began = Instant::now();
+        self.writes().began = Some(began);
+        loop {
+            let delay = Duration::from_millis(INJECTED_DELAY_MS.load(Relaxed));
+            match delay.saturating_sub(began.elapsed()) {
+                Duration::ZERO => break,
+                left => thread::sleep(left.min(HEAL_CHECK_INTERVAL)),
+            }
+        }
     }
 
     /// Marks its end. Must precede the acknowledgement, whose receiver checks for a fault.

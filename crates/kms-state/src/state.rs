@@ -20,6 +20,7 @@ mod proposals;
 mod registers;
 mod restoration;
 mod service_events;
+mod stale;
 mod stop_orders;
 mod table;
 mod usage;

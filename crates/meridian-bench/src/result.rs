@@ -70,11 +70,7 @@ impl Bench {
         plaintext_bytes: usize,
         against: Option<&Uri>,
     ) -> Self {
-        let build = if cfg!(debug_assertions) {
-            "debug"
-        } else {
-            "release"
-        };
+        let build = kms_os::build_info::profile();
         Self {
             seconds_per_measurement,
             plaintext_bytes,

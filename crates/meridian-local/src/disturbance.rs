@@ -19,6 +19,12 @@ pub struct Disturbance {
     /// By Region: how long key material from there waits before it is installed, and how long the
     /// node waits before it asks for promises, in milliseconds.
     pub slow_replication_ms: BTreeMap<Region, u64>,
+    /// How much longer each write to the Raft log or the audit log takes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_delay_ms: Option<u64>,
+    /// The node keeps earlier versions of its state, to simulate eventual consistency.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_versions: bool,
 }
 
 impl Disturbance {

@@ -2,6 +2,7 @@
 //! input for each change. Nobody but the process that started the node can write there.
 
 use kms_engine::disturbance::{Disturbance, Disturbances};
+use kms_os::write_monitor::inject_delay;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::BufRead;
 use tokio::sync::{oneshot, watch};
@@ -11,11 +12,13 @@ use tokio::sync::{oneshot, watch};
 /// A thread of its own reads: a read that tokio waits for would hold up the end of the process.
 pub(crate) fn follow(first: Disturbance) -> (Disturbances, impl Future<Output = ()>) {
     // Before the node opens a file: starting again makes no room on a full disk.
-    limit_files(&first);
+    disturb_disk(&first);
     let (sender, disturbances) = watch::channel(first);
     let (ended, end) = oneshot::channel();
     std::thread::spawn(move || {
-        obey(std::io::stdin().lock(), &sender, limit_files);
+        obey(std::io::stdin().lock(), &sender, disturb_disk);
+        // A hung disk must not keep the node from ending with its supervisor.
+        inject_delay(0);
         let _ = ended.send(());
     });
     (disturbances, async move { drop(end.await) })
@@ -34,6 +37,11 @@ fn obey(lines: impl BufRead, sender: &watch::Sender<Disturbance>, limit: impl Fn
             Err(error) => tracing::warn!(%error, "ignoring an invalid fault on standard input"),
         }
     }
+}
+
+fn disturb_disk(disturbance: &Disturbance) {
+    inject_delay(disturbance.disk_delay_ms.unwrap_or_default());
+    limit_files(disturbance);
 }
 
 /// A full disk, as far as a process can see one: no file of its can grow, and a write that would

@@ -9,6 +9,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     kms_os::build_info::set_commit(env!("BUILD_COMMIT"));
+    kms_os::build_info::set_base_profile(env!("BUILD_PROFILE"));
     let code = meridian::cli::main();
     let Some(error) = kms_os::say::write_error() else {
         return code;

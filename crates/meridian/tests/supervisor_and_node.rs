@@ -39,6 +39,8 @@ fn node_reads_every_disturbance_as_the_supervisor_writes_it() {
     let written = Disturbance {
         skew_ms: -90_000,
         disk_full: true,
+        disk_delay_ms: Some(400),
+        keeps_versions: true,
         slow_replication_ms: [("eu-west-1".parse().unwrap(), 20_000)].into(),
     };
     let read: kms_engine::disturbance::Disturbance = serde_json::from_str(&written.line()).unwrap();

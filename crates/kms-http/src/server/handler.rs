@@ -4,6 +4,7 @@
 mod delegated;
 mod parse;
 mod responses;
+mod stale;
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request::Parts};
@@ -134,8 +135,15 @@ pub(super) async fn handle<B: Body<Data = Bytes> + Unpin>(
         (&Method::GET, "/ready", _) => status_page(StatusCode::SERVICE_UNAVAILABLE, "not ready"),
         (&Method::GET, "/metrics", _) => metrics_page(context.service.metrics()),
         (&Method::POST, "/", Some(calls)) => {
-            let origin = origin(&request, client, &calls.proxies, id);
-            api(context, calls, &client.slot, origin, request).await?
+            let mut origin = origin(&request, client, &calls.proxies, id);
+            if calls.auth.is_local() {
+                origin.stale = stale::mark(request.headers());
+            }
+            let mark = origin.stale.clone();
+            stale::report(
+                mark,
+                api(context, calls, &client.slot, origin, request).await?,
+            )
         }
         (&Method::POST, sigv4::delegated::PATH, Some(calls)) if calls.auth.is_local() => {
             Box::pin(delegated::handle(context, calls, &client.slot, request)).await?
@@ -411,6 +419,7 @@ pub(super) fn origin<B>(
         twin_conditions: text(TWIN_CONDITIONS, 2048),
         host: text(header::HOST, 256).or_else(authority),
         trace: trace.and_then(TraceContext::parse),
+        stale: None,
     }
 }
 

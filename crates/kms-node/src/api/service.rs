@@ -33,6 +33,7 @@ use crate::{
     api::{
         credentials::{ConfiguredCredentials, OpenedCredentials, StateCredentials},
         rates::Rates,
+        stale_reads::StaleReads,
         unidentified::UnidentifiedRefusals,
         web_identity::OidcIssuers,
     },
@@ -73,6 +74,7 @@ pub(crate) struct Service {
     pub(crate) calls: Arc<Calls>,
     pub(crate) traces: Option<Traces>,
     pub(crate) issuers: Arc<OidcIssuers>,
+    pub(crate) stale_reads: Option<Arc<StaleReads>>,
 }
 
 /// A call's view of the state, with the service behind it.
@@ -150,10 +152,28 @@ impl Service {
             record.build().to_json()
         };
         let mut audit = ChangeAudit::new(&self.outbox, &completion, event_id, &draft);
-        let answer = self
-            .decider
-            .decide(&call, view, &mut facts, &mut trace, Some(&mut audit))
-            .await;
+        let stale = match origin.stale.as_ref().zip(self.stale_reads.as_ref()) {
+            Some((mark, reads)) => {
+                Box::pin(
+                    reads
+                        .clone()
+                        .decide(mark.clone(), call.clone(), view.clone()),
+                )
+                .await
+            }
+            None => None,
+        };
+        let answer = match stale {
+            Some((answer, stale_facts)) => {
+                facts = stale_facts;
+                answer
+            }
+            None => {
+                self.decider
+                    .decide(&call, view, &mut facts, &mut trace, Some(&mut audit))
+                    .await
+            }
+        };
         let change = audit.finish();
         trace.end_span("decide");
         let error = answer.as_ref().err().map(ApiError::from);

@@ -30,7 +30,8 @@ use crate::{
     admin::Admin,
     api::{
         credentials::ConfiguredCredentials, rates::Rates, service::Service,
-        unidentified::UnidentifiedRefusals, web_identity::OidcIssuers, xks_proxy::XksProxy,
+        stale_reads::StaleReads, unidentified::UnidentifiedRefusals, web_identity::OidcIssuers,
+        xks_proxy::XksProxy,
     },
     audit::{
         countersigned::Countersigning, feed::AuditFeed, files::AuditFiles, mirror::AuditMirror,
@@ -212,6 +213,9 @@ impl Node {
         let end = ending.clone();
         tasks.add(async move { reporter.report_unidentified(end).await });
         tasks.add_endless(service.issuers.clone().follow());
+        if let Some(reads) = service.stale_reads.clone() {
+            tasks.add_endless(reads.record(self.disturbances.clone()));
+        }
         let iam_scopes = match self.config.local {
             Some(_) => IamScopes::Any,
             None => IamScopes::Usual,
@@ -400,17 +404,21 @@ impl Node {
             certificates: self.certificates.clone(),
             backups: self.backups.clone(),
         };
+        let decider = Decider::new(
+            self.group.clone(),
+            self.keyring.clone(),
+            self.settings.clone(),
+        );
+        let decider = Arc::new(decider.with_key_stores(self.key_stores.clone()));
         Service {
             node: self.config.node,
             region: self.config.region.clone(),
-            decider: Arc::new(
-                Decider::new(
-                    self.group.clone(),
-                    self.keyring.clone(),
-                    self.settings.clone(),
-                )
-                .with_key_stores(self.key_stores.clone()),
-            ),
+            stale_reads: self
+                .config
+                .local
+                .as_ref()
+                .map(|_| StaleReads::new(decider.clone())),
+            decider,
             configured,
             opened: Arc::default(),
             issuers: Arc::new(OidcIssuers::new(&self.config.oidc_issuers)),

@@ -72,11 +72,7 @@ fn ns(time: Duration) -> u64 {
 
 impl Figures {
     pub(super) fn new(seconds_per_measurement: f64, health: Duration) -> Self {
-        let build = if cfg!(debug_assertions) {
-            "debug"
-        } else {
-            "release"
-        };
+        let build = kms_os::build_info::profile();
         Self {
             seconds_per_measurement,
             build,

@@ -131,7 +131,12 @@ impl Service {
             record.build().to_json()
         };
         let mut audit = ChangeAudit::new(&self.outbox, &completion, event_id, &draft);
-        let mut answer = self.decider.decide_iam(&call, view, &mut audit).await;
+        let stale = origin.stale.as_ref().zip(self.stale_reads.as_ref());
+        let mut answer = match stale.and_then(|(mark, reads)| reads.decide_iam(mark, &call, &view))
+        {
+            Some(answer) => answer,
+            None => self.decider.decide_iam(&call, view, &mut audit).await,
+        };
         let change = audit.finish();
         // The records are in the nodes' logs, and not in the state that calls are decided on.
         if action == Action::LookupEvents && answer.is_ok() {
