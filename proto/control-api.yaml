@@ -46,16 +46,17 @@ paths:
       description: "`meridian local faults`"
       responses:
         "200":
-          description: The faults, by what they affect.
+          description: The newest 1,000 faults, and the effects of the active ones by what they affect.
           content:
             application/json:
               schema:
                 type: object
-                required: [links, nodes, calls]
+                required: [faults, links, nodes, calls]
                 properties:
-                  links: { type: array, items: { type: object } }
-                  nodes: { type: array, items: { type: object } }
-                  calls: { type: array, items: { type: object } }
+                  faults: { type: array, items: { $ref: "#/components/schemas/FaultRecord" } }
+                  links: { type: array, items: { $ref: "#/components/schemas/InjectedFault" } }
+                  nodes: { type: array, items: { $ref: "#/components/schemas/FaultyNode" } }
+                  calls: { type: array, items: { $ref: "#/components/schemas/InjectedFault" } }
         default: { $ref: "#/components/responses/Error" }
     post:
       operationId: injectFault
@@ -71,16 +72,35 @@ paths:
                 - $ref: "#/components/schemas/ClockFault"
                 - $ref: "#/components/schemas/LinkFault"
                 - $ref: "#/components/schemas/CallFault"
+                - $ref: "#/components/schemas/SlowDiskFault"
+                - $ref: "#/components/schemas/LatencyFault"
+                - $ref: "#/components/schemas/ConsistencyFault"
             example: { fault: kill, target: us-east-1 }
       responses:
-        "200": { $ref: "#/components/responses/Done" }
+        "200":
+          description: The fault. A request that only ends faults has no id.
+          content: { application/json: { schema: { $ref: "#/components/schemas/InjectedFault" } } }
         default: { $ref: "#/components/responses/Error" }
     delete:
       operationId: endFaults
       summary: End all faults, start all nodes, and wait until they serve
       description: "`meridian local heal --all`"
       responses:
-        "200": { $ref: "#/components/responses/Done" }
+        "200":
+          description: Every node serves.
+          content: { application/json: { schema: { $ref: "#/components/schemas/Healed" } } }
+        default: { $ref: "#/components/responses/Error" }
+  /v1/faults/{id}:
+    delete:
+      operationId: endFault
+      summary: End one fault
+      description: "`meridian local heal --id`. For an unknown id, this fails with 409."
+      parameters:
+        - { name: id, in: path, required: true, schema: { type: integer } }
+      responses:
+        "200":
+          description: The fault has ended. Nodes that it had killed may still be starting.
+          content: { application/json: { schema: { $ref: "#/components/schemas/Healed" } } }
         default: { $ref: "#/components/responses/Error" }
   /v1/clock:
     get:
@@ -128,7 +148,9 @@ paths:
                 in: { type: string, description: The new primary. The default is the first other Region. }
             example: { lost: us-east-1, in: eu-west-1 }
       responses:
-        "200": { $ref: "#/components/responses/Done" }
+        "200":
+          description: The result for each key.
+          content: { application/json: { schema: { $ref: "#/components/schemas/Promotion" } } }
         default: { $ref: "#/components/responses/Error" }
   /v1/calls:
     get:
@@ -153,7 +175,9 @@ paths:
       summary: Empty the list of requests
       description: "`meridian local calls --clear`"
       responses:
-        "200": { $ref: "#/components/responses/Done" }
+        "200":
+          description: The empty list.
+          content: { application/json: { schema: { type: object, properties: { calls: { type: array } } } } }
         default: { $ref: "#/components/responses/Error" }
   /v1/snapshot:
     post:
@@ -161,7 +185,9 @@ paths:
       summary: Save the cluster's data for later resets
       description: "`meridian local snapshot`"
       responses:
-        "200": { $ref: "#/components/responses/Done" }
+        "200":
+          description: It is saved.
+          content: { application/json: { schema: { type: object, properties: { saved: { type: boolean } } } } }
         default: { $ref: "#/components/responses/Error" }
   /v1/reset:
     post:
@@ -169,7 +195,9 @@ paths:
       summary: Return to the snapshot, discarding later keys, faults, time and requests
       description: "`meridian local reset`. Without a snapshot, this fails with 409."
       responses:
-        "200": { $ref: "#/components/responses/Done" }
+        "200":
+          description: Every node serves.
+          content: { application/json: { schema: { type: object, properties: { reset: { type: boolean } } } } }
         default: { $ref: "#/components/responses/Error" }
   /v1/openapi.yaml:
     get:
@@ -185,9 +213,6 @@ components:
       scheme: bearer
       description: MERIDIAN_CONTROL_TOKEN in the output of `meridian local env`.
   responses:
-    Done:
-      description: The operation is done.
-      content: { application/json: { schema: { type: object } } }
     Clock:
       description: The time of each Region.
       content:
@@ -196,7 +221,7 @@ components:
             type: object
             required: [regions]
             properties:
-              regions: { type: array, items: { type: object } }
+              regions: { type: array, items: { $ref: "#/components/schemas/RegionTime" } }
     Error:
       description: >-
         400 for an invalid request, 401 without the token, 403 from a web page, 404 or 405 for an
@@ -220,7 +245,7 @@ components:
       required: [fault, target]
       additionalProperties: false
       properties:
-        fault: { enum: [kill, stop, pause, resume, start, isolate, disk-full, disk-free] }
+        fault: { enum: [kill, stop, pause, resume, start, isolate, disk-full, disk-hang, disk-free] }
         target: { $ref: "#/components/schemas/Target" }
     ClockFault:
       type: object
@@ -242,6 +267,7 @@ components:
         delay: { $ref: "#/components/schemas/Duration", description: Required for delay and slow-replication. }
         jitter: { $ref: "#/components/schemas/Duration", description: Optional for delay. }
         share: { type: string, examples: [5%], description: Required for loss. }
+        seed: { type: integer, description: Optional for delay and loss. }
         rate: { type: string, examples: [1mbit], description: Required for rate. }
     CallFault:
       type: object
@@ -261,14 +287,167 @@ components:
         caller: { $ref: "#/components/schemas/Names" }
         service: { $ref: "#/components/schemas/Names" }
         share: { type: string, examples: [20%] }
+        seed: { type: integer, description: Repeats the choices of share. }
         skip: { type: integer, description: Let so many matching requests pass first. }
         times: { type: integer, description: End after so many requests. }
         for: { $ref: "#/components/schemas/Duration" }
+    SlowDiskFault:
+      type: object
+      required: [fault, target, delay]
+      additionalProperties: false
+      properties:
+        fault: { const: disk-slow }
+        target: { $ref: "#/components/schemas/Target" }
+        delay: { $ref: "#/components/schemas/Duration" }
+    LatencyFault:
+      type: object
+      required: [fault, preset]
+      additionalProperties: false
+      properties:
+        fault: { const: latency }
+        preset: { const: aws }
+    ConsistencyFault:
+      type: object
+      required: [fault]
+      additionalProperties: false
+      properties:
+        fault: { const: eventual-consistency }
+        delay: { $ref: "#/components/schemas/Duration" }
+        requests: { type: integer }
+        alternate: { type: boolean }
+        operation: { $ref: "#/components/schemas/Names" }
+        region: { $ref: "#/components/schemas/Names" }
+        key: { $ref: "#/components/schemas/Names" }
+        caller: { $ref: "#/components/schemas/Names" }
+        for: { $ref: "#/components/schemas/Duration" }
+    FaultEffect:
+      type: object
+      description: Each fault has only the fields that apply to it.
+      properties:
+        id: { type: integer }
+        seed: { type: integer }
+        fault: { type: string }
+        delay_us: { type: integer }
+        jitter_us: { type: integer }
+        ppm: { type: integer }
+        bits_per_s: { type: integer }
+        delay_ms: { type: integer }
+        skew_ms: { type: integer }
+        code: { type: string }
+        requests: { type: integer }
+        alternate: { type: boolean }
+        services: { type: array, items: { type: string } }
+        operations: { type: array, items: { type: string } }
+        regions: { type: array, items: { type: string } }
+        keys: { type: array, items: { type: string } }
+        callers: { type: array, items: { type: string } }
+        aliases: { type: array, items: { $ref: "#/components/schemas/AliasTarget" } }
+        share_ppm: { type: integer }
+        skip: { type: integer }
+        times: { type: integer }
+        for_ms: { type: integer }
+        way: { enum: [both, one-way] }
+        moment: { enum: [before, after] }
+    InjectedFault:
+      type: object
+      allOf: [{ $ref: "#/components/schemas/FaultEffect" }]
+      properties:
+        action: { type: string }
+        nodes: { type: array, items: { type: string } }
+        from: { type: string }
+        to: { type: string }
+        isolated: { type: string }
+        latency: { type: array, items: { type: string } }
+        warnings: { type: array, items: { type: string } }
+    FaultRecord:
+      type: object
+      allOf: [{ $ref: "#/components/schemas/FaultEffect" }]
+      required: [id, seed, kind, fault, description, hits, active]
+      properties:
+        description: { type: string }
+        hits: { type: [integer, "null"] }
+        active: { type: boolean }
+        lasted_ms: { type: integer }
+        nodes: { type: array, items: { $ref: "#/components/schemas/NodeName" } }
+        from: { type: array, items: { $ref: "#/components/schemas/NodeName" } }
+        to: { type: array, items: { $ref: "#/components/schemas/NodeName" } }
+        kind: { enum: [process, node, link, call] }
+    AliasTarget:
+      type: object
+      properties:
+        region: { type: string }
+        alias: { type: string }
+        key: { type: string }
+    NodeName:
+      type: object
+      properties:
+        region: { type: string }
+        id: { type: integer }
+    FaultyNode:
+      type: object
+      properties:
+        node: { type: string }
+        disk_full: { type: boolean }
+        skew_ms: { type: integer }
+        process: { type: object, properties: { state: { type: string }, how: { type: string } } }
+    Healed:
+      type: object
+      properties:
+        healed: { type: string }
+        fault: { $ref: "#/components/schemas/FaultRecord" }
+    Promotion:
+      type: object
+      properties:
+        access_keys: { type: string }
+        keys: { type: array, items: { $ref: "#/components/schemas/PromotedKey" } }
+    PromotedKey:
+      type: object
+      properties:
+        key: { type: string }
+        promoted: { type: boolean }
+        detail: { type: string }
+    RegionTime:
+      type: object
+      properties:
+        region: { type: string }
+        time: { type: string }
+        time_ms: { type: integer }
+        offset_ms: { type: integer }
+        due: { type: integer }
+        under_way: { type: integer }
+    Peer:
+      type: object
+      properties:
+        region: { type: string }
+        role: { type: string }
+        last_heard_ms: { type: [integer, "null"] }
+        lag: { type: [integer, "null"] }
+        alarms: { type: array, items: { type: string } }
+        rotations_waiting: { type: integer }
+        rotations_held_up: { type: array, items: { type: string } }
+        canary_age_ms: { type: [integer, "null"] }
+        incarnation: { type: string }
+        refused: { type: object, additionalProperties: { type: integer } }
+        last_refusal: { type: [string, "null"] }
+        isolated: { type: boolean }
+        level: { type: [integer, "null"] }
+    Services:
+      type: object
+      properties:
+        emulator: { type: string }
+        unchecked: { type: object, additionalProperties: { type: integer } }
+        replication_failures: { type: object, additionalProperties: { type: integer } }
     Status:
       type: object
       required: [endpoint, regions, faults]
       properties:
         endpoint: { type: string }
+        data_dir: { type: string }
+        supervisor_pid: { type: integer }
+        deployment: { type: string }
+        console: { type: [string, "null"] }
+        links: { type: array, items: { $ref: "#/components/schemas/InjectedFault" } }
+        services: { $ref: "#/components/schemas/Services" }
         faults: { type: array, items: { type: string } }
         regions:
           type: array
@@ -280,6 +459,13 @@ components:
               availability: { type: string, enum: [healthy, degraded, down, unknown] }
               alarms: { type: array, items: { type: string } }
               leader: { type: [integer, "null"] }
+              role: { type: string }
+              endpoint: { type: [string, "null"] }
+              term: { type: [integer, "null"] }
+              applied: { type: [integer, "null"] }
+              members: { type: array, items: { type: integer } }
+              keys: { type: [integer, "null"] }
+              peers: { type: array, items: { $ref: "#/components/schemas/Peer" } }
               nodes:
                 type: array
                 items:
@@ -289,6 +475,16 @@ components:
                     id: { type: integer }
                     state: { enum: [running, paused, killed, exited] }
                     ready: { type: boolean }
+                    how: { type: string }
+                    pid: { type: [integer, "null"] }
+                    restarts: { type: integer }
+                    disk_full: { type: boolean }
+                    skew_ms: { type: integer }
+                    api: { type: string }
+                    raft:
+                      type: [object, "null"]
+                      additionalProperties: true
+                      description: The node's own report, as `meridian region status --json` prints it.
     Call:
       type: object
       required: [id, time_ms, region, operation, caller, client]

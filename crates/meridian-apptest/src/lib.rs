@@ -22,11 +22,14 @@ mod weakness;
 
 use futures::future::LocalBoxFuture;
 use kms_os::{error::explain, interrupt::Interrupt, say};
+use meridian_report::Verdict;
 use std::process::ExitCode;
 
 pub use options::{EXAMPLES, TestArgs};
 
-use crate::{error::Error, options::Options, report::Verdict};
+use crate::{error::Error, options::Options};
+
+const NO_VERDICT: u8 = 3;
 
 /// Runs the command. The exit code is 0 if the program passed, 1 if it failed, 2 for invalid
 /// options and 3 if there is no verdict.
@@ -39,8 +42,10 @@ async fn run_to_exit_code(args: TestArgs) -> ExitCode {
     let (error, code) = match Options::read(args) {
         Err(error) => (error, 2),
         Ok(options) => match test(&options).await {
-            Ok(verdict) => return verdict.exit_code().into(),
-            Err(error) => (error, Verdict::Inconclusive.exit_code()),
+            Ok(Verdict::Passed) => return ExitCode::SUCCESS,
+            Ok(Verdict::Failed) => return ExitCode::FAILURE,
+            Ok(Verdict::Inconclusive) => return NO_VERDICT.into(),
+            Err(error) => (error, NO_VERDICT),
         },
     };
     eprintln!("meridian: {}", explain(&error));

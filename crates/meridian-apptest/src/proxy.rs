@@ -2,7 +2,7 @@
 //! run, and forwards everything else to the cluster's gateway unchanged.
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, header};
+use http::{Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
@@ -12,7 +12,12 @@ use hyper_util::{
 use kms_client::Endpoint;
 use kms_os::error::FileError;
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
-use meridian_local::{credentials::SECRET_ACCESS_KEY, gateway::signed_by};
+use meridian_local::{
+    call_fault::{Asked, CallFault, CallFaults, InjectedError, befall},
+    credentials::SECRET_ACCESS_KEY,
+    fault_meter::FaultMeter,
+    gateway::signed_by,
+};
 use meridian_services::{Body, EmulatorUrl, Front, full, is_for_emulator};
 use serde_json::{Value, json};
 use std::{
@@ -33,25 +38,13 @@ use crate::{
 
 /// The number of KMS requests at which a run is stopped.
 pub(crate) const MAX_CALLS: usize = 100_000;
-pub(crate) const FAULT_MESSAGE: &str = "Injected by `meridian test`.";
-
-/// What a request meets instead of a normal response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fault {
-    Error(StatusCode, &'static str),
-    Delay(Duration),
-    Silence,
-    /// The request takes effect, and the connection is closed without a response.
-    LoseResponse,
-}
 
 /// Everything that the proxy has seen since [`Proxy::begin`].
 pub(crate) struct Recording {
     pub(crate) scenario: Option<Scenario>,
     pub(crate) started: Instant,
     pub(crate) calls: Vec<Call>,
-    /// The number of requests so far, by operation.
-    counts: BTreeMap<String, usize>,
+    faults: CallFaults,
     /// When the last response was sent.
     pub(crate) last_response: Instant,
     /// The Regions that any request, of any service, was signed for or replicated a key to.
@@ -79,11 +72,15 @@ pub(crate) struct Proxy {
 
 impl Recording {
     fn new(scenario: Option<Scenario>) -> Self {
+        let faults = CallFaults::default();
+        for (id, fault) in (1..).zip(scenario.iter().flat_map(Scenario::faults)) {
+            faults.add(fault, FaultMeter::new(id, id));
+        }
         Self {
             scenario,
             started: Instant::now(),
             calls: Vec::new(),
-            counts: BTreeMap::new(),
+            faults,
             last_response: Instant::now(),
             regions: BTreeSet::new(),
             has_written: false,
@@ -91,11 +88,12 @@ impl Recording {
     }
 
     /// Records the arrival of a request. Returns its index and its fault.
-    pub(crate) fn admit(&mut self, call: Call) -> (usize, Option<Fault>) {
-        let count = self.counts.entry(call.operation.clone()).or_default();
-        let scenario = self.scenario.as_ref();
-        let fault = scenario.and_then(|scenario| scenario.fault(&call, *count));
-        *count += 1;
+    pub(crate) fn admit(&mut self, call: Call) -> (usize, Option<CallFault>) {
+        let fault = self.faults.meet(&Asked {
+            operation: &call.operation,
+            region: Some(&call.region),
+            ..Asked::default()
+        });
         self.has_written |= call.may_write();
         let index = self.calls.len();
         if index < MAX_CALLS {
@@ -198,7 +196,7 @@ impl Shared {
         let front = lock(&self.front).clone();
         if let Some(front) = front.filter(|_| is_for_emulator(&head)) {
             let recording = lock(&self.recording).clone();
-            return Ok(services::handle(front, &recording, Request::from_parts(head, body)).await);
+            return services::handle(front, &recording, Request::from_parts(head, body)).await;
         }
         let body = Limited::new(body, MAX_REQUEST_BYTES).collect().await;
         let request = Request::from_parts(head, body.map_err(io::Error::other)?.to_bytes());
@@ -242,32 +240,37 @@ impl Shared {
             let at = recording.started.elapsed();
             recording.admit(Call::new(at, region, operation, &caller, request.body()))
         };
-        let response = match fault {
-            Some(Fault::Error(status, code)) => error_response(status, code)?,
-            Some(Fault::Silence) => std::future::pending().await,
-            Some(Fault::Delay(delay)) => {
-                tokio::time::sleep(delay).await;
-                self.forward(request).await?
+        // What a request has created is noted even if its response is lost.
+        let forwarded = async {
+            let response = self.forward(request).await?;
+            if let Some(call) = lock(&recording)
+                .calls
+                .get_mut(index)
+                .filter(|_| response.status().is_success())
+            {
+                call.note_result(&serde_json::from_slice(response.body()).unwrap_or_default());
             }
-            Some(Fault::LoseResponse) | None => self.forward(request).await?,
+            Ok(response)
         };
-        let output: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        let result = match &fault {
+            Some(fault) => befall(fault, forwarded).await,
+            None => Ok(Ok(forwarded.await)),
+        };
         let mut recording = lock(&recording);
         recording.last_response = Instant::now();
+        let response = result
+            .map_err(io::Error::other)?
+            .unwrap_or_else(error_response)?;
         if let Some(call) = recording.calls.get_mut(index) {
-            if response.status().is_success() {
-                call.note_result(&output);
-            }
-            call.outcome = match text(&output, "/__type") {
-                _ if fault == Some(Fault::LoseResponse) => Outcome::NoResponse,
-                _ if response.status().is_success() => Outcome::Success,
-                code => Outcome::Error(code.unwrap_or_else(|| response.status().to_string())),
+            call.outcome = match response.status() {
+                status if status.is_success() => Outcome::Success,
+                status => {
+                    let output = serde_json::from_slice(response.body()).unwrap_or_default();
+                    Outcome::Error(text(&output, "/__type").unwrap_or_else(|| status.to_string()))
+                }
             };
         }
-        match fault {
-            Some(Fault::LoseResponse) => Err(io::ErrorKind::ConnectionAborted.into()),
-            _ => Ok(response),
-        }
+        Ok(response)
     }
 
     async fn forward(&self, mut request: Request<Bytes>) -> io::Result<Response<Bytes>> {
@@ -291,10 +294,10 @@ impl Shared {
     }
 }
 
-fn error_response(status: StatusCode, code: &str) -> io::Result<Response<Bytes>> {
-    let body = json!({ "__type": code, "message": FAULT_MESSAGE });
+fn error_response(error: InjectedError<'_>) -> io::Result<Response<Bytes>> {
+    let body = json!({ "__type": error.code, "message": error.message });
     let response = Response::builder()
-        .status(status)
+        .status(error.status)
         .header(header::CONTENT_TYPE, "application/x-amz-json-1.1");
     response
         .body(body.to_string().into())

@@ -5,6 +5,7 @@ mod junit;
 mod text;
 
 use kms_os::{error::io_error, file::write_output};
+use meridian_report::Verdict;
 use serde::Serialize;
 use std::{fs, path::Path};
 
@@ -27,14 +28,6 @@ pub(crate) struct Report {
     pub(crate) cost: Cost,
     /// `false` if `--only` has left runs out.
     complete: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Verdict {
-    Passed,
-    Failed,
-    Inconclusive,
 }
 
 #[derive(Debug, Serialize)]
@@ -68,24 +61,6 @@ struct RunResult {
     detail: String,
     calls: usize,
     seconds: f64,
-}
-
-impl Verdict {
-    pub(crate) fn exit_code(self) -> u8 {
-        match self {
-            Self::Passed => 0,
-            Self::Failed => 1,
-            Self::Inconclusive => 3,
-        }
-    }
-
-    fn word(self) -> &'static str {
-        match self {
-            Self::Passed => "PASSED",
-            Self::Failed => "FAILED",
-            Self::Inconclusive => "INCONCLUSIVE",
-        }
-    }
 }
 
 impl Severity {
@@ -188,13 +163,8 @@ impl Report {
                 .is_empty()
                 .then(|| "no run applies to this program".into())
         });
-        self.verdict = if self.count(Verdict::Failed) > 0 {
-            Verdict::Failed
-        } else if self.stopped.is_some() || self.count(Verdict::Inconclusive) > 0 {
-            Verdict::Inconclusive
-        } else {
-            Verdict::Passed
-        };
+        let stopped = self.stopped.iter().map(|_| Verdict::Inconclusive);
+        self.verdict = Verdict::overall(self.runs.iter().map(|run| run.verdict).chain(stopped));
     }
 
     pub(crate) fn write(&self, directory: &Path) -> Result<(), Error> {

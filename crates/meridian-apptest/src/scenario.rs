@@ -1,23 +1,15 @@
 //! The runs of a test, and the fault that each request meets in them.
 
-use http::StatusCode;
-use kms_types::Region;
+use kms_types::{Operation, Region};
+use meridian_local::call_fault::{CallFault, Moment, Outcome, Selection};
 use std::{fmt, time::Duration};
 
-use crate::{
-    proxy::Fault,
-    trace::{Call, keys_used, operations},
-};
+use crate::trace::{Call, keys_used, operations};
 
-const THROTTLED: Fault = Fault::Error(StatusCode::BAD_REQUEST, "ThrottlingException");
-const UNAVAILABLE: Fault = Fault::Error(
-    StatusCode::SERVICE_UNAVAILABLE,
-    "ServiceUnavailableException",
-);
 /// A round trip around the world.
 const SLOW_DELAY: Duration = Duration::from_millis(300);
 /// How many requests of each operation are delayed. More would only make the run longer.
-const SLOW_CALLS: usize = 3;
+const SLOW_CALLS: u64 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Scenario {
@@ -78,24 +70,49 @@ impl Scenario {
         all
     }
 
-    /// Returns the fault of a request that `earlier` requests of its operation have preceded.
-    pub(crate) fn fault(&self, call: &Call, earlier: usize) -> Option<Fault> {
+    /// Returns the call faults of the run.
+    pub(crate) fn faults(&self) -> Vec<CallFault> {
+        let error = |code: &str| Outcome::Error {
+            code: code.to_owned(),
+        };
+        let fault = |outcome, region: Option<&Region>, operation: Option<&str>| {
+            let calls = Selection {
+                regions: Vec::from_iter(region.cloned()),
+                operations: Vec::from_iter(operation.map(str::to_owned)),
+                ..Selection::default()
+            };
+            CallFault::new(outcome, calls)
+        };
+        let first_of_each = |times, outcome: Outcome, region| {
+            let limited = |operation: &Operation| CallFault {
+                times: Some(times),
+                ..fault(outcome.clone(), region, Some(operation.name()))
+            };
+            Operation::ALL.iter().map(limited).collect()
+        };
+        let throttled = error("ThrottlingException");
         match self {
-            Self::RegionDown(region) if call.region == *region => Some(UNAVAILABLE),
-            Self::RegionSilent(region) if call.region == *region => Some(Fault::Silence),
-            Self::RegionSlow(region) if call.region == *region && earlier < SLOW_CALLS => {
-                Some(Fault::Delay(SLOW_DELAY))
+            Self::RegionDown(region) => vec![fault(
+                error("ServiceUnavailableException"),
+                Some(region),
+                None,
+            )],
+            Self::RegionSilent(region) => vec![fault(Outcome::Silence, Some(region), None)],
+            Self::RegionSlow(region) => {
+                let delay_us = SLOW_DELAY.as_micros() as u64;
+                first_of_each(SLOW_CALLS, Outcome::Delay { delay_us }, Some(region))
             }
-            Self::ThrottleOnce if earlier == 0 => Some(THROTTLED),
-            Self::Throttle { operation, skip }
-                if call.operation == *operation && earlier >= *skip =>
-            {
-                Some(THROTTLED)
-            }
-            Self::LostResponse(operation) if call.operation == *operation && earlier == 0 => {
-                Some(Fault::LoseResponse)
-            }
-            _ => None,
+            Self::ThrottleOnce => first_of_each(1, throttled, None),
+            Self::Throttle { operation, skip } => vec![CallFault {
+                skip: (*skip > 0).then_some(*skip as u64),
+                ..fault(throttled, None, Some(operation))
+            }],
+            Self::LostResponse(operation) => vec![CallFault {
+                moment: Moment::After,
+                times: Some(1),
+                ..fault(Outcome::Disconnect, None, Some(operation))
+            }],
+            Self::KeyDisabled(_) | Self::KeyRotated | Self::AliasMoved => Vec::new(),
         }
     }
 

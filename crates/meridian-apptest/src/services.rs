@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use kms_types::Region;
+use meridian_local::call_fault::{self, CallFault, befall};
 use meridian_services::{Body, Front};
 use std::{
     io,
@@ -16,7 +17,7 @@ use std::{
 };
 
 use crate::{
-    proxy::{FAULT_MESSAGE, Fault, Recording, Shared, lock},
+    proxy::{Recording, Shared, lock},
     scenario::Scenario,
     trace::{Call, Outcome},
 };
@@ -40,26 +41,24 @@ pub(crate) async fn handle(
     front: Arc<Front>,
     recording: &Mutex<Recording>,
     request: Request<Incoming>,
-) -> Response<Body> {
+) -> io::Result<Response<Body>> {
     let uri = request.uri().to_string();
     let call = match front.accept(request, true).await {
         Ok(call) => Arc::new(call),
-        Err(response) => return response,
+        Err(response) => return Ok(response),
     };
     let response = match record_if_region_is_lost(recording, &call, &uri) {
-        Some(Fault::Error(status, code)) => {
-            call.fail(meridian_services::Error::api(
-                status.as_u16(),
-                code,
-                FAULT_MESSAGE,
-            ))
+        Some(fault) => match befall(&fault, call.clone().run())
             .await
-        }
-        Some(_) => std::future::pending().await,
+            .map_err(io::Error::other)?
+        {
+            Ok(response) => response,
+            Err(error) => call.fail(error.into()).await,
+        },
         None => call.run().await,
     };
     lock(recording).last_response = Instant::now();
-    response
+    Ok(response)
 }
 
 /// A lost Region fails every request to its services, whether or not it needs a key.
@@ -67,7 +66,7 @@ fn record_if_region_is_lost(
     recording: &Mutex<Recording>,
     request: &meridian_services::Call,
     uri: &str,
-) -> Option<Fault> {
+) -> Option<CallFault> {
     let mut recording = lock(recording);
     let region = match &recording.scenario {
         Some(Scenario::RegionDown(it) | Scenario::RegionSilent(it)) if it == request.region() => {
@@ -85,7 +84,10 @@ fn record_if_region_is_lost(
         &content,
     );
     let (index, fault) = recording.admit(call);
-    if let (Some(call), Some(Fault::Error(_, code))) = (recording.calls.get_mut(index), fault) {
+    let outcome = fault.as_ref().map(|fault| &fault.outcome);
+    if let (Some(call), Some(call_fault::Outcome::Error { code })) =
+        (recording.calls.get_mut(index), outcome)
+    {
         call.outcome = Outcome::Error(code.to_owned());
     }
     fault

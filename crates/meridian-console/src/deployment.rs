@@ -36,8 +36,8 @@ pub struct View {
     pub regions: Vec<RegionView>,
     /// What is wrong on purpose with connections between nodes.
     pub links: Vec<LinkFault>,
-    /// What calls of clients meet on purpose, a line each.
-    pub calls: Vec<String>,
+    /// The faults that the map does not draw: the id and a description of each.
+    pub other_faults: Vec<(u64, String)>,
     /// The Region where users and roles are changed.
     pub identity_home: Option<Region>,
     /// Whether it exists to be broken.

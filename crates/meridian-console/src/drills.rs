@@ -65,6 +65,8 @@ pub(crate) struct Report {
     pub(crate) started: String,
     pub(crate) command: String,
     pub(crate) passed: bool,
+    /// Empty in the reports of earlier versions.
+    pub(crate) outcome: String,
     pub(crate) end_ms: u64,
     pub(crate) checks: Vec<Check>,
     pub(crate) figures: BTreeMap<String, serde_json::Value>,

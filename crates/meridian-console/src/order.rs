@@ -10,7 +10,7 @@ use crate::{
 
 /// A Region that comes in needs longest.
 const LIMIT: Duration = Duration::from_secs(150);
-const COMMANDS: [&str; 22] = [
+const COMMANDS: [&str; 25] = [
     "local kill",
     "local stop",
     "local pause",
@@ -25,7 +25,10 @@ const COMMANDS: [&str; 22] = [
     "local latency --preset",
     "local slow-replication",
     "local disk-full",
+    "local disk-slow",
+    "local disk-hang",
     "local disk-free",
+    "local eventual-consistency",
     "local skew",
     "local fail-calls",
     "local heal",
@@ -36,7 +39,7 @@ const COMMANDS: [&str; 22] = [
     "key promote",
 ];
 /// Flags that say how. None names a file, or another deployment.
-const FLAGS: [&str; 20] = [
+const FLAGS: [&str; 26] = [
     "--one-way",
     "--jitter",
     "--preset",
@@ -50,6 +53,12 @@ const FLAGS: [&str; 20] = [
     "--key",
     "--caller",
     "--share",
+    "--service",
+    "--skip",
+    "--seed",
+    "--requests",
+    "--alternate",
+    "--id",
     "--times",
     "--for",
     "--nodes",

@@ -366,9 +366,9 @@ pub(crate) fn faults(view: &View) -> Vec<Fault> {
         )
     }));
     found.extend(
-        view.calls
+        view.other_faults
             .iter()
-            .map(|call| fault(format!("request fault: {call}"), "End", "local heal".into())),
+            .map(|(id, what)| fault(what.clone(), "End", format!("local heal --id {id}"))),
     );
     found
 }

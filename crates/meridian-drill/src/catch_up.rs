@@ -151,6 +151,16 @@ pub struct Shared {
     pub primary: String,
 }
 
+/// Says what a Region shows of a key.
+pub fn describe(view: Option<&Shared>) -> String {
+    view.map_or("no response".to_owned(), |it| {
+        format!(
+            "{}, primary {}, material {:.8}",
+            it.state, it.primary, it.material
+        )
+    })
+}
+
 /// What `region` shows of `key`, if it answers.
 pub async fn shared(callers: &Callers, region: &Region, key: &DrillKey) -> Option<Shared> {
     let answer = callers
@@ -163,24 +173,6 @@ pub async fn shared(callers: &Callers, region: &Region, key: &DrillKey) -> Optio
         material: member("/KeyMetadata/CurrentKeyMaterialId"),
         primary: member("/KeyMetadata/MultiRegionConfiguration/PrimaryKey/Region"),
     })
-}
-
-/// Waits until every Region shows the same of every multi-Region key, Enabled; what still differs
-/// is the answer.
-pub async fn agree(
-    callers: &Callers,
-    regions: &[Region],
-    keys: &[DrillKey],
-    patience: Duration,
-) -> Vec<String> {
-    let until = Instant::now() + patience;
-    loop {
-        let differences = differences(callers, regions, keys).await;
-        if differences.is_empty() || Instant::now() > until {
-            return differences;
-        }
-        tokio::time::sleep(POLL).await;
-    }
 }
 
 /// In what the Regions differ now.
@@ -199,7 +191,7 @@ pub async fn differences(callers: &Callers, regions: &[Region], keys: &[DrillKey
             let pairs: Vec<String> = regions
                 .iter()
                 .zip(&views)
-                .map(|(region, view)| format!("{region}: {view:?}"))
+                .map(|(region, view)| format!("{region}: {}", describe(view.as_ref())))
                 .collect();
             found.push(format!(
                 "`{}` (primary {}): {}",

@@ -5,7 +5,7 @@
 use kms_types::Region;
 use serde_json::json;
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::{callers::Callers, keys::Keys};
+use crate::{callers::Callers, keys::Keys, requests::RequestKind};
 
 /// Between two attempts while none is served.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -25,6 +25,10 @@ const WHILE_SERVED: Duration = Duration::from_millis(200);
 /// After so long without an answer, and twice the time that the last one took, every Region of the
 /// key is asked: one of them may lead it now.
 const SILENCE: Duration = Duration::from_millis(300);
+
+/// An attempt without a response is repeated after this time, so that its timeout does not count as
+/// part of an outage that has ended.
+const UNANSWERED: Duration = Duration::from_secs(1);
 
 /// Held by each attempt; whoever must have no change under way takes it whole.
 pub type Turn = Arc<RwLock<()>>;
@@ -72,6 +76,7 @@ struct Attempts {
 /// An attempt that ended: where, and when and after how long if it was served.
 struct Answered {
     region: Region,
+    began: Instant,
     served: Option<(Instant, Duration)>,
 }
 
@@ -79,8 +84,8 @@ impl Attempts {
     async fn run(self, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        // One attempt at a time in each Region: more would only wait for each other.
-        let mut waiting: BTreeSet<Region> = BTreeSet::new();
+        // The newest attempt in each Region. More at once would only wait for each other.
+        let mut waiting: BTreeMap<Region, Instant> = BTreeMap::new();
         let mut under_way: JoinSet<Answered> = JoinSet::new();
         let mut served = Instant::now();
         let mut took = Duration::ZERO;
@@ -89,7 +94,7 @@ impl Attempts {
                 break;
             }
             while let Some(Ok(answered)) = under_way.try_join_next() {
-                waiting.remove(&answered.region);
+                waiting.retain(|region, sent| *region != answered.region || *sent > answered.began);
                 if let Some(last) = answered.served {
                     (served, took) = last;
                 }
@@ -100,14 +105,25 @@ impl Attempts {
                 continue;
             }
             let Ok(turn) = self.turn.clone().try_read_owned() else {
-                // Nothing is asked for, and so nothing stands still.
-                self.callers.observer.changed();
                 served = Instant::now();
+                for primary in self.asked(false) {
+                    self.callers.observer.record(
+                        RequestKind::ChangeWithheld,
+                        &primary,
+                        served,
+                        None,
+                        Vec::new(),
+                    );
+                }
                 continue;
             };
             let turn = Arc::new(turn);
             for region in self.asked(is_silent) {
-                if waiting.insert(region.clone()) {
+                if waiting
+                    .get(&region)
+                    .is_none_or(|sent| sent.elapsed() > UNANSWERED + took * 2)
+                {
+                    waiting.insert(region.clone(), Instant::now());
                     under_way.spawn(self.attempt(region, number, turn.clone()));
                 }
             }
@@ -128,11 +144,20 @@ impl Attempts {
             let begin = Instant::now();
             let answer = callers.once(&region, "EnableKeyRotation", body).await;
             drop(turn);
-            let served = answer.is_ok().then(|| {
-                callers.observer.changed();
-                (Instant::now(), begin.elapsed())
-            });
-            Answered { region, served }
+            let served = answer.is_ok().then(|| (Instant::now(), begin.elapsed()));
+            let errors = Vec::from_iter(answer.err().map(|error| (region.clone(), error.code)));
+            callers.observer.record(
+                RequestKind::Change,
+                &region,
+                begin,
+                served.map(|_| &region),
+                errors,
+            );
+            Answered {
+                region,
+                began: begin,
+                served,
+            }
         }
     }
 

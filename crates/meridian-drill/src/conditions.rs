@@ -23,7 +23,7 @@ pub struct Run {
 pub struct Program {
     /// Its version.
     pub version: &'static str,
-    /// `release`, or `debug`, which is several times slower.
+    /// `release`, or `quick` or `debug`, which are several times slower.
     pub build: &'static str,
 }
 
@@ -31,10 +31,7 @@ impl Default for Program {
     fn default() -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION"),
-            build: match cfg!(debug_assertions) {
-                true => "debug",
-                false => "release",
-            },
+            build: kms_os::build_info::profile(),
         }
     }
 }

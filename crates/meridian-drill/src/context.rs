@@ -2,7 +2,7 @@
 //! findings.
 
 use kms_types::Region;
-use meridian_local::seen_calls::ClientTally;
+use meridian_local::{fault_meter::FaultId, seen_calls::ClientTally};
 use rand::{SeedableRng, rngs::StdRng};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -70,7 +70,17 @@ pub struct Context<'a> {
     /// Regions whose leader was hurt or sent away, and who comes after it.
     pub successions: BTreeMap<Region, Succession>,
     /// Rotations that were asked for and not yet answered.
-    pub rotating: JoinSet<()>,
+    pub rotating: JoinSet<Result<(), String>>,
+    /// The Regions that keys were taken from.
+    pub former_primaries: BTreeSet<Region>,
+    /// The number of the step that injected each fault.
+    pub fault_steps: Vec<(usize, FaultId)>,
+    /// Whether a `run` step may have changed the cluster.
+    pub has_run_command: bool,
+    /// The start of a command whose effects are not known yet, and the newest fault before it.
+    pub unfinished_command: Option<(u64, FaultId)>,
+    /// The drill's seed.
+    pub seed: u64,
     /// Chance.
     pub rng: StdRng,
     /// What ends the drill early.
@@ -110,6 +120,8 @@ pub struct Findings {
     pub failing_clients: Vec<ClientTally>,
     /// Steps that have ended.
     pub steps: Vec<StepRun>,
+    /// The ends of the `hold` steps that were shorter than the definition says.
+    pub shortened_holds: Vec<u64>,
 }
 
 /// A key with a new primary.
@@ -148,9 +160,9 @@ impl<'a> Context<'a> {
             return Err(needs_own.into());
         }
         // A name that means nothing here is found before anything is broken.
-        for place in definition.steps().flat_map(|written| written.step.places()) {
-            parts::find(&parts, environment, place)?;
-        }
+        let cluster = environment.cluster();
+        let all = Vec::from_iter(cluster.regions.iter().map(|it| it.name.clone()));
+        parts::check(definition, &regions, &all)?;
         let leader = match &definition.load.led_by {
             Some(place) => parts::find(&parts, environment, place)?,
             None => regions.first().cloned().ok_or(SetupError::NoDataRegion)?,
@@ -192,6 +204,11 @@ impl<'a> Context<'a> {
             moved: Vec::new(),
             successions: BTreeMap::new(),
             rotating: JoinSet::new(),
+            former_primaries: BTreeSet::new(),
+            fault_steps: Vec::new(),
+            has_run_command: false,
+            unfinished_command: None,
+            seed,
             // Steps, changes and clients draw from streams of their own: one more draw here does
             // not change what the others choose.
             rng: StdRng::seed_from_u64(seed.wrapping_add(2_000)),

@@ -5,6 +5,7 @@ mod application;
 mod fault;
 mod limits;
 mod load;
+mod run;
 mod step;
 mod values;
 
@@ -18,11 +19,12 @@ use toml::Spanned;
 
 pub use application::{ApplicationPlan, probe_endpoint};
 pub use fault::{
-    Call, Delay, FailCalls, JumpClocks, Latencies, Loss, Partition, Probe, Rate, Service,
-    SkewClock, SlowReplication, Word,
+    Call, Delay, DiskSlow, JumpClocks, Latencies, Loss, Partition, Probe, Rate, Service, SkewClock,
+    SlowReplication, Word,
 };
 pub use limits::{StopConditions, Targets};
 pub use load::LoadPlan;
+pub use run::RunCommand;
 pub use step::{
     BeginRotations, Condition, Evict, Expect, Left, LoseAndRestore, Promote, Rebuild, Replicate,
     RotateStep, RotateUnderFaults, Step, StopKey, Try, UpdatePrimary, WaitUntil,
@@ -232,6 +234,14 @@ impl Definition {
 
     fn check_step(&self, written: &Written<'_>) -> Result<(), String> {
         written.step.check()?;
+        if let Step::HealStep(number) = written.step {
+            let mut earlier = self.steps().take(written.number - 1);
+            if !earlier.any(|it| it.number == *number && it.step.can_be_healed()) {
+                return Err(format!(
+                    "step {number} is not an earlier fault of links, disks, clocks or calls"
+                ));
+            }
+        }
         match written
             .step
             .places()

@@ -2,12 +2,14 @@
 //! then the final checks.
 
 use kms_admin::node_file::Role;
+use meridian_report::Verdict;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     change_prober::ChangeProber,
     changes::ChangeStream,
+    checks::Check,
     conditions::{self, Machine, Program, Run},
     context::Context,
     definition::{Definition, Written},
@@ -19,7 +21,8 @@ use crate::{
     parts,
     recovery::with_ends,
     report::{ClusterShape, Report, StepOutcome, StepRun, VERSION},
-    verdict::Verdict,
+    requests,
+    verdict::RunStatus,
 };
 
 /// Runs `definition` in `environment`; the report says how it went, also if `interrupt` was
@@ -59,6 +62,7 @@ async fn experiment(
     // Watched beside the steps: a step may wait for what a violation has made impossible.
     let stop = definition.stop.clone();
     let watched = observer.clone();
+    let began_ms = observer.now_ms();
     let ended = tokio::select! {
         ended = context.carry_out_all(definition) => Ended::ByItself(ended),
         reason = stop.watch(&watched) => Ended::Stopped(reason),
@@ -69,11 +73,20 @@ async fn experiment(
     let mut stopped = match ended {
         Ended::ByItself(Ok(())) => None,
         Ended::ByItself(Err(error)) => {
-            Some(context.cut_short(StepOutcome::Failed, &error.explain()))
+            let since_ms = context.current.as_ref().map(|step| step.from_ms);
+            Some(context.cut_short(
+                StepOutcome::Failed,
+                &error.explain(),
+                since_ms.filter(|_| error.is_timeout()),
+            ))
         }
-        Ended::Stopped(reason) => Some(context.cut_short(StepOutcome::Stopped, &reason)),
+        Ended::Stopped(reason) => Some(context.cut_short(
+            StepOutcome::Stopped,
+            &reason,
+            Some(began_ms).filter(|_| observer.violations().is_empty()),
+        )),
         Ended::Interrupted => {
-            let reason = context.cut_short(StepOutcome::Interrupted, INTERRUPTED);
+            let reason = context.cut_short(StepOutcome::Interrupted, INTERRUPTED, None);
             context.leave(Some(traffic)).await;
             return Ok(context.report(definition, run, machine, Some(reason)));
         }
@@ -83,7 +96,7 @@ async fn experiment(
         () = interrupt.cancelled() => false,
     };
     if !checked {
-        stopped = Some(context.cut_short(StepOutcome::Interrupted, INTERRUPTED));
+        stopped = Some(context.cut_short(StepOutcome::Interrupted, INTERRUPTED, None));
         context.leave(None).await;
     }
     Ok(context.report(definition, run, machine, stopped))
@@ -143,6 +156,7 @@ impl Context<'_> {
         for written in definition.steps() {
             self.begin_step(&written, steps);
             self.carry_out(written.step).await?;
+            self.update_faults(self.observer.now_ms()).await?;
             self.watch_catching_up();
             self.end_step(StepOutcome::Done);
         }
@@ -160,6 +174,7 @@ impl Context<'_> {
             from_ms,
             to_ms: from_ms,
             outcome: StepOutcome::Done,
+            output: None,
         });
     }
 
@@ -173,8 +188,14 @@ impl Context<'_> {
         }
     }
 
-    /// No step follows this one; the answer is why, with the step.
-    fn cut_short(&mut self, outcome: StepOutcome, reason: &str) -> String {
+    /// No step follows this one; the answer is why, with the step. A stall of the machine after
+    /// `late_since_ms` may be the cause.
+    fn cut_short(
+        &mut self,
+        outcome: StepOutcome,
+        reason: &str,
+        late_since_ms: Option<u64>,
+    ) -> String {
         let step = self
             .current
             .as_ref()
@@ -185,9 +206,14 @@ impl Context<'_> {
             StepOutcome::Done | StepOutcome::Failed => "every step is carried out",
             StepOutcome::Interrupted => "everything is carried out and checked",
         };
+        let check = match outcome {
+            StepOutcome::Interrupted => Check::inconclusive(name, format!("{step}: {reason}")),
+            _ => Check::new(name, false, format!("{step}: {reason}")),
+        };
+        let overrun = late_since_ms.map(|since_ms| self.observer.overrun_since(since_ms));
         self.findings
             .checks
-            .add(name, false, format!("{step}: {reason}"));
+            .extend([check.unless_stalled(overrun, &self.observer.stalls())]);
         self.observer.event(format!("stopped: {step}: {reason}"));
         self.interrupted = outcome == StepOutcome::Interrupted;
         self.end_step(outcome);
@@ -210,10 +236,11 @@ impl Context<'_> {
         let end_ms = self.observer.now_ms();
         let checks = self.findings.checks.into_list();
         let verdict = match self.interrupted {
-            true => Verdict::Interrupted,
-            false if checks.iter().all(|check| check.held) => Verdict::Passed,
-            false => Verdict::Failed,
+            true => RunStatus::Interrupted,
+            false if checks.iter().all(|check| check.held) => RunStatus::Passed,
+            false => RunStatus::Failed,
         };
+        let unjudged = self.findings.measures.iter().filter(|it| it.is_unjudged());
         let began = self.observer.began();
         let disturbances = self.findings.disturbances;
         let timeline = with_ends(self.observer.events(), &disturbances);
@@ -243,13 +270,16 @@ impl Context<'_> {
                 .iter()
                 .map(|(name, region)| (name.clone(), region.to_string()))
                 .collect(),
+            not_judged: unjudged.map(|it| it.full_name()).collect(),
             measures: self.findings.measures,
             figures: self.findings.figures,
             rpo: self.findings.rpo,
             counts: self.observer.counts(),
             checkpoints: self.findings.checkpoints,
             verdict,
-            passed: verdict == Verdict::Passed,
+            outcome: Verdict::overall(checks.iter().map(|check| check.outcome)),
+            stalls: self.observer.stalls(),
+            passed: verdict == RunStatus::Passed,
             checks,
             stopped,
             steps: self.findings.steps,
@@ -258,7 +288,7 @@ impl Context<'_> {
             outages: self.findings.outages,
             application: self.findings.application,
             failing_clients: self.findings.failing_clients,
-            latency: latency::series(&self.observer.operations(), end_ms),
+            latency: latency::series(&requests::samples(&self.observer.requests()), end_ms),
             end_ms,
             timeline,
         }

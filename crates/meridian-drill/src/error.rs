@@ -23,13 +23,16 @@ pub enum Error {
         known: String,
     },
     /// A file is no drill.
-    #[error("`{name}` is not a valid drill: {source}")]
+    #[error("`{name}` is not a valid drill")]
     NotADrill {
         /// The file or the name.
         name: String,
         /// Why.
         source: DefinitionError,
     },
+    /// A step is not valid.
+    #[error(transparent)]
+    Definition(#[from] DefinitionError),
     /// The definition does not fit the flags, or the cluster.
     #[error(transparent)]
     Setup(#[from] SetupError),
@@ -45,6 +48,9 @@ pub enum Error {
     /// The drill ended with checks that did not hold; its report has been printed.
     #[error("{0} of the drill's checks failed")]
     ChecksFailed(usize),
+    /// No check failed, but some could not be made; the report has been printed.
+    #[error("the drill is inconclusive: {0} of its checks could not be judged")]
+    Inconclusive(usize),
     /// A signal ended it.
     #[error("interrupted")]
     Interrupted,
@@ -130,6 +136,19 @@ pub enum SetupError {
     /// A step names a Region that is not there.
     #[error("the cluster has no Region `{0}`")]
     NoRegion(Place),
+    /// The same, found before anything is started.
+    #[error("line {line}: the cluster has no Region `{place}`; it has {known}")]
+    UnknownRegion {
+        /// Line of the definition, from 1.
+        line: usize,
+        /// The name.
+        place: Place,
+        /// The cluster's Regions.
+        known: String,
+    },
+    /// The file has a `run` step in this line.
+    #[error("line {0} runs a command; read the file, and then add --allow-commands")]
+    CommandsNotAllowed(usize),
 }
 
 /// A key of the drill that cannot be made or replicated.
@@ -171,6 +190,15 @@ pub enum KeyError {
 /// the report says.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
+    /// The command of a `run` step cannot be started.
+    #[error(transparent)]
+    Command(#[from] meridian_local::user_command::CommandError),
+    /// It ran for too long, and was killed.
+    #[error("the command did not end within {0}")]
+    CommandTimedOut(Time),
+    /// It ended otherwise than expected.
+    #[error("the command ended with {0}, and not with exit code {1}")]
+    WrongExitCode(std::process::ExitStatus, u8),
     /// There is no such Region any more.
     #[error("there is no {0}")]
     NoRegion(Region),
@@ -302,14 +330,14 @@ pub enum StepError {
         within: Time,
     },
     /// A key has another primary than it should have.
-    #[error("the primary of `{key}` is not {region}: {said:?}")]
+    #[error("the primary of `{key}` is not {region}: {said}")]
     NotPromoted {
         /// The key id.
         key: String,
         /// The Region that was to lead it.
         region: Region,
         /// What the Region said of the key.
-        said: Option<String>,
+        said: String,
     },
     /// The same after UpdatePrimaryRegion.
     #[error("the primary of `{key}` did not change to {region} in time: {said}")]
@@ -437,6 +465,50 @@ impl From<StepError> for Error {
 }
 
 impl Error {
+    /// Whether a slow machine can cause this error.
+    pub fn is_timeout(&self) -> bool {
+        use meridian_local::{
+            client::is_transient,
+            error::{ClusterError, Error as LocalError, RequestError},
+        };
+        match self {
+            Self::Local(error) => matches!(
+                error,
+                LocalError::Operator(_)
+                    | LocalError::Request(RequestError::NoLeader(_))
+                    | LocalError::Cluster(
+                        ClusterError::NotServing { .. } | ClusterError::SupervisorSilent
+                    )
+            ),
+            Self::Key(KeyError::Call { error, .. }) => is_transient(error),
+            Self::Key(KeyError::NotEnabled { .. }) => true,
+            Self::Step(error) => match &**error {
+                StepError::CallFailed(error) => is_transient(error),
+                error => matches!(
+                    error,
+                    StepError::NodeNotServing { .. }
+                        | StepError::RegionNotServing { .. }
+                        | StepError::NotNoticed { .. }
+                        | StepError::NoNewLeader { .. }
+                        | StepError::ClocksNotFollowed { .. }
+                        | StepError::NotSteppedDown { .. }
+                        | StepError::RotationsPending { .. }
+                        | StepError::Disagreement { .. }
+                        | StepError::NotRotated { .. }
+                        | StepError::TooFewRotations { .. }
+                        | StepError::NotPromoted { .. }
+                        | StepError::NotUpdated { .. }
+                        | StepError::CommandRefused { .. }
+                        | StepError::NotServed { .. }
+                        | StepError::NotMended { .. }
+                        | StepError::OrderUnconfirmed { .. }
+                        | StepError::CommandTimedOut { .. }
+                ),
+            },
+            _ => false,
+        }
+    }
+
     /// True if a signal is the reason, whoever met it first.
     pub fn is_interrupt(&self) -> bool {
         matches!(

@@ -93,6 +93,8 @@ pub struct Stretches {
     pub detection: Option<Stretch>,
     /// From the command until another primary led every key.
     pub promotion: Option<Stretch>,
+    /// The same for keys that return to their former primary.
+    pub failback: Option<Stretch>,
     /// From the start of nodes until all of their Region served.
     pub restart: Option<Stretch>,
     /// From the end of the last fault until all Regions agreed.
@@ -153,7 +155,7 @@ pub struct Measure {
     /// The most that it may be.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<u64>,
-    /// Whether it is no more than that.
+    /// Whether it is no more than that. Absent if that was not judged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached: Option<bool>,
 }
@@ -165,6 +167,11 @@ impl Measure {
             (Phase::Return, CRYPTO_RTO | CONTROL_RTO) => format!("{} at the return", self.name),
             _ => self.name.to_owned(),
         }
+    }
+
+    /// Whether it has a target that a shortened drill cannot judge.
+    pub fn is_unjudged(&self) -> bool {
+        self.target.is_some() && self.reached.is_none()
     }
 
     /// A value of its kind as a person reads it.
@@ -201,9 +208,11 @@ impl Measure {
     }
 }
 
-/// How long clients wait, and how long they may wait.
-const CRYPTO_RTO: &str = "crypto RTO";
-const CONTROL_RTO: &str = "control RTO";
+pub(crate) const CRYPTO_RTO: &str = "crypto RTO";
+pub(crate) const CONTROL_RTO: &str = "control RTO";
+pub(crate) const RPO: &str = "RPO";
+pub(crate) const FAILED_CALLS: &str = "failed calls";
+pub(crate) const P99: &str = "p99 of calls";
 
 /// What the figures are made of.
 #[derive(Debug, Clone, Copy)]
@@ -271,20 +280,25 @@ pub fn measures(seen: &Seen<'_>, targets: &Targets) -> Vec<Measure> {
         Phase::Return => vec![
             stretch("restart", phase, "every node serves", &stretches.restart),
             stretch("catch-up", phase, "all Regions agree", &stretches.catch_up),
+            stretch(
+                "failback",
+                phase,
+                "the former primary leads again",
+                &stretches.failback,
+            ),
         ],
         Phase::Throughout => vec![
             number("p50 of calls", Unit::Ms, *p50, "what clients waited"),
-            number("p99 of calls", Unit::Ms, *p99, "what clients waited")
-                .with_target(ms(targets.p99)),
+            number(P99, Unit::Ms, *p99, "what clients waited").with_target(ms(targets.p99)),
             number(
-                "failed calls",
+                FAILED_CALLS,
                 Unit::Count,
                 Some(counts.failed_operations),
                 "served by no Region",
             )
             .with_target(targets.failed_calls),
             number(
-                "RPO",
+                RPO,
                 Unit::Count,
                 Some(rpo.missing() as u64),
                 "acknowledged changes missing",
@@ -312,7 +326,7 @@ fn is_rto(measure: &Measure) -> bool {
     matches!(measure.name, CRYPTO_RTO | CONTROL_RTO)
 }
 
-fn phase_of(disturbance: &Disturbance) -> Phase {
+pub(crate) fn phase_of(disturbance: &Disturbance) -> Phase {
     match disturbance.moment.kind {
         Kind::Fault | Kind::Planned => Phase::Fault,
         Kind::Return => Phase::Return,
@@ -375,7 +389,7 @@ pub fn by_name(measures: &[Measure], longest_gap_ms: BTreeMap<String, u64>) -> F
         restart_ms: value("restart"),
         catch_up_ms: value("catch-up"),
         p50_ms: value("p50 of calls"),
-        p99_ms: value("p99 of calls"),
+        p99_ms: value(P99),
         rotations: None,
     }
 }

@@ -8,8 +8,8 @@ pub const GLOSSARY: &[(&str, &str)] = &[
     ),
     (
         "crypto RTO",
-        "Recovery time for cryptographic operations: the longest time after a fault in which no \
-         Region served some Region's clients. Clients fail over to the next Region. They send \
+        "Recovery time for cryptographic operations: the longest time after a fault in which some \
+         Region's clients could not both encrypt and decrypt, even with failover. They send \
          requests at intervals, so the figure is a few milliseconds even without an outage. A \
          wait that begins more than 2 s after the fault counts if it lasts 1 s or longer.",
     ),

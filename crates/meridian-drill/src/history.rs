@@ -8,7 +8,7 @@ use meridian_local::error::io_error;
 use serde::{Deserialize, Serialize};
 use std::{fs, path::Path};
 
-use crate::{error::Error, verdict::Verdict};
+use crate::{error::Error, verdict::RunStatus};
 
 /// One run, as far as a comparison needs it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -18,7 +18,9 @@ pub struct Past {
     /// The same in milliseconds since 1970.
     pub started_ms: u64,
     /// Its result.
-    pub verdict: Verdict,
+    pub verdict: RunStatus,
+    /// Tells an inconclusive run from a failed one.
+    pub outcome: Option<meridian_report::Verdict>,
     /// What ran it.
     pub program: PastProgram,
     /// What clients did. Runs under another load are no comparison.
@@ -127,7 +129,7 @@ pub fn table(drill: &str, runs: &[Past]) -> String {
     );
     for run in runs {
         let started = run.started.get(..16).unwrap_or(&run.started);
-        let mut cells = vec![started.to_owned(), run.verdict.word().to_owned()];
+        let mut cells = vec![started.to_owned(), run.verdict.word(run.outcome).to_owned()];
         for value in run.values() {
             cells.push(value.map_or_else(|| "-".to_owned(), |value| value.to_string()));
         }

@@ -8,7 +8,8 @@ mod timeline;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, html};
+use meridian_report::html::{document, table};
 
 use crate::{
     checks::Check,
@@ -16,7 +17,6 @@ use crate::{
     glossary::GLOSSARY,
     history::{self, Past},
     report::{Report, StepOutcome},
-    verdict::Verdict,
 };
 
 const STYLE: &str = include_str!("html/style.css");
@@ -41,29 +41,10 @@ pub fn page(report: &Report, runs: &[Past]) -> String {
         (events(report))
     };
     document(
-        &format!("Drill {}: {}", report.drill, report.verdict.word()),
+        &format!("Drill {}: {}", report.drill, report.word()),
+        STYLE,
         body,
     )
-}
-
-/// Wraps the body of a report into a page with its style.
-pub fn document(title: &str, body: Markup) -> String {
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta name="color-scheme" content="light dark";
-                title { (title) }
-                style { (PreEscaped(STYLE)) }
-            }
-            body { main { (body) } }
-        }
-    };
-    // HTML does not allow these characters, not even escaped.
-    let is_forbidden = |c: char| c.is_control() && !c.is_ascii_whitespace();
-    page.into_string().replace(is_forbidden, "\u{fffd}")
 }
 
 fn application(report: &Report) -> Markup {
@@ -107,11 +88,7 @@ fn px(value: f64) -> String {
 }
 
 fn header(report: &Report) -> Markup {
-    let class = match report.verdict {
-        Verdict::Passed => "ok",
-        Verdict::Failed => "bad",
-        Verdict::Interrupted => "open",
-    };
+    let class = report.outcome.class();
     let sweeps = report
         .checkpoints
         .iter()
@@ -119,7 +96,7 @@ fn header(report: &Report) -> Markup {
     let undecryptable: usize = sweeps.map(|sweep| sweep.failed).sum();
     html! {
         header {
-            h1 { (report.drill) " " span.badge.(class) { (report.verdict.word()) } }
+            h1 { (report.drill) " " span.badge.(class) { (report.word()) } }
             p { (report.description) }
             div.verdict.(class) {
                 (report.headline()) " " (report.counts.encrypts) " ciphertexts, "
@@ -175,6 +152,7 @@ fn figures(report: &Report) -> Markup {
 fn card(measure: &Measure) -> Markup {
     let target = measure.target_in_words();
     let (class, target) = match measure.reached {
+        None if measure.is_unjudged() => ("open", format!("at most {target}: not judged")),
         None => ("none", "no target".to_owned()),
         Some(true) => ("ok", format!("at most {target}: reached")),
         Some(false) => ("bad", format!("at most {target}: MISSED")),
@@ -193,16 +171,6 @@ fn card(measure: &Measure) -> Markup {
     }
 }
 
-/// Returns a table that scrolls if it is too wide.
-pub fn table(class: Option<&str>, heads: &[&str], rows: Markup) -> Markup {
-    html! {
-        div.wide { table class=[class] {
-            @if !heads.is_empty() { thead { tr { @for head in heads { th { (head) } } } } }
-            tbody { (rows) }
-        } }
-    }
-}
-
 /// How the figures changed from run to run, the newest first.
 fn trend(runs: &[Past]) -> Markup {
     let newest = runs
@@ -217,7 +185,7 @@ fn trend(runs: &[Past]) -> Markup {
         @for (run, row) in newest.iter().zip(history::shares(newest)).rev() {
             tr {
                 td { (run.started) }
-                td { (run.verdict.word()) }
+                td { (run.verdict.word(run.outcome)) }
                 @for cell in row {
                     @if let Some((value, share)) = cell {
                         td { (value) i style=(format!("width:{:.0}%", share * 100.0)) {} }
@@ -259,7 +227,9 @@ fn checks(report: &Report) -> Markup {
         html! {
             @for check in checks {
                 tr {
-                    @if check.held { td.mark.ok { "ok" } } @else { td.mark.bad { "FAILED" } }
+                    @if check.held { td.mark.ok { "ok" } } @else {
+                        td.mark.(check.outcome.class()) { (check.outcome.word()) }
+                    }
                     td.name { (check.name.strip_prefix("target: ").unwrap_or(&check.name)) }
                     td.detail { (check.detail) }
                 }
@@ -343,7 +313,10 @@ fn steps(report: &Report) -> Markup {
                 td { (step.number) }
                 td { (time(step.from_ms)) }
                 td { (time(step.to_ms.saturating_sub(step.from_ms))) }
-                td { code { (step.step) } }
+                td {
+                    code { (step.step) }
+                    @if let Some(output) = &step.output { pre.wide { (output) } }
+                }
             }
         }
     };

@@ -2,10 +2,16 @@
 //! carries nothing out.
 
 use kms_types::Region;
-use meridian_local::{layout::Cluster, links::LinkFault, node_key::NodeKey};
+use meridian_local::{
+    fault::FaultRecord, layout::Cluster, links::LinkFault, node_fault::NodeFault,
+    node_key::NodeKey, report::Report,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::timeline::FaultWindow;
+
+/// Faults that one step ends share their end, although the supervisor's times differ this much.
+const SAME_END_MS: u64 = 250;
 
 /// What is wrong with a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,42 +20,6 @@ pub enum Ill {
     Down,
     /// It is frozen.
     Frozen,
-}
-
-/// What is wrong with a node that runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Flaw {
-    /// Its files cannot grow; it ends when it has to write.
-    DiskFull,
-    /// Its clock is wrong.
-    Skewed,
-}
-
-/// What is wrong with a link, at least in one direction or for some of its nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Bad {
-    /// Nothing arrives.
-    Cut,
-    /// Everything arrives late.
-    Slow,
-    /// Some of it is sent again and again.
-    Lossy,
-    /// Little passes.
-    Narrow,
-    /// Key material arrives late.
-    LateKeys,
-}
-
-impl From<LinkFault> for Bad {
-    fn from(fault: LinkFault) -> Self {
-        match fault {
-            LinkFault::Partition => Self::Cut,
-            LinkFault::Delay { .. } => Self::Slow,
-            LinkFault::Loss { .. } => Self::Lossy,
-            LinkFault::Rate { .. } => Self::Narrow,
-            LinkFault::SlowReplication { .. } => Self::LateKeys,
-        }
-    }
 }
 
 /// The two ends of a link, in the order of their names; a Region twice for what is between its own
@@ -66,11 +36,6 @@ impl Link {
             Self(b.clone(), a.clone())
         }
     }
-
-    /// True if the Region is one of its ends.
-    pub fn has(&self, region: &Region) -> bool {
-        self.0 == *region || self.1 == *region
-    }
 }
 
 /// The faults of one drill.
@@ -78,9 +43,9 @@ impl Link {
 pub struct InForce {
     windows: Vec<FaultWindow>,
     nodes: BTreeMap<NodeKey, (Ill, usize)>,
-    flaws: BTreeMap<(NodeKey, Flaw), usize>,
-    links: BTreeMap<(Link, Bad), usize>,
-    calls: Vec<usize>,
+    /// Full or hung.
+    bad_disks: BTreeSet<NodeKey>,
+    cut: BTreeSet<Link>,
 }
 
 impl InForce {
@@ -103,81 +68,59 @@ impl InForce {
         self.close_unused(at_ms);
     }
 
-    /// From now on these nodes have a flaw.
-    pub fn flawed(&mut self, what: String, nodes: &[NodeKey], flaw: Flaw, at_ms: u64) {
-        let window = self.open(what, at_ms);
-        self.flaws
-            .extend(nodes.iter().map(|node| ((node.clone(), flaw), window)));
-        self.close_unused(at_ms);
+    /// The supervisor has injected a fault. It tells [`Self::update`] when that ends.
+    pub fn injected(&mut self, what: String, record: FaultRecord, from_ms: u64) {
+        self.windows.push(FaultWindow {
+            what,
+            from_ms,
+            to_ms: None,
+            fault: Some(record),
+        });
     }
 
-    /// The flaws that `cured` is true of are gone.
-    pub fn cured(&mut self, cured: impl Fn(&NodeKey, Flaw) -> bool, at_ms: u64) {
-        self.flaws.retain(|(node, flaw), _| !cured(node, *flaw));
-        self.close_unused(at_ms);
-    }
-
-    /// The nodes that have this flaw.
-    pub fn with(&self, flaw: Flaw) -> Vec<NodeKey> {
-        self.flaws
-            .keys()
-            .filter(|(_, has)| *has == flaw)
-            .map(|(node, _)| node.clone())
-            .collect()
-    }
-
-    /// From now on these links are bad.
-    pub fn links(
-        &mut self,
-        what: String,
-        links: impl IntoIterator<Item = Link>,
-        bad: Bad,
-        at_ms: u64,
-    ) {
-        let window = self.open(what, at_ms);
-        self.links
-            .extend(links.into_iter().map(|link| ((link, bad), window)));
-        self.close_unused(at_ms);
-    }
-
-    /// From now on calls of clients fail.
-    pub fn calls_fail(&mut self, what: String, at_ms: u64) {
-        let window = self.open(what, at_ms);
-        self.calls.push(window);
-    }
-
-    /// All of them pass again.
-    pub fn calls_pass(&mut self, at_ms: u64) {
-        self.calls.clear();
-        self.close_unused(at_ms);
-    }
-
-    /// The links that `healed` is true of are mended.
-    pub fn healed(&mut self, healed: impl Fn(&Link) -> bool, at_ms: u64) {
-        self.links.retain(|(link, _), _| !healed(link));
-        self.close_unused(at_ms);
+    /// Takes over what the supervisor says. Faults that have just ended did so at `at_ms`.
+    pub fn update(&mut self, records: &[FaultRecord], report: &Report, at_ms: u64) {
+        for window in self.windows.iter_mut().filter(|it| it.to_ms.is_none()) {
+            let Some(fault) = &mut window.fault else {
+                continue;
+            };
+            match records.iter().find(|it| it.id == fault.id) {
+                Some(record) => *fault = record.clone(),
+                None => fault.active = false,
+            }
+            let ended_ms = window.from_ms + fault.lasted_ms;
+            let is_earlier = ended_ms + SAME_END_MS < at_ms;
+            window.to_ms = (!fault.active).then_some(if is_earlier { ended_ms } else { at_ms });
+        }
+        let bad = report
+            .nodes()
+            .filter(|(_, node)| node.disk_full || node.slow_disk == Some(NodeFault::DiskHang));
+        self.bad_disks = bad
+            .map(|(region, node)| NodeKey::new(&region.name, node.id))
+            .collect();
+        let region = |name: &str| name.split('/').next()?.parse().ok();
+        let cut = report
+            .links
+            .iter()
+            .filter(|link| link.fault == LinkFault::Partition);
+        let cut =
+            cut.filter_map(|link| Some(Link::between(&region(&link.from)?, &region(&link.to)?)));
+        self.cut = cut.filter(|link| link.0 != link.1).collect();
     }
 
     fn open(&mut self, what: String, at_ms: u64) -> usize {
         self.windows.push(FaultWindow {
             what,
             from_ms: at_ms,
-            to_ms: None,
+            ..FaultWindow::default()
         });
         self.windows.len() - 1
     }
 
     fn close_unused(&mut self, at_ms: u64) {
-        let nodes = self
-            .nodes
-            .values()
-            .map(|(_, window)| *window)
-            .chain(self.flaws.values().copied());
-        let links = self.links.values().copied();
-        let others = links.chain(self.calls.iter().copied());
-        let used: BTreeSet<usize> = nodes.chain(others).collect();
+        let used: BTreeSet<usize> = self.nodes.values().map(|(_, window)| *window).collect();
         for (number, window) in self.windows.iter_mut().enumerate() {
-            if !used.contains(&number) {
+            if window.fault.is_none() && !used.contains(&number) {
                 window.to_ms.get_or_insert(at_ms);
             }
         }
@@ -194,7 +137,7 @@ impl InForce {
 
     /// True if the node is neither down nor frozen, and can write.
     pub fn is_well(&self, node: &NodeKey) -> bool {
-        !self.nodes.contains_key(node) && !self.flaws.contains_key(&(node.clone(), Flaw::DiskFull))
+        !self.nodes.contains_key(node) && !self.bad_disks.contains(node)
     }
 
     /// The Regions without any node that is well.
@@ -224,17 +167,15 @@ impl InForce {
     /// The links between Regions over which nothing arrives, at least in one direction or between
     /// some nodes.
     pub fn cut(&self) -> BTreeSet<Link> {
-        let cut = self
-            .links
-            .keys()
-            .filter(|(link, bad)| *bad == Bad::Cut && link.0 != link.1);
-        cut.map(|(link, _)| link.clone()).collect()
+        self.cut.clone()
     }
 
     /// True if some link is bad, some node has a flaw, or calls fail: what the supervisor's `heal`
     /// ends.
     pub fn any_to_heal(&self) -> bool {
-        !self.links.is_empty() || !self.flaws.is_empty() || !self.calls.is_empty()
+        self.windows
+            .iter()
+            .any(|it| it.fault.is_some() && it.to_ms.is_none())
     }
 
     /// True if something is in force.
@@ -290,32 +231,6 @@ mod tests {
     }
 
     #[test]
-    fn isolated_region_is_back_when_its_last_link_is() {
-        let [a, b, c]: [Region; 3] =
-            ["us-east-1", "eu-west-1", "ap-southeast-2"].map(|r| r.parse().unwrap());
-        let mut faults = InForce::default();
-        faults.links(
-            "isolate".into(),
-            [Link::between(&a, &b), Link::between(&a, &c)],
-            Bad::Cut,
-            10,
-        );
-        faults.links("delay".into(), [Link::between(&b, &c)], Bad::Slow, 15);
-        assert_eq!(
-            faults.cut(),
-            BTreeSet::from([Link::between(&b, &a), Link::between(&c, &a)])
-        );
-        faults.healed(|link| *link == Link::between(&b, &a), 20);
-        assert_eq!((faults.windows()[0].to_ms, faults.cut().len()), (None, 1));
-        faults.healed(|link| link.has(&a), 30);
-        assert_eq!(
-            (faults.windows()[0].to_ms, faults.windows()[1].to_ms),
-            (Some(30), None)
-        );
-        assert!(faults.any() && faults.cut().is_empty());
-    }
-
-    #[test]
     fn node_that_is_killed_while_frozen_is_down() {
         let mut faults = InForce::default();
         faults.nodes("pause".into(), &[node(1)], Ill::Frozen, 10);
@@ -328,33 +243,32 @@ mod tests {
     }
 
     #[test]
-    fn flaws_have_windows_of_their_own_and_a_full_disk_is_not_well() {
+    fn a_fault_ends_when_the_supervisor_says_so_and_a_region_is_not_cut_off_from_itself() {
+        use serde_json::{from_value, json};
+        let record = |id: u64, active: bool, lasted_ms: u64| -> FaultRecord {
+            from_value(json!({
+                "id": id, "seed": 0, "kind": "node", "fault": "disk-full", "nodes": [],
+                "description": "", "active": active, "lasted_ms": lasted_ms,
+            }))
+            .unwrap()
+        };
+        let cut =
+            |to| json!({ "fault": "partition", "from": "us-east-1/1", "to": to, "way": "both" });
+        let report: Report = from_value(json!({
+            "pid": 1, "data_dir": "", "deployment": "0".repeat(32), "endpoint": "", "regions": [],
+            "links": [cut("us-east-1"), cut("eu-west-1/2")],
+        }))
+        .unwrap();
         let mut faults = InForce::default();
-        faults.flawed("clock".into(), &[node(1), node(2)], Flaw::Skewed, 10);
-        faults.flawed("disk".into(), &[node(1)], Flaw::DiskFull, 15);
-        assert_eq!(
-            (faults.is_well(&node(1)), faults.is_well(&node(2))),
-            (false, true)
-        );
-        faults.cured(|_, flaw| flaw == Flaw::DiskFull, 20);
-        assert_eq!(
-            (faults.windows()[0].to_ms, faults.windows()[1].to_ms),
-            (None, Some(20))
-        );
-        assert!(faults.is_well(&node(1)) && faults.any_to_heal());
-        faults.cured(|_, _| true, 30);
-        assert_eq!((faults.any(), faults.mended_ms()), (false, Some(30)));
-    }
-
-    #[test]
-    fn faults_of_one_link_do_not_end_each_other_and_a_region_is_not_cut_off_from_itself() {
-        let [a, b]: [Region; 2] = ["us-east-1", "eu-west-1"].map(|r| r.parse().unwrap());
-        let mut faults = InForce::default();
-        faults.links("delay".into(), [Link::between(&a, &b)], Bad::Slow, 10);
-        faults.links("loss".into(), [Link::between(&a, &b)], Bad::Lossy, 15);
-        faults.links("inside".into(), [Link::between(&a, &a)], Bad::Cut, 20);
-        assert!(
-            faults.windows().iter().all(|window| window.to_ms.is_none()) && faults.cut().is_empty()
-        );
+        (1..=3).for_each(|id| faults.injected(String::new(), record(id, true, 0), 1_000));
+        let now = [
+            record(1, false, 2_000),
+            record(2, false, 7_990),
+            record(3, true, 8_000),
+        ];
+        faults.update(&now, &report, 9_000);
+        let ends = Vec::from_iter(faults.windows().iter().map(|it| it.to_ms));
+        assert_eq!(ends, [Some(3_000), Some(9_000), None]);
+        assert!(faults.any_to_heal() && faults.cut().len() == 1);
     }
 }

@@ -1,112 +1,42 @@
 //! The checks of drills as JUnit's XML, which every CI shows. Pure: reports in, a text out.
 
-use std::fmt::Write;
+use meridian_report::junit::{self, TestCase, TestSuite};
 
-use crate::{report::Report, verdict::Verdict};
+use crate::report::Report;
 
 /// One test suite for each report, one test case for each check.
 pub fn xml(reports: &[Report]) -> String {
-    let mut suites = String::new();
-    reports.iter().for_each(|report| suite(&mut suites, report));
-    let tests: usize = reports.iter().map(|report| report.checks.len()).sum();
-    let failures: usize = reports.iter().map(failures).sum();
-    let errors: usize = reports.iter().map(errors).sum();
-    format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
-         <testsuites name=\"meridian drill\" tests=\"{tests}\" failures=\"{failures}\" \
-         errors=\"{errors}\">\n\
-         {suites}</testsuites>\n"
-    )
+    junit::render("meridian drill", &Vec::from_iter(reports.iter().map(suite)))
 }
 
-/// What ended the drill by a signal is no finding about the cluster.
-fn errors(report: &Report) -> usize {
-    match report.verdict {
-        Verdict::Interrupted => report.failed().count(),
-        Verdict::Passed | Verdict::Failed => 0,
-    }
-}
-
-fn failures(report: &Report) -> usize {
-    report.failed().count() - errors(report)
-}
-
-fn suite(out: &mut String, report: &Report) {
-    let seconds = |ms: u64| format!("{:.3}", ms as f64 / 1_000.0);
-    let _ = writeln!(
-        out,
-        "<testsuite name=\"{}\" tests=\"{}\" failures=\"{}\" errors=\"{}\" skipped=\"0\" \
-         time=\"{}\" timestamp=\"{}\">",
-        escaped(&report.drill),
-        report.checks.len(),
-        failures(report),
-        errors(report),
-        seconds(report.end_ms),
-        escaped(report.started.trim_end_matches('Z'))
-    );
-    let _ = writeln!(out, "<properties>");
+fn suite(report: &Report) -> TestSuite {
     let about = report.about().into_iter();
     let about = about.map(|(name, value)| (name.to_lowercase(), value));
     let figures = report.measures.iter();
     let figures = figures.map(|m| (m.full_name(), m.in_words(m.value)));
-    for (name, value) in about.chain(figures) {
-        let _ = writeln!(
-            out,
-            "<property name=\"{}\" value=\"{}\"/>",
-            escaped(&name),
-            escaped(&value)
-        );
+    let case = |name, verdict, detail: &str| TestCase {
+        name,
+        seconds: 0.0,
+        verdict,
+        detail: detail.to_owned(),
+    };
+    let checks = report
+        .checks
+        .iter()
+        .map(|it| case(it.name.clone(), Some(it.outcome), &it.detail));
+    let unjudged = report
+        .not_judged
+        .iter()
+        .map(|name| case(format!("target: {name}"), None, "the outage was shortened"));
+    TestSuite {
+        name: report.drill.clone(),
+        class: format!("drill.{}", report.drill),
+        seconds: report.end_ms as f64 / 1_000.0,
+        timestamp: Some(report.started.trim_end_matches('Z').to_owned()),
+        properties: about.chain(figures).collect(),
+        cases: checks.chain(unjudged).collect(),
+        output: format!("{} {}", report.word(), report.headline()),
     }
-    let _ = writeln!(out, "</properties>");
-    for check in &report.checks {
-        let name = escaped(&check.name);
-        let class = escaped(&format!("drill.{}", report.drill));
-        let _ = write!(
-            out,
-            "<testcase classname=\"{class}\" name=\"{name}\" time=\"0\""
-        );
-        let detail = escaped(&check.detail);
-        let element = match report.verdict {
-            Verdict::Interrupted => "error",
-            Verdict::Passed | Verdict::Failed => "failure",
-        };
-        let _ = match check.held {
-            true => writeln!(out, "/>"),
-            false => writeln!(
-                out,
-                "><{element} message=\"{name}\">{detail}</{element}></testcase>"
-            ),
-        };
-    }
-    let _ = writeln!(
-        out,
-        "<system-out>{} {}</system-out>\n</testsuite>",
-        report.verdict.word(),
-        escaped(&report.headline())
-    );
-}
-
-/// Text as XML may contain it. Unlike HTML it has no name for an apostrophe that all parsers know,
-/// and breaks of lines in attributes would become blanks.
-pub fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\n' | '\t' | '\r' => {
-                let _ = write!(out, "&#{};", character as u32);
-            }
-            // Not allowed in XML 1.0 at all.
-            other if other.is_control() || matches!(other, '\u{fffe}' | '\u{ffff}') => {
-                out.push('\u{fffd}');
-            }
-            other => out.push(other),
-        }
-    }
-    out
 }
 
 #[cfg(test)]
@@ -128,17 +58,12 @@ mod tests {
     }
 
     #[test]
-    fn interrupted_drill_is_an_error_and_no_failure() {
-        let report = Report {
-            verdict: Verdict::Interrupted,
-            ..report()
-        };
+    fn an_inconclusive_check_is_an_error_and_control_characters_are_replaced() {
+        let mut report = report();
+        report.checks[1].outcome = meridian_report::Verdict::Inconclusive;
+        report.checks[1].detail = "a\u{1b}[31m\n<".into();
         let xml = xml(&[report]);
-        assert!(xml.contains("failures=\"0\" errors=\"1\"") && xml.contains("<error "));
-    }
-
-    #[test]
-    fn control_characters_do_not_break_the_document() {
-        assert_eq!(escaped("a\u{1b}[31m\n<"), "a\u{fffd}[31m&#10;&lt;");
+        assert!(xml.contains("failures=\"0\" errors=\"1\""), "{xml}");
+        assert!(xml.contains(">a\u{fffd}[31m\n&lt;</error>"), "{xml}");
     }
 }

@@ -20,10 +20,12 @@ use crate::{
     callers::{Callers, text},
     keys::{DrillKey, Keys},
     observer::Sealed,
+    requests::RequestKind,
 };
 
-/// Operations of one home Region under way at once.
-const IN_FLIGHT: usize = 32;
+/// Operations of one home Region under way at once. At the default rate, this covers the timeout of
+/// a request, so clients keep trying while a Region is silent.
+const IN_FLIGHT: usize = 64;
 /// How long a client leaves a Region alone that did not answer.
 const AVOID: Duration = Duration::from_secs(1);
 /// How often single-Region keys are used.
@@ -56,6 +58,7 @@ impl Load {
                 home: home.clone(),
                 drill: drill.to_owned(),
                 avoid_until: Mutex::default(),
+                newest: Mutex::default(),
             });
             tasks.spawn(drive(client, rate, seed.wrapping_add(number), stop.clone()));
         }
@@ -122,6 +125,8 @@ struct HomeClient {
     drill: String,
     route: Vec<Region>,
     avoid_until: Mutex<BTreeMap<Region, Instant>>,
+    /// Its newest ciphertext under a multi-Region key.
+    newest: Mutex<Option<Arc<Sealed>>>,
 }
 
 impl HomeClient {
@@ -145,42 +150,51 @@ impl HomeClient {
     }
 
     async fn operate(&self, draw: Draw) {
-        let begin = Instant::now();
         let encrypted = self.encrypt(&draw).await;
-        // A single-Region key has nowhere else to go: its outages say nothing of failover.
-        if draw.key.multi_region {
-            let served_by = encrypted.as_ref().map(|(region, _)| region);
-            self.callers
-                .observer
-                .operated(&self.home, served_by, begin.elapsed());
+        if !draw.key.multi_region {
+            return;
         }
-        let Some((region, sealed)) = encrypted else {
-            return self
-                .callers
-                .observer
-                .count(|counts| match draw.key.multi_region {
-                    true => counts.failed_operations += 1,
-                    false => counts.unavailable_single_region += 1,
-                });
+        let (kind, sealed) = {
+            let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+            match encrypted {
+                Some(sealed) => (RequestKind::Decrypt, Some(newest.insert(sealed).clone())),
+                // An outage of Encrypt must not hide one of Decrypt.
+                None => (RequestKind::DecryptEarlier, newest.clone()),
+            }
         };
-        if draw.key.multi_region {
-            self.decrypt_elsewhere(&draw, &region, &sealed).await;
+        if let Some(sealed) = sealed {
+            self.decrypt_elsewhere(kind, &draw, &sealed).await;
         }
     }
 
     /// Tries home, then the other Regions, as far as the key goes.
-    async fn encrypt(&self, draw: &Draw) -> Option<(Region, Arc<Sealed>)> {
-        let reachable = self
-            .route_now()
-            .into_iter()
-            .filter(|region| draw.key.regions.contains(region));
-        for region in reachable.collect::<Vec<_>>() {
+    async fn encrypt(&self, draw: &Draw) -> Option<Arc<Sealed>> {
+        let began = Instant::now();
+        let mut errors = Vec::new();
+        let mut encrypted = None;
+        let mut route = self.route_now();
+        route.retain(|region| draw.key.regions.contains(region));
+        for region in route {
             match self.encrypt_in(&region, draw).await {
-                Ok(sealed) => return Some((region, sealed)),
-                Err(error) => self.judge(&region, "Encrypt", &error, draw),
+                Ok(sealed) => {
+                    encrypted = Some(sealed);
+                    break;
+                }
+                Err(error) => {
+                    self.judge(&region, "Encrypt", &error, &draw.key.id);
+                    errors.push((region, error.code));
+                }
             }
         }
-        None
+        let kind = match draw.key.multi_region {
+            true => RequestKind::Encrypt,
+            false => RequestKind::EncryptSingleRegion,
+        };
+        let served_by = encrypted.as_ref().map(|sealed| &sealed.region);
+        self.callers
+            .observer
+            .record(kind, &self.home, began, served_by, errors);
+        encrypted
     }
 
     async fn encrypt_in(&self, region: &Region, draw: &Draw) -> Result<Arc<Sealed>, CallFailure> {
@@ -206,7 +220,10 @@ impl HomeClient {
     }
 
     /// What one Region returned must open in another at once (invariant C1).
-    async fn decrypt_elsewhere(&self, draw: &Draw, sealed_in: &Region, sealed: &Sealed) {
+    async fn decrypt_elsewhere(&self, kind: RequestKind, draw: &Draw, sealed: &Sealed) {
+        let began = Instant::now();
+        let observer = &self.callers.observer;
+        let sealed_in = &sealed.region;
         let mut others: Vec<Region> = self
             .route
             .iter()
@@ -217,36 +234,41 @@ impl HomeClient {
         // ago comes last.
         let chosen = draw.other % others.len().max(1);
         others.rotate_left(chosen);
+        // It may be the only Region that is left.
+        others.push(sealed_in.clone());
+        let mut errors = Vec::new();
         let avoided = self.avoided();
         others.sort_by_key(|region| avoided.contains(region));
         // One that opens it is enough here: the checks ask every Region.
         for region in &others {
             match open(&self.callers, region, sealed).await {
                 Ok(()) => {
-                    return self
-                        .callers
-                        .observer
-                        .count(|counts| counts.cross_region_decrypts += 1);
+                    observer.count(|counts| {
+                        counts.cross_region_decrypts += u64::from(region != sealed_in)
+                    });
+                    return observer.record(kind, &self.home, began, Some(region), errors);
                 }
-                Err(Unopened::Call(error)) => self.judge(region, "Decrypt", &error, draw),
+                Err(Unopened::Call(error)) => {
+                    self.judge(region, "Decrypt", &error, &sealed.key);
+                    errors.push((region.clone(), error.code));
+                }
                 Err(Unopened::WrongPlaintext) => {
-                    let text = format!(
-                        "{region} decrypted a ciphertext from {sealed_in} to the wrong \
-                             plaintext"
-                    );
-                    return self.callers.observer.violation(text);
+                    observer.violation(format!(
+                        "{region} decrypted a ciphertext from {sealed_in} to the wrong plaintext"
+                    ));
+                    break;
                 }
             }
         }
+        observer.record(kind, &self.home, began, None, errors);
     }
 
     /// A Region may be away; it may not deny what it must be able to do.
-    fn judge(&self, region: &Region, operation: &str, error: &CallFailure, draw: &Draw) {
+    fn judge(&self, region: &Region, operation: &str, error: &CallFailure, key: &str) {
         // An SDK repeats this one, and so it counts as transient. But whoever is called here is a
         // member and must hold the material already (C1).
         let denied = !is_transient(error) || error.code == "KeyUnavailableException";
         if denied && !self.callers.observer.is_stale(region) {
-            let key = &draw.key.id;
             self.callers.observer.violation(format!(
                 "{operation} under `{key}` in {region} was refused: {error}"
             ));

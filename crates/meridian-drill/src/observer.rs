@@ -3,20 +3,23 @@
 //!
 //! Knows nothing of what should have happened; the checks judge what it saw.
 
-use kms_os::system;
+use kms_os::{system, table::escape_text};
 use kms_types::{Region, Timestamp};
 use serde::Serialize;
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
+    io,
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use crate::{
-    latency::Sample,
     recovery::Successes,
+    requests::{self, ClientRequest, RequestKind},
+    stalls::{Overrun, Stall, StallMonitor},
     terminal::{Paint, RegionView, Terminal, View},
     timeline::Event,
 };
@@ -71,10 +74,8 @@ struct Seen {
     events: Vec<Event>,
     sealed: Vec<Arc<Sealed>>,
     counts: Counts,
-    /// Operations by the Region that the client is at home in.
-    operations: BTreeMap<Region, Vec<Sample>>,
-    /// When a shared change was acknowledged, of those that are asked for all the time.
-    changed: Vec<u64>,
+    /// In the order of their ends.
+    requests: Vec<ClientRequest>,
     /// Nodes that are ready, and all nodes.
     probed: BTreeMap<Region, (usize, usize)>,
     violations: Vec<String>,
@@ -88,6 +89,7 @@ pub struct Observer {
     began: Timestamp,
     seen: Mutex<Seen>,
     terminal: Terminal,
+    machine: StallMonitor,
     /// What takes long and has no events of its own, in words.
     doing: Mutex<String>,
     /// The drill and its step.
@@ -108,8 +110,28 @@ impl Observer {
             began: system::now(),
             seen: Mutex::default(),
             terminal: Terminal::new(paint),
+            machine: StallMonitor::default(),
             doing: Mutex::default(),
             title: Mutex::default(),
+        }
+    }
+
+    /// Starts measuring stalls of the processors, and of the disk of `directory`.
+    pub fn watch_machine(&self, directory: &Path) -> io::Result<()> {
+        self.machine.start(self.begin, directory)
+    }
+
+    /// Returns the stalls of the machine so far.
+    pub fn stalls(&self) -> Vec<Stall> {
+        self.machine.stalls()
+    }
+
+    /// Describes a time limit that began at `from_ms` and has just run out.
+    pub fn overrun_since(&self, from_ms: u64) -> Overrun {
+        Overrun {
+            from_ms,
+            to_ms: self.now_ms(),
+            excess_ms: None,
         }
     }
 
@@ -136,7 +158,7 @@ impl Observer {
     pub fn event(&self, text: impl Into<String>) -> u64 {
         let event = Event {
             at_ms: self.now_ms(),
-            event: text.into(),
+            event: escape_text(&text.into()),
         };
         self.terminal.event(event.at_ms, &event.event);
         let at_ms = event.at_ms;
@@ -168,22 +190,16 @@ impl Observer {
         let at_ms = self.now_ms();
         let seen = self.seen();
         let region = |(name, (ready, nodes)): (&Region, &(usize, usize))| {
-            let operations = seen.operations.get(name).map(Vec::as_slice);
-            let mut served = operations
-                .unwrap_or_default()
+            let served = seen
+                .requests
                 .iter()
                 .rev()
-                .filter(|sample| sample.served)
-                .map(|sample| at_ms.saturating_sub(sample.at_ms))
-                .take_while(|ago_ms| *ago_ms < RECENT_MS)
-                .peekable();
-            let last = served.peek().copied();
-            // Nobody was served lately, or ever: only then the whole list is looked at.
-            let silent_ms = last.or_else(|| {
-                let mut all = operations.unwrap_or_default().iter().rev();
-                let last = all.find(|sample| sample.served)?;
-                Some(at_ms.saturating_sub(last.at_ms))
-            });
+                .filter(|it| {
+                    it.kind == RequestKind::Decrypt && it.home == *name && it.served_by.is_some()
+                })
+                .map(|it| at_ms.saturating_sub(it.to_ms));
+            let silent_ms = served.clone().next();
+            let served = served.take_while(|ago_ms| *ago_ms < RECENT_MS);
             RegionView {
                 name: name.clone(),
                 ready: *ready,
@@ -193,11 +209,15 @@ impl Observer {
             }
         };
         let counts = &seen.counts;
+        let changed = seen.requests.iter().rfind(|it| match it.kind {
+            RequestKind::Change => it.served_by.is_some(),
+            kind => kind == RequestKind::ChangeWithheld,
+        });
         View {
             at_ms,
             title: text(&self.title),
             regions: seen.probed.iter().map(region).collect(),
-            changes_silent_ms: seen.changed.last().map(|last| at_ms.saturating_sub(*last)),
+            changes_silent_ms: changed.map(|last| at_ms.saturating_sub(last.to_ms)),
             calls: format!(
                 "{} ciphertexts, {} calls served by another Region, {} by none{}",
                 counts.encrypts,
@@ -222,29 +242,31 @@ impl Observer {
         sealed
     }
 
-    /// An operation of a client at home in `home` ended after `took`, served by a Region or by
-    /// none.
-    pub fn operated(&self, home: &Region, served_by: Option<&Region>, took: Duration) {
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let sample = Sample {
-            at_ms: self.now_ms(),
-            took_us,
-            served: served_by.is_some(),
-        };
+    /// Records a client's request that has just ended.
+    pub fn record(
+        &self,
+        kind: RequestKind,
+        home: &Region,
+        began: Instant,
+        served_by: Option<&Region>,
+        errors: Vec<(Region, String)>,
+    ) {
         let mut seen = self.seen();
-        seen.operations
-            .entry(home.clone())
-            .or_default()
-            .push(sample);
-        if served_by.is_some_and(|served_by| served_by != home) {
-            seen.counts.failovers += 1;
+        let request = ClientRequest {
+            kind,
+            home: home.clone(),
+            to_ms: self.now_ms(),
+            took_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
+            served_by: served_by.cloned(),
+            errors,
+        };
+        match (kind, served_by) {
+            (RequestKind::Encrypt, Some(region)) if region != home => seen.counts.failovers += 1,
+            (RequestKind::EncryptSingleRegion, None) => seen.counts.unavailable_single_region += 1,
+            (_, None) if request.can_fail_over() => seen.counts.failed_operations += 1,
+            _ => {}
         }
-    }
-
-    /// A shared change was acknowledged, or none was asked for.
-    pub fn changed(&self) {
-        let at_ms = self.now_ms();
-        self.seen().changed.push(at_ms);
+        seen.requests.push(request);
     }
 
     /// So many of a Region's nodes say that they serve.
@@ -319,50 +341,24 @@ impl Observer {
         self.seen().events.clone()
     }
 
-    /// Every operation so far, by the Region that its client is at home in.
-    pub fn operations(&self) -> BTreeMap<Region, Vec<Sample>> {
-        self.seen().operations.clone()
+    /// Every request so far.
+    pub fn requests(&self) -> Vec<ClientRequest> {
+        self.seen().requests.clone()
     }
 
     /// When clients and shared changes were served.
     pub fn successes(&self) -> Successes {
-        let seen = self.seen();
-        let served = |samples: &Vec<Sample>| {
-            let served = samples.iter().filter(|sample| sample.served);
-            sorted(served.map(|sample| sample.at_ms).collect())
-        };
-        Successes {
-            calls: seen
-                .operations
-                .iter()
-                .map(|(home, samples)| (home.clone(), served(samples)))
-                .collect(),
-            changes: sorted(seen.changed.clone()),
-        }
+        requests::successes(&self.seen().requests)
     }
 
     /// For the clients of each Region: the longest time without a success that reaches into
     /// `from_ms..to_ms`.
     pub fn longest_gaps(&self, from_ms: u64, to_ms: u64) -> BTreeMap<Region, Gap> {
-        let operations = self.operations();
-        let served = |samples: Vec<Sample>| {
-            samples
-                .into_iter()
-                .filter(|s| s.served)
-                .map(|s| s.at_ms)
-                .collect()
-        };
-        operations
-            .into_iter()
-            .map(|(home, samples)| (home, longest_gap(served(samples), from_ms, to_ms)))
+        let calls = self.successes().calls.into_iter();
+        calls
+            .map(|(home, times)| (home, longest_gap(times, from_ms, to_ms)))
             .collect()
     }
-}
-
-/// Tasks note their times one after the other, and not always in order.
-fn sorted(mut times: Vec<u64>) -> Vec<u64> {
-    times.sort_unstable();
-    times
 }
 
 /// A stretch without any success.
@@ -439,16 +435,13 @@ mod tests {
         let observer = Observer::default();
         let home = "us-east-1".parse().unwrap();
         let other = "eu-west-1".parse().unwrap();
-        observer.operated(&home, Some(&home), Duration::ZERO);
-        observer.operated(&home, Some(&other), Duration::ZERO);
-        observer.operated(&home, None, Duration::ZERO);
-        assert_eq!(observer.counts().failovers, 1);
-        assert_eq!(
-            observer.operations()[&home]
-                .iter()
-                .filter(|sample| sample.served)
-                .count(),
-            2
-        );
+        for served_by in [Some(&home), Some(&other), None] {
+            for kind in [RequestKind::Encrypt, RequestKind::Decrypt] {
+                observer.record(kind, &home, Instant::now(), served_by, Vec::new());
+            }
+        }
+        let counts = observer.counts();
+        assert_eq!((counts.failovers, counts.failed_operations), (1, 2));
+        assert_eq!(observer.successes().calls[&home].len(), 2);
     }
 }

@@ -100,6 +100,25 @@ pub fn assign(definition: &Definition, regions: &[Region]) -> Result<Parts, Setu
     Ok(assigned)
 }
 
+/// Checks that a cluster has every Region that the definition names. `all` includes the witness.
+pub fn check(definition: &Definition, data: &[Region], all: &[Region]) -> Result<(), SetupError> {
+    let parts = assign(definition, data)?;
+    let names: Vec<&str> = all.iter().map(Region::as_str).collect();
+    let is_unknown =
+        |place: &&Place| !parts.contains_key(place.as_str()) && !names.contains(&place.as_str());
+    for written in definition.steps() {
+        if let Some(place) = written.step.places().into_iter().find(is_unknown) {
+            return Err(SetupError::UnknownRegion {
+                line: written.line,
+                place: place.clone(),
+                known: names.join(", "),
+            });
+        }
+    }
+    let led_by = definition.load.led_by.as_ref().filter(is_unknown);
+    led_by.map_or(Ok(()), |place| Err(SetupError::NoRegion(place.clone())))
+}
+
 /// The Region that a definition means: one of its parts, or a Region by its own name.
 pub fn find(parts: &Parts, environment: &Ground, place: &Place) -> Result<Region, SetupError> {
     let region = parts

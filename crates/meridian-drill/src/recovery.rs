@@ -215,6 +215,7 @@ mod tests {
             what,
             from_ms,
             to_ms,
+            fault: None,
         }
     }
 

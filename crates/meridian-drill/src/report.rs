@@ -5,20 +5,23 @@ mod headline;
 mod text;
 
 use meridian_local::seen_calls::ClientTally;
+use meridian_report::Verdict;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 use crate::{
     application::ApplicationReport,
-    checks::{Check, Checks},
+    checks::Check,
     conditions::{Load, Machine, Program, Run},
     definition::Definition,
+    error::Error,
     figures::{Figures, Measure, Rpo, Unit},
     latency::Series,
     observer::{Counts, Gap, Observer},
     recovery::Disturbance,
+    stalls::Stall,
     timeline::{Event, FaultWindow},
-    verdict::Verdict,
+    verdict::RunStatus,
     verify::Sweep,
 };
 
@@ -72,7 +75,13 @@ pub struct Report {
     /// Every check.
     pub checks: Vec<Check>,
     /// The result in one word.
-    pub verdict: Verdict,
+    pub verdict: RunStatus,
+    /// The worst outcome of any check. Unlike `verdict`, it can be inconclusive.
+    pub outcome: Verdict,
+    /// The targets that were not judged, because `--quick` or `--duration` shortened the outage.
+    pub not_judged: Vec<String>,
+    /// When the machine itself was too slow.
+    pub stalls: Vec<Stall>,
     /// True if every check held.
     pub passed: bool,
     /// Why the drill ended before its last step did.
@@ -137,6 +146,9 @@ pub struct StepRun {
     pub to_ms: u64,
     /// How.
     pub outcome: StepOutcome,
+    /// The end of what the command of a `run` step has printed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<String>,
 }
 
 /// How a step ended.
@@ -154,6 +166,11 @@ pub enum StepOutcome {
 }
 
 impl Report {
+    /// The result in one word.
+    pub fn word(&self) -> &'static str {
+        self.verdict.word(Some(self.outcome))
+    }
+
     /// The checks that did not hold.
     pub fn failed(&self) -> impl Iterator<Item = &Check> {
         self.checks.iter().filter(|check| !check.held)
@@ -171,11 +188,19 @@ impl Report {
         definition: &Definition,
         run: &Run,
         observer: &Observer,
-        verdict: Verdict,
-        reason: String,
+        failure: &Error,
     ) -> Self {
-        let mut checks = Checks::default();
-        checks.add("every step is carried out", false, &reason);
+        let name = "every step is carried out";
+        let reason = failure.explain();
+        let stalls = observer.stalls();
+        let overrun = failure.is_timeout().then(|| observer.overrun_since(0));
+        let (verdict, check) = match failure.is_interrupt() {
+            true => (RunStatus::Interrupted, Check::inconclusive(name, &reason)),
+            false => (
+                RunStatus::Failed,
+                Check::new(name, false, &reason).unless_stalled(overrun, &stalls),
+            ),
+        };
         Self {
             version: VERSION,
             drill: definition.name.clone(),
@@ -196,7 +221,10 @@ impl Report {
             rpo: Rpo::default(),
             counts: observer.counts(),
             checkpoints: Vec::new(),
-            checks: checks.into_list(),
+            outcome: check.outcome,
+            checks: vec![check],
+            not_judged: Vec::new(),
+            stalls,
             verdict,
             passed: false,
             stopped: Some(reason),
@@ -215,7 +243,7 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::checks::Checks;
 
     #[test]
     fn check_without_problems_holds() {

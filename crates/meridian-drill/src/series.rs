@@ -196,7 +196,7 @@ impl Series {
              undecryptable\n  {acknowledged} acknowledged changes, {missing} missing"
         );
         for seed in &summary.failed_seeds {
-            let _ = writeln!(text, "  FAILED with seed {seed}");
+            let _ = writeln!(text, "  not passed with seed {seed}");
         }
         text
     }

@@ -334,6 +334,7 @@ impl Site {
                 Err("it would leave a key behind".to_owned())
             }
             Step::Hold(_)
+            | Step::Run(_)
             | Step::TransferLeader(_)
             | Step::Probe(_)
             | Step::Promote(_)

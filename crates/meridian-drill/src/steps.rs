@@ -5,8 +5,8 @@ mod calling;
 mod checking;
 mod clock_jump;
 mod disks;
+mod faults;
 mod final_checks;
-mod flaws;
 mod key_stop;
 mod links;
 mod processes;
@@ -15,9 +15,12 @@ mod rebuilding;
 mod recovery;
 mod replacement;
 mod rotation;
+mod runbook;
 mod storm;
 mod succession;
 mod waiting;
+
+use meridian_local::node_fault::NodeFault;
 
 use crate::{context::Context, definition::Step, error::Error};
 
@@ -27,6 +30,9 @@ impl Context<'_> {
         match step {
             Step::Hold(time) => {
                 tokio::time::sleep(time.duration().mul_f64(self.pace)).await;
+                if self.pace < 1.0 {
+                    self.findings.shortened_holds.push(self.observer.now_ms());
+                }
                 Ok(())
             }
             Step::Kill(aim) => self.kill(aim).await,
@@ -43,10 +49,28 @@ impl Context<'_> {
             Step::Rate(rate) => self.rate(rate).await,
             Step::SlowReplication(slow) => self.slow_replication(slow).await,
             Step::Latency(latencies) => self.latency(latencies).await,
-            Step::DiskFull(aim) => self.disk_full(aim).await,
+            Step::DiskFull(aim) => self.node_fault(aim, NodeFault::DiskFull).await,
+            Step::DiskHang(aim) => self.node_fault(aim, NodeFault::DiskHang).await,
+            Step::DiskSlow(slow) => {
+                let delay_ms = slow.by.as_ms();
+                self.node_fault(&slow.of, NodeFault::DiskSlow { delay_ms })
+                    .await
+            }
             Step::DiskFree(aim) => self.disk_free(aim).await,
-            Step::FailCalls(fail) => self.fail_calls(fail).await,
-            Step::Skew(skew) => self.skew(skew).await,
+            Step::FailCalls(it) => {
+                self.call_fault(&it.regions, it.seed, |regions| it.to_fault(regions))
+                    .await
+            }
+            Step::EventualConsistency(it) => {
+                self.call_fault(&it.regions, None, |regions| it.to_fault(regions))
+                    .await
+            }
+            Step::HealStep(number) => self.heal_step(*number).await,
+            Step::Run(run) => self.run_command(run).await,
+            Step::Skew(skew) => {
+                let skew_ms = skew.by.0.ms;
+                self.node_fault(&skew.of, NodeFault::Skew { skew_ms }).await
+            }
             Step::JumpClocks(jump) => self.jump_clocks(jump).await,
             Step::Probe(probe) => self.probe(probe).await,
             Step::Heal(places) => self.heal(places).await,

@@ -10,6 +10,8 @@ use std::{
 
 pub use view::{RegionView, View};
 
+/// Longer events are wrapped and cut. The report has all of them.
+const MAX_EVENT_BYTES: usize = 200;
 const PLAIN: &str = "\x1b[0m";
 
 /// Standard error of this process.
@@ -104,7 +106,11 @@ impl Terminal {
 
     /// A line that stays.
     pub fn event(&self, at_ms: u64, text: &str) {
-        self.write(&format!("{}\n", line(self.paint, at_ms, text)), 0);
+        let text = match text.len() > MAX_EVENT_BYTES {
+            true => meridian_report::text::brief(text, "    "),
+            false => text.to_owned(),
+        };
+        self.write(&format!("{}\n", line(self.paint, at_ms, &text)), 0);
     }
 
     /// The lines that live; nothing where nobody looks.

@@ -12,7 +12,7 @@ pub struct Event {
 }
 
 /// A fault and its time.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct FaultWindow {
     /// In words.
     pub what: String,
@@ -20,4 +20,7 @@ pub struct FaultWindow {
     pub from_ms: u64,
     /// Its end; absent while it is in force.
     pub to_ms: Option<u64>,
+    /// The fault as `meridian local faults` lists it. Absent for faults of processes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<meridian_local::fault::FaultRecord>,
 }

@@ -1,37 +1,27 @@
-//! What a drill says in one word.
+//! The field `verdict` of a report, whose values are older than [`Verdict::Inconclusive`].
 
+use meridian_report::Verdict;
 use serde::{Deserialize, Serialize};
 
-use crate::terminal::Colour;
-
-/// The one word.
+/// How a run ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Verdict {
-    /// Every check held, and every target was reached.
+pub enum RunStatus {
+    /// Every check held.
     Passed,
-    /// Some were not.
+    /// A check failed, or was inconclusive.
     Failed,
-    /// A signal ended it before everything was looked at.
+    /// A signal ended it before everything was checked.
     Interrupted,
 }
 
-impl Verdict {
-    /// As reports show it.
-    pub fn word(self) -> &'static str {
+impl RunStatus {
+    /// Returns the word that reports show. Reports of earlier versions have no `outcome`.
+    pub fn word(self, outcome: Option<Verdict>) -> &'static str {
         match self {
-            Self::Passed => "PASSED",
-            Self::Failed => "FAILED",
+            Self::Passed => Verdict::Passed.word(),
+            Self::Failed => outcome.unwrap_or(Verdict::Failed).word(),
             Self::Interrupted => "INTERRUPTED",
-        }
-    }
-
-    /// Its colour.
-    pub fn colour(self) -> Colour {
-        match self {
-            Self::Passed => Colour::Good,
-            Self::Failed => Colour::Bad,
-            Self::Interrupted => Colour::Doubtful,
         }
     }
 }

@@ -6,7 +6,10 @@ use kms_types::Region;
 use meridian_local::client::is_transient;
 use serde::Serialize;
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -32,7 +35,9 @@ pub struct Sweep {
     pub decrypts: usize,
     /// Decrypts that gave no plaintext or the wrong one.
     pub failed: usize,
-    /// The first of them, in words.
+    /// Those of them that no node responded to.
+    pub unanswered: usize,
+    /// The first failures, in words.
     pub failures: Vec<String>,
 }
 
@@ -48,8 +53,10 @@ pub async fn sweep(callers: &Callers, sealed: Vec<Arc<Sealed>>, live: &[Region])
     });
     let pairs: Vec<_> = pairs.collect();
     let all = pairs.len();
+    // One failure decides the check. Waiting for each of the others would take hours.
+    let is_patient = &AtomicBool::new(true);
     let mut results = stream::iter(pairs)
-        .map(|(sealed, region)| async move { persist(callers, &region, &sealed).await })
+        .map(|(sealed, region)| async move { persist(callers, &region, &sealed, is_patient).await })
         .buffer_unordered(AT_ONCE);
     let mut sweep = Sweep {
         ciphertexts,
@@ -60,8 +67,10 @@ pub async fn sweep(callers: &Callers, sealed: Vec<Arc<Sealed>>, live: &[Region])
         callers
             .observer
             .doing(format!("; decrypting {} of {all}", sweep.decrypts));
-        if let Err(failure) = result {
+        if let Err((failure, is_unanswered)) = result {
+            sweep.unanswered += usize::from(is_unanswered);
             sweep.failed += 1;
+            is_patient.store(false, Relaxed);
             sweep.failures.push(failure);
             sweep.failures.truncate(MOST_LISTED);
         }
@@ -71,7 +80,13 @@ pub async fn sweep(callers: &Callers, sealed: Vec<Arc<Sealed>>, live: &[Region])
     sweep
 }
 
-async fn persist(callers: &Callers, region: &Region, sealed: &Sealed) -> Result<(), String> {
+/// An error has its description, and whether there was no response.
+async fn persist(
+    callers: &Callers,
+    region: &Region,
+    sealed: &Sealed,
+    is_patient: &AtomicBool,
+) -> Result<(), (String, bool)> {
     let until = Instant::now() + PATIENCE;
     let about = || {
         format!(
@@ -83,12 +98,21 @@ async fn persist(callers: &Callers, region: &Region, sealed: &Sealed) -> Result<
         match open(callers, region, sealed).await {
             Ok(()) => return Ok(()),
             // Never repeated: what was wrong once stays a finding, whatever the next attempt says.
-            Err(Unopened::WrongPlaintext) => return Err(format!("{}: wrong plaintext", about())),
-            Err(Unopened::Call(error)) if is_transient(&error) && Instant::now() < until => {
+            Err(Unopened::WrongPlaintext) => {
+                return Err((format!("{}: wrong plaintext", about()), false));
+            }
+            Err(Unopened::Call(error))
+                if is_transient(&error) && is_patient.load(Relaxed) && Instant::now() < until =>
+            {
                 callers.observer.count(|counts| counts.retries += 1);
                 tokio::time::sleep(PAUSE).await;
             }
-            Err(Unopened::Call(error)) => return Err(format!("{}: {error}", about())),
+            Err(Unopened::Call(error)) => {
+                return Err((
+                    format!("{}: {error}", about()),
+                    matches!(error.status, 0 | 503),
+                ));
+            }
         }
     }
 }

@@ -2,9 +2,13 @@
 //! or after. With the second a lost answer is rehearsed, and with it whether a program may send its
 //! request again.
 
+mod injector;
+mod options;
 mod selection;
 
-pub use selection::{Asked, Selection, check_operations, operation};
+pub use injector::{CallFaults, Disconnected, InjectedError, befall};
+pub use options::{ConsistencyOptions, FailCallsOptions, RegionName};
+pub use selection::{AliasTarget, Asked, Selection, key_name};
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -53,6 +57,31 @@ pub enum Outcome {
     Disconnect,
     /// No answer for as long as the client waits.
     Silence,
+    /// A response that ignores recent changes.
+    EventualConsistency {
+        /// For how long a change is hidden, in microseconds.
+        delay_us: u64,
+        /// From how many requests that depend on it, at most.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        requests: Option<u32>,
+        /// Whether every second one sees it.
+        alternate: bool,
+    },
+}
+
+impl CallFault {
+    /// Returns a fault that affects all of `calls` before they take effect, until it is healed.
+    pub fn new(outcome: Outcome, calls: Selection) -> Self {
+        Self {
+            outcome,
+            moment: Moment::Before,
+            calls,
+            share_ppm: Share::ALL.ppm,
+            skip: None,
+            times: None,
+            for_ms: None,
+        }
+    }
 }
 
 /// Whether a call reaches its Region.
@@ -73,6 +102,17 @@ impl fmt::Display for Outcome {
             Self::Delay { delay_us } => write!(f, "delay {}", Latency { us: *delay_us }),
             Self::Disconnect => f.write_str("disconnect"),
             Self::Silence => f.write_str("silence"),
+            Self::EventualConsistency {
+                delay_us,
+                requests,
+                alternate,
+            } => {
+                write!(f, "eventual consistency {}", Latency { us: *delay_us })?;
+                if let Some(requests) = requests {
+                    write!(f, " or {requests} requests")?;
+                }
+                f.write_str(if *alternate { ", alternating" } else { "" })
+            }
         }
     }
 }

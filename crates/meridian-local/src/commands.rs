@@ -1,15 +1,14 @@
 //! `meridian local`: its subcommands, each in a file with its flags, its examples and what it
 //! prints. What they do is done by the modules beside this one, which know no command line.
 
-mod calls;
 mod clock;
 mod env;
 pub mod flags;
+mod heal;
+mod inject;
 mod interfaces;
 mod latency;
 mod logs;
-mod network;
-mod node_faults;
 mod processes;
 mod regions;
 mod seen_calls;
@@ -25,7 +24,7 @@ use futures::future::BoxFuture;
 use kms_os::{error::explain, stdin::stdin_ended};
 use std::path::PathBuf;
 
-use crate::{error::Error, node_fault::NodeFault, protocol::Action, user_command::clean_up};
+use crate::{error::Error, user_command::clean_up};
 
 /// Commands of `meridian local`.
 #[derive(Debug, Subcommand)]
@@ -42,60 +41,18 @@ pub enum LocalCommand {
     /// Print the nodes' logs.
     #[command(after_help = LOGS_EXAMPLES)]
     Logs(logs::LogsArgs),
-    /// Kill nodes with SIGKILL; they stay down until `start`.
-    #[command(after_help = FAULT_EXAMPLES)]
-    Kill(processes::FaultArgs),
-    /// Stop nodes gracefully with SIGTERM; they stay down until `start`.
-    #[command(after_help = FAULT_EXAMPLES)]
-    Stop(processes::FaultArgs),
-    /// Freeze nodes with SIGSTOP.
-    #[command(after_help = FAULT_EXAMPLES)]
-    Pause(processes::FaultArgs),
-    /// Resume paused nodes.
-    #[command(after_help = FAULT_EXAMPLES)]
-    Resume(processes::FaultArgs),
-    /// Start nodes that are down.
-    #[command(after_help = FAULT_EXAMPLES)]
-    Start(processes::FaultArgs),
-    /// Block all traffic between two sides.
-    #[command(after_help = network::PARTITION_EXAMPLES)]
-    Partition(network::PartitionArgs),
-    /// Partition Regions or nodes from the rest of the cluster.
-    #[command(after_help = network::ISOLATE_EXAMPLES)]
-    Isolate(network::IsolateArgs),
-    /// Add latency between two sides.
-    #[command(after_help = network::DELAY_EXAMPLES)]
-    Delay(network::DelayArgs),
-    /// Add packet loss between two sides.
-    #[command(after_help = network::LOSS_EXAMPLES)]
-    Loss(network::LossArgs),
-    /// Limit the bandwidth between two sides.
-    #[command(after_help = network::RATE_EXAMPLES)]
-    Rate(network::RateArgs),
-    /// Delay the replication of key material, to prolong `Creating` and `Updating`.
-    #[command(after_help = network::SLOW_REPLICATION_EXAMPLES)]
-    SlowReplication(network::SlowReplicationArgs),
+    /// The faults.
+    #[command(flatten)]
+    Inject(inject::InjectCommand),
     /// Set the round-trip times between Regions.
     #[command(after_help = latency::EXAMPLES)]
     Latency(latency::LatencyCommandArgs),
-    /// Simulate full disks: none of the nodes' files can grow.
-    #[command(after_help = node_faults::DISK_EXAMPLES)]
-    DiskFull(node_faults::DiskArgs),
-    /// Undo `disk-full`.
-    #[command(after_help = node_faults::DISK_EXAMPLES)]
-    DiskFree(node_faults::DiskArgs),
-    /// Skew the clocks of nodes.
-    #[command(after_help = node_faults::SKEW_EXAMPLES)]
-    Skew(node_faults::SkewArgs),
-    /// Inject errors, delays or lost responses into client requests.
-    #[command(after_help = calls::EXAMPLES)]
-    FailCalls(calls::FailCallsArgs),
-    /// List the active faults.
-    #[command(after_help = network::FAULTS_EXAMPLES)]
-    Faults(network::ListArgs),
+    /// List the active faults, with their ids and hits.
+    #[command(after_help = heal::LIST_EXAMPLES)]
+    Faults(heal::ListArgs),
     /// Remove network, request, disk and clock faults.
-    #[command(after_help = network::HEAL_EXAMPLES)]
-    Heal(network::HealArgs),
+    #[command(after_help = heal::HEAL_EXAMPLES)]
+    Heal(heal::HealArgs),
     /// List the KMS requests that clients have sent, with their results.
     #[command(after_help = seen_calls::EXAMPLES)]
     Calls(seen_calls::CallsArgs),
@@ -149,11 +106,6 @@ const LOGS_EXAMPLES: &str = "Examples:
   meridian local logs                    the last lines of every node
   meridian local logs eu-west-1/2 -f     follow one node's log
   meridian local logs eu-west-1 -n 200";
-const FAULT_EXAMPLES: &str = "Examples (kill, stop, pause, resume and start alike):
-  meridian local kill eu-west-1            a whole Region
-  meridian local pause eu-west-1/2         one node
-  meridian local kill eu-west-1/leader     the current leader
-  meridian local start eu-west-1";
 const DOWN_EXAMPLES: &str = "Examples:
   meridian local down
   meridian local down --wipe       deletes the cluster's data and keys; asks for its name if it has any
@@ -173,25 +125,11 @@ async fn dispatch(command: &LocalCommand) -> Result<(), Error> {
         LocalCommand::Env(args) => env::run(args),
         LocalCommand::Status(args) => status::run(args).await,
         LocalCommand::Logs(args) => logs::run(args).await,
-        LocalCommand::Kill(args) => processes::run(Action::Kill, args).await,
-        LocalCommand::Stop(args) => processes::run(Action::Stop, args).await,
-        LocalCommand::Pause(args) => processes::run(Action::Pause, args).await,
-        LocalCommand::Resume(args) => processes::run(Action::Resume, args).await,
-        LocalCommand::Start(args) => processes::run(Action::Start, args).await,
-        LocalCommand::Partition(args) => network::partition(args).await,
-        LocalCommand::Isolate(args) => network::isolate(args).await,
-        LocalCommand::Delay(args) => network::delay(args).await,
-        LocalCommand::Loss(args) => network::loss(args).await,
-        LocalCommand::Rate(args) => network::rate(args).await,
-        LocalCommand::SlowReplication(args) => network::slow_replication(args).await,
+        LocalCommand::Inject(command) => inject::run(command).await,
         LocalCommand::Latency(args) => latency::run(args).await,
-        LocalCommand::DiskFull(args) => node_faults::disk(NodeFault::DiskFull, args).await,
-        LocalCommand::DiskFree(args) => node_faults::disk(NodeFault::DiskFree, args).await,
-        LocalCommand::Skew(args) => node_faults::skew(args).await,
-        LocalCommand::FailCalls(args) => calls::run(args).await,
-        LocalCommand::Faults(args) => network::list(args).await,
+        LocalCommand::Faults(args) => heal::list(args).await,
         LocalCommand::Hosts(args) => serving::hosts(args),
-        LocalCommand::Heal(args) => network::heal(args).await,
+        LocalCommand::Heal(args) => heal::heal(args).await,
         LocalCommand::Calls(args) => seen_calls::run(args).await,
         LocalCommand::Snapshot(args) => snapshot::save(args).await,
         LocalCommand::Reset(args) => snapshot::reset(args).await,

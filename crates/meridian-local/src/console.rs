@@ -21,8 +21,11 @@ use crate::{
     control,
     credentials::root_credential,
     error::{Error, RequestError, SpecError, io_error},
+    fault::{Fault, FaultRecord},
+    faults,
     layout::{Cluster, DataDir, loopback},
     links::{LinkFault, Way},
+    node_fault::NodeFault,
     operator::LocalOperator,
     ports,
     report::ProcessState,
@@ -141,8 +144,9 @@ impl Deployment for Local {
         Box::pin(async {
             let report = control::report(&self.dir).await.map_err(refused)?;
             let status = status::collect(&self.dir, &report).await.map_err(refused)?;
-            let calls = report.calls.iter().map(ToString::to_string).collect();
-            Ok(view(&status, calls))
+            let records = faults::list(&self.dir).await.map_err(refused)?;
+            let others = records.iter().filter_map(unmapped_fault).collect();
+            Ok(view(&status, others))
         })
     }
 
@@ -242,7 +246,18 @@ fn explanation(reply: messages::ExplainReply) -> shown::Explanation {
     }
 }
 
-fn view(status: &ClusterStatus, calls: Vec<String>) -> shown::View {
+/// Describes an active fault that the map does not draw.
+fn unmapped_fault(record: &FaultRecord) -> Option<(u64, String)> {
+    let what = &record.description;
+    let text = match &record.fault {
+        Fault::Call(_) => format!("request fault: {what} ({} hits)", record.hits?),
+        Fault::Node { fault, .. } if NodeFault::DiskHang.overrides(*fault) => what.clone(),
+        _ => return None,
+    };
+    record.active.then_some((record.id, text))
+}
+
+fn view(status: &ClusterStatus, other_faults: Vec<(u64, String)>) -> shown::View {
     let nodes = status.regions.iter().flat_map(|region| &region.nodes);
     let leaders = nodes
         .filter_map(|node| node.raft.as_ref())
@@ -265,7 +280,7 @@ fn view(status: &ClusterStatus, calls: Vec<String>) -> shown::View {
                 one_way: link.way == Way::OneWay,
             })
             .collect(),
-        calls,
+        other_faults,
         purpose: shown::Purpose::Rehearsal,
         identity_home: newest
             .and_then(|view| view.identity.home.as_ref())

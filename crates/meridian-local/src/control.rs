@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Far above any request or reply of a local cluster.
-const LINE_BYTES: u64 = 1 << 20;
+const LINE_BYTES: u64 = 16 << 20;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Binds the socket of a supervisor that holds the directory's lock, so that what is there is a

@@ -1,65 +1,65 @@
-//! Puts faults in force in a running cluster, and ends them, by name: processes, links, disks and
-//! clocks. The commands and drills use the same functions.
+//! Injects, lists and heals the faults of a running cluster, for commands and drills.
+
+mod keys;
 
 use kms_admin::operator::Operator;
 use std::time::{Duration, Instant};
 
+pub use keys::resolve_keys;
+
 use crate::{
     control,
-    error::{Error, RequestError},
+    error::{ClusterError, Error, RequestError},
+    fault::{Action, Fault, FaultRecord},
+    fault_meter::FaultId,
     layout::{Cluster, DataDir},
     links::{LinkFault, Sides, Way},
-    node_fault::NodeFault,
     node_key::NodeKey,
     operator::LocalOperator,
-    protocol::{Action, Request},
+    protocol::{Reply, Request},
     readiness::readiness,
     target::{Selector, Side, Target},
 };
 
-/// Does `action` to the nodes of `target` in the running cluster in `dir`; the answer is which.
-pub async fn apply(dir: &DataDir, action: Action, target: &Target) -> Result<Vec<NodeKey>, Error> {
-    let nodes = target_nodes(dir, &Cluster::open(dir)?, target).await?;
-    let request = Request::Fault {
-        action,
-        nodes: nodes.clone(),
-    };
-    control::request(dir, &request).await?;
-    Ok(nodes)
+/// Injects a fault. Without a seed, the supervisor draws one.
+pub async fn inject(dir: &DataDir, fault: Fault, seed: Option<u64>) -> Result<FaultRecord, Error> {
+    one_record(dir, &Request::Inject { fault, seed }).await
 }
 
-/// Puts a fault of `side`'s nodes in force, or ends it, in the running cluster in `dir`; the answer
-/// is which nodes.
-pub async fn disturb_nodes(
-    dir: &DataDir,
-    fault: NodeFault,
-    side: &Side,
-) -> Result<Vec<NodeKey>, Error> {
-    let nodes = nodes(dir, &Cluster::open(dir)?, side).await?;
-    let request = Request::Node {
-        fault,
-        nodes: nodes.clone(),
-    };
-    control::request(dir, &request).await?;
-    Ok(nodes)
+/// Ends one fault. Nodes that it has killed or paused are started, and not waited for.
+pub async fn heal_one(dir: &DataDir, id: FaultId) -> Result<FaultRecord, Error> {
+    one_record(dir, &Request::HealOne { id }).await
 }
 
-/// Puts a fault of links in force in the running cluster in `dir`.
-pub async fn disturb(dir: &DataDir, fault: LinkFault, sides: Sides, way: Way) -> Result<(), Error> {
-    let request = Request::Link { fault, sides, way };
-    control::request(dir, &request).await.map(drop)
+/// Lists the active faults, and those that have ended most recently.
+pub async fn list(dir: &DataDir) -> Result<Vec<FaultRecord>, Error> {
+    records(dir, &Request::Faults).await
 }
 
-/// Cuts `side` off from every other node, in both directions.
-pub async fn cut_off(dir: &DataDir, side: &Side) -> Result<(), Error> {
-    let cluster = Cluster::open(dir)?;
-    let from = nodes(dir, &cluster, side).await?;
+async fn one_record(dir: &DataDir, request: &Request) -> Result<FaultRecord, Error> {
+    let record = records(dir, request).await?.pop();
+    Ok(record.ok_or(ClusterError::UnexpectedReply("no fault".to_owned()))?)
+}
+
+async fn records(dir: &DataDir, request: &Request) -> Result<Vec<FaultRecord>, Error> {
+    match control::request(dir, request).await? {
+        Reply::Faults { faults } => Ok(faults),
+        other => Err(ClusterError::UnexpectedReply(format!("{other:?}")).into()),
+    }
+}
+
+/// Returns the partition between these nodes and all others.
+pub fn isolation(cluster: &Cluster, from: Vec<NodeKey>) -> Result<Fault, Error> {
     let all = cluster.nodes().map(|(key, _)| key);
     let to: Vec<NodeKey> = all.filter(|key| !from.contains(key)).collect();
     if to.is_empty() {
-        return Err(RequestError::WholeCluster(side.to_string()).into());
+        return Err(RequestError::WholeCluster(crate::fault::names(cluster, &from)).into());
     }
-    disturb(dir, LinkFault::Partition, Sides { from, to }, Way::Both).await
+    Ok(Fault::Link {
+        fault: LinkFault::Partition,
+        sides: Sides { from, to },
+        way: Way::Both,
+    })
 }
 
 /// Ends the faults between the sides; without sides, all that `meridian local faults` lists but for
@@ -87,7 +87,11 @@ pub async fn resolve(dir: &DataDir, a: &Side, b: &Side) -> Result<Sides, Error> 
 }
 
 /// The nodes that `side` means.
-async fn nodes(dir: &DataDir, cluster: &Cluster, side: &Side) -> Result<Vec<NodeKey>, Error> {
+pub(crate) async fn nodes(
+    dir: &DataDir,
+    cluster: &Cluster,
+    side: &Side,
+) -> Result<Vec<NodeKey>, Error> {
     let mut found = Vec::new();
     for target in &side.0 {
         found.extend(target_nodes(dir, cluster, target).await?);

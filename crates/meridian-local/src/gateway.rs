@@ -5,7 +5,6 @@
 //! tries the next node only while nothing of a request has been sent. Verifies no signature and
 //! answers no call itself, unless somebody has ordered a fault: that is the nodes' part.
 
-mod call_faults;
 mod identity;
 mod kms_call;
 mod on_demand;
@@ -13,6 +12,7 @@ mod pool;
 mod refusal;
 mod route;
 mod services;
+mod stale;
 mod strangers;
 mod tls;
 mod upstream;
@@ -44,14 +44,13 @@ use tokio::{
 };
 
 use crate::{
-    call_fault::CallFault,
+    call_fault::{CallFaults, Disconnected},
     error::SpecError,
     health::HealthTable,
     layout::{Cluster, DataDir, RegionPlan, Serving},
     ports,
     seen_calls::SeenCalls,
 };
-use call_faults::{CallFaults, Disconnected};
 use identity::IdentityRoute;
 use on_demand::OnDemand;
 use pool::RegionPool;
@@ -66,7 +65,7 @@ pub struct Gateway {
     identity: IdentityRoute,
     health: Arc<HealthTable>,
     tls: Option<GatewayTls>,
-    call_faults: CallFaults,
+    pub(crate) call_faults: CallFaults,
     pub(crate) seen_calls: SeenCalls,
     on_demand: OnceLock<Arc<OnDemand>>,
     pub(crate) services: OnceLock<Arc<Front>>,
@@ -137,21 +136,6 @@ impl Gateway {
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
-    }
-
-    /// Calls meet this fault from now on.
-    pub fn disturb(&self, fault: CallFault) {
-        self.call_faults.add(fault);
-    }
-
-    /// Ends every fault of calls.
-    pub fn heal(&self) {
-        self.call_faults.clear();
-    }
-
-    /// The faults of calls that are in force.
-    pub fn faults(&self) -> Vec<CallFault> {
-        self.call_faults.report()
     }
 
     /// Serves `door` until the task is dropped.
@@ -256,7 +240,10 @@ impl Gateway {
         }
         // At a Region's own port that Region answers, wherever the home of the identities is.
         if fixed.is_none() && route::is_identity(&request) {
-            return Ok(self.identity.send(request, &self.pools()).await);
+            let region = route::region(&request).ok();
+            let (request, meter) = self.mark_stale(request, region.as_ref());
+            let response = self.identity.send(request, &self.pools()).await;
+            return Ok(stale::count_hit(meter, response));
         }
         // A web page can send a signed URL to this port, but not this header.
         let may_add = client.is_near && request.headers().contains_key(http::header::AUTHORIZATION);

@@ -30,6 +30,7 @@ use tokio::sync::watch;
 
 use crate::{
     error::{Error, RequestError, io_error},
+    fault_meter::{FaultId, FaultMeter},
     layout::{Cluster, loopback},
     node_key::NodeKey,
     ports,
@@ -106,13 +107,19 @@ impl Links {
     }
 
     /// Puts a fault in force, for the connections that there are and those to come.
-    pub fn disturb(&self, fault: LinkFault, sides: &Sides, way: Way) -> Result<(), Error> {
+    pub fn disturb(
+        &self,
+        fault: LinkFault,
+        sides: &Sides,
+        way: Way,
+        meter: &FaultMeter,
+    ) -> Result<(), Error> {
         fault.check().map_err(RequestError::from)?;
         self.check(sides)?;
         if self.carriage == Carriage::Direct {
             return Err(RequestError::DirectLinks.into());
         }
-        self.change(|table| table.disturb(fault, sides, way));
+        self.change(|table| table.disturb(fault, sides, way, meter));
         Ok(())
     }
 
@@ -121,6 +128,14 @@ impl Links {
         sides.map_or(Ok(()), |sides| self.check(sides))?;
         self.change(|table| table.heal(sides));
         Ok(())
+    }
+
+    pub(crate) fn heal_one(&self, id: FaultId) {
+        self.change(|table| table.heal_one(id));
+    }
+
+    pub(crate) fn active(&self) -> BTreeSet<FaultId> {
+        self.table.borrow().active()
     }
 
     /// How much later key material from each Region counts at a node, in milliseconds.

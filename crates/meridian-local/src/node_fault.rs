@@ -1,4 +1,4 @@
-//! Faults of single nodes that go on running: full disks and wrong clocks.
+//! Faults of single nodes that keep running: full or slow disks, and wrong clocks.
 
 use kms_os::span::Span;
 use serde::{Deserialize, Serialize};
@@ -10,13 +10,53 @@ use std::{fmt, str::FromStr};
 pub enum NodeFault {
     /// None of its files can grow.
     DiskFull,
-    /// They can again; a node that died of it is started.
+    /// Ends every fault of the disk. A node that exited for lack of space is started.
     DiskFree,
+    /// Each write to a log takes longer. Zero ends this fault and the next.
+    DiskSlow {
+        /// Milliseconds.
+        delay_ms: u64,
+    },
+    /// No write to a log returns.
+    DiskHang,
     /// Its clock is ahead of the machine's by so much, or behind; zero ends it.
     Skew {
         /// Milliseconds.
         skew_ms: i64,
     },
+}
+
+impl NodeFault {
+    pub(crate) fn is_repair(self) -> bool {
+        matches!(
+            self,
+            Self::DiskFree | Self::DiskSlow { delay_ms: 0 } | Self::Skew { skew_ms: 0 }
+        )
+    }
+
+    /// Whether this sets what `other` has set.
+    pub(crate) fn overrides(self, other: Self) -> bool {
+        match other {
+            Self::Skew { .. } => matches!(self, Self::Skew { .. }),
+            Self::DiskFull | Self::DiskFree => matches!(self, Self::DiskFull | Self::DiskFree),
+            Self::DiskSlow { .. } | Self::DiskHang => matches!(
+                self,
+                Self::DiskSlow { .. } | Self::DiskHang | Self::DiskFree
+            ),
+        }
+    }
+}
+
+impl fmt::Display for NodeFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::DiskFull => f.write_str("disk full"),
+            Self::DiskFree => f.write_str("disk free"),
+            Self::DiskSlow { delay_ms } => write!(f, "disk slow {delay_ms}ms"),
+            Self::DiskHang => f.write_str("disk hung"),
+            Self::Skew { skew_ms } => write!(f, "clock {}", Skew { ms: skew_ms }),
+        }
+    }
 }
 
 /// How far a clock is ahead, or behind: `+90s`, `-5m`, `0`.

@@ -3,11 +3,12 @@
 use kms_types::Region;
 use serde::{Deserialize, Serialize};
 
+pub use crate::fault::Action;
 use crate::{
-    call_fault::CallFault,
+    fault::{Fault, FaultRecord},
+    fault_meter::FaultId,
     layout::RegionPlan,
-    links::{LinkFault, Sides, Way},
-    node_fault::NodeFault,
+    links::Sides,
     node_key::NodeKey,
     report::Report,
     seen_calls::SeenCall,
@@ -19,38 +20,27 @@ use crate::{
 pub enum Request {
     /// What runs.
     Status,
-    /// Do this to these nodes.
+    /// Starts or stops nodes for the cluster's own purposes, without listing a fault.
     Fault {
         /// What to do.
         action: Action,
         /// To whom.
         nodes: Vec<NodeKey>,
     },
-    /// Disturb the connections between these nodes.
-    Link {
-        /// How.
-        #[serde(flatten)]
-        fault: LinkFault,
-        /// Between whom.
-        #[serde(flatten)]
-        sides: Sides,
-        /// In which directions.
-        way: Way,
+    /// Injects a fault, and lists it.
+    Inject {
+        /// The fault.
+        fault: Fault,
+        /// Random if absent.
+        seed: Option<u64>,
     },
-    /// Disturb these nodes, which go on running.
-    Node {
-        /// How.
-        #[serde(flatten)]
-        fault: NodeFault,
-        /// Whom.
-        nodes: Vec<NodeKey>,
+    /// Ends one fault.
+    HealOne {
+        /// Its id.
+        id: FaultId,
     },
-    /// Let calls of clients meet this.
-    FailCalls {
-        /// What, and which calls.
-        #[serde(flatten)]
-        fault: CallFault,
-    },
+    /// Lists the active faults, and those that have ended most recently.
+    Faults,
     /// List one page of the KMS requests that the gateway has seen.
     Calls {
         /// The id of the last request that the client knows.
@@ -81,22 +71,6 @@ pub enum Request {
     Down,
 }
 
-/// What can be done to a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Action {
-    /// End it at once with SIGKILL; it stays down until it is started.
-    Kill,
-    /// Ask it to end with SIGTERM, as an operating system does; it stays down until it is started.
-    Stop,
-    /// Freeze it with SIGSTOP.
-    Pause,
-    /// Let a frozen one run on.
-    Resume,
-    /// Start one that is down.
-    Start,
-}
-
 /// What the supervisor answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "kebab-case")]
@@ -107,6 +81,11 @@ pub enum Reply {
     Calls {
         /// Oldest first.
         calls: Vec<SeenCall>,
+    },
+    /// The faults that were listed, or the one that was injected or healed.
+    Faults {
+        /// Oldest first.
+        faults: Vec<FaultRecord>,
     },
     /// It is done.
     Done,
@@ -120,6 +99,7 @@ pub enum Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::links::{LinkFault, Way};
 
     #[test]
     fn requests_are_readable_json() {
@@ -150,12 +130,16 @@ mod tests {
             delay_us: 80_000,
             jitter_us: 0,
         };
-        let request = Request::Link {
+        let fault = Fault::Link {
             fault,
             sides,
             way: Way::OneWay,
         };
-        let text = r#"{"command":"link","fault":"delay","delay_us":80000,"jitter_us":0,"from":[{"region":"us-east-1","id":1}],"to":[{"region":"eu-west-1","id":2}],"way":"one-way"}"#;
+        let request = Request::Inject {
+            fault,
+            seed: Some(7),
+        };
+        let text = r#"{"command":"inject","fault":{"kind":"link","fault":"delay","delay_us":80000,"jitter_us":0,"from":[{"region":"us-east-1","id":1}],"to":[{"region":"eu-west-1","id":2}],"way":"one-way"},"seed":7}"#;
         assert_eq!(serde_json::to_string(&request).unwrap(), text);
         assert_eq!(serde_json::from_str::<Request>(text).unwrap(), request);
         assert_eq!(

@@ -7,7 +7,12 @@ use meridian_services::ServicesReport;
 use serde::{Deserialize, Serialize};
 use std::{net::SocketAddr, path::PathBuf};
 
-use crate::{call_fault::CallFault, links::LinkReport, node_fault::Skew, seen_calls::ClientTally};
+use crate::{
+    call_fault::CallFault,
+    links::LinkReport,
+    node_fault::{NodeFault, Skew},
+    seen_calls::ClientTally,
+};
 
 /// Everything the supervisor knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +71,9 @@ pub struct NodeReport {
     pub restarts: u32,
     /// True if its disk is full on purpose.
     pub disk_full: bool,
+    /// The fault that slows its disk, or makes it hang.
+    #[serde(default)]
+    pub slow_disk: Option<NodeFault>,
     /// How far its clock is ahead of the machine's on purpose, in milliseconds.
     pub skew_ms: i64,
     /// The address of its API.
@@ -112,7 +120,13 @@ impl NodeReport {
         };
         let disk = self.disk_full.then(|| "disk full".to_owned());
         let clock = (self.skew_ms != 0).then(|| format!("clock {}", Skew { ms: self.skew_ms }));
-        state.into_iter().chain(disk).chain(clock).collect()
+        let slow_disk = self.slow_disk.map(|fault| fault.to_string());
+        state
+            .into_iter()
+            .chain(disk)
+            .chain(slow_disk)
+            .chain(clock)
+            .collect()
     }
 }
 

@@ -21,14 +21,14 @@ use crate::{
     gateway::Gateway,
     health::HealthTable,
     layout::{Cluster, RegionPlan},
-    links::{Links, Sides},
-    node_fault::NodeFault,
+    links::Links,
     node_key::NodeKey,
     process::Launcher,
     protocol::{Action, Reply, Request},
     report::{NodeReport, ProcessState, RegionReport, Report},
 };
 
+mod faults;
 mod shape;
 mod slot;
 
@@ -81,6 +81,8 @@ pub struct Supervisor {
     gateway: Arc<Gateway>,
     attendants: Attendants,
     nodes: BTreeMap<NodeKey, Slot>,
+    /// Oldest first.
+    faults: Vec<faults::ListedFault>,
     /// Counts processes. A node that comes back under its old name must not be taken for the one
     /// that was.
     generations: u64,
@@ -115,6 +117,7 @@ impl Supervisor {
             gateway,
             attendants,
             nodes,
+            faults: Vec::new(),
             generations,
             events,
             stop,
@@ -161,30 +164,16 @@ impl Supervisor {
             Request::Fault { action, nodes } => {
                 done(nodes.iter().try_for_each(|node| self.fault(*action, node)))
             }
-            Request::Link { fault, sides, way } => {
-                let disturbed = self.links.disturb(*fault, sides, *way);
-                // Nodes carry this one out themselves; all other faults of links are ours.
-                self.send_slowness();
-                done(disturbed)
-            }
+            Request::Inject { fault, seed } => faults::reply(self.inject(fault, *seed)),
+            Request::HealOne { id } => faults::reply(self.heal_one(*id)),
             Request::Heal { sides } => done(self.heal(sides.as_ref())),
-            Request::FailCalls { fault }
-                if self.gateway.services.get().is_none()
-                    && fault.calls.services.iter().any(|name| name != "kms") =>
-            {
-                Reply::Refused {
-                    message: "this cluster serves only KMS; start it with --services URL"
-                        .to_owned(),
-                }
-            }
+            Request::Faults => Reply::Faults {
+                faults: self.fault_records(),
+            },
             Request::ClearServiceCaches => {
                 if let Some(front) = self.gateway.services.get() {
                     front.clear_caches();
                 }
-                Reply::Done
-            }
-            Request::FailCalls { fault } => {
-                self.gateway.disturb(fault.clone());
                 Reply::Done
             }
             Request::Calls { after } => Reply::Calls {
@@ -194,9 +183,6 @@ impl Supervisor {
                 self.gateway.seen_calls.clear();
                 Reply::Done
             }
-            Request::Node { fault, nodes } => {
-                done(nodes.iter().try_for_each(|node| self.disturb(*fault, node)))
-            }
             Request::SetRegion { plan } => done(self.set_region(plan)),
             Request::DropRegion { region } => done(self.drop_region(region)),
         }
@@ -205,6 +191,9 @@ impl Supervisor {
     fn fault(&mut self, action: Action, node: &NodeKey) -> Result<(), Error> {
         let slot = self.slot(node)?;
         let running = slot.process.as_ref();
+        if running.is_some() || !matches!(action, Action::Pause | Action::Resume) {
+            slot.process_fault = None;
+        }
         match (action, running) {
             (Action::Start, None) => return self.start(node),
             (Action::Start, Some(process)) => match slot.state {
@@ -240,43 +229,6 @@ impl Supervisor {
             }
         }
         Ok(())
-    }
-
-    /// Ends faults of the network between `sides`; without sides, those of single nodes as well.
-    fn heal(&mut self, sides: Option<&Sides>) -> Result<(), Error> {
-        self.links.heal(sides)?;
-        self.send_slowness();
-        if sides.is_none() {
-            self.gateway.heal();
-            let nodes: Vec<NodeKey> = self.nodes.keys().cloned().collect();
-            for node in &nodes {
-                self.disturb(NodeFault::Skew { skew_ms: 0 }, node)?;
-                self.disturb(NodeFault::DiskFree, node)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn disturb(&mut self, fault: NodeFault, node: &NodeKey) -> Result<(), Error> {
-        let slot = self.slot(node)?;
-        slot.disturb(|disturbance| match fault {
-            NodeFault::DiskFull => disturbance.disk_full = true,
-            NodeFault::DiskFree => disturbance.disk_full = false,
-            NodeFault::Skew { skew_ms } => disturbance.skew_ms = skew_ms,
-        });
-        if slot.died_of_full_disk() {
-            self.start(node)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Sends each node from which Regions key material is slow to come to it.
-    fn send_slowness(&mut self) {
-        for (node, slot) in &mut self.nodes {
-            let slow = self.links.slowness(node);
-            slot.disturb(|disturbance| disturbance.slow_replication_ms = slow);
-        }
     }
 
     fn slot(&mut self, node: &NodeKey) -> Result<&mut Slot, Error> {
@@ -365,6 +317,9 @@ impl Supervisor {
     /// Asks all nodes to stop at once, since the last to go would wait in vain for the others;
     /// kills who does not.
     async fn stop_all(&mut self, inbox: &mut mpsc::UnboundedReceiver<Event>) {
+        for slot in self.nodes.values_mut() {
+            slot.disturb(|disturbance| disturbance.disk_delay_ms = None);
+        }
         self.signal_all(Signal::TERM);
         // A frozen process takes the first signal only once it runs on.
         self.signal_all(Signal::CONT);
@@ -423,7 +378,7 @@ impl Supervisor {
                 .services
                 .get()
                 .map(|front| Box::new(front.report())),
-            calls: self.gateway.faults(),
+            calls: self.gateway.call_faults.report(),
             clients: self.gateway.seen_calls.clients(),
             processes: self
                 .nodes
@@ -453,6 +408,7 @@ impl Supervisor {
                 ready: slot.state == ProcessState::Running && self.health.is_ready(&key),
                 restarts: slot.restarts,
                 disk_full: slot.disturbance.disk_full,
+                slow_disk: slot.slow_disk(),
                 skew_ms: slot.disturbance.skew_ms,
                 api: plan.api(),
                 cluster: plan.cluster(),

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use crate::fault::Fault;
+
 /// What calls of clients meet, and which of them: for tests of what an application does when KMS
 /// fails it. Without more words every call to every Region.
 ///
@@ -12,16 +14,21 @@ use std::time::Duration;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct CallFault(Vec<String>);
+pub struct CallFault(Fault);
+
+impl From<CallFault> for Fault {
+    fn from(fault: CallFault) -> Self {
+        fault.0
+    }
+}
 
 impl CallFault {
     fn new(words: &[&str]) -> Self {
-        Self(words.iter().map(|word| (*word).to_owned()).collect())
+        Self(Fault::new("fail-calls", words))
     }
 
-    fn with(mut self, flag: &str, value: &str) -> Self {
-        self.0.extend([flag.to_owned(), value.to_owned()]);
-        self
+    fn with(self, name: &str, value: &str) -> Self {
+        Self(self.0.option(name, value))
     }
 
     /// An error of the API, for example `ThrottlingException`.
@@ -45,42 +52,57 @@ impl CallFault {
     }
 
     /// Only once the call has had its effect: the answer is what is lost.
-    pub fn after(mut self) -> Self {
-        self.0.push("--after".to_owned());
-        self
+    pub fn after(self) -> Self {
+        Self(self.0.flag("after"))
     }
 
     /// Calls of this operation; may be said again. `Generate*` stands for all that begin so.
     pub fn operation(self, name: &str) -> Self {
-        self.with("--operation", name)
+        self.with("operation", name)
     }
 
     /// Calls to this service instead of KMS, such as `s3`; may be repeated.
     pub fn service(self, name: &str) -> Self {
-        self.with("--service", name)
+        self.with("service", name)
     }
 
     /// Calls to this Region; may be said again.
     pub fn region(self, name: &str) -> Self {
-        self.with("--region", name)
+        self.with("region", name)
     }
 
     /// Calls about this key, by id, ARN or alias; may be said again.
     pub fn key(self, key: &str) -> Self {
-        self.with("--key", key)
+        self.with("key", key)
     }
 
     /// Some of the calls, drawn for each.
     pub fn share(self, percent: u8) -> Self {
-        self.with("--share", &format!("{percent}%"))
+        self.with("share", &format!("{percent}%"))
     }
 
     /// Ends after so many calls.
     pub fn times(self, times: u64) -> Self {
-        self.with("--times", &times.to_string())
+        self.with("times", &times.to_string())
     }
 
-    pub(crate) fn words(&self) -> Vec<&str> {
-        self.0.iter().map(String::as_str).collect()
+    /// Calls signed with this access key id; may be repeated.
+    pub fn caller(self, access_key_id: &str) -> Self {
+        self.with("caller", access_key_id)
+    }
+
+    /// Lets this many matching calls through first.
+    pub fn skip(self, calls: u64) -> Self {
+        self.with("skip", &calls.to_string())
+    }
+
+    /// Ends after this duration.
+    pub fn lasting(self, duration: Duration) -> Self {
+        self.with("for", &format!("{}ms", duration.as_millis()))
+    }
+
+    /// Makes the choices of [`Self::share`] repeatable.
+    pub fn seed(self, seed: u64) -> Self {
+        self.with("seed", &seed.to_string())
     }
 }

@@ -158,9 +158,7 @@ impl Cluster {
     /// Lets calls of clients fail, wait or go unanswered, until [`Cluster::heal`]. Calls meet it
     /// through [`Cluster::client`], and not at a node's own port.
     pub async fn fail_calls(&self, fault: CallFault) -> Result<(), Error> {
-        let mut words = vec!["local", "fail-calls"];
-        words.extend(fault.words());
-        self.link(&words).await
+        self.inject(fault).await.map(drop)
     }
 
     /// Ends every fault but killed and paused nodes, everywhere.

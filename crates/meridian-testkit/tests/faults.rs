@@ -5,7 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a test whose cluster fails is to fail")]
 
 use aws_sdk_kms::{primitives::Blob, types::KeyState};
-use meridian_testkit::{CallFault, Cluster, wait_until};
+use meridian_testkit::{CallFault, Cluster, Fault, wait_until};
 use std::time::{Duration, Instant};
 
 const US: &str = "us-east-1";
@@ -318,4 +318,63 @@ async fn what_makes_no_sense_is_refused_with_a_reason() {
         assert!(error.contains(why), "{error}");
     }
     assert!(cluster.faults().await.unwrap().is_empty());
+}
+
+/// `tests/e2e/test_fault_model.py` checks that the samples have every option of the command line.
+#[tokio::test]
+async fn every_fault_option_can_be_set() {
+    use serde_json::Value;
+    let cluster = cluster(&[US, EU]).await;
+    let samples: Vec<Value> =
+        serde_json::from_str(include_str!("../../../tests/samples/faults.json")).unwrap();
+    let typed = [
+        CallFault::error("SlowDown")
+            .after()
+            .service("kms")
+            .operation("Sign")
+            .operation("Verify")
+            .region(EU)
+            .key("alias/none")
+            .caller("nobody")
+            .lasting(ms(3_600_000))
+            .share(20)
+            .seed(7)
+            .skip(2)
+            .times(3),
+        CallFault::delay(ms(4)),
+        CallFault::disconnect(),
+        CallFault::silence(),
+    ];
+    let mut typed = typed.into_iter();
+    for sample in samples {
+        let pairs = sample["arguments"].as_array().unwrap().iter();
+        let arguments: Vec<&str> = pairs.map(|pair| pair[1].as_str().unwrap()).collect();
+        let mut fault = Fault::new(sample["fault"].as_str().unwrap(), &arguments);
+        let same = (sample["fault"] == "fail-calls").then(|| typed.next().unwrap());
+        for (name, value) in sample["options"].as_object().unwrap() {
+            assert!(
+                same.iter()
+                    .all(|it| format!("{it:?}").contains(&format!("--{name}"))),
+                "{name}"
+            );
+            fault = match value {
+                Value::Bool(_) => fault.flag(name),
+                _ => fault.option(name, value.to_string().replace(['"', '[', ']'], "")),
+            };
+        }
+        let mut described = Vec::new();
+        for fault in same.map(Fault::from).into_iter().chain([fault]) {
+            let id = cluster.inject(fault).await.unwrap();
+            cluster.heal_fault(id).await.unwrap();
+            let listed = cluster.injected_faults().await.unwrap().pop().unwrap();
+            assert!(listed.id == id && !listed.active, "{listed:?}");
+            assert!(
+                sample["listed"]
+                    .get("seed")
+                    .is_none_or(|seed| *seed == listed.seed)
+            );
+            described.push(listed.description);
+        }
+        assert_eq!(described.first(), described.last());
+    }
 }

@@ -8,7 +8,8 @@ pub(crate) mod unchecked;
 pub(crate) mod words;
 
 use kms_types::{AccountId, Region};
-use serde::Serialize;
+pub(crate) use meridian_report::Verdict as Conclusion;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
 use std::{
     cmp::Reverse,
@@ -35,6 +36,7 @@ const DAY_MS: f64 = 86_400_000.0;
 #[derive(Serialize)]
 pub(crate) struct Report<'a> {
     pub(crate) sentence: String,
+    #[serde(serialize_with = "serialize_verdict")]
     pub(crate) verdict: Conclusion,
     /// The share of calls that were not judged, or of sources that were skipped if that is larger.
     /// Rounded up.
@@ -61,12 +63,12 @@ pub(crate) struct Report<'a> {
     calls: Vec<Judged<'a>>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Conclusion {
-    Survives,
-    Fails,
-    Inconclusive,
+fn serialize_verdict<S: Serializer>(verdict: &Conclusion, output: S) -> Result<S::Ok, S::Error> {
+    output.serialize_str(match verdict {
+        Conclusion::Passed => "survives",
+        Conclusion::Failed => "fails",
+        Conclusion::Inconclusive => "inconclusive",
+    })
 }
 
 /// Calls in the lost Region.
@@ -253,8 +255,8 @@ impl<'a> Report<'a> {
         self.unjudged_percent = percent(self.unjudged_calls(), uses)
             .max(percent(self.sources.skipped, self.sources.total));
         self.verdict = match (self.totals.stop, self.totals.survive) {
-            (1.., _) => Conclusion::Fails,
-            (0, 1..) if self.flags_to_pass().is_empty() => Conclusion::Survives,
+            (1.., _) => Conclusion::Failed,
+            (0, 1..) if self.flags_to_pass().is_empty() => Conclusion::Passed,
             (0, _) => Conclusion::Inconclusive,
         };
     }

@@ -177,6 +177,7 @@ const LAYERS: &[Layer] = &[
             "meridian-services",
         ],
     ),
+    layer("meridian-report", &["kms-os"]),
     layer(
         "meridian-drill",
         &[
@@ -185,6 +186,7 @@ const LAYERS: &[Layer] = &[
             "kms-client",
             "kms-admin",
             "meridian-local",
+            "meridian-report",
         ],
     ),
     layer(
@@ -195,7 +197,7 @@ const LAYERS: &[Layer] = &[
             "kms-client",
             "meridian-services",
             "meridian-local",
-            "meridian-drill",
+            "meridian-report",
         ],
     ),
     layer(
@@ -207,6 +209,7 @@ const LAYERS: &[Layer] = &[
             "kms-os",
             "kms-client",
             "meridian-local",
+            "meridian-report",
         ],
     ),
     layer(

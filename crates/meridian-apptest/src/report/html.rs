@@ -1,16 +1,16 @@
 //! The report as one HTML file, in the style of a drill's.
 
 use maud::html;
-use meridian_drill::html::{document, table};
+use meridian_report::html::{document, table};
 
-use super::{Report, Severity, Verdict};
+use super::{Report, Severity};
 
 impl Report {
     pub(super) fn html(&self) -> String {
         let runs = html! {
             @for run in &self.runs {
                 tr {
-                    td.mark.(class(run.verdict)) { (run.verdict.word()) }
+                    td.mark.(run.verdict.class()) { (run.verdict.word()) }
                     td { code { (run.name) } }
                     td { (run.fault) }
                     td.detail { (run.detail) }
@@ -20,8 +20,8 @@ impl Report {
             }
         };
         let body = html! {
-            h1 { code { (self.command) } " " span.badge.(class(self.verdict)) { (self.verdict.word()) } }
-            div.verdict.(class(self.verdict)) {
+            h1 { code { (self.command) } " " span.badge.(self.verdict.class()) { (self.verdict.word()) } }
+            div.verdict.(self.verdict.class()) {
                 (self.summary())
                 @if let Some(stopped) = &self.stopped { pre.wide { "Stopped: " (stopped) } }
             }
@@ -38,15 +38,8 @@ impl Report {
         };
         document(
             &format!("Test of {}: {}", self.command, self.verdict.word()),
+            "",
             body,
         )
-    }
-}
-
-fn class(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Passed => "ok",
-        Verdict::Failed => "bad",
-        Verdict::Inconclusive => "open",
     }
 }

@@ -66,14 +66,43 @@ fn field(name: &str, value: &str, says: &str) -> Markup {
     }
 }
 
+fn checkbox(name: &str, label: &str) -> Markup {
+    html! { label.box { input type="checkbox" name=(name); (label) } " " }
+}
+
 fn one_way() -> Markup {
+    checkbox("--one-way", "one way only")
+}
+
+/// The fields that select requests, for both kinds of call fault.
+fn selection(view: &View) -> Markup {
     html! {
-        label.box {
-            input type="checkbox" name="--one-way";
-            "one way only"
+        select name="--region" aria-label="Region" {
+            option value="" { "any Region" }
+            @for region in view.regions.iter().filter(|it| !it.is_witness) { option { (region.name) } }
         }
         " "
+        (field("--operation", "", "operations"))
+        (field("--key", "", "keys or aliases"))
+        (field("--caller", "", "access key ids"))
+        "for " (field("--for", "30s", "for how long"))
     }
+}
+
+fn fail_calls(view: &View, label: &str, outcome: &Markup) -> Markup {
+    let fields = html! {
+        (outcome) "in " (selection(view))
+        details {
+            summary { "More options" }
+            (field("--service", "", "services"))
+            (field("--share", "", "percentage"))
+            (field("--seed", "", "seed"))
+            (field("--skip", "", "skip first"))
+            (field("--times", "", "how often"))
+            (checkbox("--after", "after the request has taken effect"))
+        }
+    };
+    act_with(label, "local fail-calls", &fields, "")
 }
 
 fn target(view: &View, a: &str) -> Markup {
@@ -181,6 +210,15 @@ fn target(view: &View, a: &str) -> Markup {
             }
             ({
                 act_with(
+                    "Slow the disk",
+                    &format!("local disk-slow {a}"),
+                    &field("word", "150ms", "by how much"),
+                    "is added to each write.",
+                )
+            })
+            (act("Hang the disk", &format!("local disk-hang {a}"), "No write returns."))
+            ({
+                act_with(
                     "Skew the clock",
                     &format!("local skew {a}"),
                     &field("word", "+90s", "by how much"),
@@ -233,7 +271,7 @@ fn link(a: &str, b: &str) -> Markup {
                     &format!("local delay {both}"),
                     &html! {
                         (field("word", "80ms", "delay")) "± "(field("--jitter",
-                        "", "jitter")) (one_way())
+                        "", "jitter")) (field("--seed", "", "seed")) (one_way())
                     },
                     "Delays all traffic.",
                 )
@@ -243,7 +281,8 @@ fn link(a: &str, b: &str) -> Markup {
                     "Add packet loss",
                     &format!("local loss {both}"),
                     &html! {
-                        (field("word", "5%", "percentage")) (one_way())
+                        (field("word", "5%", "percentage")) (field("--seed", "", "seed"))
+                        (one_way())
                     },
                     "of the traffic is lost and retransmitted.",
                 )
@@ -263,7 +302,7 @@ fn link(a: &str, b: &str) -> Markup {
                 act_with(
                     "Delay replication",
                     &format!("local slow-replication {both}"),
-                    &field("word", "20s", "for how long"),
+                    &html! { (field("word", "20s", "for how long")) (one_way()) },
                     "before key material is installed, which prolongs Creating and Updating.",
                 )
             })
@@ -279,91 +318,22 @@ fn link(a: &str, b: &str) -> Markup {
 }
 
 fn whole(view: &View) -> Markup {
-    let names: Vec<&str> = view
-        .regions
-        .iter()
-        .map(|region| region.name.as_str())
-        .collect();
+    let flag = |name| html! { input type="hidden" name=(name) value="on"; };
+    let hidden = html! {
+        (field("--delay", "5s", "how long each")) "or " (field("--requests", "", "requests"))
+        (checkbox("--alternate", "alternately")) "in " (selection(view))
+    };
     html! {
         p {
             "These faults affect the whole cluster. For one Region, node or link, select it on the map."
         }
         h2 { "Client requests" }
         ul.acts {
-            li {
-                form method="post" action="/" {
-                    input type="hidden" name="word" value="local fail-calls";
-                    button { "Fail requests" }
-                    span {
-                        "with "
-                        (field("--error", "ThrottlingException", "the error"))
-                        "for operations "
-                        ({
-                            field(
-                                "--operation",
-                                "Generate*",
-                                "operations, separated by commas",
-                            )
-                        })
-                        "to "
-                        select name="--region" aria-label="Region" {
-                            option value="" { "any Region" }
-                            @for name in &names {
-                                option { (name) }
-                            }
-                        }
-                        " "
-                        (field("--share", "20%", "percentage"))
-                        "of them, for "
-                        (field("--for", "30s", "for how long"))
-                        label.box {
-                            input type="checkbox" name="--after";
-                            "after they have taken effect"
-                        }
-                        code { "meridian local fail-calls --error … --operation … --share …" }
-                    }
-                }
-            }
-            ({
-                act_with(
-                    "Delay responses",
-                    "local fail-calls",
-                    &html! {
-                        "by "(field("--delay", "3s", "by how much"))
-                        "for "(field("--for", "30s", "for how long"))
-                    },
-                    "",
-                )
-            })
-            li {
-                form method="post" action="/" {
-                    input type="hidden" name="word" value="local fail-calls";
-                    input type="hidden" name="--disconnect" value="on";
-                    button { "Disconnect" }
-                    span {
-                        (field("--times", "1", "how often"))
-                        "times "
-                        label.box {
-                            input type="checkbox" name="--after" checked;
-                            "after the request has taken effect"
-                        }
-                        code { "meridian local fail-calls --disconnect --after --times 1" }
-                    }
-                }
-            }
-            li {
-                form method="post" action="/" {
-                    input type="hidden" name="word" value="local fail-calls";
-                    input type="hidden" name="--silence" value="on";
-                    button { "Do not respond" }
-                    span {
-                        "for "
-                        (field("--for", "30s", "for how long"))
-                        "to any request"
-                        code { "meridian local fail-calls --silence --for 30s" }
-                    }
-                }
-            }
+            (fail_calls(view, "Fail requests", &field("--error", "ThrottlingException", "the error")))
+            (fail_calls(view, "Delay responses", &field("--delay", "3s", "by how much")))
+            (fail_calls(view, "Disconnect", &flag("--disconnect")))
+            (fail_calls(view, "Do not respond", &flag("--silence")))
+            (act_with("Hide changes", "local eventual-consistency", &hidden, ""))
         }
         h2 { "Latency" }
         ul.acts {

@@ -119,7 +119,7 @@ fn ended(run: &Run) -> Markup {
                 h2 {
                     (run.name)
                     ": "
-                    @if end == End::Held { "all checks passed" } @else { "failed" }
+                    @if end == End::Held { "all checks passed" } @else { "did not pass" }
                     ", after "
                     (took.as_secs())
                     " s"
@@ -150,7 +150,7 @@ fn offer(drill: &Drill, last: &[(String, String, Report)]) -> Markup {
             td {
                 @if let Some((name, _, report)) = last {
                     a href={ "/drills/" (name) } {
-                        @if report.passed { "passed" } @else { "failed" }
+                        (outcome(report))
                     }
                     br;
                     small { (minute(&report.started)) }
@@ -235,9 +235,18 @@ pub(crate) fn runs(drill: &str, reports: &[(String, Report)]) -> Page {
     }
 }
 
+fn outcome(report: &Report) -> &str {
+    match report.outcome.as_str() {
+        "" if report.passed => "passed",
+        "" => "failed",
+        outcome => outcome,
+    }
+}
+
 fn verdict(report: &Report) -> String {
     match report.checks.iter().filter(|check| !check.held).count() {
         0 => "all checks passed".into(),
+        _ if outcome(report) == "inconclusive" => report.outcome.clone(),
         1 => "1 check failed".into(),
         failed => format!("{failed} checks failed"),
     }
@@ -265,7 +274,7 @@ fn one_run(drill: &str, run: &str, report: &Report, all: &[(String, Report)]) ->
                 a href={ "/drills/" (drill) "/" (run) } target="_blank" { (minute(&report.started)) }
             }
             td.(if report.passed { "ok" } else { "bad" }) {
-                @if report.passed { "passed" } @else { "failed" }
+                (outcome(report))
             }
             @for (name, _) in FIGURES {
                 @let most = all

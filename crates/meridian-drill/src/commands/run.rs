@@ -1,6 +1,6 @@
 //! `meridian drill run` and its short forms: flags, the cluster, the files of a run.
 
-use clap::Args;
+use clap::{Args, error::ErrorKind};
 use kms_admin::confirm::{ConfirmArgs, Cost};
 use kms_client::AwsEnvironment;
 use kms_os::{say, system::OsEntropy};
@@ -8,13 +8,15 @@ use kms_types::{NodeId, Region};
 use meridian_local::{
     control,
     environment::Environment,
-    layout::DataDir,
+    error::io_error,
+    layout::{Cluster, DataDir},
     links::Carriage,
     spec::{ClusterSpec, NODES},
 };
+use meridian_report::Verdict;
 use std::{
     io::{IsTerminal, stderr, stdout},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Instant,
 };
@@ -23,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::again::again;
 use crate::{
     conditions::Run,
-    definition::{ApplicationPlan, Definition, Part, Targets, Time},
+    definition::{ApplicationPlan, Definition, Part, Step, Targets, Time},
     engine,
     error::{Error, SetupError},
     ground::Ground,
@@ -38,7 +40,7 @@ use crate::{
     site::Site,
     store::RunDir,
     terminal::Paint,
-    verdict::Verdict,
+    verdict::RunStatus,
 };
 
 /// What `hold` steps are multiplied by in quick form, and how many keys there are.
@@ -53,12 +55,15 @@ pub(super) struct RunFlags {
     use_running: bool,
     /// Run on a live deployment. This file has its addresses and the actions that the drill may
     /// take. See docs/test/drills.md.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "data_dir", "fresh"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "fresh"])]
     on: Option<PathBuf>,
     /// Forward the application's other AWS services to this emulator, and make them obey their KMS
     /// keys. See docs/test/services.md.
     #[arg(long, value_name = "URL", conflicts_with_all = ["use_running", "on"])]
     services: Option<meridian_local::EmulatorUrl>,
+    /// Let the `run` steps of the definition execute their commands, with your permissions.
+    #[arg(long)]
+    allow_commands: bool,
     /// With --on: show every step and command, and do nothing.
     #[arg(long, requires = "on")]
     dry_run: bool,
@@ -75,7 +80,8 @@ pub(super) struct RunFlags {
     /// How long the `hold` steps last together, in seconds [default: as the definition says].
     #[arg(long, value_name = "SECS")]
     duration: Option<f64>,
-    /// Quick form: an eighth of the definition's `hold` times, two keys.
+    /// Quick form: an eighth of the definition's `hold` times, two keys. Targets that this makes
+    /// easier are not judged.
     #[arg(long, conflicts_with = "duration")]
     quick: bool,
     /// Operations per second in each Region.
@@ -96,7 +102,7 @@ pub(super) struct RunFlags {
     #[arg(long, value_name = "N")]
     repeat: Option<u32>,
     /// With --repeat: a fresh cluster for each run.
-    #[arg(long, requires = "repeat", conflicts_with_all = ["use_running", "data_dir"])]
+    #[arg(long, requires = "repeat", conflicts_with = "use_running")]
     fresh: bool,
     /// Where reports are kept.
     #[arg(long, value_name = "DIR", default_value = "store")]
@@ -207,6 +213,13 @@ impl RunFlags {
         {
             return Err(SetupError::NoRotations.into());
         }
+        if let Some(step) = definition
+            .steps()
+            .find(|it| matches!(it.step, Step::Run(_)))
+            && !(self.allow_commands || self.dry_run)
+        {
+            return Err(SetupError::CommandsNotAllowed(step.line).into());
+        }
         let load = &mut definition.load;
         load.rate = self.rate.unwrap_or(load.rate);
         load.keys = self
@@ -276,6 +289,14 @@ pub(super) async fn run(
     args: &RunFlags,
     aws: &AwsEnvironment,
 ) -> Result<(), Error> {
+    let is_own_dir = args
+        .data_dir
+        .as_deref()
+        .is_some_and(|dir| !is_from_environment(dir));
+    if is_own_dir && (args.fresh || args.on.is_some()) {
+        let conflict = "--data-dir cannot be used with --on or --fresh\n";
+        clap::Error::raw(ErrorKind::ArgumentConflict, conflict).exit();
+    }
     let definition = args.apply(definition)?;
     if let Some(path) = &args.on {
         let site = Site::read(path, aws)?;
@@ -315,7 +336,7 @@ type Ended = (Report, Result<(), Error>);
 
 impl Runner<'_> {
     async fn once(&self, store: &RunDir) -> Result<(), Error> {
-        let observer = Arc::new(self.observer());
+        let observer = self.observer(store)?;
         let seed = self.first_seed();
         let (report, ended) = match self.open(store, &observer).await {
             Ok(environment) => {
@@ -331,6 +352,8 @@ impl Runner<'_> {
         store.link_latest()?;
         match self.args.json {
             true => say!("{}", to_json(&report)?),
+            // The error is printed at the end, and the summary would only repeat it.
+            false if report.steps.is_empty() && report.outcome == Verdict::Failed => {}
             false => say!(
                 "\n{}Report:  {}",
                 report.summary(self.args.wanted.paint(&stdout())),
@@ -349,7 +372,7 @@ impl Runner<'_> {
         let mut ended = Ok(());
         for number in 0..times {
             let run = store.inner(&format!("{:03}", number + 1))?;
-            let observer = Arc::new(self.observer());
+            let observer = self.observer(store)?;
             let begin = Instant::now();
             let seed = first_seed.wrapping_add(u64::from(number));
             let is_first_on_cluster = environment.is_none();
@@ -377,11 +400,11 @@ impl Runner<'_> {
             eprintln!(
                 "run {} of {times}: {} {}",
                 number + 1,
-                report.verdict.word(),
+                report.word(),
                 report.headline()
             );
             // What a signal ended has no figures that could be compared.
-            if report.verdict != Verdict::Interrupted {
+            if report.verdict != RunStatus::Interrupted {
                 series.add(&report, begin.elapsed());
             }
             reports.push(report);
@@ -405,8 +428,12 @@ impl Runner<'_> {
         ended
     }
 
-    fn observer(&self) -> Observer {
-        Observer::new(self.args.wanted.paint(&stderr()))
+    fn observer(&self, store: &RunDir) -> Result<Arc<Observer>, Error> {
+        let observer = Observer::new(self.args.wanted.paint(&stderr()));
+        observer
+            .watch_machine(store.path())
+            .map_err(io_error("write in", store.path()))?;
+        Ok(Arc::new(observer))
     }
 
     fn first_seed(&self) -> u64 {
@@ -418,7 +445,7 @@ impl Runner<'_> {
 
     /// A cluster in which something did not hold is worth a look.
     fn keeps(&self, report: &Report) -> bool {
-        self.args.keep || report.verdict == Verdict::Failed
+        self.args.keep || report.outcome == Verdict::Failed
     }
 
     async fn open(&self, store: &RunDir, observer: &Observer) -> Result<Ground, Error> {
@@ -433,6 +460,10 @@ impl Runner<'_> {
         if self.args.use_running {
             let dir = DataDir::new(&dir.unwrap_or_else(|| ".meridian/local".into()))?;
             let environment = Environment::running(dir)?;
+            observer.event(format!(
+                "using the cluster in `{}`",
+                environment.dir.root().display()
+            ));
             // What is down before the first fault would be taken for a finding.
             return match control::report(&environment.dir).await?.serves() {
                 true => Ok(Ground::Local(environment)),
@@ -440,6 +471,7 @@ impl Runner<'_> {
             };
         }
         // A cluster of its own: as the flags say, then the definition, then the default.
+        let dir = dir.filter(|dir| !self.args.fresh && !is_selected_cluster(dir));
         let dir = DataDir::new(&dir.unwrap_or_else(|| store.path().join("cluster")))?;
         let flags = &self.args.shape;
         let topology = &self.definition.topology;
@@ -454,6 +486,8 @@ impl Runner<'_> {
             services: self.args.services.clone(),
             ..ClusterSpec::default()
         };
+        let all = Vec::from_iter(spec.regions.iter().chain(&spec.witness).cloned());
+        parts::check(self.definition, &spec.regions, &all)?;
         observer.event(format!(
             "starting {} Regions of {nodes} nodes",
             spec.regions.len(),
@@ -475,6 +509,9 @@ impl Runner<'_> {
         match engine::run(self.definition, &run, environment, observer, self.interrupt).await {
             Ok(report) => {
                 self.write(store, &report)?;
+                let line = |request| serde_json::to_string(&request).map(|line| line + "\n");
+                let lines: Result<String, _> = observer.requests().into_iter().map(line).collect();
+                store.write("requests.jsonl", &lines.map_err(Error::Report)?)?;
                 let ended = verdict(&report);
                 Ok((report, ended))
             }
@@ -490,14 +527,8 @@ impl Runner<'_> {
         store: &RunDir,
         failure: Error,
     ) -> Result<Ended, Error> {
-        let reason = failure.explain();
-        observer.event(format!("stopped: {reason}"));
-        let verdict = match failure.is_interrupt() {
-            true => Verdict::Interrupted,
-            false => Verdict::Failed,
-        };
         let run = self.described(seed);
-        let report = Report::not_begun(self.definition, &run, observer, verdict, reason);
+        let report = Report::not_begun(self.definition, &run, observer, &failure);
         self.write(store, &report)?;
         Ok((report, Err(failure)))
     }
@@ -523,6 +554,15 @@ impl Runner<'_> {
     }
 }
 
+/// `meridian local env` selects a cluster, which is no place for the drill's own.
+fn is_selected_cluster(dir: &Path) -> bool {
+    is_from_environment(dir) && DataDir::new(dir).is_ok_and(|dir| Cluster::open(&dir).is_ok())
+}
+
+fn is_from_environment(dir: &Path) -> bool {
+    std::env::var_os("MERIDIAN_DATA_DIR").is_some_and(|selected| selected == dir)
+}
+
 fn random_seed() -> u64 {
     let entropy: &mut dyn kms_types::Entropy = &mut OsEntropy;
     u64::from(u32::from_le_bytes(entropy.array()))
@@ -534,9 +574,12 @@ fn to_json(value: &impl serde::Serialize) -> Result<String, Error> {
 
 fn verdict(report: &Report) -> Result<(), Error> {
     match report.verdict {
-        Verdict::Passed => Ok(()),
-        Verdict::Failed => Err(Error::ChecksFailed(report.failed().count())),
-        Verdict::Interrupted => Err(Error::Interrupted),
+        RunStatus::Passed => Ok(()),
+        RunStatus::Failed if report.outcome == Verdict::Inconclusive => {
+            Err(Error::Inconclusive(report.failed().count()))
+        }
+        RunStatus::Failed => Err(Error::ChecksFailed(report.failed().count())),
+        RunStatus::Interrupted => Err(Error::Interrupted),
     }
 }
 

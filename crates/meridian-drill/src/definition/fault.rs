@@ -2,11 +2,9 @@
 //! commands take.
 
 use meridian_local::{
-    call_fault::check_operations,
     links::{BitRate, Latency, LinkFault, Share},
     node_fault::Skew,
     round_trips::Preset,
-    service_name,
 };
 use serde::Deserialize;
 use std::{fmt::Display, str::FromStr};
@@ -48,6 +46,8 @@ pub struct Delay {
     pub by: Time,
     /// Up to this much more or less, at random.
     pub jitter: Option<Time>,
+    /// The seed of the random choices [default: derived from the drill's].
+    pub seed: Option<u64>,
     /// Delay only what the first sends to the second.
     #[serde(default)]
     pub one_way: bool,
@@ -61,6 +61,8 @@ pub struct Loss {
     pub between: [Aim; 2],
     /// Which share, `5%`.
     pub share: Word<Share>,
+    /// The seed of the random choices [default: derived from the drill's].
+    pub seed: Option<u64>,
     /// Lose only what the first sends to the second.
     #[serde(default)]
     pub one_way: bool,
@@ -87,6 +89,9 @@ pub struct SlowReplication {
     pub between: [Aim; 2],
     /// How long it waits before it is installed, and a Region before it takes over a key.
     pub by: Time,
+    /// Delay only what the first sends to the second.
+    #[serde(default)]
+    pub one_way: bool,
 }
 
 /// Round-trip times between Regions.
@@ -99,51 +104,14 @@ pub enum Latencies {
     RoundTrips(Vec<(Place, Place, Word<Latency>)>),
 }
 
-/// Calls of clients fail, or wait.
+/// Disks whose writes take longer.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct FailCalls {
-    /// With this error of the API.
-    pub error: Option<String>,
-    /// They are answered so much later.
-    pub delay: Option<Time>,
-    /// The connection closes without an answer.
-    #[serde(default)]
-    pub disconnect: bool,
-    /// Only once they have had their effect.
-    #[serde(default)]
-    pub after: bool,
-    /// Which services of `--services`; KMS without it.
-    #[serde(default)]
-    services: Vec<String>,
-    /// Which operations; all without it. `Generate*` stands for those that begin so.
-    #[serde(default)]
-    pub operations: Vec<String>,
-    /// To which Region; to all without it.
-    pub region: Option<Place>,
-    /// Which share of them; all without it.
-    pub share: Option<Word<Share>>,
-}
-
-impl FailCalls {
-    pub(super) fn check(&self) -> Result<(), String> {
-        let outcomes = [self.error.is_some(), self.delay.is_some(), self.disconnect];
-        if outcomes.iter().filter(|given| **given).count() != 1 {
-            return Err("`fail-calls` takes one of `error`, `delay` and `disconnect`".into());
-        }
-        self.services
-            .iter()
-            .try_for_each(|name| service_name(name).map(drop))?;
-        check_operations(&self.services(), &self.operations)
-    }
-
-    /// Returns the signing names of the services, which `check` has validated.
-    pub fn services(&self) -> Vec<String> {
-        self.services
-            .iter()
-            .flat_map(|name| service_name(name))
-            .collect()
-    }
+pub struct DiskSlow {
+    /// The nodes.
+    pub of: Aim,
+    /// The added time. Zero ends the fault.
+    pub by: Time,
 }
 
 /// Clocks that are wrong.

@@ -3,13 +3,19 @@
 
 use kms_admin::key_stop::checked_bound_ms;
 use kms_os::span::Span;
-use meridian_local::{links::LinkFault, target::Selector};
+use meridian_local::{
+    call_fault::{ConsistencyOptions, FailCallsOptions},
+    links::LinkFault,
+    target::Selector,
+    user_command::split,
+};
 use serde::Deserialize;
 
 use super::fault::{
-    Delay, FailCalls, JumpClocks, Latencies, Loss, Partition, Probe, Rate, SkewClock,
+    Delay, DiskSlow, JumpClocks, Latencies, Loss, Partition, Probe, Rate, SkewClock,
     SlowReplication, Word, check_link,
 };
+use super::run::{RunCommand, command_or_table};
 use crate::definition::{Aim, Place, Time};
 
 /// One step.
@@ -48,10 +54,16 @@ pub enum Step {
     Latency(Latencies),
     /// Fill the disks of nodes: none of their files can grow.
     DiskFull(Aim),
-    /// Make room on them again.
+    /// Slow the disks of nodes.
+    DiskSlow(DiskSlow),
+    /// Make the disks of nodes hang.
+    DiskHang(Aim),
+    /// End every fault of their disks.
     DiskFree(Aim),
     /// Let calls of clients fail, or wait.
-    FailCalls(FailCalls),
+    FailCalls(FailCallsOptions<Place>),
+    /// Hide recent changes from the user's application and commands.
+    EventualConsistency(ConsistencyOptions<Place>),
     /// Set clocks wrong, or right again.
     Skew(SkewClock),
     /// Set all clocks of a Region wrong, see that nothing falls due by them, and set them right.
@@ -59,6 +71,10 @@ pub enum Step {
     /// Mend everything between two Regions (two names), around one (one name), or every link, disk
     /// and clock, and let calls pass (none).
     Heal(Vec<Place>),
+    /// End the fault that the step of this number has injected.
+    HealStep(usize),
+    /// Run a command of the user.
+    Run(#[serde(deserialize_with = "command_or_table")] RunCommand),
     /// Make a call and see whether it is served.
     Probe(Probe),
     /// Make a Region primary of every key that another one leads, by the operators' command.
@@ -343,6 +359,8 @@ impl Step {
             | Self::Isolate(aim)
             | Self::DiskFull(aim)
             | Self::DiskFree(aim)
+            | Self::DiskHang(aim)
+            | Self::DiskSlow(DiskSlow { of: aim, .. })
             | Self::Skew(SkewClock { of: aim, .. })
             | Self::Probe(Probe { at: aim, .. })
             | Self::ReplaceNode(aim) => vec![&aim.place],
@@ -355,7 +373,8 @@ impl Step {
                 vec![region]
             }
             Self::StopKey(stop) => stop.cut_off.iter().collect(),
-            Self::FailCalls(fail) => fail.region.iter().collect(),
+            Self::FailCalls(fail) => fail.regions.iter().collect(),
+            Self::EventualConsistency(options) => options.regions.iter().collect(),
             Self::JumpClocks(JumpClocks { of, .. }) => vec![of],
             Self::Replicate(Replicate { to, .. }) => vec![to],
             Self::Partition(Partition { between, .. })
@@ -377,9 +396,12 @@ impl Step {
             }
             Self::TryChange(Try { region }) => vec![region],
             Self::WaitUntil(wait) => wait.region.iter().collect(),
-            Self::Hold(_) | Self::Check(_) | Self::AdvanceClock(_) | Self::RotateUnderFaults(_) => {
-                Vec::new()
-            }
+            Self::Hold(_)
+            | Self::HealStep(_)
+            | Self::Run(_)
+            | Self::Check(_)
+            | Self::AdvanceClock(_)
+            | Self::RotateUnderFaults(_) => Vec::new(),
         }
     }
 
@@ -393,6 +415,25 @@ impl Step {
                 | Self::Restore(_)
                 | Self::Rebuild(_)
                 | Self::LoseAndRestore(_)
+        )
+    }
+
+    pub(super) fn can_be_healed(&self) -> bool {
+        matches!(
+            self,
+            Self::Partition(_)
+                | Self::Isolate(_)
+                | Self::Delay(_)
+                | Self::Loss(_)
+                | Self::Rate(_)
+                | Self::SlowReplication(_)
+                | Self::Latency(_)
+                | Self::DiskFull(_)
+                | Self::DiskSlow(_)
+                | Self::DiskHang(_)
+                | Self::Skew(_)
+                | Self::FailCalls(_)
+                | Self::EventualConsistency(_)
         )
     }
 
@@ -413,7 +454,11 @@ impl Step {
             }) => checked_bound_ms(bound.duration())
                 .map(drop)
                 .map_err(|error| error.to_string()),
-            Self::FailCalls(fail) => fail.check(),
+            Self::FailCalls(fail) => fail.to_fault(Vec::new()).map(drop),
+            Self::EventualConsistency(options) => options.to_fault(Vec::new()).map(drop),
+            Self::Run(run) => split(&run.command)
+                .map(drop)
+                .map_err(|error| error.to_string()),
             Self::JumpClocks(jump) => jump.check(),
             Self::RotateUnderFaults(RotateUnderFaults { rotations: 0, .. }) => {
                 Err("`rotations` is 0".into())

@@ -169,7 +169,7 @@ fn error_of_meaning_names_the_line_of_the_step() {
         ("{ disk-full = \"loser\" }", "`loser` is neither"),
         (
             "{ fail-calls = { after = true } }",
-            "one of `error`, `delay` and `disconnect`",
+            "one of `error`, `delay`, `disconnect` and `silence`",
         ),
         (
             "{ fail-calls = { disconnect = true, operations = [\"Encyrpt\"] } }",

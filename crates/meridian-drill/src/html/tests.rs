@@ -79,19 +79,14 @@ pub(crate) fn report() -> Report {
             missing: 0,
         }],
         checks: vec![
-            Check {
-                name: "target: RPO".into(),
-                held: true,
-                detail: "0, at most 0".into(),
-            },
-            Check {
-                name: "every ciphertext opens".into(),
-                held: false,
-                detail: "<script>alert(1)</script>".into(),
-            },
+            Check::new("target: RPO", true, "0, at most 0"),
+            Check::new("every ciphertext opens", false, "<script>alert(1)</script>"),
         ],
         passed: false,
-        verdict: Verdict::Failed,
+        verdict: crate::verdict::RunStatus::Failed,
+        outcome: meridian_report::Verdict::Failed,
+        not_judged: Vec::new(),
+        stalls: Vec::new(),
         stopped: Some("step 2: it's \"over\"".into()),
         steps: vec![StepRun {
             number: 1,
@@ -100,11 +95,13 @@ pub(crate) fn report() -> Report {
             from_ms: 1_000,
             to_ms: 2_000,
             outcome: StepOutcome::Failed,
+            output: None,
         }],
         faults: vec![FaultWindow {
             what: "us-east-1: killed".into(),
             from_ms: 1_000,
             to_ms: None,
+            fault: None,
         }],
         disturbances: vec![Disturbance {
             moment: Moment {

@@ -1,8 +1,9 @@
 //! What a drill says in one sentence.
 
 use kms_os::table::escape_text;
+use meridian_report::Verdict;
 
-use crate::{report::Report, targets::without_target, verdict::Verdict};
+use crate::{report::Report, targets::without_target, verdict::RunStatus};
 
 impl Report {
     /// What the word is about, and what it says nothing about.
@@ -10,17 +11,22 @@ impl Report {
         let all = self.checks.len();
         let held = all - self.failed().count();
         match self.verdict {
-            Verdict::Passed => format!(
+            RunStatus::Passed => format!(
                 "All {all} checks passed. {}{}",
                 self.targets(),
                 self.scope()
             ),
-            Verdict::Failed => format!(
+            RunStatus::Failed if self.outcome == Verdict::Inconclusive => format!(
+                "{held} of {all} checks passed, and the others could not be judged. {}{}",
+                self.targets(),
+                self.scope()
+            ),
+            RunStatus::Failed => format!(
                 "{held} of {all} checks passed. {}{}",
                 self.targets(),
                 self.scope()
             ),
-            Verdict::Interrupted => {
+            RunStatus::Interrupted => {
                 format!(
                     "A signal interrupted the drill. {held} checks had passed; the others were \
                      not run."
@@ -62,6 +68,10 @@ impl Report {
         let sentences = [
             ("Targets missed: ", names(false)),
             ("Targets reached: ", names(true)),
+            (
+                "Not judged, because the drill was shortened: ",
+                self.not_judged.join(", "),
+            ),
             ("No target was set for ", open),
         ];
         let said = sentences.into_iter().filter(|(_, names)| !names.is_empty());

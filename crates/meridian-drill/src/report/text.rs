@@ -1,6 +1,10 @@
 //! The report as text: everything for a file, and what matters most for a terminal.
 
 use kms_os::table::escape_text;
+use meridian_report::{
+    Verdict,
+    text::{COLUMNS, brief, wrapped},
+};
 use std::fmt::Write;
 
 use crate::{
@@ -9,17 +13,13 @@ use crate::{
     recovery::{Disturbance, Kind},
     report::Report,
     terminal::{Colour, Paint},
-    verdict::Verdict,
     verify::Sweep,
 };
-
-/// Of the narrowest terminal that anybody uses.
-const COLUMNS: usize = 79;
 
 impl Report {
     /// Everything, for a person.
     pub fn text(&self) -> String {
-        let mut text = format!("{} {}\n", self.verdict.word(), self.drill);
+        let mut text = format!("{} {}\n", self.word(), self.drill);
         let _ = writeln!(text, "{}", wrapped(&self.headline(), ""));
         for (name, value) in self.about() {
             let _ = writeln!(text, "{name:<9}{value}");
@@ -32,7 +32,11 @@ impl Report {
         self.write_counts(&mut text);
         let _ = writeln!(text, "\nChecks");
         for check in &self.checks {
-            let verdict = if check.held { "ok    " } else { "FAILED" };
+            let verdict = if check.held {
+                "ok    "
+            } else {
+                check.outcome.word()
+            };
             let _ = writeln!(text, "  {verdict}  {}: {}", check.name, check.detail);
         }
         if let Some(reason) = &self.stopped {
@@ -48,16 +52,18 @@ impl Report {
     /// What is left to say to whoever saw the events pass by, on one screen: the verdict, the
     /// figures, and of the checks those that failed.
     pub fn summary(&self, paint: Paint) -> String {
-        let word = self.verdict.colour().paint(paint, self.verdict.word());
+        let word = colour(self.outcome).paint(paint, self.word());
         let length = self.end_ms as f64 / 1_000.0;
         let mut text = format!("{word}  {}, {length:.1} s\n", self.drill);
         let _ = writeln!(text, "{}", wrapped(&self.headline(), ""));
         self.write_figures(&mut text, paint);
-        if self.verdict != Verdict::Passed {
+        if !self.passed {
             let _ = writeln!(text);
             for check in self.failed() {
-                let mark = Colour::Bad.paint(paint, "FAILED");
-                let _ = writeln!(text, "{mark}  {}: {}", check.name, check.detail);
+                let word = check.outcome.word();
+                let lines = brief(&format!("{word} {}: {}", check.name, check.detail), "  ");
+                let mark = colour(check.outcome).paint(paint, word);
+                let _ = writeln!(text, "{}", lines.replacen(word, &mark, 1));
             }
             let _ = writeln!(text, "Again:   {}", self.command);
         }
@@ -197,6 +203,7 @@ fn row(measure: &Measure, paint: Paint) -> String {
     let mark = match measure.reached {
         Some(true) => Colour::Good.paint(paint, "ok    "),
         Some(false) => Colour::Bad.paint(paint, "MISSED"),
+        None if measure.is_unjudged() => Colour::Doubtful.paint(paint, "?     "),
         None => "      ".to_owned(),
     };
     let counted = measure.counted();
@@ -206,36 +213,10 @@ fn row(measure: &Measure, paint: Paint) -> String {
     )
 }
 
-/// The text in lines that fit, all but the first after `indent`.
-fn wrapped(text: &str, indent: &str) -> String {
-    let begin = text.len() - text.trim_start().len();
-    let mut lines = vec![text.get(..begin).unwrap_or_default().to_owned()];
-    for word in text.split_whitespace() {
-        let is_full = |line: &String| line.chars().count() + word.chars().count() >= COLUMNS;
-        if lines.last().is_some_and(is_full) {
-            lines.push(indent.to_owned());
-        }
-        if let Some(line) = lines.last_mut() {
-            if !line.trim().is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-    }
-    lines.join("\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_texts_are_wrapped_between_words() {
-        assert_eq!(wrapped("  one two", "    "), "  one two");
-        let long = wrapped(&format!("  {}", "word ".repeat(40)), "    ");
-        let lines: Vec<&str> = long.lines().collect();
-        assert_eq!(lines.len(), 3);
-        assert!(lines.iter().all(|line| line.len() <= COLUMNS));
-        assert!(lines[0].starts_with("  word") && lines[1].starts_with("    word"));
+fn colour(verdict: Verdict) -> Colour {
+    match verdict {
+        Verdict::Passed => Colour::Good,
+        Verdict::Inconclusive => Colour::Doubtful,
+        Verdict::Failed => Colour::Bad,
     }
 }

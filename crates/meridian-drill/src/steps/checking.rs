@@ -1,7 +1,10 @@
 //! Steps that look: at every ciphertext, at every acknowledged change, at what a Region refuses.
 
+use meridian_report::Verdict;
+
 use crate::{
     catch_up,
+    checks::Check,
     context::Context,
     definition::Try,
     error::{Error, StepError},
@@ -40,11 +43,22 @@ impl Context<'_> {
             "{} ciphertexts, {} decrypts",
             found.ciphertexts, found.decrypts
         );
-        self.findings.checks.none(
+        let detail = if found.failed == 0 {
+            fine
+        } else {
+            found.failures.join("; ")
+        };
+        let check = Check::new(
             format!("every ciphertext opens in every live Region {name}"),
-            &found.failures,
-            fine,
+            found.failed == 0,
+            detail,
         );
+        // A refusal or a wrong plaintext is a failure on any machine.
+        let overrun =
+            (found.unanswered == found.failed).then(|| self.observer.overrun_since(at_ms));
+        let check = check.unless_stalled(overrun, &self.observer.stalls());
+        let is_undecryptable = check.outcome == Verdict::Failed;
+        self.findings.checks.extend([check]);
         let missing = self.changes.missing(&live, &self.faults.cut()).await;
         self.observer
             .event(format!("{} acknowledged changes missing", missing.len()));
@@ -65,7 +79,7 @@ impl Context<'_> {
         self.findings.rpo.missing_during_loss.extend(missing);
         // The findings are in the report by now. These conditions only decide whether more steps
         // follow.
-        if failed > 0 && self.stop.undecryptable {
+        if is_undecryptable && self.stop.undecryptable {
             return Err(StepError::Undecryptable(failed).into());
         }
         if lost > 0 && self.stop.missing_change {
@@ -112,7 +126,9 @@ fn in_words(missing: &Missing) -> String {
         found,
     } = missing;
     format!(
-        "{:?} of `{}` in {region}: {found} instead of {expected:?}",
-        subject.property, subject.key
+        "{:?} of `{}` in {region}: {found} instead of {}",
+        subject.property,
+        subject.key,
+        expected.join(" or ")
     )
 }

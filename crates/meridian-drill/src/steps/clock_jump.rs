@@ -6,7 +6,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use kms_admin::admin_messages::{ClockReply, ClockRequest};
 use kms_client::CallFailure;
 use kms_types::Region;
-use meridian_local::{node_fault::NodeFault, operator::LocalOperator};
+use meridian_local::{fault::Fault, node_fault::NodeFault, operator::LocalOperator};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,6 @@ use crate::{
     context::Context,
     definition::{JumpClocks, Time},
     error::{Error, StepError},
-    in_force::Flaw,
 };
 
 const POLL: Duration = Duration::from_millis(200);
@@ -45,10 +44,11 @@ impl Context<'_> {
         drop(changes);
         let by = wanted.by.0;
         let what = format!("{region}: every clock {by}");
-        let at_ms = self.observer.event(what.clone());
-        let skewed = NodeFault::Skew { skew_ms: by.ms };
-        self.flaw(skewed, &nodes).await?;
-        self.faults.flawed(what, &nodes, Flaw::Skewed, at_ms);
+        let skew = |skew_ms| Fault::Node {
+            fault: NodeFault::Skew { skew_ms },
+            nodes: nodes.clone(),
+        };
+        self.inject(what, skew(by.ms), None).await?;
         let jumped = self.falls_due(&region, wanted.within).await?;
         self.observer.event(format!(
             "{region} reports the skewed time; {} keys would become due",
@@ -57,14 +57,8 @@ impl Context<'_> {
         tokio::time::sleep(LONG_ENOUGH).await;
         let after = self.region_clock(&region).await?;
         self.judge_deadlines(&region, &before, &after);
-        let right_ms = self
-            .observer
-            .event(format!("{region}: every clock corrected"));
-        self.flaw(NodeFault::Skew { skew_ms: 0 }, &nodes).await?;
-        self.faults.cured(
-            |node, flaw| flaw == Flaw::Skewed && nodes.contains(node),
-            right_ms,
-        );
+        self.inject(format!("{region}: every clock corrected"), skew(0), None)
+            .await?;
         self.call_back(&region, &key, wanted.within).await?;
         tokio::time::sleep(FOLLOWERS).await;
         self.observer.came_back(&region);

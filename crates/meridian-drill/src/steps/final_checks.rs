@@ -1,10 +1,11 @@
 //! The final checks, which no definition can leave out: what is broken is mended, the steady state
 //! must come back, and every ciphertext and every acknowledged change is looked at once more.
 
-use meridian_local::protocol::Action;
+use meridian_local::fault::{Action, Fault};
 use std::time::Duration;
 
 use crate::{
+    checks::Check,
     context::Context,
     definition::{Targets, Time},
     engine::Traffic,
@@ -16,7 +17,8 @@ use crate::{
     latency::percentile,
     ledger::Outcome,
     recovery::{self, Kind, Moment},
-    targets,
+    requests,
+    targets::{self, Evidence},
 };
 
 const PATIENCE: Time = Time::from_ms(90_000);
@@ -34,15 +36,21 @@ impl Context<'_> {
     /// Mends, waits, checks, judges.
     pub async fn final_checks(&mut self, traffic: Traffic, targets: &Targets) {
         // Under load: the steady state is one with clients.
+        let from_ms = self.observer.now_ms();
         let recovered = self.recover().await;
         let detail = recovered
             .as_ref()
             .map_or_else(Error::explain, |()| "nothing is broken or pending".into());
-        self.findings.checks.add(
+        let check = Check::new(
             "every Region serves and agrees in the end",
             recovered.is_ok(),
             detail,
         );
+        let is_timeout = recovered.as_ref().is_err_and(Error::is_timeout);
+        let overrun = is_timeout.then(|| self.observer.overrun_since(from_ms));
+        self.findings
+            .checks
+            .extend([check.unless_stalled(overrun, &self.observer.stalls())]);
         if recovered.is_ok() {
             // `judge` names what has not happened by then.
             let _ = tokio::time::timeout(FIRST_OF_EACH, self.first_of_each()).await;
@@ -73,16 +81,22 @@ impl Context<'_> {
 
     /// Steps may end before the clients have begun: chance draws what they do, and not each draw is
     /// a call. The verdict on a short drill must not depend on that.
+    /// The same holds for an outage that has just ended: only a later success shows its length.
     async fn first_of_each(&self) {
+        let ends = self.faults.windows().iter().filter_map(|it| it.to_ms);
+        let since_ms = ends
+            .chain(self.findings.steps.last().map(|it| it.to_ms))
+            .max();
+        let is_recent = |times: &Vec<u64>| times.last().copied() > since_ms;
         let has_each = || {
             let successes = self.observer.successes();
             self.changes.ledger().count(Outcome::Acknowledged) > 0
                 && self.observer.counts().cross_region_decrypts > 0
-                && !successes.changes.is_empty()
-                && self.regions.iter().all(|home| {
-                    let calls = successes.calls.get(home);
-                    calls.is_some_and(|served| !served.is_empty())
-                })
+                && is_recent(&successes.changes)
+                && self
+                    .regions
+                    .iter()
+                    .all(|home| successes.calls.get(home).is_some_and(is_recent))
         };
         while !has_each() {
             tokio::time::sleep(POLL).await;
@@ -119,8 +133,9 @@ impl Context<'_> {
 
     /// Undoes every fault that is in force.
     pub async fn mend(&mut self) -> Result<(), Error> {
+        let followed = self.follow_command().await;
         if !self.faults.any() {
-            return Ok(());
+            return followed;
         }
         self.observer.event("healing the remaining faults");
         let limit = match self.environment {
@@ -139,7 +154,7 @@ impl Context<'_> {
                     self.bring_up(action, nodes).await?;
                 }
             }
-            Ok(())
+            followed
         };
 
         tokio::time::timeout(limit, mending)
@@ -197,7 +212,7 @@ impl Context<'_> {
     }
 
     fn measure(&mut self, targets: &Targets) {
-        let operations = self.observer.operations();
+        let operations = requests::samples(&self.observer.requests());
         let served = operations.values().flatten().filter(|sample| sample.served);
         let mut took: Vec<u64> = served.map(|sample| sample.took_us).collect();
         took.sort_unstable();
@@ -271,22 +286,68 @@ impl Context<'_> {
         self.count_changes();
         // A drill during which nothing happened has shown nothing, and must not pass.
         let acknowledged = self.findings.rpo.acknowledged;
-        self.findings.checks.add(
-            "changes were acknowledged",
-            acknowledged > 0,
-            format!("{acknowledged} changes"),
-        );
         let opened = counts.cross_region_decrypts;
-        self.findings.checks.add(
-            "ciphertexts were opened in other Regions at once",
-            opened > 0,
-            format!("{opened} decrypts"),
-        );
+        let stalls = self.observer.stalls();
+        let whole_run = Some(self.observer.overrun_since(0));
+        let activity = [
+            Check::new(
+                "changes were acknowledged",
+                acknowledged > 0,
+                format!("{acknowledged} changes"),
+            ),
+            Check::new(
+                "ciphertexts were opened in other Regions at once",
+                opened > 0,
+                format!("{opened} decrypts"),
+            ),
+        ];
+        self.findings
+            .checks
+            .extend(activity.map(|check| check.unless_stalled(whole_run, &stalls)));
+        self.judge_hits();
         if let Some(application) = &self.findings.application {
             application.judge(&mut self.findings.checks);
         }
         self.measure(targets);
-        let judged = targets::judge(&self.findings.measures);
-        self.findings.checks.extend(judged);
+        let findings = &mut self.findings;
+        let holds = &findings.shortened_holds;
+        let is_under_fault = |end_ms: &u64| {
+            let mut faults = self.faults.windows().iter();
+            // The drill cannot see every fault that a command causes.
+            self.has_run_command
+                || faults
+                    .any(|it| it.from_ms < *end_ms && it.to_ms.is_none_or(|to_ms| *end_ms <= to_ms))
+        };
+        targets::withdraw_shortened(
+            &mut findings.measures,
+            &findings.disturbances,
+            holds,
+            holds.iter().any(is_under_fault),
+        );
+        let evidence = Evidence {
+            requests: &self.observer.requests(),
+            app_outages: findings.application.as_ref().map_or(&[], |it| &it.outages),
+            stalls: &stalls,
+        };
+        findings
+            .checks
+            .extend(targets::judge(&findings.measures, &evidence));
+    }
+
+    /// A call fault that no request met has rehearsed nothing.
+    fn judge_hits(&mut self) {
+        let records = self
+            .faults
+            .windows()
+            .iter()
+            .filter_map(|it| it.fault.as_ref());
+        let checks = records.filter(|it| matches!(it.fault, Fault::Call(_))).map(|record| {
+            let name = format!("the fault `{}` affects a request", record.description);
+            match record.hits {
+                Some(hits @ 1..) => Check::new(name, true, format!("{hits} requests")),
+                _ => Check::inconclusive(name, "it hit nothing; check its options, or add a --probe that sends such requests"),
+            }
+        });
+        self.findings.checks.extend(checks);
     }
 }

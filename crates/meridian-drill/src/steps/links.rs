@@ -4,18 +4,17 @@
 use kms_types::Region;
 use meridian_local::{
     error::RequestError,
+    fault::{Fault, names},
     faults,
     links::{Latency, LinkFault, Sides, Way},
     node_key::NodeKey,
     round_trips::Matrix,
 };
-use std::collections::BTreeSet;
 
 use crate::{
     context::Context,
     definition::{Aim, Delay, Latencies, Loss, Partition, Place, Rate, SlowReplication},
     error::{Error, StepError},
-    in_force::Link,
 };
 
 /// The two sides of a fault, with their names.
@@ -62,14 +61,24 @@ impl Context<'_> {
             .jitter
             .map_or_else(String::new, |jitter| format!(" ± {jitter}"));
         let what = format!("{}: delay of {}{jitter}", between.named(way), wanted.by);
-        self.disturb(what, wanted.fault(), between.sides, way).await
+        let fault = Fault::Link {
+            fault: wanted.fault(),
+            sides: between.sides,
+            way,
+        };
+        self.inject(what, fault, wanted.seed).await
     }
 
     pub(super) async fn loss(&mut self, wanted: &Loss) -> Result<(), Error> {
         let between = self.between(&wanted.between).await?;
         let way = way(wanted.one_way);
         let what = format!("{}: {} packet loss", between.named(way), wanted.share.0);
-        self.disturb(what, wanted.fault(), between.sides, way).await
+        let fault = Fault::Link {
+            fault: wanted.fault(),
+            sides: between.sides,
+            way,
+        };
+        self.inject(what, fault, wanted.seed).await
     }
 
     pub(super) async fn rate(&mut self, wanted: &Rate) -> Result<(), Error> {
@@ -83,10 +92,10 @@ impl Context<'_> {
         let between = self.between(&wanted.between).await?;
         let what = format!(
             "{}: key material takes {}",
-            between.named(Way::Both),
+            between.named(way(wanted.one_way)),
             wanted.by
         );
-        self.disturb(what, wanted.fault(), between.sides, Way::Both)
+        self.disturb(what, wanted.fault(), between.sides, way(wanted.one_way))
             .await
     }
 
@@ -139,16 +148,13 @@ impl Context<'_> {
 
     pub(super) async fn isolate(&mut self, aim: &Aim) -> Result<(), Error> {
         let from = self.nodes(aim).await?;
-        let to = self
-            .environment
-            .cluster()
-            .nodes()
-            .map(|(key, _)| key)
-            .filter(|key| !from.contains(key))
-            .collect();
         let what = format!("{} is isolated", self.side_name(&from));
-        self.disturb(what, LinkFault::Partition, Sides { from, to }, Way::Both)
-            .await
+        self.inject(
+            what,
+            faults::isolation(&self.environment.cluster(), from)?,
+            None,
+        )
+        .await
     }
 
     /// Cuts everything from `a` to `others`, and back unless it is one way.
@@ -183,24 +189,8 @@ impl Context<'_> {
         sides: Sides,
         way: Way,
     ) -> Result<(), Error> {
-        self.disturbance_begins();
-        let at_ms = self.observer.event(what.clone());
-        // Kept by Region, also where single nodes are cut: the checks ask which Regions may differ.
-        let regions = |nodes: &[NodeKey]| {
-            nodes
-                .iter()
-                .map(|node| node.region.clone())
-                .collect::<BTreeSet<_>>()
-        };
-        let from = regions(&sides.from);
-        let to = regions(&sides.to);
-        faults::disturb(self.environment.dir()?, fault, sides, way).await?;
-        let links = from
-            .iter()
-            .flat_map(|a| to.iter().map(move |b| Link::between(a, b)));
-        self.faults.links(what, links, fault.into(), at_ms);
-        self.update_changes();
-        Ok(())
+        self.inject(what, Fault::Link { fault, sides, way }, None)
+            .await
     }
 
     pub(super) async fn heal(&mut self, places: &[Place]) -> Result<(), Error> {
@@ -231,12 +221,8 @@ impl Context<'_> {
         faults::mend(self.environment.dir()?, None).await?;
         let at_ms = self
             .observer
-            .event("all network, disk and clock faults are healed");
-        self.faults.calls_pass(at_ms);
-        self.faults.healed(|_| true, at_ms);
-        self.faults.cured(|_, _| true, at_ms);
-        self.update_changes();
-        Ok(())
+            .event("all network, call, disk and clock faults are healed");
+        self.update_faults(at_ms).await
     }
 
     /// Mends the links from `a` to each of `others`.
@@ -261,12 +247,7 @@ impl Context<'_> {
         let at_ms = self
             .observer
             .event(format!("healed: {a} and {}", names.join(", ")));
-        self.faults.healed(
-            |link| others.iter().any(|b| *link == Link::between(a, b)),
-            at_ms,
-        );
-        self.update_changes();
-        Ok(())
+        self.update_faults(at_ms).await
     }
 
     /// A node that both sides name counts for the first.
@@ -292,17 +273,7 @@ impl Context<'_> {
 
     /// A whole Region by its name, otherwise the nodes.
     fn side_name(&self, nodes: &[NodeKey]) -> String {
-        let whole = nodes
-            .first()
-            .and_then(|node| self.environment.region(&node.region));
-        match whole.filter(|region| region.nodes.len() == nodes.len()) {
-            Some(region) => region.name.to_string(),
-            None => nodes
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join(", "),
-        }
+        names(&self.environment.cluster(), nodes)
     }
 
     pub(super) fn others(&self, region: &Region) -> Vec<Region> {

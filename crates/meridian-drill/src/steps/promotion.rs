@@ -57,18 +57,26 @@ impl Context<'_> {
             "{to} is primary: {how}{} keys in {attempts} attempts",
             keys.len()
         ));
-        self.promoted(to, from_ms, to_ms);
+        self.promoted(to, self.is_failback(from, to), from_ms, to_ms);
         self.took_over(from, to, keys).await
     }
 
     /// Counted from the command: when it is given is up to whoever wrote the steps.
-    fn promoted(&mut self, to: &Region, from_ms: u64, to_ms: u64) {
+    pub(super) fn promoted(&mut self, to: &Region, is_failback: bool, from_ms: u64, to_ms: u64) {
         let stretch = Stretch {
             from: format!("{to} is asked to take over"),
             from_ms,
             to_ms,
         };
-        keep_longest(&mut self.findings.stretches.promotion, stretch);
+        match is_failback {
+            true => keep_longest(&mut self.findings.stretches.failback, stretch),
+            false => keep_longest(&mut self.findings.stretches.promotion, stretch),
+        }
+    }
+
+    /// Whether keys return to the Region that they were taken from, and not because of a new loss.
+    pub(super) fn is_failback(&self, from: &Region, to: &Region) -> bool {
+        self.former_primaries.contains(to) && self.live().contains(from)
     }
 
     /// Asks for the promotion and then looks at every key.
@@ -87,7 +95,7 @@ impl Context<'_> {
                 let not_promoted = StepError::NotPromoted {
                     key: key.id.clone(),
                     region: to.clone(),
-                    said: about.map(|said| said.detail),
+                    said: about.map_or("no reason was given".to_owned(), |said| said.detail),
                 };
                 return Err(not_promoted.into());
             }
@@ -173,12 +181,13 @@ impl Context<'_> {
     }
 
     /// Writes down that `to` leads `keys`, and looks after rotations that met it.
-    async fn took_over(
+    pub(super) async fn took_over(
         &mut self,
         from: &Region,
         to: &Region,
         keys: Vec<DrillKey>,
     ) -> Result<(), Error> {
+        self.former_primaries.insert(from.clone());
         for key in keys {
             self.keys.led(&key.id, to);
             // Only the last move counts: with another one before, the Region that led the key then
@@ -208,6 +217,7 @@ impl Context<'_> {
         self.planned(format!("{to} takes over from {from}, as planned"));
         let until = Instant::now() + wanted.within.duration();
         let from_ms = self.observer.now_ms();
+        let is_failback = self.is_failback(&from, &to);
         let mut slowest = Duration::ZERO;
         for key in self.keys.led_by(&from) {
             let begin = Instant::now();
@@ -216,7 +226,7 @@ impl Context<'_> {
             self.took_over(&from, &to, vec![key]).await?;
         }
         let to_ms = self.observer.now_ms();
-        self.promoted(&to, from_ms, to_ms);
+        self.promoted(&to, is_failback, from_ms, to_ms);
         self.observer.event(format!(
             "{to} is primary of every key after {} ms, the slowest took {} ms",
             to_ms - from_ms,
@@ -249,7 +259,10 @@ impl Context<'_> {
                 return Ok(());
             }
             if Instant::now() > until {
-                let said = asked.map_or_else(|error| error.to_string(), |_| format!("{seen:?}"));
+                let said = asked.map_or_else(
+                    |error| error.to_string(),
+                    |_| catch_up::describe(seen.as_ref()),
+                );
                 let late = StepError::NotUpdated {
                     key: key.id.clone(),
                     region: to.clone(),

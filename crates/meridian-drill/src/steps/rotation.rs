@@ -22,15 +22,41 @@ impl Context<'_> {
         let _kept_back = self.changes.keep_back().await;
         let region = self.region(&begin.region)?;
         let keys = self.keys.led_by(&region);
-        let share = (keys.len() as f64 * begin.share).round() as usize;
+        if keys.is_empty() {
+            return Err(StepError::LedNothing(region).into());
+        }
+        self.rotations_answered().await;
+        let share = (keys.len() as f64 * begin.share).ceil() as usize;
         for key in keys.into_iter().take(share) {
             let changes = self.changes.clone();
             self.rotating.spawn(async move {
-                let _ = changes.try_rotate(&key, &key.primary).await;
+                match changes.try_rotate(&key, &key.primary).await {
+                    // A conflict means that the key is rotating already.
+                    Err(error) if error.code != "ConflictException" => {
+                        Err(format!("`{}`: {error}", key.id))
+                    }
+                    _ => Ok(()),
+                }
             });
         }
-        tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..30))).await;
-        Ok(())
+        // Only the first is awaited, so that the next step can meet the others earlier.
+        let mut problems = Vec::new();
+        while let Some(result) = self.rotating.join_next().await {
+            match result.unwrap_or_else(|error| Err(error.to_string())) {
+                Ok(()) => {
+                    self.observer.event(format!(
+                        "{share} rotations are requested in {region}, and one has begun"
+                    ));
+                    tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..10))).await;
+                    return Ok(());
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
+        match problems.is_empty() {
+            true => Ok(()),
+            false => Err(StepError::NotRotated(problems.join("; ")).into()),
+        }
     }
 
     /// Rotations that were begun are answered, or failed.

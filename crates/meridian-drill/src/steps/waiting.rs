@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::{
     catch_up,
+    checks::Check,
     context::Context,
     definition::{Condition, Time, WaitUntil},
     error::{Error, StepError},
@@ -161,6 +162,7 @@ impl Context<'_> {
         if keys.is_empty() {
             return Err(StepError::NothingTaken(region.clone()).into());
         }
+        let from_ms = self.observer.now_ms();
         let seen = catch_up::step_down(&self.callers, region, &keys, within.duration()).await;
         self.observer.event(format!(
             "{region} is a replica for {} of {} keys",
@@ -174,7 +176,7 @@ impl Context<'_> {
             fine,
         );
         let all = keys.iter().all(|key| seen.stepped_down.contains(&key.id));
-        self.findings.checks.add(
+        let check = Check::new(
             "the old primary shows itself as a replica and refuses",
             all,
             match (all, seen.last_words.first()) {
@@ -182,6 +184,10 @@ impl Context<'_> {
                 _ => seen.last_words.join("; "),
             },
         );
+        let overrun = self.observer.overrun_since(from_ms);
+        self.findings
+            .checks
+            .extend([check.unless_stalled(Some(overrun), &self.observer.stalls())]);
         if !all {
             let region = region.clone();
             return Err(StepError::NotSteppedDown { region, within }.into());
@@ -212,9 +218,17 @@ impl Context<'_> {
     }
 
     pub(super) async fn agreement(&mut self, within: Time) -> Result<(), Error> {
-        let keys = self.keys.all();
-        let differences =
-            catch_up::agree(&self.callers, &self.remaining(), &keys, within.duration()).await;
+        let until = Instant::now() + within.duration();
+        let differences = loop {
+            // UpdatePrimaryRegion takes effect after the command that has called it.
+            self.follow_primaries(None).await?;
+            let found =
+                catch_up::differences(&self.callers, &self.remaining(), &self.keys.all()).await;
+            if found.is_empty() || Instant::now() > until {
+                break found;
+            }
+            tokio::time::sleep(POLL * 2).await;
+        };
         if !differences.is_empty() {
             let differences = differences.join("; ");
             return Err(StepError::Disagreement {

@@ -17,13 +17,26 @@ pub struct Selection {
     /// The Regions that are called.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<Region>,
-    /// Keys by id or ARN, or alias names: as the call names its key. A Decrypt may leave that out,
-    /// and is then about the key of its ciphertext.
+    /// Keys by id, ARN or alias. A request matches however it names the key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
     /// Access key ids of those who call.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub callers: Vec<String>,
+    /// The aliases that are among `keys`, or point to one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<AliasTarget>,
+}
+
+/// The key that an alias points to in one Region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AliasTarget {
+    /// The alias's Region.
+    pub region: Region,
+    /// With the prefix `alias/`.
+    pub alias: String,
+    /// The key id.
+    pub key: String,
 }
 
 /// What a call asks, as far as anybody can read it.
@@ -43,7 +56,7 @@ pub struct Asked<'a> {
 
 /// The name of an operation, or how some begin. A misspelt one would be a fault that nothing ever
 /// meets.
-pub fn operation(text: &str) -> Result<String, String> {
+fn operation(text: &str) -> Result<String, String> {
     let known = |name: &str| match text.strip_suffix('*') {
         Some(beginning) => name.starts_with(beginning),
         None => name == text,
@@ -58,7 +71,7 @@ pub fn operation(text: &str) -> Result<String, String> {
 }
 
 /// Checks the operations of a fault. Only those of KMS are known.
-pub fn check_operations(services: &[String], operations: &[String]) -> Result<(), String> {
+pub(super) fn check_operations(services: &[String], operations: &[String]) -> Result<(), String> {
     match services.iter().all(|service| service == "kms") {
         true => operations
             .iter()
@@ -78,7 +91,7 @@ impl Selection {
             && is_in(&self.operations, is_operation)
             && is_in(&self.regions, |region| asked.region == Some(region))
             && is_in(&self.callers, |caller| asked.caller == Some(caller))
-            && (self.keys.is_empty() || self.has_key(asked.body))
+            && (self.keys.is_empty() || self.has_key(asked))
     }
 
     fn has_service(&self, asked: &Asked<'_>) -> bool {
@@ -93,8 +106,50 @@ impl Selection {
             || is_narrowed && signer.is_some_and(|(service, _)| is_named(service))
     }
 
-    fn has_key(&self, body: &[u8]) -> bool {
-        let Ok(Value::Object(members)) = serde_json::from_slice(body) else {
+    /// Keeps those of the cluster's aliases that concern the selected keys.
+    pub fn set_aliases(&mut self, all: &[AliasTarget]) {
+        self.aliases = all
+            .iter()
+            .filter(|it| self.names(&it.alias))
+            .cloned()
+            .collect();
+        self.aliases = all
+            .iter()
+            .filter(|it| self.selects(&it.key))
+            .cloned()
+            .collect();
+    }
+
+    /// Follows a successful CreateAlias, UpdateAlias or DeleteAlias request.
+    pub(super) fn change_alias(&mut self, region: &Region, input: &Value) {
+        let text = |name| input.get(name).and_then(Value::as_str).map(key_name);
+        let Some(alias) = text("AliasName") else {
+            return;
+        };
+        let mut all = std::mem::take(&mut self.aliases);
+        all.retain(|it| it.region != *region || it.alias != alias);
+        all.extend(text("TargetKeyId").map(|key| AliasTarget {
+            region: region.clone(),
+            alias: alias.to_owned(),
+            key: key.to_owned(),
+        }));
+        self.set_aliases(&all);
+    }
+
+    fn names(&self, name: &str) -> bool {
+        self.keys.iter().any(|key| key_name(key) == name)
+    }
+
+    fn selects(&self, key: &str) -> bool {
+        self.names(key)
+            || self
+                .aliases
+                .iter()
+                .any(|it| it.key == key && self.names(&it.alias))
+    }
+
+    fn has_key(&self, asked: &Asked<'_>) -> bool {
+        let Ok(Value::Object(members)) = serde_json::from_slice(asked.body) else {
             return false;
         };
         let text = |name: &str| members.get(name).and_then(Value::as_str);
@@ -108,11 +163,10 @@ impl Selection {
         let named = named.into_iter().filter_map(text).map(str::to_owned);
         let sealed = text("CiphertextBlob").and_then(|blob| STANDARD.decode(blob).ok());
         let sealed = sealed.and_then(|blob| Some(Header::parse(&blob).ok()?.key_id.to_string()));
-        let mut asked = named.chain(sealed);
-        asked.any(|asked| {
-            self.keys
-                .iter()
-                .any(|key| last_part(key) == last_part(&asked))
+        named.chain(sealed).any(|name| {
+            let name = key_name(&name);
+            let is_it = |it: &AliasTarget| it.alias == name && Some(&it.region) == asked.region;
+            self.selects(name) || self.aliases.iter().any(is_it)
         })
     }
 }
@@ -121,8 +175,8 @@ fn is_in<T>(list: &[T], is_it: impl Fn(&T) -> bool) -> bool {
     list.is_empty() || list.iter().any(is_it)
 }
 
-/// A key by its id and by its ARN is one key. Aliases keep what makes them aliases.
-fn last_part(name: &str) -> &str {
+/// Reduces an ARN to its key id, or to `alias/NAME`.
+pub fn key_name(name: &str) -> &str {
     let resource = name.rsplit(':').next().unwrap_or(name);
     resource.strip_prefix("key/").unwrap_or(resource)
 }

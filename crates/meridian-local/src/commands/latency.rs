@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use crate::{
     commands::flags::OutputArgs,
-    control,
     error::{Error, RequestError, io_error},
+    fault::Fault,
+    faults::inject,
     layout::{Cluster, DataDir},
     links::{LinkFault, Sides, Way},
     node_key::NodeKey,
-    protocol::Request,
     round_trips::{Matrix, Preset},
 };
 
@@ -73,8 +73,8 @@ pub(super) async fn apply(dir: &DataDir, wanted: &LatencyArgs) -> Result<Vec<Str
         return Ok(Vec::new());
     };
     let mut lines = Vec::new();
-    for (line, request) in faults(&matrix, &Cluster::open(dir)?)? {
-        control::request(dir, &request).await?;
+    for (line, fault) in faults(&matrix, &Cluster::open(dir)?)? {
+        inject(dir, fault, None).await?;
         lines.push(line);
     }
     Ok(lines)
@@ -111,7 +111,7 @@ fn of_file(path: &Path) -> Result<Matrix, Error> {
 
 /// The faults that make up the matrix in a cluster, with the words for them. Pairs of Regions
 /// that the cluster lacks are left out.
-fn faults(matrix: &Matrix, cluster: &Cluster) -> Result<Vec<(String, Request)>, RequestError> {
+fn faults(matrix: &Matrix, cluster: &Cluster) -> Result<Vec<(String, Fault)>, RequestError> {
     let of = |region: &Region| -> Vec<NodeKey> {
         cluster
             .nodes()
@@ -139,7 +139,7 @@ fn faults(matrix: &Matrix, cluster: &Cluster) -> Result<Vec<(String, Request)>, 
         })?;
         faults.push((
             format!("{a} <-> {b}  {time}"),
-            Request::Link {
+            Fault::Link {
                 fault,
                 sides,
                 way: Way::Both,
@@ -162,7 +162,7 @@ mod tests {
     fn half_the_round_trip_is_spent_each_way() {
         let matrix = Matrix::parse("us-east-1 eu-west-1 81ms\neu-west-1 sa-east-1 100ms").unwrap();
         let faults = faults(&matrix, &cluster()).unwrap();
-        let [(line, Request::Link { fault, sides, way })] = faults.as_slice() else {
+        let [(line, Fault::Link { fault, sides, way })] = faults.as_slice() else {
             panic!("{faults:?}")
         };
         assert_eq!(line, "us-east-1 <-> eu-west-1  81ms");

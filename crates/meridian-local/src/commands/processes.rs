@@ -1,4 +1,4 @@
-//! `meridian local kill|stop|pause|resume|start|down`: what a person can do to a running cluster.
+//! `meridian local down`.
 
 use clap::Args;
 use futures::future::join_all;
@@ -15,30 +15,16 @@ use crate::{
     commands::{flags::DirArgs, serving},
     control,
     error::{ClusterError, Error},
-    faults::apply,
     generate::wipe,
     layout::{Cluster, DataDir},
     operator::LocalOperator,
     process::end_leftover,
-    protocol::{Action, Request},
+    protocol::Request,
     running::is_supervised,
-    target::Target,
 };
 
 /// Longer than the supervisor waits for its nodes.
 const DOWN_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Flags of `local kill|stop|pause|resume|start`.
-#[derive(Debug, Args)]
-pub struct FaultArgs {
-    /// The nodes: `eu-west-1`, `eu-west-1/2` or `eu-west-1/leader`.
-    target: Target,
-    #[command(flatten)]
-    dir: DirArgs,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
-}
 
 /// Flags of `local down`.
 #[derive(Debug, Args)]
@@ -53,29 +39,6 @@ pub struct DownArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-}
-
-/// Does `action` to the target.
-pub(super) async fn run(action: Action, args: &FaultArgs) -> Result<(), Error> {
-    let dir = args.dir.data_dir()?;
-    let nodes = apply(&dir, action, &args.target).await?;
-    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    if args.json {
-        say!("{}", json!({ "action": action, "nodes": names }));
-    } else {
-        say!("{}: {}", past(action), names.join(", "));
-    }
-    Ok(())
-}
-
-fn past(action: Action) -> &'static str {
-    match action {
-        Action::Kill => "killed",
-        Action::Stop => "stopping",
-        Action::Pause => "paused",
-        Action::Resume => "resumed",
-        Action::Start => "started",
-    }
 }
 
 /// Stops the cluster and waits until nothing runs; with `--wipe` it is deleted. Not running is no

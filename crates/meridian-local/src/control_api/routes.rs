@@ -3,25 +3,27 @@
 //! The values are checked by that command. They are passed as `--flag=value` or after `--`, so
 //! none of them can become an option.
 
+use clap::{Command, Subcommand};
 use http::{Method, StatusCode, Uri};
 use serde_json::{Map, Value};
 
 use super::Rejection;
+use crate::fault_spec::FaultSpec;
 
 /// A command, and the fields of a request that become its arguments.
-struct Route {
-    words: &'static [&'static str],
+struct Route<'a> {
+    words: &'a [&'a str],
     /// Required, in this order.
-    positional: &'static [&'static str],
-    /// Each becomes the flag of its name, with `-` for `_`.
-    flags: &'static [&'static str],
+    positional: &'a [&'a str],
+    /// Each is set by the field of its name, with `_` for `-`.
+    flags: &'a [&'a str],
 }
 
-const fn route(
-    words: &'static [&'static str],
-    positional: &'static [&'static str],
-    flags: &'static [&'static str],
-) -> Route {
+const fn route<'a>(
+    words: &'a [&'a str],
+    positional: &'a [&'a str],
+    flags: &'a [&'a str],
+) -> Route<'a> {
     Route {
         words,
         positional,
@@ -29,7 +31,10 @@ const fn route(
     }
 }
 
-static ROUTES: [(&str, &str, Route); 11] = [
+const ONE_FAULT: &str = "/v1/faults/{id}";
+
+static ROUTES: [(&str, &str, Route<'static>); 12] = [
+    ("DELETE", ONE_FAULT, route(&["local", "heal"], &[], &["id"])),
     ("GET", "/v1/status", route(&["local", "status"], &[], &[])),
     (
         "GET",
@@ -83,50 +88,6 @@ static ROUTES: [(&str, &str, Route); 11] = [
     ),
 ];
 
-const CALL_FLAGS: &[&str] = &[
-    "error",
-    "delay",
-    "disconnect",
-    "silence",
-    "after",
-    "service",
-    "operation",
-    "region",
-    "key",
-    "caller",
-    "share",
-    "skip",
-    "times",
-    "for",
-];
-
-/// `POST /v1/faults`. The field `fault` is the last word of the command.
-static FAULTS: [Route; 15] = [
-    route(&["local", "kill"], &["target"], &[]),
-    route(&["local", "stop"], &["target"], &[]),
-    route(&["local", "pause"], &["target"], &[]),
-    route(&["local", "resume"], &["target"], &[]),
-    route(&["local", "start"], &["target"], &[]),
-    route(&["local", "isolate"], &["target"], &[]),
-    route(&["local", "disk-full"], &["target"], &[]),
-    route(&["local", "disk-free"], &["target"], &[]),
-    route(&["local", "skew"], &["target", "offset"], &[]),
-    route(&["local", "partition"], &["from", "to"], &["one_way"]),
-    route(
-        &["local", "delay"],
-        &["from", "to", "delay"],
-        &["one_way", "jitter"],
-    ),
-    route(&["local", "loss"], &["from", "to", "share"], &["one_way"]),
-    route(&["local", "rate"], &["from", "to", "rate"], &["one_way"]),
-    route(
-        &["local", "slow-replication"],
-        &["from", "to", "delay"],
-        &["one_way"],
-    ),
-    route(&["local", "fail-calls"], &[], CALL_FLAGS),
-];
-
 /// Returns the arguments for a request. `cluster` is the name that confirms a loss of keys.
 pub(super) fn command(
     method: &Method,
@@ -134,11 +95,15 @@ pub(super) fn command(
     body: &[u8],
     cluster: &str,
 ) -> Result<Vec<String>, Rejection> {
-    let path = uri.path();
+    let mut path = uri.path();
     let mut fields = fields(uri, body)?;
+    if let Some(id) = path.strip_prefix("/v1/faults/") {
+        fields.insert("id".to_owned(), id.into());
+        path = ONE_FAULT;
+    }
     let mut with_path = ROUTES.iter().filter(|(_, known, _)| *known == path);
     let route = if *method == Method::POST && path == "/v1/faults" {
-        fault(fields.remove("fault"))?
+        return fault(fields);
     } else if with_path.clone().next().is_none() {
         let message = "there is no such path; GET /v1/openapi.yaml lists them";
         return Err(Rejection(StatusCode::NOT_FOUND, message.to_owned()));
@@ -161,13 +126,14 @@ pub(super) fn command(
     route.arguments(fields)
 }
 
-impl Route {
+impl Route<'_> {
     fn arguments(&self, mut fields: Map<String, Value>) -> Result<Vec<String>, Rejection> {
         let mut words: Vec<String> = self.words.iter().map(ToString::to_string).collect();
         words.push("--json".to_owned());
-        for name in self.flags {
-            let flag = format!("--{}", name.replace('_', "-"));
-            match fields.remove(*name) {
+        for flag in self.flags {
+            let name = &flag.replace('-', "_");
+            let flag = format!("--{flag}");
+            match fields.remove(name) {
                 None | Some(Value::Null | Value::Bool(false)) => {}
                 Some(Value::Bool(true)) => words.push(flag),
                 Some(value) => words.push(format!("{flag}={}", text(name, &value)?)),
@@ -183,7 +149,10 @@ impl Route {
         }
         match fields.keys().next() {
             Some(name) => {
-                let known = [self.positional, self.flags].concat().join(", ");
+                let known = [self.positional, self.flags]
+                    .concat()
+                    .join(", ")
+                    .replace('-', "_");
                 Err(invalid(format!(
                     "unknown field `{name}`; this request takes: {known}"
                 )))
@@ -206,14 +175,31 @@ fn fields(uri: &Uri, body: &[u8]) -> Result<Map<String, Value>, Rejection> {
     Ok(fields)
 }
 
-fn fault(name: Option<Value>) -> Result<&'static Route, Rejection> {
-    let name = name.as_ref().and_then(Value::as_str).unwrap_or_default();
-    let name_of = |route: &Route| route.words.last().copied().unwrap_or_default();
-    let known = || FAULTS.iter().map(name_of).collect::<Vec<_>>().join(", ");
-    let found = FAULTS
-        .iter()
-        .find(|route| name_of(route).eq_ignore_ascii_case(name));
-    found.ok_or_else(|| invalid(format!("`fault` must be one of: {}", known())))
+/// The field `fault` names the command, and the other fields are its arguments.
+fn fault(mut fields: Map<String, Value>) -> Result<Vec<String>, Rejection> {
+    let name = fields.remove("fault").unwrap_or_default();
+    let name = name.as_str().unwrap_or_default().to_ascii_lowercase();
+    // It stands for several delays. Its other argument would name a file.
+    if name == "latency" {
+        return route(&["local", "latency"], &[], &["preset"]).arguments(fields);
+    }
+    let faults = FaultSpec::augment_subcommands(Command::new(""));
+    let Some(fault) = faults.find_subcommand(&name) else {
+        let known: Vec<&str> = faults.get_subcommands().map(Command::get_name).collect();
+        return Err(invalid(format!(
+            "`fault` must be one of: {}, latency",
+            known.join(", ")
+        )));
+    };
+    let positional: Vec<&str> = fault
+        .get_positionals()
+        .map(|it| it.get_id().as_str())
+        .collect();
+    let flags: Vec<&str> = fault
+        .get_arguments()
+        .filter_map(|it| it.get_long())
+        .collect();
+    route(&["local", &name], &positional, &flags).arguments(fields)
 }
 
 fn text(name: &str, value: &Value) -> Result<String, Rejection> {
@@ -280,15 +266,12 @@ mod tests {
     }
 
     #[test]
-    fn the_openapi_file_names_every_path_fault_and_field() {
+    fn the_openapi_file_names_every_path_and_field() {
         let file = crate::control_api::OPENAPI;
         for (_, path, _) in &ROUTES {
             assert!(file.contains(&format!("\n  {path}:\n")), "{path}");
         }
-        for route in &FAULTS {
-            assert!(file.contains(route.words[1]), "{:?}", route.words);
-        }
-        let routes = ROUTES.iter().map(|(_, _, route)| route).chain(&FAULTS);
+        let routes = ROUTES.iter().map(|(_, _, route)| route);
         for name in routes.flat_map(|route| [route.positional, route.flags].concat()) {
             let is_named =
                 file.contains(&format!(" {name}:")) || file.contains(&format!("name: {name},"));

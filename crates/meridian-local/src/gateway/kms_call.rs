@@ -7,18 +7,17 @@ use kms_types::Region;
 
 use super::{
     Gateway,
-    call_faults::{Disconnected, befall},
     pool::RegionPool,
     refusal::{Body, answer_with},
-    route,
+    route, stale,
 };
-use crate::{call_fault::Asked, seen_calls::SeenCall};
-
-/// The `User-Agent` of drills, benchmarks and the console begins with one of these.
-const OWN_CLIENTS: [&str; 2] = [crate::client::USER_AGENT, "meridian-console/"];
+use crate::{
+    call_fault::{Asked, Disconnected, befall},
+    seen_calls::SeenCall,
+};
 
 impl Gateway {
-    /// Sends a request to its Region. Requests of other services than KMS meet no fault.
+    /// Sends a request to its Region. Only KMS requests are failed and listed.
     pub(super) async fn forward(
         &self,
         request: Request<Bytes>,
@@ -26,7 +25,7 @@ impl Gateway {
         pool: &RegionPool,
     ) -> Result<Response<Body>, Disconnected> {
         let Some(operation) = route::operation(request.headers()) else {
-            return Ok(pool.send(request.map(Full::new)).await);
+            return Ok(self.deliver(request, region, pool).await);
         };
         let caller = route::caller(request.headers(), request.uri());
         let fault = self.call_faults.meet(&Asked {
@@ -40,16 +39,13 @@ impl Gateway {
         let user_agent = user_agent
             .and_then(|value| value.to_str().ok())
             .unwrap_or_default();
-        let is_own = OWN_CLIENTS
-            .iter()
-            .any(|start| user_agent.starts_with(start));
-        let pending = (!is_own).then(|| {
+        let pending = (!route::is_own_client(request.headers())).then(|| {
             let caller = caller.unwrap_or_default();
             let mut call = SeenCall::new(region, operation, &caller, user_agent, request.body());
             call.fault = fault.as_ref().map(|fault| fault.outcome.to_string());
             self.seen_calls.begin(call)
         });
-        let sent = pool.send(request.map(Full::new));
+        let sent = self.deliver(request, region, pool);
         let response = match &fault {
             Some(fault) => befall(fault, sent)
                 .await?
@@ -59,6 +55,9 @@ impl Gateway {
         let Some(mut pending) = pending else {
             return Ok(response);
         };
+        if response.headers().contains_key(kms_os::staleness::HEADER) {
+            pending.call.fault = Some("eventual consistency".to_owned());
+        }
         if response.status().is_success() {
             pending.call.status = Some(response.status().as_u16());
             return Ok(response);
@@ -68,6 +67,22 @@ impl Gateway {
         pending.call.status = Some(head.status.as_u16());
         pending.call.error = error_code(&body);
         Ok(Response::from_parts(head, Either::Right(Full::new(body))))
+    }
+
+    async fn deliver(
+        &self,
+        request: Request<Bytes>,
+        region: &Region,
+        pool: &RegionPool,
+    ) -> Response<Body> {
+        let operation = route::operation(request.headers()).unwrap_or_default();
+        let alias_change = operation.ends_with("Alias").then(|| request.body().clone());
+        let (request, meter) = self.mark_stale(request, Some(region));
+        let response = pool.send(request.map(Full::new)).await;
+        if let Some(body) = alias_change.filter(|_| response.status().is_success()) {
+            self.call_faults.change_alias(region, &body);
+        }
+        stale::count_hit(meter, response)
     }
 }
 

@@ -19,6 +19,10 @@ use crate::{
     node_key::NodeKey,
 };
 
+/// Marks a request that goes to the Region's first ready node, instead of the next one.
+#[derive(Clone, Copy)]
+pub(super) struct Pinned;
+
 /// One Region's nodes.
 pub(super) struct RegionPool {
     region: Region,
@@ -59,7 +63,11 @@ impl RegionPool {
         request: Request<Outgoing>,
     ) -> Result<Response<Body>, Refusal> {
         let mut request = prepare(request);
-        for node in self.order() {
+        let turn = match request.extensions().get::<Pinned>() {
+            Some(Pinned) => 0,
+            None => self.next.fetch_add(1, Ordering::Relaxed),
+        };
+        for node in self.order(turn) {
             match node.send(request).await {
                 Ok(response) => return Ok(response.map(Either::Left)),
                 Err(SendError::NotSent(unsent)) => request = *unsent,
@@ -71,8 +79,8 @@ impl RegionPool {
         Err(Refusal::NoNode(self.region.clone()))
     }
 
-    fn order(&self) -> Vec<&Upstream> {
-        let start = self.next.fetch_add(1, Ordering::Relaxed) % self.nodes.len().max(1);
+    fn order(&self, turn: usize) -> Vec<&Upstream> {
+        let start = turn % self.nodes.len().max(1);
         let mut order: Vec<&Upstream> = self
             .nodes
             .iter()

@@ -122,6 +122,14 @@ pub(super) fn operation(headers: &http::HeaderMap) -> Option<&str> {
     target.strip_prefix("TrentService.")
 }
 
+/// Whether a request comes from a drill, a benchmark or the console.
+pub(super) fn is_own_client(headers: &HeaderMap) -> bool {
+    let user_agent = headers.get(http::header::USER_AGENT);
+    [crate::client::USER_AGENT, "meridian-console/"]
+        .iter()
+        .any(|start| user_agent.is_some_and(|it| it.as_bytes().starts_with(start.as_bytes())))
+}
+
 /// Returns the access key id and the Region that a request claims to be signed with.
 pub fn signed_by<B>(request: &Request<B>) -> Option<(String, Region)> {
     caller(request.headers(), request.uri()).zip(region(request).ok())

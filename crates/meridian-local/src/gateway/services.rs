@@ -14,11 +14,10 @@ use std::{
 
 use super::{
     Gateway,
-    call_faults::{Disconnected, befall},
     strangers::{self, Client},
 };
 use crate::{
-    call_fault::Asked,
+    call_fault::{Asked, Disconnected, befall},
     credentials::SECRET_ACCESS_KEY,
     error::Error,
     layout::{Cluster, DataDir},
@@ -102,14 +101,7 @@ impl Gateway {
         };
         Ok(match befall(&fault, served).await? {
             Ok(response) => response,
-            Err(error) => {
-                call.fail(meridian_services::Error::api(
-                    error.status.as_u16(),
-                    error.code,
-                    error.message,
-                ))
-                .await
-            }
+            Err(error) => call.fail(error.into()).await,
         })
     }
 }

@@ -81,6 +81,7 @@ async fn carry(mut stream: TcpStream, node: NodeKey, links: &Links) -> io::Resul
 /// Makes the connection once packets pass both ways, after the time that takes.
 async fn reach(target: SocketAddr, mut view: View) -> io::Result<TcpStream> {
     let mut rules = view.rules();
+    rules.there.count_hit();
     loop {
         if !rules.lets_connect() {
             rules = view.changed().await;

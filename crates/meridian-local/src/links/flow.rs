@@ -40,7 +40,7 @@ impl Rules {
     /// How long a connection takes to be made.
     pub(super) fn connect_time(&self, entropy: &mut dyn Entropy) -> Duration {
         [&self.there, &self.back]
-            .map(|rule| rule.delay.draw(entropy) + rule.lost_connect_time(entropy))
+            .map(|rule| rule.delay_time(entropy) + rule.lost_connect_time(entropy))
             .into_iter()
             .sum()
     }
@@ -130,11 +130,12 @@ impl Flow {
 
     fn due(&mut self, size_bytes: usize, now: Instant, entropy: &mut dyn Entropy) -> Instant {
         let rule = &self.rules.there;
+        rule.count_hit();
         let sent = rule
             .rate
             .as_ref()
             .map_or(now, |rate| rate.departure(now, size_bytes));
-        let arrives = sent + rule.delay.draw(entropy) + rule.lost_time(entropy);
+        let arrives = sent + rule.delay_time(entropy) + rule.lost_time(entropy);
         // TCP delivers in order: what follows a late segment waits behind it.
         let due = self.last_due.map_or(arrives, |last| last.max(arrives));
         self.last_due = Some(due);

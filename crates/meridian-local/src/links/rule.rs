@@ -8,6 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::fault_meter::FaultMeter;
+
 /// The payload of a TCP segment on an Ethernet path: what is lost, or sent at a rate, one at a
 /// time.
 pub(super) const SEGMENT_BYTES: usize = 1460;
@@ -113,6 +115,8 @@ pub(super) struct Rule {
     /// For the nodes, which obey it themselves.
     pub(super) slow_replication: Duration,
     pub(super) rate: Option<Rate>,
+    /// The faults that the rule consists of, oldest first.
+    pub(super) sources: Vec<(LinkFault, FaultMeter)>,
 }
 
 impl Rule {
@@ -140,8 +144,22 @@ impl Rule {
         self
     }
 
-    pub(super) fn is_clear(&self) -> bool {
-        *self == Self::default()
+    /// Counts one transmission as a hit of each fault.
+    pub(super) fn count_hit(&self) {
+        self.sources.iter().for_each(|(_, meter)| meter.hit());
+    }
+
+    /// Draws the delay of one transmission.
+    pub(super) fn delay_time(&self, entropy: &mut dyn Entropy) -> Duration {
+        match self.meter(|fault| matches!(fault, LinkFault::Delay { .. })) {
+            Some(mut seeded) => self.delay.draw(&mut seeded),
+            None => self.delay.draw(entropy),
+        }
+    }
+
+    fn meter(&self, is_kind: impl Fn(&LinkFault) -> bool) -> Option<FaultMeter> {
+        let newest = self.sources.iter().rfind(|(fault, _)| is_kind(fault));
+        newest.map(|(_, meter)| meter.clone())
     }
 
     /// The faults that make up the rule.
@@ -177,6 +195,11 @@ impl Rule {
     }
 
     fn backed_off(&self, timeout: Duration, entropy: &mut dyn Entropy) -> Duration {
+        let mut seeded = self.meter(|fault| matches!(fault, LinkFault::Loss { .. }));
+        let entropy: &mut dyn Entropy = match &mut seeded {
+            Some(seeded) => seeded,
+            None => entropy,
+        };
         let mut losses = 0;
         while self.loss_ppm > 0
             && losses < MOST_LOSSES

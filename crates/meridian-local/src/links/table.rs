@@ -5,10 +5,15 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    mem::discriminant,
 };
 
 use super::rule::{LinkFault, Rate, Rule};
-use crate::{layout::Cluster, node_key::NodeKey};
+use crate::{
+    fault_meter::{FaultId, FaultMeter},
+    layout::Cluster,
+    node_key::NodeKey,
+};
 
 /// A direction between two nodes: from, to.
 type Pair = (NodeKey, NodeKey);
@@ -73,7 +78,22 @@ impl fmt::Display for LinkReport {
 
 /// The rules that are in force. Who is not in it is not disturbed.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Table(BTreeMap<Pair, Rule>);
+pub(super) struct Table(BTreeMap<Pair, Vec<Layer>>);
+
+/// One fault of one direction. It covers earlier ones of its kind until it is healed.
+#[derive(Debug, Clone)]
+struct Layer {
+    fault: LinkFault,
+    rate: Option<Rate>,
+    meter: FaultMeter,
+}
+
+fn combined(layers: &[Layer]) -> Rule {
+    layers.iter().fold(Rule::default(), |mut rule, layer| {
+        rule.sources.push((layer.fault, layer.meter.clone()));
+        rule.with(layer.fault, layer.rate.as_ref())
+    })
+}
 
 impl Table {
     pub(super) fn rule(&self, from: &NodeKey, to: &NodeKey) -> Rule {
@@ -83,12 +103,18 @@ impl Table {
         }
         self.0
             .get(&(from.clone(), to.clone()))
-            .cloned()
+            .map(|layers| combined(layers))
             .unwrap_or_default()
     }
 
     /// Puts a fault in force. All pairs of one direction share a rate.
-    pub(super) fn disturb(&mut self, fault: LinkFault, sides: &Sides, way: Way) {
+    pub(super) fn disturb(
+        &mut self,
+        fault: LinkFault,
+        sides: &Sides,
+        way: Way,
+        meter: &FaultMeter,
+    ) {
         let turned = Sides {
             from: sides.to.clone(),
             to: sides.from.clone(),
@@ -103,17 +129,32 @@ impl Table {
                 | LinkFault::Loss { .. } => None,
             };
             for pair in sides.pairs() {
-                let rule = self
-                    .0
-                    .remove(&pair)
-                    .unwrap_or_default()
-                    .with(fault, rate.as_ref());
-                // `delay 0ms` ends a delay: where nothing else is wrong, the pair leaves the table.
-                if !rule.is_clear() {
-                    self.0.insert(pair, rule);
+                let layers = self.0.entry(pair).or_default();
+                match fault.is_nothing() {
+                    true => layers.retain(|it| discriminant(&it.fault) != discriminant(&fault)),
+                    false => layers.push(Layer {
+                        fault,
+                        rate: rate.clone(),
+                        meter: meter.clone(),
+                    }),
                 }
             }
         }
+    }
+
+    pub(super) fn heal_one(&mut self, id: FaultId) {
+        self.0.retain(|_, layers| {
+            layers.retain(|layer| layer.meter.id() != id);
+            !layers.is_empty()
+        });
+    }
+
+    pub(super) fn active(&self) -> BTreeSet<FaultId> {
+        self.0
+            .values()
+            .flatten()
+            .map(|layer| layer.meter.id())
+            .collect()
     }
 
     /// Ends every fault between the sides, in both directions; without sides, every fault.
@@ -136,7 +177,8 @@ impl Table {
     /// How much later key material from each Region counts at `to`, in milliseconds.
     pub(super) fn slowness(&self, to: &NodeKey) -> BTreeMap<Region, u64> {
         let mut slow = BTreeMap::new();
-        for ((from, _), rule) in self.0.iter().filter(|((_, at), _)| at == to) {
+        for ((from, _), layers) in self.0.iter().filter(|((_, at), _)| at == to) {
+            let rule = combined(layers);
             let ms = u64::try_from(rule.slow_replication.as_millis()).unwrap_or(u64::MAX);
             // Material travels between Regions only, and from any of their nodes: the slowest link
             // counts.
@@ -151,8 +193,8 @@ impl Table {
     /// What is in force. `cluster` says which nodes make up a Region.
     pub(super) fn report(&self, cluster: &Cluster) -> Vec<LinkReport> {
         let mut by_fault: BTreeMap<LinkFault, BTreeSet<Pair>> = BTreeMap::new();
-        for (pair, rule) in &self.0 {
-            rule.faults().for_each(|fault| {
+        for (pair, layers) in &self.0 {
+            combined(layers).faults().for_each(|fault| {
                 by_fault.entry(fault).or_default().insert(pair.clone());
             });
         }

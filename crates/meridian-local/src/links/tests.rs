@@ -120,7 +120,9 @@ impl Rig {
     }
 
     fn disturb(&self, fault: LinkFault, from: &str, to: &str, way: Way) {
-        self.links.disturb(fault, &sides(from, to), way).unwrap();
+        self.links
+            .disturb(fault, &sides(from, to), way, &FaultMeter::new(1, 0))
+            .unwrap();
     }
 }
 
@@ -303,7 +305,7 @@ async fn unknown_nodes_and_senseless_faults_are_refused() {
     let links = Links::new(cluster(), Carriage::Supervisor);
     let refused = |fault, from, to| {
         links
-            .disturb(fault, &sides(from, to), Way::Both)
+            .disturb(fault, &sides(from, to), Way::Both, &FaultMeter::new(1, 0))
             .unwrap_err()
             .to_string()
     };

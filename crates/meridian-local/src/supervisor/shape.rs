@@ -74,7 +74,7 @@ impl Supervisor {
             self.attendants
                 .of_region(&plan.name, self.gateway.clone().serve(door));
         }
-        self.send_slowness();
+        self.apply_faults()?;
         // Last, when everything around the nodes is there.
         added.iter().try_for_each(|node| self.start(node))
     }

@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{disturbance::Disturbance, process::NodeProcess, report::ProcessState};
+use crate::{
+    disturbance::Disturbance, fault_meter::FaultId, node_fault::NodeFault, process::NodeProcess,
+    report::ProcessState,
+};
 
 /// The delay before the first restart in a row.
 pub(super) const RESTART_AFTER: Duration = Duration::from_millis(500);
@@ -19,6 +22,10 @@ pub(super) struct Slot {
     pub(super) started: Instant,
     pub(super) restarts: u32,
     pub(super) delay: Duration,
+    /// The fault that has killed or paused the node.
+    pub(super) process_fault: Option<FaultId>,
+    /// The faults of its disk and clock, oldest first.
+    pub(super) faults: Vec<(FaultId, NodeFault)>,
     /// What is wrong with the node, also in its next process.
     pub(super) disturbance: Disturbance,
     /// The disk has been full since the process started, so that it may have died or may yet die of
@@ -38,6 +45,8 @@ impl Slot {
             started: Instant::now(),
             restarts: 0,
             delay: RESTART_AFTER,
+            process_fault: None,
+            faults: Vec::new(),
             disturbance: Disturbance::default(),
             met_full_disk: false,
             start_when_ended: false,
@@ -51,6 +60,11 @@ impl Slot {
     pub(super) fn died_of_full_disk(&self) -> bool {
         let has_room = self.met_full_disk && !self.disturbance.disk_full;
         has_room && matches!(self.state, ProcessState::Exited { .. })
+    }
+
+    pub(super) fn slow_disk(&self) -> Option<NodeFault> {
+        let mut faults = self.faults.iter().map(|(_, fault)| *fault);
+        faults.rfind(|fault| NodeFault::DiskHang.overrides(*fault))
     }
 
     /// Changes what is wrong with the node, and sends it to its process.

@@ -5,6 +5,7 @@ use super::*;
 use crate::{
     control, generate, layout::DataDir, node_config, process::end_leftover, spec::ClusterSpec,
 };
+use crate::{fault::Fault, node_fault::NodeFault};
 
 struct Rig {
     _temp: tempfile::TempDir,
@@ -202,15 +203,13 @@ async fn paused_node_stops_with_the_cluster() {
 }
 
 impl Rig {
-    async fn disturb(&self, fault: NodeFault) -> Reply {
-        control::ask(
-            &self.events,
-            Request::Node {
-                fault,
-                nodes: vec![self.node.clone()],
-            },
-        )
-        .await
+    async fn disturb(&self, fault: NodeFault) {
+        let fault = Fault::Node {
+            fault,
+            nodes: vec![self.node.clone()],
+        };
+        let reply = control::ask(&self.events, Request::Inject { fault, seed: None }).await;
+        assert!(matches!(reply, Reply::Faults { .. }), "{reply:?}");
     }
 
     fn log(&self) -> String {
@@ -235,10 +234,7 @@ const TALKATIVE: &str = r#"echo "args $*" >&2; exec cat >&2"#;
 async fn node_is_told_what_is_wrong_with_it_and_its_next_process_is_too() {
     let rig = rig(TALKATIVE, Restart::Never);
     let skewed = r#"{"skew_ms":-90000,"disk_full":false,"slow_replication_ms":{}}"#;
-    assert_eq!(
-        rig.disturb(NodeFault::Skew { skew_ms: -90_000 }).await,
-        Reply::Done
-    );
+    rig.disturb(NodeFault::Skew { skew_ms: -90_000 }).await;
     rig.until_log(|log| log.lines().any(|line| line == skewed))
         .await;
     assert_eq!(rig.node().await.faults(), ["clock -1m30s"]);

@@ -75,10 +75,26 @@ impl Environment {
         self.0.push((name.to_owned(), value.to_owned()));
     }
 
+    /// Removes this environment's secrets from a command's output, which goes into a report.
+    pub fn redact(&self, output: String) -> String {
+        let is_secret = |name: &str| matches!(name, "AWS_SECRET_ACCESS_KEY" | "AWS_SESSION_TOKEN");
+        // The development secret is public, and a common word.
+        let secrets = self.0.iter().filter(|(name, value)| {
+            is_secret(name) && value != crate::credentials::SECRET_ACCESS_KEY
+        });
+        secrets.fold(output, |text, (_, secret)| {
+            text.replace(secret, "[redacted]")
+        })
+    }
+
     pub(super) fn apply(&self, command: &mut Command) {
         let is_removed = |name: &str| REMOVED_PREFIXES.iter().any(|start| name.starts_with(start));
         for (name, _) in env::vars_os().filter(|(name, _)| is_removed(&name.to_string_lossy())) {
             command.env_remove(name);
+        }
+        // It would take the place of the local cluster.
+        if self.0.iter().any(|(name, _)| name == "MERIDIAN_DATA_DIR") {
+            command.env_remove("MERIDIAN_OPERATOR");
         }
         command.envs(self.0.iter().cloned());
     }

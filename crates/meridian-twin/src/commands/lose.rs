@@ -98,8 +98,8 @@ pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
         }
     });
     match report.verdict {
-        Conclusion::Survives => Ok(()),
-        Conclusion::Fails => Err(Error::Findings(args.region.clone())),
+        Conclusion::Passed => Ok(()),
+        Conclusion::Failed => Err(Error::Findings(args.region.clone())),
         Conclusion::Inconclusive if report.totals.survive == 0 => Err(Error::NothingJudged),
         Conclusion::Inconclusive => Err(Error::Inconclusive(report.flags_to_pass().join(" "))),
     }

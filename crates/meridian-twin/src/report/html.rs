@@ -1,6 +1,7 @@
 //! A report as one page that needs no other file and runs no script.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, html};
+use meridian_report::html::document;
 
 use super::{
     Fact, Finding, Report,
@@ -14,26 +15,16 @@ const OPEN_ITEMS: usize = 5;
 const MOST_ITEMS: usize = 500;
 
 pub(crate) fn render(report: &Report<'_>) -> String {
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                title { "Account " (report.account) " without " (report.lost) }
-                style { (PreEscaped(include_str!("style.css"))) }
-            }
-            body { main {
-                (head(report))
-                (not_judged(report))
-                @if !report.causes.is_empty() { (overview(report)) }
-                @for finding in &report.causes { (cause(report, finding)) }
-                (limits(report))
-                (fidelity(report))
-            } }
-        }
+    let body = html! {
+        (head(report))
+        (not_judged(report))
+        @if !report.causes.is_empty() { (overview(report)) }
+        @for finding in &report.causes { (cause(report, finding)) }
+        (limits(report))
+        (fidelity(report))
     };
-    page.into_string()
+    let title = format!("Account {} without {}", report.account, report.lost);
+    document(&title, include_str!("style.css"), body)
 }
 
 fn head(report: &Report<'_>) -> Markup {

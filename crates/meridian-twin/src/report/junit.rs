@@ -1,6 +1,6 @@
 //! A report as JUnit's XML, which every CI shows: one test for each caller.
 
-use maud::{Markup, html};
+use meridian_report::junit::{self, TestCase, TestSuite};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Conclusion, Report, words};
@@ -12,28 +12,15 @@ struct Case {
 }
 
 pub(crate) fn render(report: &Report<'_>) -> String {
-    let cases = cases(report);
-    let failures = cases
-        .values()
-        .filter(|case| !case.failures.is_empty())
-        .count();
-    let skipped = cases.values().filter(|case| case.is_skipped()).count();
-    let suite = format!("lose {} to {}", report.lost, report.to);
-    let xml = html! {
-        testsuites name="meridian twin" tests=(cases.len()) failures=(failures) {
-            testsuite name=(suite) tests=(cases.len()) failures=(failures) skipped=(skipped) {
-                @for (principal, case) in &cases {
-                    testcase classname=(suite) name=(principal) { (case.result()) }
-                }
-                system-out { (report.sentence) }
-            }
-        }
+    let name = format!("lose {} to {}", report.lost, report.to);
+    let suite = TestSuite {
+        class: name.clone(),
+        name,
+        cases: cases(report).into_iter().map(test_case).collect(),
+        output: report.sentence.clone(),
+        ..TestSuite::default()
     };
-    // XML has no way to write them.
-    let xml = xml
-        .into_string()
-        .replace(|c: char| c.is_control() && c != '\n', " ");
-    format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{xml}\n")
+    junit::render("meridian twin", &[suite])
 }
 
 fn cases<'a>(report: &Report<'a>) -> BTreeMap<&'a str, Case> {
@@ -61,19 +48,16 @@ fn cases<'a>(report: &Report<'a>) -> BTreeMap<&'a str, Case> {
     cases
 }
 
-impl Case {
-    /// A caller passes only if all its calls were judged.
-    fn is_skipped(&self) -> bool {
-        self.failures.is_empty() && !self.doubts.is_empty()
-    }
-
-    fn result(&self) -> Markup {
-        html! {
-            @if let Some(first) = self.failures.first() {
-                failure message=(first) { @for line in &self.failures { (line) "\n" } }
-            } @else if let Some(first) = self.doubts.first() {
-                skipped message=(first) {}
-            }
-        }
+/// A caller passes only if all its calls were judged.
+fn test_case((name, Case { failures, doubts }): (&str, Case)) -> TestCase {
+    let (verdict, lines) = match failures.is_empty() {
+        true => (doubts.is_empty().then_some(Conclusion::Passed), doubts),
+        false => (Some(Conclusion::Failed), failures),
+    };
+    TestCase {
+        name: name.to_owned(),
+        seconds: 0.0,
+        verdict,
+        detail: Vec::from_iter(lines).join("\n"),
     }
 }

@@ -20,6 +20,28 @@ class Chaos:
         self._links_touched = False
         self._disk_touched = False
 
+    def inject(self, fault: str, *arguments: str, **options: object) -> int | None:
+        """Injects any fault of `meridian local`, and returns its id; None if it only ends others.
+
+        Each option is a flag: `inject("delay", "us-east-1", "eu-west-1", "80ms", one_way=True)`. `for_` is `--for`."""
+        flags = []
+        for name, value in options.items():
+            flag = "--" + name.rstrip("_").replace("_", "-")
+            text = ",".join(value) if isinstance(value, (list, tuple)) else value
+            if value is not None and value is not False:
+                flags.append(flag if value is True else f"{flag}={text}")
+        self._links_touched = True
+        self._disk_touched |= fault.startswith("disk-")
+        return self.cluster.command("local", fault, *arguments, *flags).get("id")
+
+    def hits(self, fault_id: int) -> int | None:
+        """The number of requests or transmissions that a fault has affected, also after it has ended."""
+        return {fault["id"]: fault["hits"] for fault in self.cluster.command("local", "faults")["faults"]}[fault_id]
+
+    def heal_fault(self, fault_id: int) -> None:
+        """Ends one fault, and leaves the others."""
+        self.cluster.command("local", "heal", "--id", str(fault_id))
+
     def kill(self, target: str):
         """Ends `target` with SIGKILL; it stays down until `start`."""
         nodes = self.cluster.command("local", "kill", target)["nodes"]
@@ -42,40 +64,47 @@ class Chaos:
 
     def partition(self, one: str, other: str, one_way: bool = False):
         """Cuts every link between two targets, or only what `one` sends to `other`."""
-        self._link("partition", one, other, *(["--one-way"] if one_way else []))
+        return self.inject("partition", one, other, one_way=one_way)
 
     def isolate(self, target: str):
         """Cuts `target` off from everything else in the cluster; clients still reach it."""
-        self._link("isolate", target)
+        return self.inject("isolate", target)
 
-    def delay(self, one: str, other: str, by_ms: int, jitter_ms: int = 0):
+    def delay(self, one: str, other: str, by_ms: int, jitter_ms: int = 0, **options: object):
         """Delays everything between two targets."""
-        self._link("delay", one, other, f"{by_ms}ms", *(["--jitter", f"{jitter_ms}ms"] if jitter_ms else []))
+        return self.inject("delay", one, other, f"{by_ms}ms", jitter=f"{jitter_ms}ms", **options)
 
-    def loss(self, one: str, other: str, percent: float):
+    def loss(self, one: str, other: str, percent: float, **options: object):
         """Loses a share of what two targets send to each other, at each try; what is lost is sent again, later."""
-        self._link("loss", one, other, f"{percent}%")
+        return self.inject("loss", one, other, f"{percent}%", **options)
 
-    def rate(self, one: str, other: str, bits_per_s: int):
+    def rate(self, one: str, other: str, bits_per_s: int, **options: object):
         """Lets only so much pass between two targets, in each direction, all connections together."""
-        self._link("rate", one, other, f"{bits_per_s}bit")
+        return self.inject("rate", one, other, f"{bits_per_s}bit", **options)
 
     def latency(self, round_trips_ms: dict[tuple[str, str], float]):
         """Sets round-trip times between Regions: `{("us-east-1", "eu-west-1"): 80}`. Half is spent each way."""
         with tempfile.NamedTemporaryFile("w", prefix="meridian-latency-") as matrix:
             matrix.writelines(f"{one} {other} {ms}ms\n" for (one, other), ms in round_trips_ms.items())
             matrix.flush()
-            self._link("latency", matrix.name)
+            self.inject("latency", matrix.name)
 
-    def slow_replication(self, one: str, other: str, by_ms: int):
+    def slow_replication(self, one: str, other: str, by_ms: int, **options: object):
         """Key material waits before it is installed on the other side, and a Region before it takes over a key:
         `Creating` and `Updating` last for as long."""
-        self._link("slow-replication", one, other, f"{by_ms}ms")
+        return self.inject("slow-replication", one, other, f"{by_ms}ms", **options)
 
     def disk_full(self, target: str):
         """None of the files of `target` can grow from now on. A node that has to write ends, until `disk_free`."""
-        self._disk_touched = True
-        self.cluster.command("local", "disk-full", target)
+        return self.inject("disk-full", target)
+
+    def disk_slow(self, target: str, by_ms: int) -> int | None:
+        """Each write to the logs of `target` takes this much longer, until `disk_free`."""
+        return self.inject("disk-slow", target, f"{by_ms}ms")
+
+    def disk_hang(self, target: str) -> int | None:
+        """No write to the logs of `target` returns, until `disk_free`."""
+        return self.inject("disk-hang", target)
 
     def disk_free(self, target: str):
         """Makes room again; a node that ended for want of it is started. Returns when `target` serves."""
@@ -84,7 +113,7 @@ class Chaos:
 
     def skew(self, target: str, ahead_s: int):
         """Sets the clocks of `target` so many seconds ahead, or behind; 0 ends it. Region time follows a majority."""
-        self._link("skew", target, f"{ahead_s:+}s" if ahead_s else "0")
+        return self.inject("skew", target, f"{ahead_s:+}s" if ahead_s else "0")
 
     def fail_calls(
         self,
@@ -98,23 +127,20 @@ class Chaos:
         share_percent: float = 100,
         times: int | None = None,
         service: str | None = None,
+        **options: object,
     ):
         """Calls of these operations (all, if none is named) fail with an error of the API, are answered later, or are
         closed without an answer; with `after` only once they have had their effect. Ends with `heal`.
-        `service`, such as `s3`, selects calls to that service instead of KMS."""
-        flags = {
-            "--operation": ",".join(operations) or None,
-            "--service": service,
-            "--error": error,
-            "--delay": delay_ms and f"{delay_ms}ms",
-            "--region": region,
-            "--key": key,
-            "--share": f"{share_percent}%",
-            "--times": times,
-        }
-        given = [str(word) for flag, value in flags.items() if value is not None for word in (flag, value)]
-        words = [name for name, wanted in {"--disconnect": disconnect, "--after": after}.items() if wanted]
-        self._link("fail-calls", *given, *words)
+        `service`, such as `s3`, selects calls to that service instead of KMS. Other options are those of `inject`,
+        such as `silence=True`, `caller`, `skip`, `seed` and `for_="30s"`."""
+        delay = None if delay_ms is None else f"{delay_ms}ms"
+        named = {"error": error, "delay": delay, "disconnect": disconnect, "after": after, "times": times}
+        named |= {"operation": operations or None, "service": service, "region": region, "key": key}
+        return self.inject("fail-calls", **named | {"share": f"{share_percent}%"} | options)
+
+    def eventual_consistency(self, **options: object) -> int | None:
+        """Hides recent changes as AWS may: `delay="5s"`, `requests=1`, `alternate=True`."""
+        return self.inject("eventual-consistency", **options)
 
     def faults(self) -> list[str]:
         """What is in force, a line each, as `meridian local faults` prints it."""
@@ -153,10 +179,6 @@ class Chaos:
                 disturbed = True
         if disturbed:
             self.cluster.wait_ready()
-
-    def _link(self, verb: str, *arguments: str):
-        self._links_touched = True
-        self.cluster.command("local", verb, *arguments)
 
     def _wait(self, names: list[str], what: str, holds):
         def reached():

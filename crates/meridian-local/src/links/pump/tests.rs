@@ -39,6 +39,7 @@ fn cut(table: &watch::Sender<std::sync::Arc<Table>>) {
             LinkFault::Partition,
             &sides("us-east-1/1", "eu-west-1/1"),
             Way::OneWay,
+            &crate::fault_meter::FaultMeter::new(1, 0),
         );
     });
 }

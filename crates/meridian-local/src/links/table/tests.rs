@@ -19,7 +19,12 @@ const DELAY: LinkFault = LinkFault::Delay {
 #[test]
 fn region_to_region_is_one_line() {
     let mut table = Table::default();
-    table.disturb(LinkFault::Partition, &sides(US, EU), Way::Both);
+    table.disturb(
+        LinkFault::Partition,
+        &sides(US, EU),
+        Way::Both,
+        &FaultMeter::new(1, 0),
+    );
     assert_eq!(lines(&table), ["partition  us-east-1 <-> eu-west-1"]);
     table.heal(Some(&sides("us-east-1/1", "eu-west-1/1")));
     assert_eq!(
@@ -37,7 +42,12 @@ fn region_to_region_is_one_line() {
 #[test]
 fn one_way_is_shown_as_such() {
     let mut table = Table::default();
-    table.disturb(LinkFault::Partition, &sides(US, EU), Way::OneWay);
+    table.disturb(
+        LinkFault::Partition,
+        &sides(US, EU),
+        Way::OneWay,
+        &FaultMeter::new(1, 0),
+    );
     assert_eq!(lines(&table), ["partition  us-east-1 --> eu-west-1"]);
     assert!(table.rule(&node("us-east-1/2"), &node("eu-west-1/1")).cut);
     assert!(!table.rule(&node("eu-west-1/1"), &node("us-east-1/2")).cut);
@@ -46,7 +56,12 @@ fn one_way_is_shown_as_such() {
 #[test]
 fn node_against_its_own_region() {
     let mut table = Table::default();
-    table.disturb(LinkFault::Partition, &sides("us-east-1/1", US), Way::Both);
+    table.disturb(
+        LinkFault::Partition,
+        &sides("us-east-1/1", US),
+        Way::Both,
+        &FaultMeter::new(1, 0),
+    );
     assert_eq!(lines(&table).len(), 1, "{:?}", lines(&table));
     assert!(table.rule(&node("us-east-1/1"), &node("us-east-1/2")).cut);
 }
@@ -54,8 +69,13 @@ fn node_against_its_own_region() {
 #[test]
 fn faults_add_up_and_the_last_of_a_kind_counts() {
     let mut table = Table::default();
-    table.disturb(DELAY, &sides(US, EU), Way::Both);
-    table.disturb(LinkFault::Loss { ppm: 50_000 }, &sides(US, EU), Way::OneWay);
+    table.disturb(DELAY, &sides(US, EU), Way::Both, &FaultMeter::new(1, 0));
+    table.disturb(
+        LinkFault::Loss { ppm: 50_000 },
+        &sides(US, EU),
+        Way::OneWay,
+        &FaultMeter::new(1, 0),
+    );
     table.disturb(
         LinkFault::Delay {
             delay_us: 1_000,
@@ -63,6 +83,7 @@ fn faults_add_up_and_the_last_of_a_kind_counts() {
         },
         &sides(US, EU),
         Way::OneWay,
+        &FaultMeter::new(1, 0),
     );
     assert_eq!(
         lines(&table),
@@ -79,6 +100,7 @@ fn faults_add_up_and_the_last_of_a_kind_counts() {
         },
         &sides(US, EU),
         Way::Both,
+        &FaultMeter::new(1, 0),
     );
     assert_eq!(
         lines(&table),
@@ -96,6 +118,7 @@ fn rate_is_shared_by_all_nodes_of_a_way_and_not_by_the_other_way() {
         },
         &sides(US, EU),
         Way::Both,
+        &FaultMeter::new(1, 0),
     );
     let rate = |from, to| table.rule(&node(from), &node(to)).rate.unwrap();
     assert!(rate("us-east-1/1", "eu-west-1/1") == rate("us-east-1/2", "eu-west-1/2"));
@@ -107,8 +130,18 @@ fn rate_is_shared_by_all_nodes_of_a_way_and_not_by_the_other_way() {
 fn slow_replication_is_told_to_the_nodes_and_holds_no_bytes() {
     let mut table = Table::default();
     let slow = |us| LinkFault::SlowReplication { delay_us: us };
-    table.disturb(slow(20_000_000), &sides(US, EU), Way::Both);
-    table.disturb(slow(5_000_000), &sides("us-east-1/1", US), Way::Both);
+    table.disturb(
+        slow(20_000_000),
+        &sides(US, EU),
+        Way::Both,
+        &FaultMeter::new(1, 0),
+    );
+    table.disturb(
+        slow(5_000_000),
+        &sides("us-east-1/1", US),
+        Way::Both,
+        &FaultMeter::new(1, 0),
+    );
     let slow = table.slowness(&node("eu-west-1/2"));
     assert_eq!(
         slow,
@@ -127,4 +160,39 @@ fn slow_replication_is_told_to_the_nodes_and_holds_no_bytes() {
     );
     table.heal(None);
     assert!(table.slowness(&node("eu-west-1/2")).is_empty());
+}
+
+#[test]
+fn healing_one_fault_leaves_what_the_others_alone_would_make() {
+    use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+    let kinds = [
+        LinkFault::Partition,
+        DELAY,
+        LinkFault::Loss { ppm: 1 },
+        LinkFault::Loss { ppm: 2 },
+        LinkFault::Loss { ppm: 0 },
+    ];
+    for seed in 0..200 {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut all = Table::default();
+        let mut others = Table::default();
+        let mut healed = Vec::new();
+        for id in 0..6 {
+            let fault = *kinds.choose(&mut rng).unwrap();
+            let sides = sides(
+                [US, "us-east-1/1"].choose(&mut rng).unwrap(),
+                [EU, "eu-west-1/2"].choose(&mut rng).unwrap(),
+            );
+            let way = *[Way::Both, Way::OneWay].choose(&mut rng).unwrap();
+            let meter = FaultMeter::new(id, 0);
+            all.disturb(fault, &sides, way, &meter);
+            match !fault.is_nothing() && rng.random_bool(0.4) {
+                true => healed.push(id),
+                false => others.disturb(fault, &sides, way, &meter),
+            }
+        }
+        healed.into_iter().for_each(|id| all.heal_one(id));
+        assert_eq!(all.report(&cluster()), others.report(&cluster()), "{seed}");
+        assert_eq!(all.active(), others.active(), "{seed}");
+    }
 }

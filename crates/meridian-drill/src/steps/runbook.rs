@@ -1,0 +1,178 @@
+//! The step `run`. A command may change the cluster, so the drill then finds out what it has done.
+
+use kms_types::Region;
+use meridian_local::{
+    control,
+    fault::{Action, Fault},
+    faults,
+    layout::DataDir,
+    node_key::NodeKey,
+    report::ProcessState,
+    running::own_program,
+    user_command::{CommandError, Environment, Process, Workspace, split},
+};
+use std::env;
+use tokio::time::timeout;
+
+use crate::{
+    catch_up,
+    context::Context,
+    definition::RunCommand,
+    error::{Error, StepError},
+    in_force::Ill,
+    keys::DrillKey,
+};
+
+impl Context<'_> {
+    pub(super) async fn run_command(&mut self, run: &RunCommand) -> Result<(), Error> {
+        let mut environment = self.environment.command_environment().await?;
+        // `meridian` is found even if it is not installed.
+        if let Some((path, own)) = env::var_os("PATH").zip(own_program()?.parent()) {
+            environment.set("PATH", &format!("{}:{}", path.display(), own.display()));
+        }
+        let mut newest_fault = 0;
+        if let Ok(dir) = self.environment.dir() {
+            environment.set("MERIDIAN_DATA_DIR", &dir.root().to_string_lossy());
+            newest_fault = faults::list(dir).await?.last().map_or(0, |it| it.id);
+        }
+        self.disturbance_begins();
+        // Outages that the command causes are measured from here.
+        self.planned(format!(
+            "`{}` is run",
+            kms_os::table::escape_text(&run.command)
+        ));
+        self.has_run_command = true;
+        self.unfinished_command = Some((self.observer.now_ms(), newest_fault));
+        let result = self.execute(run, &environment).await;
+        let followed = self.follow_command().await;
+        result.map_err(StepError::from)??;
+        followed
+    }
+
+    /// Takes over what the last command has changed, also if its step was cut short.
+    pub(super) async fn follow_command(&mut self) -> Result<(), Error> {
+        let Some((from_ms, newest_fault)) = self.unfinished_command else {
+            return Ok(());
+        };
+        let to_ms = self.observer.now_ms();
+        if let Ok(dir) = self.environment.dir() {
+            self.follow_faults(dir, newest_fault, from_ms).await?;
+        }
+        self.unfinished_command = None;
+        self.follow_primaries(Some((from_ms, to_ms))).await
+    }
+
+    /// Notes the keys whose primary a command has moved, within `period` if that is known.
+    pub(super) async fn follow_primaries(
+        &mut self,
+        period: Option<(u64, u64)>,
+    ) -> Result<(), Error> {
+        if !self.has_run_command {
+            return Ok(());
+        }
+        let keys = self.keys.all();
+        let found = futures::future::join_all(keys.iter().map(|key| self.new_primary(key))).await;
+        for (key, to) in keys.into_iter().zip(found) {
+            let Some(to) = to else { continue };
+            self.observer
+                .event(format!("{to} is primary of `{}`", key.id));
+            if let Some((from_ms, to_ms)) = period {
+                self.promoted(&to, self.is_failback(&key.primary, &to), from_ms, to_ms);
+            }
+            self.took_over(&key.primary.clone(), &to, vec![key]).await?;
+        }
+        Ok(())
+    }
+
+    async fn execute(
+        &mut self,
+        run: &RunCommand,
+        environment: &Environment,
+    ) -> Result<Result<(), StepError>, CommandError> {
+        let workspace = Workspace::create(&[])?;
+        let from_ms = self.observer.now_ms();
+        let mut process = Process::start(&split(&run.command)?, environment, &workspace)?;
+        let ended = timeout(run.within.duration(), process.wait()).await;
+        let took_ms = self.observer.now_ms() - from_ms;
+        let output = environment.redact(process.finish().await);
+        for line in output.lines() {
+            self.observer.event(format!("| {line}"));
+        }
+        if let Some(step) = &mut self.current {
+            step.output = Some(output);
+        }
+        let Some(status) = ended.ok().transpose()? else {
+            return Ok(Err(StepError::CommandTimedOut(run.within)));
+        };
+        self.observer.event(format!(
+            "the command ended with {status} after {took_ms} ms"
+        ));
+        Ok(match status.code() == Some(run.exit_code.into()) {
+            true => Ok(()),
+            false => Err(StepError::WrongExitCode(status, run.exit_code)),
+        })
+    }
+
+    async fn follow_faults(
+        &mut self,
+        dir: &DataDir,
+        newest: u64,
+        from_ms: u64,
+    ) -> Result<(), Error> {
+        let records = faults::list(dir).await?;
+        let report = control::report(dir).await?;
+        let now_ms = self.observer.now_ms();
+        for record in records.into_iter().filter(|it| it.id > newest) {
+            let what = record.description.clone();
+            let at_ms = if record.active {
+                now_ms.saturating_sub(record.lasted_ms)
+            } else {
+                from_ms
+            };
+            match &record.fault {
+                Fault::Process {
+                    action: Action::Pause,
+                    nodes,
+                } => self.faults.nodes(what, nodes, Ill::Frozen, at_ms),
+                Fault::Process { nodes, .. } => self.faults.nodes(what, nodes, Ill::Down, at_ms),
+                _ => self.faults.injected(what, record, at_ms),
+            }
+        }
+        let running = report
+            .nodes()
+            .filter(|(_, node)| node.process == ProcessState::Running);
+        let running = running.map(|(region, node)| NodeKey::new(&region.name, node.id));
+        let ill = [Ill::Down, Ill::Frozen]
+            .map(|ill| self.faults.ill(ill))
+            .concat();
+        let started: Vec<NodeKey> = running.filter(|node| ill.contains(node)).collect();
+        self.started
+            .extend(started.iter().map(|node| (node.region.clone(), from_ms)));
+        self.faults.mended(&started, now_ms);
+        self.update_faults(now_ms).await
+    }
+
+    async fn new_primary(&self, key: &DrillKey) -> Option<Region> {
+        let callers = self.callers.uncounted();
+        // A Region that has lost the key may not know that yet.
+        let deposed = self
+            .moved
+            .iter()
+            .find(|it| it.key.id == key.id)
+            .map(|it| &it.from);
+        for region in self
+            .live()
+            .iter()
+            .filter(|it| key.multi_region && Some(*it) != deposed)
+        {
+            let seen = catch_up::shared(&callers, region, key).await;
+            let named = seen.and_then(|seen| seen.primary.parse::<Region>().ok());
+            if let Some(named) =
+                named.filter(|it| *it != key.primary && (it == region || *region == key.primary))
+            {
+                return Some(named);
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,130 @@
+//! Resolves the keys and aliases that a call fault names.
+
+use futures::future::join_all;
+use kms_client::{CallFailure, KmsClient};
+use kms_os::system;
+use kms_types::AccountId;
+use serde_json::{Value, json};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use crate::{
+    call_fault::{AliasTarget, Selection, key_name},
+    client::USER_AGENT,
+    control,
+    credentials::{ACCOUNT, SECOND_ACCOUNT, SECRET_ACCESS_KEY},
+    error::Error,
+    layout::{Cluster, DataDir},
+    report::RegionReport,
+};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What one account has in one Region.
+#[derive(Default)]
+struct Inventory {
+    aliases: Vec<AliasTarget>,
+    /// The selected keys and aliases that exist.
+    found: Vec<String>,
+}
+
+/// Adds the aliases of the selected keys to `calls`. Returns warnings about what may be missed.
+///
+/// A key that does not exist is no error, because the program under test may be about to create it.
+pub async fn resolve_keys(dir: &DataDir, calls: &mut Selection) -> Result<Vec<String>, Error> {
+    if calls.keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let first = Cluster::open(dir)?
+        .twin_account()
+        .unwrap_or(ACCOUNT.to_owned());
+    let named = calls
+        .keys
+        .iter()
+        .chain(&calls.callers)
+        .flat_map(|it| it.split(':'));
+    let named = named.filter(|part| part.parse::<AccountId>().is_ok());
+    let accounts: BTreeSet<&str> = named.chain([first.as_str(), SECOND_ACCOUNT]).collect();
+    let report = control::report(dir).await?;
+    let regions = report.regions.iter().filter(|it| it.endpoint.is_some());
+    let places: Vec<_> = regions
+        .flat_map(|region| accounts.iter().map(move |it| (region, *it)))
+        .collect();
+    let reads = places
+        .iter()
+        .map(|(region, account)| read(region, account, &calls.keys));
+    let mut all = Inventory::default();
+    let mut warnings = Vec::new();
+    for ((region, _), result) in places.iter().zip(join_all(reads).await) {
+        match result {
+            Ok(inventory) => {
+                all.aliases.extend(inventory.aliases);
+                all.found.extend(inventory.found);
+            }
+            Err(error) => warnings.push(format!(
+                "cannot read the aliases of {} ({}); requests that use them may be missed",
+                region.name, error.code
+            )),
+        }
+    }
+    warnings.dedup();
+    for key in calls.keys.iter().filter(|key| !all.found.contains(key)) {
+        warnings.push(format!(
+            "`{key}` was not found; the fault applies once it exists"
+        ));
+    }
+    calls.set_aliases(&all.aliases);
+    Ok(warnings)
+}
+
+/// Calls a node directly, so that no call fault is met or used up.
+async fn read(
+    region: &RegionReport,
+    account: &str,
+    keys: &[String],
+) -> Result<Inventory, CallFailure> {
+    let mut inventory = Inventory::default();
+    let Some(node) = region.nodes.iter().max_by_key(|node| node.ready) else {
+        return Ok(inventory);
+    };
+    let endpoint = format!("http://{}", node.api);
+    let kms = KmsClient::new(
+        &endpoint,
+        &region.name,
+        (account, SECRET_ACCESS_KEY),
+        Arc::new(system::now),
+    )
+    .with_timeout(CALL_TIMEOUT)
+    .with_user_agent(USER_AGENT);
+    let mut next = Some(json!({ "Limit": 100 }));
+    while let Some(input) = next {
+        let page = kms.call("ListAliases", input).await?;
+        let entries = page.get("Aliases").and_then(Value::as_array);
+        inventory
+            .aliases
+            .extend(entries.into_iter().flatten().filter_map(|entry| {
+                Some(AliasTarget {
+                    region: region.name.clone(),
+                    alias: entry.get("AliasName")?.as_str()?.to_owned(),
+                    key: entry.get("TargetKeyId")?.as_str()?.to_owned(),
+                })
+            }));
+        next = page
+            .get("NextMarker")
+            .map(|marker| json!({ "Limit": 100, "Marker": marker }));
+    }
+    for key in keys {
+        let name = key_name(key);
+        // Describing the alias of an AWS managed key would create that key.
+        let exists = match name.starts_with("alias/") {
+            true => inventory.aliases.iter().any(|it| it.alias == name),
+            false => {
+                let described = kms.call("DescribeKey", json!({ "KeyId": name })).await;
+                described
+                    .err()
+                    .is_none_or(|error| error.code == "AccessDeniedException")
+            }
+        };
+        inventory.found.extend(exists.then(|| key.clone()));
+    }
+    Ok(inventory)
+}
