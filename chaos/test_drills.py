@@ -19,7 +19,7 @@ def test_region_loss_in_a_row(binary, tmp_path):
     assert summary["runs"] == summary["passed"] == RUNS and summary["failed_seeds"] == []
     assert summary["undecryptable"] == summary["missing"] == 0
     assert summary["ciphertexts"] > 0 and summary["acknowledged"] > 0
-    for name in ("crypto RTO (longest gap of any client)", "control RTO (shared change acknowledged)"):
+    for name in ("crypto RTO", "control RTO"):
         spread = summary["figures"][name]
         assert spread["runs"] == RUNS
         print(f"{name}: p50 {spread['p50_ms']} ms, p99 {spread['p99_ms']} ms, most {spread['max_ms']} ms")

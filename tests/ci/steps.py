@@ -128,6 +128,7 @@ PARTS = {
     "e2e-builds-other": [*e2e("manual_builds"), "-k", "not (readme or fips or seeded)"],
     "chaos-losses": ["chaos/test_drills.py", "-k", "region_loss"],
     "chaos-rotations": ["chaos/test_drills.py", "-k", "not region_loss"],
+    "chaos-drill-judges": ["chaos/test_generated_drills.py", "chaos/test_drill_checks.py"],
     "chaos-hosts-full": [*HOSTS, "--numprocesses=4", "--override-ini=faulthandler_timeout=1800"],
     "chaos-soak": ["chaos/test_soak.py"],
 }

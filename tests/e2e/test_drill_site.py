@@ -2,11 +2,13 @@
 
 import json
 import os
+import signal
 
 import pytest
 from harness import settings
 from harness.clients import gateway, multi_region_key
 from harness.cluster import Cluster, meridian
+from harness.drills import Running, held, write_drill
 from harness.fixtures import serve
 from harness.guest import views
 
@@ -90,3 +92,22 @@ def test_a_region_of_a_deployment_is_lost_and_comes_back(cluster, tmp_path):
     states = {kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] for key in left}
     assert states <= {"PendingDeletion", "PendingReplicaDeletion"}, states
     assert left
+
+
+@pytest.mark.slow
+def test_what_an_interrupted_drill_cannot_undo_is_reported(cluster, tmp_path, monkeypatch):
+    described = site(cluster, "kill")
+    described["commands"]["start"] = ["false"]
+    (tmp_path / "site.toml").write_text(as_toml(described))
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.setenv(name, "test")
+    cluster.local("fail-calls", "--error", "AccessDeniedException", "--operation", "ScheduleKeyDeletion")
+    file = write_drill(tmp_path, {"kill": THIRD}, {"hold": "10m"})
+    try:
+        with Running(tmp_path / "store", file, "--on", tmp_path / "site.toml", "--confirm", "ours") as running:
+            running.until("step 2 of 2")
+            assert running.interrupt(signal.SIGINT)[0] == 1
+    finally:
+        cluster.local("heal", "--all")
+    report = json.loads((tmp_path / "store/ours/latest/report.json").read_text())
+    assert not held(report, "what the drill broke") and not held(report, "scheduled for deletion")

@@ -82,6 +82,24 @@ def why(result) -> str:
     return "\n".join([f"exit code {result.returncode}, seed {report['seed']}", *broken])
 
 
+def toml(value: object) -> str:
+    if isinstance(value, dict):
+        return "{ " + ", ".join(f"{name} = {toml(inner)}" for name, inner in value.items()) + " }"
+    return f"[{', '.join(map(toml, value))}]" if isinstance(value, list) else json.dumps(value)
+
+
+def write_drill(folder: pathlib.Path, *steps: dict, **tables: dict) -> pathlib.Path:
+    """Writes a definition whose step `n` is in line `n + 4`."""
+    lines = ["version = 1", 'name = "ours"', 'description = "A test."', "steps = ["]
+    lines += [*(f"  {toml(step)}," for step in steps), "]", *(f"{name} = {toml(it)}" for name, it in tables.items())]
+    (folder / "ours.toml").write_text("\n".join(lines))
+    return folder / "ours.toml"
+
+
+def on(cluster: Cluster) -> tuple:
+    return "--use-running", "--data-dir", cluster.data_dir
+
+
 def seeded(flags: tuple) -> tuple:
     """Adds the seed of the test run, unless the test has chosen one."""
     return flags if "--seed" in flags else ("--seed", settings.SEED, *flags)
@@ -106,9 +124,11 @@ def check_junit(path: pathlib.Path, report: dict):
     """One test case for each check, and the same of them failed."""
     suites = xml.etree.ElementTree.parse(path).getroot()
     cases = suites.findall("testsuite/testcase")
-    assert [case.get("name") for case in cases] == [check["name"] for check in report["checks"]]
-    bad = "error" if report["verdict"] == "interrupted" else "failure"
-    assert [case.find(bad) is None for case in cases] == [check["held"] for check in report["checks"]]
+    skipped = [f"target: {name}" for name in report["not_judged"]]
+    assert [case.get("name") for case in cases] == [check["name"] for check in report["checks"]] + skipped
+    elements = {"passed": [], "failed": ["failure"], "inconclusive": ["error"]}
+    expected = [elements[check["outcome"]] for check in report["checks"]] + [["skipped"]] * len(skipped)
+    assert [[child.tag for child in case] for case in cases] == expected
     assert int(suites.get("failures")) + int(suites.get("errors")) == sum(not check["held"] for check in report["checks"])
 
 
