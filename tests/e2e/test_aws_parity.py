@@ -4,7 +4,7 @@ import base64
 import json
 import pathlib
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, utils
 
 from harness import identities, settings
-from harness.clients import multi_region_key, refused
+from harness.clients import multi_region_key, refused, wait_primary
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.identities import document, keys_of, policy, session_of, trust
@@ -23,6 +23,7 @@ PROVIDER = "token.example"
 PROVIDER_KEY = ec.generate_private_key(ec.SECP521R1())
 AWS_POLICY = "arn:aws:iam::aws:policy/"
 TRUST = trust({"AWS": settings.ACCOUNT}, Action="sts:*")
+ALLOW_ACCOUNT = {"Effect": "Allow", "Principal": {"AWS": settings.ACCOUNT}, "Action": "kms:*", "Resource": "*"}
 
 
 def base64url(value: bytes) -> str:
@@ -162,13 +163,53 @@ def test_an_es512_token_is_accepted_and_azp_is_its_audience(iam: Any, sts: Any) 
     refused(lambda: assume(ec.generate_private_key(ec.SECP521R1()), aud="client"), "InvalidIdentityToken")
 
 
-def test_a_replica_can_be_described_as_soon_as_replicate_key_returns(pair: Cluster) -> None:
+def test_a_replica_can_be_managed_as_soon_as_replicate_key_returns(pair: Cluster) -> None:
     here, there = identities.kms(pair, HOME), identities.kms(pair, SECOND)
-    for _ in range(5):
-        key = multi_region_key(pair, HOME)
-        refused(lambda key=key: there.describe_key(KeyId=key), "NotFoundException")
-        here.replicate_key(KeyId=key, ReplicaRegion=SECOND)
-        assert there.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] in ("Creating", "Enabled")
+    first_requests: list[Callable[[str], Any]] = [
+        lambda key: there.create_alias(AliasName=f"alias/{key}", TargetKeyId=key),
+        lambda key: there.tag_resource(KeyId=key, Tags=[{"TagKey": "team", "TagValue": "ledger"}]),
+        lambda key: there.put_key_policy(KeyId=key, Policy=document([ALLOW_ACCOUNT])),
+        lambda key: key in [listed["KeyId"] for listed in there.list_keys()["Keys"]],
+        lambda key: there.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] in ("Creating", "Enabled"),
+    ]
+    pair.local("delay", HOME, SECOND, "100ms")
+    try:
+        for request in first_requests:
+            key = multi_region_key(pair, HOME)
+            refused(lambda key=key: there.describe_key(KeyId=key), "NotFoundException")
+            here.replicate_key(KeyId=key, ReplicaRegion=SECOND)
+            assert request(key)
+    finally:
+        pair.local("heal")
+
+
+def test_update_primary_region_needs_permission_on_the_replica(pair: Cluster, iam: Any, sts: Any) -> None:
+    role = new_role(iam, "mover")
+    iam.put_role_policy(RoleName="mover", PolicyName="kms", PolicyDocument=policy("kms:*"))
+    blue, red = (
+        identities.kms(pair, HOME, session_of(sts.assume_role(**role, Tags=[{"Key": "team", "Value": team}])))
+        for team in ("blue", "red")
+    )
+    key, there = multi_region_key(pair, HOME, SECOND), identities.kms(pair, SECOND)
+    condition = {
+        "StringEquals": {"aws:PrincipalTag/team": "red", "kms:PrimaryRegion": SECOND},
+        "IpAddress": {"aws:SourceIp": "127.0.0.0/8"},
+    }
+    deny = ALLOW_ACCOUNT | {"Effect": "Deny", "Principal": "*", "Action": "kms:UpdatePrimaryRegion"}
+    for statements, reason in (
+        ([ALLOW_ACCOUNT | {"Action": "kms:PutKeyPolicy"}], "no resource-based policy allows"),
+        ([ALLOW_ACCOUNT, deny | {"Condition": condition}], "explicit deny in a resource-based policy"),
+    ):
+        there.put_key_policy(KeyId=key, Policy=document(statements))
+        error = refused(lambda: red.update_primary_region(KeyId=key, PrimaryRegion=SECOND), "AccessDeniedException")
+        assert f"arn:aws:kms:{SECOND}:" in str(error) and reason in str(error)
+    blue.update_primary_region(KeyId=key, PrimaryRegion=SECOND)
+    wait_primary(there, key, SECOND)
+
+    key = multi_region_key(pair, HOME, SECOND)
+    there.put_key_policy(KeyId=key, Policy=document([ALLOW_ACCOUNT, deny]))
+    meridian("key", "promote", key, "--in", SECOND, "--data-dir", pair.data_dir)
+    wait_primary(there, key, SECOND)
 
 
 def test_the_twin_reads_meridian_itself(pair: Cluster, iam: Any, sts: Any, tmp_path: pathlib.Path) -> None:

@@ -9,7 +9,7 @@ use kms_ops::{
     key_stores::KeyStoreError,
 };
 use kms_state::{Outcome, Proposal, State};
-use kms_transport::async_trait;
+use kms_transport::{KeyQuery, async_trait};
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -271,9 +271,16 @@ impl Decider {
     /// A Region that does not answer has no say: the change may be what its loss is met with.
     async fn ask_elsewhere(&self, copy: Option<&Elsewhere>) -> Result<(), Error> {
         let Some(copy) = copy else { return Ok(()) };
-        let arn = &copy.arn;
-        let state = self.group.key_state_in(&arn.region, arn.key).await;
-        state.map_or(Ok(()), |state| copy.check(state))
+        let query = KeyQuery {
+            region: copy.arn.region.clone(),
+            key: copy.arn.key,
+            caller: Some(copy.caller.clone().into()),
+        };
+        let Some(report) = self.group.query_key(&query).await else {
+            return Ok(());
+        };
+        copy.check_permission(report.denial)?;
+        copy.check(report.state)
     }
 
     /// Commits a caller's change together with its audit record. An error is the reason for an

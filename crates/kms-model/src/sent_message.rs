@@ -148,7 +148,9 @@ impl fmt::Display for SentMessage {
             Message::AskHoldings
             | Message::Holdings(_)
             | Message::AskKeyState { .. }
-            | Message::KeyStateIs { .. } => Ok(()),
+            | Message::KeyStateIs { .. }
+            | Message::AskSuccessor { .. }
+            | Message::SuccessorReply { .. } => Ok(()),
             // These have their own model.
             Message::StopPoll(_) | Message::StopReply(_) => Ok(()),
             Message::DirectoryAsk | Message::Survey { .. } | Message::Greeting => Ok(()),

@@ -11,6 +11,7 @@ pub(crate) mod permission;
 pub(crate) mod policy_layout;
 pub(crate) mod principals;
 pub(crate) mod shown_policy;
+pub mod successor;
 pub(crate) mod usable;
 
 /// The name of a key's only policy.

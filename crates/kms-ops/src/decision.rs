@@ -16,7 +16,9 @@ use kms_types::{
 use std::{net::IpAddr, sync::Arc};
 
 use crate::{
-    Error, Request, Response, authorization::key_states, key_stores::facts::KeyStoreFacts,
+    Error, Request, Response,
+    authorization::{key_states, successor},
+    key_stores::facts::KeyStoreFacts,
 };
 
 /// A verified call.
@@ -79,9 +81,14 @@ pub enum Decision {
 
 impl Decision {
     /// Has another Region's copy of the key asked first.
-    pub(crate) fn asking(mut self, arn: KeyArn, operation: Operation) -> Self {
+    pub(crate) fn asking(mut self, arn: KeyArn, call: &Call) -> Self {
         if let Self::Propose(pending) = &mut self {
-            pending.elsewhere = Some(Elsewhere { arn, operation });
+            pending.elsewhere = Some(Elsewhere {
+                arn,
+                caller: successor::encode_caller(call),
+                caller_arn: call.caller.arn(),
+                operation: call.request.operation(),
+            });
         }
         self
     }
@@ -98,16 +105,26 @@ pub struct Pending {
     respond: Respond,
 }
 
-/// A copy of the key whose state may refuse the call. Only its Region knows that state: it is asked
-/// before the proposal, and passed over when it does not answer.
+/// A copy of the key whose policy or state may refuse the call. Only its Region knows them: it is
+/// asked before the proposal, and passed over when it does not answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Elsewhere {
     /// The copy.
     pub arn: KeyArn,
+    /// The caller, encoded for [`successor::denial_code`].
+    pub caller: Vec<u8>,
+    caller_arn: String,
     operation: Operation,
 }
 
 impl Elsewhere {
+    /// Refuses the call if the copy's Region has responded with the code of a denial.
+    pub fn check_permission(&self, denial: Option<u32>) -> Result<(), Error> {
+        denial.map_or(Ok(()), |code| {
+            Err(successor::error(code, &self.caller_arn, &self.arn))
+        })
+    }
+
     /// Refuses the call when the copy is in a state that its Region would not end by itself.
     pub fn check(&self, state: KeyState) -> Result<(), Error> {
         match state {

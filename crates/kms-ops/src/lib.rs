@@ -34,7 +34,7 @@ pub use answers::{
     },
     response_elements::key_metadata_elements,
 };
-pub use authorization::{explain, key_states::StateName};
+pub use authorization::{explain, key_states::StateName, successor};
 pub use cryptography::{
     algorithm::Algorithms,
     identity_key::{create_identity_key, identity_replication},

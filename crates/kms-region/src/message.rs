@@ -178,6 +178,25 @@ pub enum Message {
     StopPoll(StopPoll),
     /// The reply to [`Message::StopPoll`].
     StopReply(StopReply),
+    /// Like [`Message::AskKeyState`], and asks whether the caller may make that copy the primary
+    /// (rule 8). Needs feature level 6 on both sides.
+    AskSuccessor {
+        /// The key.
+        key: KeyId,
+        /// The caller, as `kms_ops::successor` encodes it.
+        caller: Vec<u8>,
+    },
+    /// The reply to [`Message::AskSuccessor`].
+    SuccessorReply {
+        /// The key.
+        key: KeyId,
+        /// The caller of the query, which tells concurrent queries apart.
+        caller: Vec<u8>,
+        /// The key's state at the sender.
+        state: KeyState,
+        /// Why the caller is denied, as a code of `kms_ops::successor`.
+        denial: Option<u32>,
+    },
 }
 
 /// What a member has durably installed for one key, under one committed record. It counts for that
@@ -327,6 +346,8 @@ impl Message {
             Self::KeyStateIs { .. } => "key-state-is",
             Self::StopPoll(_) => "stop-poll",
             Self::StopReply(_) => "stop-reply",
+            Self::AskSuccessor { .. } => "ask-successor",
+            Self::SuccessorReply { .. } => "successor-reply",
         }
     }
 
@@ -373,6 +394,8 @@ impl Message {
             | Self::AskHoldings
             | Self::AskKeyState { .. }
             | Self::KeyStateIs { .. }
+            | Self::AskSuccessor { .. }
+            | Self::SuccessorReply { .. }
             | Self::StopPoll(_) => 0,
             Self::StopReply(reply) => reply.orders.len(),
             Self::Holdings(holdings) => holdings.examples.len(),

@@ -103,9 +103,7 @@ pub(crate) async fn answer(node: SimulatedNode, from: Address, request: Request)
         Request::DeliverRegion(bytes) => {
             Reply::DeliverRegion(NodeHandler::deliver_region(group, bytes).await)
         }
-        Request::KeyState(region, key) => {
-            Reply::KeyState(NodeHandler::key_state(group, region, key).await)
-        }
+        Request::KeyState(query) => Reply::KeyState(NodeHandler::key_state(group, query).await),
         Request::RegionMessage(bytes) => {
             let name = REGIONS.get(from.region).copied().unwrap_or_default();
             let region = name.parse().map_err(stopped)?;

@@ -12,11 +12,11 @@ use kms_raft::{
 };
 use kms_state::Proposal;
 use kms_transport::{
-    Acknowledged, CallError, DeliverAnswer, ForwardAnswer, LinkError, NodeCalls, Opinion,
-    ProbeKind, ProbeReply, Purpose, ReadIndexAnswer, ReadIndexQuestion, Release, StopLease,
-    async_trait,
+    Acknowledged, CallError, DeliverAnswer, ForwardAnswer, KeyQuery, KeyReport, LinkError,
+    NodeCalls, Opinion, ProbeKind, ProbeReply, Purpose, ReadIndexAnswer, ReadIndexQuestion,
+    Release, StopLease, async_trait,
 };
-use kms_types::{KeyId, KeyState, NodeId, Region, Timestamp};
+use kms_types::{NodeId, Region, Timestamp};
 use openraft::RPCTypes;
 use openraft::error::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -346,10 +346,10 @@ impl NodeCalls for Exit {
         &self,
         node: NodeId,
         _: &Peer,
-        (region, key): (&Region, KeyId),
+        query: KeyQuery,
         timeout: Duration,
-    ) -> Result<Option<KeyState>, CallError> {
-        let request = Request::KeyState(region.clone(), key);
+    ) -> Result<Option<KeyReport>, CallError> {
+        let request = Request::KeyState(query);
         match self.ask(self.neighbour(node), request, timeout).await? {
             Reply::KeyState(state) => Ok(state),
             _ => nonsense(),

@@ -8,10 +8,10 @@ use kms_raft::{
 };
 use kms_state::Proposal;
 use kms_transport::{
-    DeliverAnswer, ForwardAnswer, Opinion, ProbeKind, ProbeReply, ReadIndexAnswer,
-    ReadIndexQuestion, StopLease,
+    DeliverAnswer, ForwardAnswer, KeyQuery, KeyReport, Opinion, ProbeKind, ProbeReply,
+    ReadIndexAnswer, ReadIndexQuestion, StopLease,
 };
-use kms_types::{KeyId, KeyState, Region, Timestamp};
+use kms_types::Timestamp;
 use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};
 use std::fmt;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(crate) enum Request {
     /// Of another Region, handed to the leader.
     DeliverRegion(Bytes),
     /// The state of a key in another Region, from the leader.
-    KeyState(Region, KeyId),
+    KeyState(KeyQuery),
     /// Of another Region, to any node.
     RegionMessage(Bytes),
 }
@@ -76,7 +76,7 @@ pub(crate) enum Reply {
     StopLease(Option<StopLease>),
     Probe(ProbeReply),
     DeliverRegion(DeliverAnswer),
-    KeyState(Option<KeyState>),
+    KeyState(Option<KeyReport>),
     RegionMessage,
 }
 
@@ -113,7 +113,9 @@ impl fmt::Display for Request {
             Self::History => f.write_str("history?"),
             Self::Boot => f.write_str("who is there?"),
             Self::DeliverRegion(bytes) => write!(f, "Region message inside, {} bytes", bytes.len()),
-            Self::KeyState(region, key) => write!(f, "state of {key} in {region}?"),
+            Self::KeyState(KeyQuery { region, key, .. }) => {
+                write!(f, "state of {key} in {region}?")
+            }
             Self::RegionMessage(bytes) => write!(f, "Region message, {} bytes", bytes.len()),
         }
     }

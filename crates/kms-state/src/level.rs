@@ -32,10 +32,12 @@ impl Level {
 
     /// Stops and bounds of keys, and the messages that carry them between Regions.
     pub const KEY_STOPS: Self = Self(5);
+    /// The messages by which UpdatePrimaryRegion has the successor evaluate its key policy.
+    pub const SUCCESSOR_POLICY: Self = Self(6);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.
-    pub const NEWEST: Self = Self::HISTORY_ID;
+    pub const NEWEST: Self = Self::SUCCESSOR_POLICY;
 
     /// Its number, from 1.
     pub const fn number(self) -> u32 {

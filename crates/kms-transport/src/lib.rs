@@ -45,8 +45,9 @@ pub use limits::{
 };
 pub use node_client::{NodeCalls, NodeClient};
 pub use node_service::{
-    DeliverAnswer, ForwardAnswer, Found, MemberKeys, MembersOpinion, NodeHandler, Opinion,
-    ReadIndexAnswer, ReadIndexQuestion, Release, StateHashes, StopLease, TokenHandler,
+    DeliverAnswer, ForwardAnswer, Found, KeyQuery, KeyReport, MemberKeys, MembersOpinion,
+    NodeHandler, Opinion, ReadIndexAnswer, ReadIndexQuestion, Release, StateHashes, StopLease,
+    TokenHandler,
 };
 pub use peer_links::PeerLinks;
 pub use proto::{

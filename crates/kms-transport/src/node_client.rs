@@ -5,8 +5,8 @@ use crate::{
     caller_incarnation::PeerChannel,
     limits::{MAX_RAFT_MESSAGE_BYTES, PROBE_PADDING},
     node_service::{
-        DeliverAnswer, ForwardAnswer, Opinion, ReadIndexAnswer, ReadIndexQuestion, Release,
-        StateHashes, StopLease,
+        DeliverAnswer, ForwardAnswer, KeyQuery, KeyReport, Opinion, ReadIndexAnswer,
+        ReadIndexQuestion, Release, StateHashes, StopLease,
     },
     peer_links::{Lane, Link, PeerLinks},
     proto::raft::{self as pb, node_client::NodeClient as Rpc},
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use kms_crypto::KeyPin;
 use kms_raft::{Boot, NodeHistory, NodePosition, Peer, PeerNodePosition};
 use kms_state::Proposal;
-use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, RegionMode, Timestamp};
+use kms_types::{NodeId, ParseError, RegionMode, Timestamp};
 use std::{sync::Arc, time::Duration};
 use tonic::async_trait;
 
@@ -64,9 +64,9 @@ pub trait NodeCalls: Send + Sync + 'static {
         &self,
         node: NodeId,
         peer: &Peer,
-        of: (&Region, KeyId),
+        query: KeyQuery,
         timeout: Duration,
-    ) -> Result<Option<KeyState>, CallError>;
+    ) -> Result<Option<KeyReport>, CallError>;
 
     /// Asks a node for what its audit log has, in JSON of kms-audit. In a simulation nodes have
     /// none.
@@ -322,17 +322,20 @@ impl NodeCalls for NodeClient {
         &self,
         node: NodeId,
         peer: &Peer,
-        (region, key): (&Region, KeyId),
+        query: KeyQuery,
         timeout: Duration,
-    ) -> Result<Option<KeyState>, CallError> {
+    ) -> Result<Option<KeyReport>, CallError> {
         let message = pb::KeyStateRequest {
-            region: region.to_string(),
-            key: key.to_string(),
+            region: query.region.to_string(),
+            key: query.key.to_string(),
+            caller: query.caller,
         };
         let call = async |channel| rpc(channel).key_state(message).await;
         let reply = self.link(node, peer).call(timeout, call).await?;
-        let state = reply.state.map(|state| state.parse());
-        state
+        let denial = reply.denial;
+        reply
+            .state
+            .map(|state| state.parse().map(|state| KeyReport { state, denial }))
             .transpose()
             .map_err(|error: ParseError| CallError::Malformed(error.to_string()))
     }

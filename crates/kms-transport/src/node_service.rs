@@ -15,6 +15,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
+/// A query about another Region's copy of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyQuery {
+    /// The other Region.
+    pub region: Region,
+    /// The key.
+    pub key: KeyId,
+    /// The encoded caller of UpdatePrimaryRegion, for that Region to authorize.
+    pub caller: Option<Bytes>,
+}
+
+/// The response to a [`KeyQuery`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyReport {
+    /// The state of the copy.
+    pub state: KeyState,
+    /// The code of the reason for which the Region denies the caller.
+    pub denial: Option<u32>,
+}
+
 /// What became of a forwarded write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ForwardAnswer {
@@ -175,7 +195,7 @@ pub trait NodeHandler: Send + Sync + 'static {
     async fn deliver_region(&self, message: Bytes) -> DeliverAnswer;
     /// Asks another Region for the state of its copy of a key, if this node leads; none without an
     /// answer in time.
-    async fn key_state(&self, region: Region, key: KeyId) -> Option<KeyState>;
+    async fn key_state(&self, query: KeyQuery) -> Option<KeyReport>;
     /// What this node's audit log has; a question and an answer of kms-audit as JSON. The refusal
     /// says what is wrong.
     async fn search_audit(&self, question: Bytes) -> Result<Bytes, String>;
@@ -291,12 +311,22 @@ impl Node for NodeService {
         &self,
         request: Request<pb::KeyStateRequest>,
     ) -> Result<Response<pb::KeyStateReply>, Status> {
-        let pb::KeyStateRequest { region, key } = request.into_inner();
+        let pb::KeyStateRequest {
+            region,
+            key,
+            caller,
+        } = request.into_inner();
         let region = region.parse().map_err(malformed)?;
         let key = key.parse().map_err(malformed)?;
-        let state = self.handler.key_state(region, key).await;
+        let query = KeyQuery {
+            region,
+            key,
+            caller,
+        };
+        let report = self.handler.key_state(query).await;
         Ok(Response::new(pb::KeyStateReply {
-            state: state.map(|state| state.to_string()),
+            state: report.map(|report| report.state.to_string()),
+            denial: report.and_then(|report| report.denial),
         }))
     }
 

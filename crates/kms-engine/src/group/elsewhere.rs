@@ -1,9 +1,10 @@
-//! What only another Region knows, and only the leader can ask: the state of its copy of a key.
+//! Queries about another Region's copy of a key, which go through the leader.
 //!
-//! A hint: nothing is safe because of it, and without an answer a call goes on.
+//! No invariant depends on them, and without a response a request continues.
 
 use bytes::Bytes;
-use kms_types::{KeyId, KeyState, Region};
+use kms_transport::{KeyQuery, KeyReport};
+use kms_types::{KeyId, Region};
 use std::time::Duration;
 use tokio::{sync::oneshot, time::timeout};
 
@@ -11,6 +12,8 @@ use super::{Group, GroupParts, leader::Leader};
 
 /// Messages between Regions get lost.
 const ATTEMPTS: u32 = 3;
+/// A new replica's Region needs two round trips to fetch the record and respond.
+const ARRIVAL_ATTEMPTS: u32 = 5;
 /// Two messages between Regions, and two calls within this one.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(400);
 
@@ -26,24 +29,38 @@ pub enum RegionInput {
 /// Asks a Region for the state of its copy of a key.
 #[derive(Debug)]
 pub struct KeyStateQuestion {
-    /// The other Region.
-    pub region: Region,
-    /// The key.
-    pub key: KeyId,
+    /// The Region, the key and the caller.
+    pub query: KeyQuery,
     /// Dropped when nobody answers.
-    pub reply: oneshot::Sender<KeyState>,
+    pub reply: oneshot::Sender<KeyReport>,
 }
 
 impl Group {
-    /// The state of a key in another Region, by its own word; none when it does not answer within
-    /// about a second.
-    pub async fn key_state_in(&self, region: &Region, key: KeyId) -> Option<KeyState> {
-        for _ in 0..ATTEMPTS {
+    /// Returns `None` if the Region does not respond within about a second.
+    pub async fn query_key(&self, query: &KeyQuery) -> Option<KeyReport> {
+        self.query_key_repeatedly(query, ATTEMPTS).await
+    }
+
+    /// Waits up to two seconds until `region` reports that it has the key.
+    pub async fn until_key_is_in(&self, region: Region, key: KeyId) {
+        let query = KeyQuery {
+            region,
+            key,
+            caller: None,
+        };
+        self.query_key_repeatedly(&query, ARRIVAL_ATTEMPTS).await;
+    }
+
+    async fn query_key_repeatedly(&self, query: &KeyQuery, attempts: u32) -> Option<KeyReport> {
+        for _ in 0..attempts {
+            let query = query.clone();
             let state = match self.core.find_leader(None) {
-                Some(Leader::Here) => self.core.ask_key_state(region.clone(), key).await,
+                Some(Leader::Here) => self.core.ask_key_state(query).await,
                 Some(Leader::There(id, peer)) => {
-                    let of = (region, key);
-                    let asked = self.core.client.key_state(id, &peer, of, ATTEMPT_TIMEOUT);
+                    let asked = self
+                        .core
+                        .client
+                        .key_state(id, &peer, query, ATTEMPT_TIMEOUT);
                     asked.await.ok().flatten()
                 }
                 None => {
@@ -61,9 +78,9 @@ impl Group {
 
 impl GroupParts {
     /// As the leader.
-    pub(super) async fn ask_key_state(&self, region: Region, key: KeyId) -> Option<KeyState> {
+    pub(super) async fn ask_key_state(&self, query: KeyQuery) -> Option<KeyReport> {
         let (reply, answer) = oneshot::channel();
-        let question = KeyStateQuestion { region, key, reply };
+        let question = KeyStateQuestion { query, reply };
         let inbox = &self.region_inbox;
         inbox.try_send(RegionInput::KeyState(question)).ok()?;
         timeout(ATTEMPT_TIMEOUT, answer).await.ok()?.ok()

@@ -13,11 +13,11 @@ use kms_transport::region_messages::{
     HistoryReply, RememberReply, RememberRequest, remember_reply::Answer as RememberAnswer,
 };
 use kms_transport::{
-    DeliverAnswer, ForwardAnswer, KeepAuditRequest, MembersOpinion, NodeHandler, Opinion,
-    Participation, ProbeKind, ProbeReply, ReadIndexAnswer, ReadIndexQuestion, RegionHandler,
-    RegionRefusal, Release, StateHashes, StopLease, async_trait,
+    DeliverAnswer, ForwardAnswer, KeepAuditRequest, KeyQuery, KeyReport, MembersOpinion,
+    NodeHandler, Opinion, Participation, ProbeKind, ProbeReply, ReadIndexAnswer, ReadIndexQuestion,
+    RegionHandler, RegionRefusal, Release, StateHashes, StopLease, async_trait,
 };
-use kms_types::{Incarnation, KeyId, KeyState, NodeId, Region, Timestamp};
+use kms_types::{Incarnation, NodeId, Region, Timestamp};
 
 #[async_trait]
 impl NodeHandler for Group {
@@ -95,9 +95,9 @@ impl NodeHandler for Group {
         }
     }
 
-    async fn key_state(&self, region: Region, key: KeyId) -> Option<KeyState> {
+    async fn key_state(&self, query: KeyQuery) -> Option<KeyReport> {
         match self.core.is_leader() {
-            true => self.core.ask_key_state(region, key).await,
+            true => self.core.ask_key_state(query).await,
             false => None,
         }
     }

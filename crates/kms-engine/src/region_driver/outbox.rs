@@ -102,6 +102,11 @@ impl Outbox {
         self.link.is_down(to)
     }
 
+    /// Returns `true` while the queue to a Region is more than half full.
+    pub(super) fn is_congested(&self, to: &Region) -> bool {
+        self.queue(to).capacity() < QUEUE / 2
+    }
+
     /// Signs a message by the names in the state and queues it; nothing to a Region that an
     /// operator has isolated.
     pub(super) fn send(&self, view: &View, to: &Region, message: &Message, attached: &Attachments) {

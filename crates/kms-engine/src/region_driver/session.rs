@@ -3,6 +3,7 @@
 mod commands;
 mod effects;
 mod incoming;
+mod key_queries;
 mod queries;
 mod stops;
 
@@ -75,6 +76,8 @@ pub(super) struct Session {
     holdings_replies: Vec<(Region, Reply<Holdings>)>,
     /// Which keys' states other Regions were asked for.
     key_state_questions: Vec<KeyStateQuestion>,
+    /// Bounds the queries about new replicas, and their replies, that wait to be sent.
+    deferred_messages: Arc<Semaphore>,
     /// The positions of the peers in messages that the machine has seen.
     positions: BTreeMap<Region, SignedPosition>,
     /// What the clocks of the peers show.
@@ -147,6 +150,7 @@ impl Session {
             directory_replies: BTreeMap::new(),
             holdings_replies: Vec::new(),
             key_state_questions: Vec::new(),
+            deferred_messages: Arc::new(Semaphore::new(key_queries::MAX_DEFERRED)),
             positions: BTreeMap::new(),
             clocks: PeerClocks::default(),
             levels: BTreeMap::new(),

@@ -4,7 +4,7 @@
 //! `kms-region/src/update_primary.rs`.
 
 use kms_state::{ControlRecord, Membership, Phase};
-use kms_types::{KeyArn, KeyState, MultiRegionKeyType::Replica, Operation, Region};
+use kms_types::{KeyArn, KeyState, MultiRegionKeyType::Replica, Region};
 
 use crate::{
     AuditFacts, Decision, Env, Error,
@@ -35,8 +35,8 @@ pub struct Request {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response;
 
-/// The replica's own policy is not evaluated: this Region cannot see it. What the caller's policies
-/// deny on the replica is refused here.
+/// A Deny on the replica in the caller's own policies is checked here, so that it holds even if the
+/// successor does not respond. The successor evaluates the rest ([`crate::successor`]).
 pub(crate) fn decide(
     context: &DecisionContext<'_>,
     request: &Request,
@@ -106,8 +106,8 @@ fn run(
         }),
     };
     let decision = propose_record(context, env, &key, change, |_| Ok(Response.into()));
-    // One that is disabled would not take over, and only its Region knows.
-    Ok(decision.asking(replica, Operation::UpdatePrimaryRegion))
+    // Only the replica's Region knows its policy, and whether it is disabled.
+    Ok(decision.asking(replica, context.call))
 }
 
 fn check_successor<P>(

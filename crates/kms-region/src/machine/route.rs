@@ -119,6 +119,8 @@ impl Machine {
             | Message::Holdings(_)
             | Message::AskKeyState { .. }
             | Message::KeyStateIs { .. }
+            | Message::AskSuccessor { .. }
+            | Message::SuccessorReply { .. }
             | Message::StopPoll(_)
             | Message::StopReply(_) => {}
             Message::Unfinished { epochs } => {

@@ -2,6 +2,7 @@
 
 use kms_region::{Admitted, Input, Message, SenderRefused, Unproven};
 use kms_state::{Command, Outcome, RegionPosition};
+use kms_transport::KeyReport;
 use kms_types::Region;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
@@ -76,9 +77,25 @@ impl Session {
                     Message::StopReply(reply) => return self.take_stop_reply(&view, &from, reply),
                     Message::AskHoldings => return self.tell_holdings(view, from),
                     Message::Holdings(holdings) => return self.take_holdings(&from, &holdings),
-                    Message::AskKeyState { key } => return self.tell_key_state(&view, &from, key),
+                    Message::AskKeyState { key } => return self.tell_key_state(from, key),
                     Message::KeyStateIs { key, state } => {
-                        return self.take_key_state(&from, key, state);
+                        let report = KeyReport {
+                            state,
+                            denial: None,
+                        };
+                        return self.take_key_report(&from, key, None, report);
+                    }
+                    Message::AskSuccessor { key, caller } => {
+                        return self.reply_as_successor(&view, &from, key, caller);
+                    }
+                    Message::SuccessorReply {
+                        key,
+                        caller,
+                        state,
+                        denial,
+                    } => {
+                        let report = KeyReport { state, denial };
+                        return self.take_key_report(&from, key, Some(&caller), report);
                     }
                     _ => {}
                 }

@@ -1,11 +1,10 @@
-//! Queries between Regions that do not pass through the protocol machine: holdings, key states and
-//! log positions.
+//! Queries between Regions that do not pass through the protocol machine: holdings and log
+//! positions.
 
 use kms_region::{Attachments, Holdings, Message};
-use kms_types::{KeyId, KeyState, Region};
+use kms_types::Region;
 
 use super::{super::signed_message::View, Session};
-use crate::group::KeyStateQuestion;
 
 impl Session {
     /// Peers accept a new leader once it has shown that its history holds the position that they
@@ -51,44 +50,6 @@ impl Session {
         let asked = self.holdings_replies.extract_if(.., |(of, _)| of == from);
         for (_, reply) in asked {
             drop(reply.send(Ok(holdings.clone())));
-        }
-    }
-
-    pub(super) fn ask_key_state(&mut self, question: KeyStateQuestion) {
-        let message = Message::AskKeyState { key: question.key };
-        let nothing = Attachments::default();
-        self.outbox
-            .send(&self.view(), &question.region, &message, &nothing);
-        // Those who asked in vain have gone.
-        self.key_state_questions
-            .retain(|earlier| !earlier.reply.is_closed());
-        self.key_state_questions.push(question);
-    }
-
-    /// Only members of the key are told (invariant K2).
-    pub(super) fn tell_key_state(&self, view: &View, to: &Region, key: KeyId) {
-        let state = &view.state;
-        let is_member = state
-            .committed(&key)
-            .is_some_and(|record| record.is_member(to));
-        let (Some(own), Some(region)) = (state.key(&key), state.region()) else {
-            return;
-        };
-        if is_member {
-            let state = own.state(region);
-            let message = Message::KeyStateIs { key, state };
-            self.outbox
-                .send(view, to, &message, &Attachments::default());
-        }
-    }
-
-    pub(super) fn take_key_state(&mut self, from: &Region, key: KeyId, state: KeyState) {
-        let asked = self
-            .key_state_questions
-            .extract_if(.., |asked| asked.region == *from && asked.key == key);
-        for question in asked {
-            // Who asked may have stopped waiting.
-            let _ = question.reply.send(state);
         }
     }
 

@@ -215,20 +215,29 @@ async fn k2_members_of_a_key_are_told_its_state_and_nobody_else() {
         record.is_some_and(|record| record.is_active_member(&region("b")))
     };
     world.until("b has joined", joined).await;
-    let ask = async |from: &str, key| {
+    let ask = async |from: &str, key, caller: Option<&'static str>| {
         let (reply, answer) = oneshot::channel();
-        let question = KeyStateQuestion {
+        let query = kms_transport::KeyQuery {
             region: region("a"),
             key,
-            reply,
+            caller: caller.map(Into::into),
         };
+        let question = KeyStateQuestion { query, reply };
         let inbox = world.site(from).inbox.as_ref().unwrap();
         inbox.send(RegionInput::KeyState(question)).await.unwrap();
-        timeout(Duration::from_millis(500), answer).await.ok()
+        let report = timeout(Duration::from_millis(500), answer)
+            .await
+            .ok()?
+            .ok()?;
+        Some((report.state, report.denial.is_some()))
     };
-    assert_eq!(ask("b", shared).await, Some(Ok(KeyState::Enabled)));
-    assert_eq!(ask("b", alone).await, None);
-    assert_eq!(ask("w", shared).await, None);
+    let reports = tokio::join!(ask("b", shared, None), ask("b", shared, Some("malformed")));
+    assert_eq!(reports.0, Some((KeyState::Enabled, false)));
+    assert_eq!(reports.1, Some((KeyState::Enabled, true)));
+    for caller in [None, Some("malformed")] {
+        let reports = tokio::join!(ask("b", alone, caller), ask("w", shared, caller));
+        assert_eq!(reports, (None, None));
+    }
 }
 
 /// After a theft: the operator's order makes the others know the Region by another key, and the

@@ -1,18 +1,25 @@
-//! Lets DescribeKey find a replica right after ReplicateKey.
+//! Lets requests find a replica right after ReplicateKey.
 //!
-//! ReplicateKey returns when a majority of Regions has accepted the new member. The replica's
-//! Region learns of that a moment later, and would respond with NotFoundException until then.
+//! The change is committed when a majority of Regions has accepted the new member, and the
+//! replica's Region learns of that later. So ReplicateKey waits for that Region before it responds.
+//! A primary of an earlier release does not, which is why DescribeKey waits too.
 
 use kms_engine::decide::Decider;
-use kms_ops::Request;
+use kms_ops::{Request, Response};
 use kms_state::State;
 use kms_types::{KeyId, KeyRef};
 use std::time::Duration;
 
-/// For the proposal to arrive, if the majority did not include this Region.
-const PROPOSAL_WAIT: Duration = Duration::from_millis(100);
 /// For the news that an accepted proposal is committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
+
+/// Delays the response to ReplicateKey, for a bounded time, until the replica's Region has the key.
+pub(super) async fn await_delivery(decider: &Decider, response: Option<&Response>) {
+    if let Some(Response::ReplicateKey(response)) = response {
+        let arn = &response.replica_key_metadata.arn;
+        Box::pin(decider.group.until_key_is_in(arn.region.clone(), arn.key)).await;
+    }
+}
 
 /// Returns a newer view if the request describes a replica that arrives in time, or else `view`.
 pub(super) async fn await_arrival(decider: &Decider, request: &Request, view: State) -> State {
@@ -32,17 +39,11 @@ fn absent_replica(request: &Request, view: &State) -> Option<KeyId> {
         KeyRef::Arn(arn) if Some(&arn.region) == view.region() => arn.key,
         _ => return None,
     };
-    (key.is_multi_region() && view.key(&key).is_none()).then_some(key)
+    (view.key(&key).is_none() && is_proposed_member(view, key)).then_some(key)
 }
 
 async fn view_with(decider: &Decider, key: KeyId) -> Option<State> {
     let exists = |state: &State| state.key(&key).is_some();
-    let is_expected = |state: &State| exists(state) || is_proposed_member(state, key);
-    decider
-        .group
-        .wait_until(is_expected, PROPOSAL_WAIT)
-        .await
-        .ok()?;
     decider.group.wait_until(exists, COMMIT_WAIT).await.ok()?;
     decider.view().await.ok()
 }
