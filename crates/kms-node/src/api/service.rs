@@ -186,6 +186,7 @@ impl Service {
         // The record is durable before the answer leaves, or there is no answer (invariant G1).
         durable.await?;
         trace.end_span("record");
+        new_replica::await_delivery(&self.decider, answer.as_ref().ok()).await;
         let error = error.map(|error| error.code);
         self.answered(("KMS", operation.name()), origin, error, trace);
         // A call whose record failed was not answered, and is no use of the key.
