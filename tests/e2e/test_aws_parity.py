@@ -111,8 +111,37 @@ def test_sts_validates_and_responds_as_aws_does(iam: Any, sts: Any) -> None:
     refused(lambda: sts.get_federation_token(Name="job", Tags=tags), "InvalidParameterValue")
     refused(lambda: sts.assume_role(**role | {"RoleArn": "this-is-not-the-arn-of-a-role"}), "ValidationError")
     refused(lambda: sts.assume_role(**role | {"RoleArn": role["RoleArn"] + "-absent"}), "AccessDenied")
-    for response in (sts.assume_role(**role, Tags=tags[:1]), sts.get_federation_token(Name="job")):
+    absent = role | {"RoleArn": role["RoleArn"] + "-absent"}
+    refused(lambda: sts.assume_role(**absent, DurationSeconds=999_999), "ValidationError")
+    refused(lambda: sts.assume_role(**absent, DurationSeconds=43_200), "AccessDenied")
+    assert sts.get_federation_token(Name="job")["PackedPolicySize"] == 0
+    for response in (sts.assume_role(**role, Tags=tags[:1]), sts.get_federation_token(Name="job", Tags=tags[:1])):
         assert 0 < response["PackedPolicySize"] == response["SessionTokenUtilization"] <= 100
+
+
+def test_iam_rejects_what_is_not_an_arn(iam: Any, user: dict[str, str]) -> None:
+    text = "a-long-name-that-is-no-arn"
+    for request in (
+        lambda: iam.attach_user_policy(UserName="caller", PolicyArn=text),
+        lambda: iam.detach_user_policy(UserName="caller", PolicyArn=text),
+        lambda: iam.get_policy(PolicyArn=text),
+        lambda: iam.list_policy_tags(PolicyArn=text),
+        lambda: iam.create_user(UserName="bounded", PermissionsBoundary=text),
+    ):
+        assert refused(request, "ValidationError").response["ResponseMetadata"]["HTTPStatusCode"] == 400
+
+
+def test_kms_checks_parameters_then_usage_then_state_then_the_algorithm(pair: Cluster) -> None:
+    kms = identities.kms(pair, HOME)
+    key = kms.create_key(KeySpec="HMAC_256", KeyUsage="GENERATE_VERIFY_MAC")["KeyMetadata"]["KeyId"]
+    kms.disable_key(KeyId=key)
+    refused(lambda: kms.describe_key(KeyId="schlüssel"), "ValidationException")
+    refused(lambda: kms.generate_data_key(KeyId=key), "ValidationException")
+    refused(lambda: kms.generate_data_key_without_plaintext(KeyId=key), "ValidationException")
+    refused(lambda: kms.encrypt(KeyId=key, Plaintext=b"a", EncryptionContext={"a": ""}), "ValidationException")
+    refused(lambda: kms.encrypt(KeyId=key, Plaintext=b"a"), "InvalidKeyUsageException")
+    refused(lambda: kms.sign(KeyId=key, Message=b"a", SigningAlgorithm="ECDSA_SHA_256"), "InvalidKeyUsageException")
+    refused(lambda: kms.generate_mac(KeyId=key, Message=b"a", MacAlgorithm="HMAC_SHA_512"), "DisabledException")
 
 
 def test_authorization_details_are_complete_and_paged(pair: Cluster, iam: Any, user: dict[str, str]) -> None:

@@ -14,18 +14,18 @@ use kms_types::{DryRunModifier, EncryptionAlgorithm, EncryptionContext, KeySpec,
 
 use crate::{
     Error,
-    authorization::{authorize::Authorized, permission::Permission, usable::Usable},
+    authorization::{
+        authorize::Authorized, conditions::KeyFacts, permission::Permission, usable::Usable,
+    },
     cryptography::algorithm::Algorithm,
 };
 
-/// State, usage and algorithm, in the order of section 1.8.
+/// Usage, state and algorithm, in the order of section 1.8.
 pub(crate) fn usable_with<'a, P: Permission, A: Algorithm>(
     key: Authorized<'a, P>,
     algorithm: A,
 ) -> Result<Usable<'a, P>, Error> {
-    let key = key.check_state()?;
-    let spec = key.key().spec;
-    let usage = key.key().usage;
+    let KeyFacts { spec, usage, .. } = key.facts();
     if usage != A::USAGE {
         return Err(Error::InvalidKeyUsage {
             arn: key.arn().clone(),
@@ -33,6 +33,7 @@ pub(crate) fn usable_with<'a, P: Permission, A: Algorithm>(
             operation: P::OPERATION,
         });
     }
+    let key = key.check_state()?;
     match A::of(spec).contains(&algorithm) {
         true => Ok(key),
         false => Err(Error::IncompatibleAlgorithm {
@@ -43,15 +44,7 @@ pub(crate) fn usable_with<'a, P: Permission, A: Algorithm>(
 }
 
 /// Refuses a context that nothing may be sealed with: AWS takes no empty names or values.
-pub(crate) fn check_new_context<P>(
-    key: &Usable<'_, P>,
-    encryption_context: &EncryptionContext,
-) -> Result<(), Error> {
-    check_context(key, encryption_context)?;
-    check_pairs(encryption_context)
-}
-
-fn check_pairs(encryption_context: &EncryptionContext) -> Result<(), Error> {
+pub(crate) fn check_pairs(encryption_context: &EncryptionContext) -> Result<(), Error> {
     let mut pairs = encryption_context.pairs().iter();
     match pairs.all(|(name, value)| !name.is_empty() && !value.is_empty()) {
         true => Ok(()),

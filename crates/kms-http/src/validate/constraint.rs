@@ -55,7 +55,8 @@ pub(crate) struct Text {
 }
 
 impl Text {
-    pub(crate) const KEY_ID: Self = Self::plain(1, 2048);
+    /// AWS enforces this pattern, although its published model has none.
+    pub(crate) const KEY_ID: Self = Self::like(1, 2048, r"^\p{ASCII}+$", str::is_ascii);
     pub(crate) const DESCRIPTION: Self = Self::plain(0, 8192);
     pub(crate) const TAG_KEY: Self = Self::plain(1, 128);
     pub(crate) const TAG_VALUE: Self = Self::plain(0, 256);

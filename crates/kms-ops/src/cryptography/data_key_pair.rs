@@ -20,12 +20,15 @@ pub(crate) struct DataKeyPair {
     pub(crate) material: MaterialId,
 }
 
-/// Refuses what no key, or not this one, makes pairs for.
-pub(crate) fn check<P>(key: &Usable<'_, P>, spec: DataKeyPairSpec) -> Result<(), Error> {
-    if spec.key_spec().is_china_only() {
-        return Err(china_only("KeyPairSpec", spec.as_str()));
+pub(crate) fn check_spec(spec: DataKeyPairSpec) -> Result<(), Error> {
+    match spec.key_spec().is_china_only() {
+        true => Err(china_only("KeyPairSpec", spec.as_str())),
+        false => Ok(()),
     }
-    // Keys in custom key stores make no pairs (section 4.7).
+}
+
+/// Keys in custom key stores make no pairs (section 4.7).
+pub(crate) fn check_origin<P>(key: &Usable<'_, P>) -> Result<(), Error> {
     match key.key().origin {
         KeyOrigin::AwsKms | KeyOrigin::External => Ok(()),
         origin @ (KeyOrigin::AwsCloudHsm | KeyOrigin::ExternalKeyStore) => {

@@ -80,7 +80,7 @@ impl<'r> Source<'r> {
         })
     }
 
-    /// Header, key match, then state and usage: the order of section 1.8. Asymmetric ciphertext has
+    /// Header, key match, then usage and state: the order of section 1.8. Asymmetric ciphertext has
     /// no header.
     pub(crate) fn check<'a, P: Permission>(
         &self,

@@ -9,7 +9,6 @@ use super::{
     call::{Decided, IamContext},
     owner::{self, Owner, OwnerKind},
     page::page,
-    params::ARN,
     write::{self, Change},
 };
 use crate::authorization::aws_policies::{self, AwsPolicy};
@@ -84,7 +83,7 @@ fn authorized(
     kind: OwnerKind,
     action: &str,
 ) -> Result<(Owner, String), IamError> {
-    let arn = context.params().required("PolicyArn", &ARN)?;
+    let arn = context.params().arn("PolicyArn")?;
     let owner = kind.authorized_with(context, action, |conditions| {
         conditions.add("iam:PolicyARN", arn)
     })?;
@@ -155,7 +154,7 @@ pub(super) fn path_of(arn: &str) -> &str {
 
 /// The three lists are not paged: an account's quotas bound them.
 pub(super) fn entities(context: &IamContext<'_>) -> Result<Decided, IamError> {
-    let arn = context.params().required("PolicyArn", &ARN)?;
+    let arn = context.params().arn("PolicyArn")?;
     context.authorize("iam:ListEntitiesForPolicy", arn, |_| {})?;
     // Only to refuse a policy that does not exist.
     if aws_policies::find(arn).is_none() {

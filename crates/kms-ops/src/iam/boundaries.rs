@@ -8,13 +8,14 @@ use super::{
     attachments::{self, Use},
     call::{Decided, IamContext},
     owner::OwnerKind,
-    params::ARN,
     write::Change,
 };
 
 /// The boundary that a call asks for.
 pub(super) fn requested<'a>(context: &IamContext<'a>) -> Result<Option<&'a str>, IamError> {
-    context.params().optional("PermissionsBoundary", &ARN)
+    let params = context.params();
+    let name = "PermissionsBoundary";
+    params.get(name).map(|_| params.arn(name)).transpose()
 }
 
 /// The condition key of a boundary in a request.
@@ -56,7 +57,7 @@ pub(super) fn release_policy(
 }
 
 pub(super) fn put(context: &IamContext<'_>, kind: OwnerKind) -> Result<Decided, IamError> {
-    let arn = context.params().required("PermissionsBoundary", &ARN)?;
+    let arn = context.params().arn("PermissionsBoundary")?;
     let name = kind.name(context)?;
     let action = format!("iam:Put{}PermissionsBoundary", kind.word());
     context.authorize(&action, &kind.arn(context, name), |conditions| {

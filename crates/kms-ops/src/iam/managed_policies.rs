@@ -15,7 +15,7 @@ use super::{
     ids::{self, Kind},
     inline_policies::{check, size},
     page::page,
-    params::{ARN, DESCRIPTION, DOCUMENT, LONG_NAME},
+    params::{DESCRIPTION, DOCUMENT, LONG_NAME},
     tags,
     write::{self, Change},
 };
@@ -151,7 +151,7 @@ pub(super) fn of_aws(policy: &AwsPolicy, uses: &AwsPolicyUses) -> Tree {
 }
 
 pub(super) fn get(context: &IamContext<'_>) -> Result<Decided, IamError> {
-    let arn = context.params().required("PolicyArn", &ARN)?;
+    let arn = context.params().arn("PolicyArn")?;
     context.authorize("iam:GetPolicy", arn, |_| {})?;
     let policy = match aws_policies::find(arn) {
         Some(policy) => {
@@ -209,7 +209,7 @@ pub(super) fn list(context: &IamContext<'_>) -> Result<Decided, IamError> {
 }
 
 pub(super) fn delete(context: &IamContext<'_>) -> Result<Decided, IamError> {
-    let arn = context.params().required("PolicyArn", &ARN)?;
+    let arn = context.params().arn("PolicyArn")?;
     context.authorize("iam:DeletePolicy", arn, |_| {})?;
     let policy = write::policy(context.view, context.account(), arn)?;
     // The counts are in the record that goes. Who attaches the policy meanwhile changes it, and

@@ -12,7 +12,7 @@ use super::{
     authorize::add_tags,
     call::{Decided, IamContext},
     page::page,
-    params::{ARN, MOST_TAGS, Rule, too_many_tags},
+    params::{MOST_TAGS, Rule, too_many_tags},
     tags,
     write::Change,
 };
@@ -132,7 +132,7 @@ fn authorized_with<'a>(
     action: &str,
     extra: impl FnOnce(&mut Context),
 ) -> Result<&'a OidcProvider, IamError> {
-    let arn = context.params().required(ARN_PARAMETER, &ARN)?;
+    let arn = context.params().arn(ARN_PARAMETER)?;
     context.authorize(action, arn, extra)?;
     let own = arn_of(context, "");
     let url = arn.strip_prefix(&own);

@@ -93,6 +93,15 @@ impl Rule {
     }
 }
 
+pub(super) fn is_arn(text: &str) -> bool {
+    match text.splitn(6, ':').collect::<Vec<_>>()[..] {
+        ["arn", partition, service, _, _, resource] => {
+            ![partition, service, resource].contains(&"")
+        }
+        _ => false,
+    }
+}
+
 pub(super) fn violation(place: &str, fault: &str) -> IamError {
     IamError::Validation(format!(
         "1 validation error detected: {place} failed to satisfy constraint: {fault}"
@@ -142,6 +151,18 @@ impl Params {
             )
         };
         self.optional(name, rule)?.ok_or_else(null)
+    }
+
+    /// A required parameter of IAM that must have the form of an ARN.
+    pub(crate) fn arn(&self, name: &str) -> Result<&str, IamError> {
+        let text = self.required(name, &ARN)?;
+        match is_arn(text) {
+            true => Ok(text),
+            // AWS's message has the two spaces.
+            false => Err(IamError::Validation(
+                "Invalid ARN:  Could not be parsed!".into(),
+            )),
+        }
     }
 
     /// A path: `/`, or `/` and printable characters and `/`.

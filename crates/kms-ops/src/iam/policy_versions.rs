@@ -12,7 +12,6 @@ use super::{
     inline_policies::encoded,
     managed_policies::document,
     page::page,
-    params::ARN,
     write::{self, Change},
 };
 use crate::authorization::aws_policies::{self, AwsPolicy};
@@ -21,7 +20,7 @@ use crate::authorization::aws_policies::{self, AwsPolicy};
 const MOST_VERSIONS: usize = 5;
 
 fn authorized<'a>(context: &IamContext<'a>, action: &str) -> Result<&'a ManagedPolicy, IamError> {
-    let arn = context.params().required("PolicyArn", &ARN)?;
+    let arn = context.params().arn("PolicyArn")?;
     context.authorize(action, arn, |_| {})?;
     write::policy(context.view, context.account(), arn)
 }
@@ -105,7 +104,7 @@ pub(super) fn create(context: &IamContext<'_>) -> Result<Decided, IamError> {
 }
 
 pub(super) fn get(context: &IamContext<'_>) -> Result<Decided, IamError> {
-    let arn = context.params().required("PolicyArn", &ARN)?;
+    let arn = context.params().arn("PolicyArn")?;
     let version = match aws_policies::find(arn) {
         Some(policy) => {
             context.authorize("iam:GetPolicyVersion", arn, |_| {})?;
@@ -144,7 +143,7 @@ pub(super) fn of_aws(policy: &AwsPolicy, with_document: bool) -> Tree {
 }
 
 pub(super) fn list(context: &IamContext<'_>) -> Result<Decided, IamError> {
-    let arn = context.params().required("PolicyArn", &ARN)?;
+    let arn = context.params().arn("PolicyArn")?;
     if let Some(policy) = aws_policies::find(arn) {
         context.authorize("iam:ListPolicyVersions", arn, |_| {})?;
         let only = [(String::new(), of_aws(policy, false))].into_iter();

@@ -21,7 +21,7 @@ use super::{
     credentials::{own_voucher, seal_session_token, utilization_percent},
     ids::{self, Kind},
     inline_policies::check,
-    params::{ARN, DOCUMENT, Rule, SESSION_NAME},
+    params::{ARN, DOCUMENT, Rule, SESSION_NAME, is_arn},
     trust,
 };
 use crate::{
@@ -53,13 +53,9 @@ const SOURCE_IDENTITY: Rule = Rule {
 /// Returns `RoleArn` if it has the form of an ARN. Whether it names a role is not revealed.
 pub(super) fn role_arn(params: &Params) -> Result<&str, IamError> {
     let arn = params.required("RoleArn", &ARN)?;
-    match arn.splitn(6, ':').collect::<Vec<_>>().as_slice() {
-        ["arn", partition, service, _, _, resource]
-            if ![*partition, *service, *resource].contains(&"") =>
-        {
-            Ok(arn)
-        }
-        _ => Err(IamError::Validation(format!("{arn} is invalid"))),
+    match is_arn(arn) {
+        true => Ok(arn),
+        false => Err(IamError::Validation(format!("{arn} is invalid"))),
     }
 }
 
@@ -100,8 +96,10 @@ pub(super) fn assume_role(
     let chain = Chain::of(context, context.params())?;
     let external_id = context.params().optional("ExternalId", &EXTERNAL_ID)?;
     without_second_factor(context)?;
+    let seconds = requested_role_duration(context.params())?;
+    check_policy_form(context.params())?;
     let role = authorized_role(context, arn, name, external_id, &chain)?;
-    let seconds = role_duration(context, role)?;
+    check_role_duration(context, role, seconds)?;
     let principal = RoleSession {
         account: role.account,
         path: role.path.clone(),
@@ -265,11 +263,24 @@ fn transitive_keys(
     })
 }
 
-pub(super) fn role_duration(context: &IamContext<'_>, role: &Role) -> Result<u32, IamError> {
+pub(super) fn requested_role_duration(params: &Params) -> Result<u32, IamError> {
     let (least, most, default) = ASSUME_ROLE_S;
+    Ok(params
+        .number("DurationSeconds", least, most)?
+        .unwrap_or(default))
+}
+
+/// Constraints of the API model are checked before authorization, and a policy's content after it.
+pub(super) fn check_policy_form(params: &Params) -> Result<(), IamError> {
+    params.optional("Policy", &DOCUMENT).map(drop)
+}
+
+pub(super) fn check_role_duration(
+    context: &IamContext<'_>,
+    role: &Role,
+    seconds: u32,
+) -> Result<(), IamError> {
     let chained = matches!(context.call.caller, Principal::AssumedRole(_));
-    let requested = context.params().number("DurationSeconds", least, most)?;
-    let seconds = requested.unwrap_or(default);
     if chained && seconds > ONE_HOUR_S {
         return Err(IamError::Validation(
             "The requested DurationSeconds exceeds the 1 hour session limit for roles assumed by \
@@ -283,7 +294,7 @@ pub(super) fn role_duration(context: &IamContext<'_>, role: &Role) -> Result<u32
                 .into(),
         ));
     }
-    Ok(seconds)
+    Ok(())
 }
 
 /// The inline session policy of the call.
@@ -371,12 +382,14 @@ pub(super) fn credentials(
         ("Expiration", session.expires_at.into()),
     ]);
     let utilization = Tree::text(utilization_percent(session));
-    let has_packed_policy = session.policy.is_some()
-        || !session.policy_arns.is_empty()
-        || !session.tags.is_empty()
-        || matches!(session.principal, Principal::FederatedUser { .. });
+    let has_packed_policy =
+        session.policy.is_some() || !session.policy_arns.is_empty() || !session.tags.is_empty();
     let mut members = vec![("Credentials", credentials)];
-    members.extend(has_packed_policy.then(|| ("PackedPolicySize", utilization.clone())));
+    if has_packed_policy {
+        members.push(("PackedPolicySize", utilization.clone()));
+    } else if matches!(session.principal, Principal::FederatedUser { .. }) {
+        members.push(("PackedPolicySize", Tree::text(0)));
+    }
     members.push(("SessionTokenUtilization", utilization));
     members.push(("SessionTokenSize", Tree::text(token_bytes)));
     Ok(members)
@@ -432,6 +445,8 @@ pub(super) fn federation_token(
     let name = context.params().required("Name", &FEDERATED_NAME)?;
     let account = context.account();
     let tags = session_tags(context.params())?;
+    let seconds = duration(context)?;
+    check_policy_form(context.params())?;
     let arn = format!("arn:aws:sts::{account}:federated-user/{name}");
     let authorize = |action| context.authorize(action, &arn, |c| add_tags(c, &tags));
     authorize("sts:GetFederationToken")?;
@@ -450,7 +465,7 @@ pub(super) fn federation_token(
                 account,
                 name: name.into(),
             },
-            duration(context)?,
+            seconds,
         )?
     };
     let mut members = credentials(context, env, &session)?;

@@ -12,7 +12,7 @@ use super::{
     call::{Decided, IamContext},
     owner::OwnerKind,
     page::page,
-    params::{ARN, LONG_NAME, MOST_TAGS, NAME, too_many_tags},
+    params::{LONG_NAME, MOST_TAGS, NAME, too_many_tags},
     write::{self, Change},
 };
 use crate::authorization::principals::{is_same_key, replace_tags};
@@ -42,10 +42,7 @@ impl Tagged {
             Self::Role => {
                 Ok(OwnerKind::Role.arn(context, context.params().required("RoleName", &NAME)?))
             }
-            Self::Policy => context
-                .params()
-                .required("PolicyArn", &ARN)
-                .map(str::to_owned),
+            Self::Policy => context.params().arn("PolicyArn").map(str::to_owned),
         }
     }
 
@@ -65,11 +62,9 @@ impl Tagged {
                     .tags
                     .clone(),
             ),
-            Self::Policy => Ok(
-                write::policy(view, account, params.required("PolicyArn", &ARN)?)?
-                    .tags
-                    .clone(),
-            ),
+            Self::Policy => Ok(write::policy(view, account, params.arn("PolicyArn")?)?
+                .tags
+                .clone()),
         }
     }
 
@@ -92,8 +87,7 @@ impl Tagged {
                 IdentityRecord::Role(Role { tags, ..role })
             }
             Self::Policy => {
-                let policy =
-                    write::policy(view, account, params.required("PolicyArn", &ARN)?)?.clone();
+                let policy = write::policy(view, account, params.arn("PolicyArn")?)?.clone();
                 IdentityRecord::Policy(ManagedPolicy { tags, ..policy })
             }
         };

@@ -11,7 +11,10 @@ use super::{
     IamError, Params, Tree,
     call::{Decided, IamContext},
     params::SESSION_NAME,
-    sessions::{Chain, credentials, plain, policy_arns, role_arn, role_duration, session_policy},
+    sessions::{
+        Chain, check_policy_form, check_role_duration, credentials, plain, policy_arns,
+        requested_role_duration, role_arn, session_policy,
+    },
     token_claims, trust,
 };
 use crate::Env;
@@ -80,6 +83,8 @@ pub(super) fn assume_role(
     let name = context
         .params()
         .required("RoleSessionName", &SESSION_NAME)?;
+    let seconds = requested_role_duration(context.params())?;
+    check_policy_form(context.params())?;
     let action = "sts:AssumeRoleWithWebIdentity";
     let token = context.params().get("WebIdentityToken").unwrap_or_default();
     let chain = Chain::of(context, &token_claims::session_params(token)?)?;
@@ -97,7 +102,7 @@ pub(super) fn assume_role(
     let role = trust::authorize_assuming(context, (action, arn), role, &conditions)
         .map_err(|_| IamError::Forbidden(format!("Not authorized to perform {action}")))?;
     chain.authorize(context, role, &conditions)?;
-    let seconds = role_duration(context, role)?;
+    check_role_duration(context, role, seconds)?;
     let principal = Principal::AssumedRole(RoleSession {
         account: role.account,
         path: role.path.clone(),

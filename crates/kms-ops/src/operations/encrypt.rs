@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 use crate::{
     AuditFacts, Decision, Env, Error,
     authorization::{authorize::authorize, conditions, permission, usable::Usable},
-    cryptography::{algorithm, check_new_context, encryption, end_dry_run, usable_with},
+    cryptography::{algorithm, check_context, check_pairs, encryption, end_dry_run, usable_with},
     decision::DecisionContext,
     resolution::{Forms, resolve},
 };
@@ -54,10 +54,11 @@ pub(crate) fn decide(
     let key = authorize::<permission::Encrypt>(context, key, |conditions| {
         conditions::add_cryptography(conditions, algorithm, &request.encryption_context);
     })?;
-    // From here on the order is that of section 1.8: state, usage, algorithm, sizes, the work
+    check_pairs(&request.encryption_context)?;
+    // From here on the order is that of section 1.8: usage, state, algorithm, sizes, the work
     // itself.
     let key = usable_with(key, algorithm)?;
-    check_new_context(&key, &request.encryption_context)?;
+    check_context(&key, &request.encryption_context)?;
     let response = run(key, request, algorithm, env, facts)?;
     Ok(Decision::Answer(response.into()))
 }

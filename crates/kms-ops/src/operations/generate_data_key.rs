@@ -7,7 +7,9 @@ use kms_types::{DataKeySpec, EncryptionContext, KeyArn, MaterialId};
 use crate::{
     AuditFacts, Decision, Env, Error, Recipient, Secret,
     authorization::{authorize::authorize, conditions, permission},
-    cryptography::{algorithm, check_new_context, data_key, end_dry_run, recipient, usable_with},
+    cryptography::{
+        algorithm, check_context, check_pairs, data_key, end_dry_run, recipient, usable_with,
+    },
     decision::DecisionContext,
     resolution::{Forms, resolve},
 };
@@ -57,11 +59,12 @@ pub(crate) fn decide(
         conditions::add_cryptography(conditions, algorithm(None), &request.encryption_context);
         recipient::add_conditions(conditions, attested.as_ref());
     })?;
+    check_pairs(&request.encryption_context)?;
+    let length_bytes = data_key::length_bytes(request.key_spec, request.number_of_bytes)?;
     // Checks the key's state (key_states.rs). Only symmetric encryption keys take
     // SYMMETRIC_DEFAULT: with any other key the call ends here.
     let key = usable_with(key, algorithm(None))?;
-    check_new_context(&key, &request.encryption_context)?;
-    let length_bytes = data_key::length_bytes(request.key_spec, request.number_of_bytes)?;
+    check_context(&key, &request.encryption_context)?;
     let made = data_key::make(&key, &request.encryption_context, length_bytes, env)?;
     facts.key_material_id = made.material;
     end_dry_run(request.dry_run)?;

@@ -6,7 +6,7 @@ use kms_types::{DataKeyPairSpec, EncryptionContext, KeyArn, MaterialId};
 use crate::{
     AuditFacts, Decision, Env, Error,
     authorization::{authorize::authorize, conditions, permission},
-    cryptography::{algorithm, check_new_context, data_key_pair, usable_with},
+    cryptography::{algorithm, check_context, check_pairs, data_key_pair, usable_with},
     decision::DecisionContext,
     resolution::{Forms, resolve},
 };
@@ -53,9 +53,11 @@ pub(crate) fn decide(
             conditions::add_cryptography(conditions, algorithm(None), &request.encryption_context);
             conditions.add("kms:DataKeyPairSpec", request.key_pair_spec.as_str());
         })?;
+    check_pairs(&request.encryption_context)?;
+    data_key_pair::check_spec(request.key_pair_spec)?;
     let key = usable_with(key, algorithm(None))?;
-    data_key_pair::check(&key, request.key_pair_spec)?;
-    check_new_context(&key, &request.encryption_context)?;
+    data_key_pair::check_origin(&key)?;
+    check_context(&key, &request.encryption_context)?;
     let made = data_key_pair::make(
         &key,
         request.key_pair_spec,

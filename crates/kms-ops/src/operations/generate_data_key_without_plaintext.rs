@@ -7,7 +7,7 @@ use kms_types::{DataKeySpec, EncryptionContext, KeyArn, MaterialId};
 use crate::{
     AuditFacts, Decision, Env, Error,
     authorization::{authorize::authorize, conditions, permission},
-    cryptography::{algorithm, check_new_context, data_key, end_dry_run, usable_with},
+    cryptography::{algorithm, check_context, check_pairs, data_key, end_dry_run, usable_with},
     decision::DecisionContext,
     resolution::{Forms, resolve},
 };
@@ -51,9 +51,10 @@ pub(crate) fn decide(
         authorize::<permission::GenerateDataKeyWithoutPlaintext>(context, key, |conditions| {
             conditions::add_cryptography(conditions, algorithm(None), &request.encryption_context);
         })?;
-    let key = usable_with(key, algorithm(None))?;
-    check_new_context(&key, &request.encryption_context)?;
+    check_pairs(&request.encryption_context)?;
     let length_bytes = data_key::length_bytes(request.key_spec, request.number_of_bytes)?;
+    let key = usable_with(key, algorithm(None))?;
+    check_context(&key, &request.encryption_context)?;
     let made = data_key::make(&key, &request.encryption_context, length_bytes, env)?;
     facts.key_material_id = made.material;
     end_dry_run(request.dry_run)?;

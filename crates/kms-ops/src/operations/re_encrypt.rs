@@ -12,7 +12,7 @@ use crate::{
         usable::Usable,
     },
     cryptography::{
-        algorithm, blob, check_context, check_new_context, encryption, end_dry_run, source::Source,
+        algorithm, blob, check_context, check_pairs, encryption, end_dry_run, source::Source,
         usable_with,
     },
     decision::DecisionContext,
@@ -109,11 +109,12 @@ pub(crate) fn decide(
         );
         conditions.add("kms:ReEncryptOnSameKey", same_key);
     })?;
+    check_pairs(&request.destination_encryption_context)?;
     // Both sides are authorized before either key's state shows.
     let from = source.check(context, from)?;
     let to = usable_with(to, algorithm(request.destination_encryption_algorithm))?;
     check_context(&from, &request.source_encryption_context)?;
-    check_new_context(&to, &request.destination_encryption_context)?;
+    check_context(&to, &request.destination_encryption_context)?;
     let response = run(from, to, &source, request, env, facts)?;
     end_dry_run(request.dry_run)?;
     Ok(Decision::Answer(response.into()))

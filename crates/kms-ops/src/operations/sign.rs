@@ -52,7 +52,7 @@ pub(crate) fn decide(
         conditions::add_signing(conditions, request.signing_algorithm, message_type);
     })?;
     let key = usable_with(key, request.signing_algorithm)?;
-    // The size counts after state, usage and algorithm (section 1.8).
+    // The size counts after usage, state and algorithm (section 1.8).
     message::check(request.signing_algorithm, message_type, &request.message)?;
     Ok(Decision::Answer(
         run(key, request, message_type, env)?.into(),
