@@ -24,8 +24,8 @@ const AT_ONCE: usize = 8;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Key {
     pub(crate) id: String,
-    /// Names in any Region.
-    pub(crate) aliases: BTreeSet<String>,
+    /// Each alias, with the Regions in which it names this key.
+    aliases: BTreeMap<String, BTreeSet<Region>>,
     /// What each Region says of it.
     pub(crate) places: BTreeMap<Region, Place>,
     /// The Regions that have it, as those that answer know.
@@ -105,7 +105,7 @@ struct Listed {
 impl Key {
     /// What a person calls it.
     pub(crate) fn name(&self) -> &str {
-        let alias = self.aliases.first();
+        let alias = self.aliases.keys().next();
         let alias = alias.map(|alias| alias.trim_start_matches("alias/"));
         alias
             .or_else(|| {
@@ -115,6 +115,19 @@ impl Key {
                     .find(|text| !text.is_empty())
             })
             .unwrap_or(&self.id)
+    }
+
+    pub(crate) fn aliases_in(&self, region: &Region) -> impl Iterator<Item = &String> {
+        self.aliases
+            .iter()
+            .filter_map(move |(alias, regions)| regions.contains(region).then_some(alias))
+    }
+
+    fn add_alias(&mut self, alias: String, region: &Region) {
+        self.aliases
+            .entry(alias)
+            .or_default()
+            .insert(region.clone());
     }
 
     /// What its primary says of it, or else whoever answers.
@@ -135,7 +148,7 @@ impl Key {
 
     /// It belongs to this page.
     pub(crate) fn is_ours(&self) -> bool {
-        self.aliases.contains(heart::ALIAS)
+        self.aliases.contains_key(heart::ALIAS)
     }
 }
 
@@ -190,7 +203,7 @@ impl Keys {
         }
         for (alias, target) in listed.aliases {
             if let Some(key) = self.all.get_mut(&target) {
-                key.aliases.insert(alias);
+                key.add_alias(alias, region);
             }
         }
         if listed.is_cut_off {
@@ -234,7 +247,9 @@ impl Keys {
                     let key = self.all.entry(id.clone()).or_default();
                     key.id.clone_from(id);
                     key.places.insert(region.clone(), place.clone());
-                    key.aliases.extend(old.aliases.iter().cloned());
+                    for alias in old.aliases_in(region) {
+                        key.add_alias(alias.clone(), region);
+                    }
                 }
             }
         }
@@ -260,7 +275,7 @@ impl Keys {
         let fits = |key: &&Key| {
             let places = key.places.values();
             let texts = places.flat_map(|place| [&place.arn, &place.description, &place.key_spec]);
-            let mut texts = key.aliases.iter().chain(texts);
+            let mut texts = key.aliases.keys().chain(texts);
             text.is_empty() || texts.any(|found| found.to_lowercase().contains(&text))
         };
         let mut found: Vec<&Key> = self.all.values().filter(fits).collect();
@@ -441,6 +456,23 @@ mod tests {
         };
         assert_eq!(due(Look::All), ["shown", "new", "waiting", "fresh"]);
         assert_eq!(due(Look::New), ["new", "waiting"]);
+    }
+
+    #[test]
+    fn an_alias_is_listed_only_in_the_region_that_has_it() {
+        let [with, without]: [Region; 2] = ["us-east-1", "eu-west-1"].map(|it| it.parse().unwrap());
+        let listing = || listed(vec![place("mrk-1", &["eu-west-1"])]);
+        let mut keys = Keys::default();
+        keys.add(&with, listing());
+        keys.add(
+            &without,
+            Listed {
+                aliases: Vec::new(),
+                ..listing()
+            },
+        );
+        assert_eq!(keys.all["mrk-1"].aliases_in(&with).count(), 1);
+        assert_eq!(keys.all["mrk-1"].aliases_in(&without).count(), 0);
     }
 
     #[test]

@@ -491,7 +491,7 @@ fn names(key: &Key, place: &Place, details: &Details) -> Markup {
             }
             div.card {
                 div.chips {
-                    @for alias in &key.aliases {
+                    @for alias in key.aliases_in(region) {
                         div.fault {
                             code { (alias) }
                             form method="post" {
