@@ -25,6 +25,7 @@ HOME, SECOND = settings.REGIONS[:2]
 ISSUER = "https://token.example/ci"
 AUDIENCE = "sts.amazonaws.com"
 SEEDED = "1234abcd-12ab-34cd-56ef-1234567890ab"
+SEEDED_POLICY = policy("kms:*", Sid="FromSeed", Principal={"AWS": settings.ACCOUNT})
 MATERIAL = base64.b64encode(b"7" * 32).decode()
 
 
@@ -65,6 +66,7 @@ def reached(binary, tmp_path_factory, provider):
     seed.write_text(
         f'[[key]]\nid = "{SEEDED}"\nmaterial = "{MATERIAL}"\naliases = ["alias/seeded"]\n\n'
         f'[[key]]\naliases = ["alias/everywhere"]\nreplicas = ["{SECOND}"]\n'
+        f"description = 'shared'\ntags = {{ team = 'ledger' }}\npolicy = '{SEEDED_POLICY}'\n"
     )
     cluster = Cluster(folder / "data", regions=(HOME, SECOND), nodes=1)
     plain_up = cluster.up
@@ -214,6 +216,25 @@ def test_a_seed_file_gives_ids_materials_and_replicas(reached):
     assert calls.describe_key(KeyId="alias/seeded")["KeyMetadata"]["KeyId"] == SEEDED
     blob = calls.encrypt(KeyId="alias/everywhere", Plaintext=b"a")["CiphertextBlob"]
     assert kms(reached, SECOND).decrypt(KeyId="alias/everywhere", CiphertextBlob=blob)["Plaintext"] == b"a"
+    there = kms(reached, SECOND)
+    replica = there.describe_key(KeyId="alias/everywhere")["KeyMetadata"]
+    assert replica["Description"] == "shared"
+    assert "FromSeed" in there.get_key_policy(KeyId=replica["KeyId"])["Policy"]
+    assert there.list_resource_tags(KeyId=replica["KeyId"])["Tags"] == [{"TagKey": "team", "TagValue": "ledger"}]
+
+
+def test_a_changed_seed_file_is_reported(binary, tmp_path):
+    cluster, seed = Cluster(tmp_path / "data", regions=(HOME,), nodes=1), tmp_path / "seed.toml"
+    seed.write_text(f'[[key]]\nid = "{SEEDED}"\naliases = ["alias/a"]\ndescription = "same"\n')
+    try:
+        cluster.up("--seed", seed)
+        cluster.down()
+        seed.write_text(f'{seed.read_text()}material = "{MATERIAL}"\n[[key]]\naliases = ["alias/b", "alias/a"]\n')
+        said = cluster.local("up", "--detach", "--seed", seed).stderr
+        material, alias = (line for line in said.splitlines() if "seed file" in line)
+        assert "`material` has changed" in material and f"`alias/a` in {HOME} names another key" in alias
+    finally:
+        cluster.end()
 
 
 def test_programs_without_an_endpoint_find_the_cluster_by_the_names_of_aws(reached, monkeypatch):

@@ -2,22 +2,26 @@
 //! recorded fixtures name.
 
 use kms_client::KmsClient;
-use kms_os::file::read_text_file;
+use kms_os::{
+    error::damaged,
+    file::{private_dir, read_text_file, replace_private},
+};
 use kms_types::Region;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
 use crate::{
     client::client,
     error::{Error, SeedError, io_error},
-    layout::Cluster,
+    layout::{Cluster, DataDir},
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a replica may take to be enabled.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
+const REMEDY: &str = "to start over from the seed file, run `meridian local down --wipe`";
 
 /// What the file says.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -68,17 +72,18 @@ impl Seed {
         })
     }
 
-    /// Makes what is not there yet: a key by its id, or by its first alias.
-    pub async fn apply(&self, cluster: &Cluster) -> Result<(), Error> {
+    /// Makes what is not there yet: a key by its id, or by its first alias. It changes nothing
+    /// that exists, and warns where the file asks for that.
+    pub async fn apply(&self, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         for key in &self.keys {
-            key.make(cluster).await?;
+            key.make(dir, cluster).await?;
         }
         Ok(())
     }
 }
 
 impl SeedKey {
-    async fn make(&self, cluster: &Cluster) -> Result<(), Error> {
+    async fn make(&self, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         let first = || {
             cluster
                 .data_regions()
@@ -96,6 +101,7 @@ impl SeedKey {
         };
         let kms = client(&cluster.endpoint(), &region, CALL_TIMEOUT);
         let known = kms.call("DescribeKey", json!({ "KeyId": name })).await;
+        let is_new = known.is_err();
         let metadata = match known {
             Ok(known) => known,
             Err(error) if error.code == "NotFoundException" => kms
@@ -106,8 +112,9 @@ impl SeedKey {
         };
         let id = metadata.pointer("/KeyMetadata/KeyId");
         let id = id.and_then(Value::as_str).unwrap_or_default();
+        self.compare_with_record(dir, &region, id, is_new)?;
         for replica in &self.replicas {
-            let request = json!({ "KeyId": id, "ReplicaRegion": replica });
+            let request = self.replica_request(id, replica);
             allow_existing(kms.call("ReplicateKey", request).await).map_err(failed)?;
         }
         for region in &self.replicas {
@@ -118,10 +125,80 @@ impl SeedKey {
             let kms = client(&cluster.endpoint(), region, CALL_TIMEOUT);
             for alias in &self.aliases {
                 let request = json!({ "AliasName": alias, "TargetKeyId": id });
-                allow_existing(kms.call("CreateAlias", request).await).map_err(failed)?;
+                let created = kms.call("CreateAlias", request).await;
+                let existed = created.is_err();
+                allow_existing(created).map_err(failed)?;
+                if existed {
+                    warn_of_other_target(&kms, region, alias, id).await;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Compares with the entry that created the key, and not with the key: its material cannot be
+    /// read, and users may have changed the rest on purpose.
+    fn compare_with_record(
+        &self,
+        dir: &DataDir,
+        region: &Region,
+        id: &str,
+        is_new: bool,
+    ) -> Result<(), Error> {
+        let path = dir.aws().join(format!("seed-{region}-{id}.json"));
+        let digests = self.digests();
+        match kms_os::file::read(&path) {
+            _ if is_new => {}
+            Ok(bytes) => {
+                let recorded: BTreeMap<String, String> =
+                    serde_json::from_slice(&bytes).map_err(damaged(&path))?;
+                for (field, digest) in &digests {
+                    if recorded.get(*field) != Some(digest) {
+                        eprintln!(
+                            "meridian: the seed file's `{field}` has changed for key {id}, which \
+                             exists and is left as it is; {REMEDY}"
+                        );
+                    }
+                }
+                return Ok(());
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => eprintln!(
+                "meridian: key {id} exists already, and may differ from the seed file; {REMEDY}"
+            ),
+            Err(error) => return Err(io_error("read", &path)(error)),
+        }
+        private_dir(&dir.aws())?;
+        Ok(replace_private(
+            &path,
+            json!(digests).to_string().as_bytes(),
+        )?)
+    }
+
+    /// Hashes the fields that only a new key gets.
+    fn digests(&self) -> BTreeMap<&'static str, String> {
+        let fields = [
+            ("material", json!(self.material)),
+            ("spec", json!(self.spec)),
+            ("usage", json!(self.usage)),
+            ("description", json!(self.description)),
+            ("policy", json!(self.policy)),
+            ("tags", json!(self.tags)),
+        ];
+        let digest =
+            |value: Value| hex::encode(kms_crypto::sha256(&[value.to_string().as_bytes()]));
+        fields.map(|(field, value)| (field, digest(value))).into()
+    }
+
+    /// A replica inherits none of these from its primary.
+    fn replica_request(&self, id: &str, region: &Region) -> Value {
+        let tag = |(name, value)| json!({ "TagKey": name, "TagValue": value });
+        json!({
+            "KeyId": id,
+            "ReplicaRegion": region,
+            "Description": self.description,
+            "Policy": self.policy,
+            "Tags": self.tags.iter().map(tag).collect::<Vec<_>>(),
+        })
     }
 
     fn request(&self) -> Value {
@@ -160,6 +237,14 @@ fn allow_existing(called: Called) -> Result<(), kms_client::CallFailure> {
     match called {
         Err(error) if error.code != "AlreadyExistsException" => Err(error),
         _ => Ok(()),
+    }
+}
+
+async fn warn_of_other_target(kms: &KmsClient, region: &Region, alias: &str, id: &str) {
+    match kms.call("DescribeKey", json!({ "KeyId": alias })).await {
+        Ok(key) if key.pointer("/KeyMetadata/KeyId") == Some(&id.into()) => {}
+        Ok(_) => eprintln!("meridian: `{alias}` in {region} names another key than {id}; {REMEDY}"),
+        Err(error) => eprintln!("meridian: cannot check `{alias}` in {region}: {error}"),
     }
 }
 

@@ -320,7 +320,7 @@ async fn settled(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> R
         identities::everywhere(dir, cluster, Duration::from_secs(args.wait)).await?;
     }
     if let Some(path) = &args.seed {
-        Seed::read(path)?.apply(cluster).await?;
+        Seed::read(path)?.apply(dir, cluster).await?;
     }
     latency::apply(dir, &args.latency).await.map(drop)
 }
