@@ -55,7 +55,7 @@ impl Access {
     pub fn url(&self, host: Option<&str>) -> String {
         let port = self.address.port();
         match host.filter(|_| !self.address.ip().is_loopback()) {
-            Some(host) => format!("http://{host}:{port}"),
+            Some(host) => format!("http://{}", kms_os::net::with_port(host, port)),
             None if self.address.ip().is_unspecified() => {
                 format!("http://{}:{port}", Ipv4Addr::LOCALHOST)
             }
@@ -91,5 +91,20 @@ impl Access {
             "send `Authorization: Bearer TOKEN`; `meridian local env` prints it as {TOKEN_VARIABLE}"
         );
         Err(Rejection(StatusCode::UNAUTHORIZED, message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ipv6_host_is_bracketed() {
+        let access = Access {
+            address: "[::]:7000".parse().unwrap(),
+            token: String::new(),
+        };
+        assert_eq!(access.url(Some("fd00::1")), "http://[fd00::1]:7000");
+        assert_eq!(access.url(Some("host")), "http://host:7000");
     }
 }
