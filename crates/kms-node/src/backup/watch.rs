@@ -106,6 +106,8 @@ impl BackupWatch {
     fn alarm(&self, now: Instant) -> Option<String> {
         let watched = self.change(|watched| watched.clone())?;
         let problem = match watched.last {
+            // The first backup of a leader is in progress, and has as long as any other.
+            None if watched.failure.is_none() => self.overdue(&watched, now)?,
             None => format!(
                 "no backup to `{}` has succeeded since this node became the leader",
                 self.place
@@ -210,6 +212,12 @@ mod tests {
         let began = Instant::now();
         assert_eq!(watch.is_overdue(began), None, "it does not lead");
         watch.begin(began);
+        assert_eq!(
+            watch.alarm(began + MINUTE),
+            None,
+            "the first is in progress"
+        );
+        assert!(watch.alarm(began + 6 * MINUTE).is_some(), "it hangs");
         assert!(watch.failed("no room") && !watch.failed("no room"));
         assert_eq!(watch.is_overdue(began), Some(false));
         let alarm = watch.alarm(began).unwrap();

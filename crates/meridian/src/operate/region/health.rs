@@ -82,7 +82,8 @@ impl BackupState {
         match self {
             Self::Succeeded | Self::NotApplicable => None,
             Self::NoneSucceeded => Some(format!(
-                "no backup has succeeded since node {} became the leader; its log says why",
+                "no backup has succeeded since node {} became the leader; the first is in \
+                 progress, unless an alarm says otherwise",
                 view.node
             )),
             Self::NotConfigured => Some(
