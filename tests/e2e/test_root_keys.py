@@ -101,6 +101,15 @@ def test_after_a_theft_one_command_replaces_the_keys_of_the_region(cluster):
     assert other in left and key not in left
 
 
+def assert_the_last_unsealed_node_is_not_removed(cluster):
+    cluster.kill(f"{REGION}/2")
+    cluster.start(f"{REGION}/2")
+    wait_until(lambda: "node 2: the root key of this node is sealed" in alarms(cluster), "two are sealed")
+    wait_until(lambda: cluster.region(REGION)["leader"] == 1, "the unsealed node leads")
+    removal = meridian("node", "remove", 1, "--data-dir", cluster.data_dir, check=False)
+    assert removal.returncode == 1 and "stops serving" in removal.stderr and f"{REGION}/1" in removal.stderr
+
+
 def test_a_sealed_root_key_waits_for_whoever_can_open_it(cluster, tmp_path):
     path, passphrase = cluster.data_dir / REGION / "root.key", tmp_path / "passphrase"
     passphrase.write_text("correct horse\n")
@@ -114,6 +123,8 @@ def test_a_sealed_root_key_waits_for_whoever_can_open_it(cluster, tmp_path):
         cluster.kill(f"{REGION}/3")
         cluster.start(f"{REGION}/3")
         wait_until(lambda: "node 3: the root key of this node is sealed" in alarms(cluster), "it says so")
+        if opener is shares:
+            assert_the_last_unsealed_node_is_not_removed(cluster)
         one_share = meridian(*unlock, *shares[:2], check=False)
         assert one_share.returncode == 1 and "wrong passphrase or shares" in one_share.stderr
         meridian(*unlock, *opener)

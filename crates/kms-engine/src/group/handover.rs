@@ -123,6 +123,18 @@ impl Group {
         self.handover.is_sealed.store(is_sealed, Relaxed);
     }
 
+    /// Returns `true` if one of `nodes` reports that it is unsealed and can write to its disk.
+    pub async fn can_any_serve(&self, nodes: &[NodeId]) -> bool {
+        if nodes.contains(&self.node()) && !self.storage_fitness().cannot_serve {
+            return true;
+        }
+        let others = nodes.iter().filter(|node| **node != self.node());
+        let probes = others.map(|node| self.send_probe(*node, ProbeKind::Fitness, SURVEY_TIMEOUT));
+        let mut replies = join_all(probes).await.into_iter().flatten();
+        // A release without probes responds with `None`, and is taken to serve.
+        replies.any(|reply| reply.is_none_or(|it| it.fitness.is_some_and(|it| !it.cannot_serve)))
+    }
+
     /// Returns `true` if other nodes should get the first chance in an election.
     pub(super) fn is_poor_candidate(&self) -> bool {
         self.storage_fault().is_some() || self.is_cooling_down()

@@ -66,7 +66,7 @@ impl Admin {
     /// Checked by the leader, which alone hears who answers.
     pub(super) async fn cost_of_node(&self, node: NodeId) -> Reply<Cost> {
         let left = self.group.voters_without(node).await.map_err(changed)?;
-        let loss = (!left.can_agree()).then(|| {
+        let mut loss = (!left.can_agree()).then(|| {
             format!(
                 "without node {node}, `{}` loses its quorum: of the {} remaining voters {}, and a \
                  quorum needs {}",
@@ -76,6 +76,17 @@ impl Admin {
                 left.majority()
             )
         });
+        // A sealed node votes, so a quorum alone serves no request.
+        if loss.is_none()
+            && !self.group.can_any_serve(&left.live).await
+            && self.group.can_any_serve(&[node]).await
+        {
+            loss = Some(format!(
+                "without node {node}, `{}` stops serving: the remaining voters are sealed, cannot \
+                 write to their disks, or do not respond",
+                self.config.region
+            ));
+        }
         Ok(Cost::new(format!("{}/{node}", self.config.region), loss))
     }
 
