@@ -115,15 +115,28 @@ impl KmsApi {
         Ok(())
     }
 
+    pub(crate) fn endpoint(&self, region: &str) -> Result<String, Error> {
+        let named = self.endpoints.get(&Some(region.to_owned()));
+        match named.or(self.endpoints.get(&None)) {
+            Some(url) => Ok(url.clone()),
+            None => Ok(self.environment.endpoint(&KMS, region)?),
+        }
+    }
+
     fn client(&self, region: &str) -> Result<Client, Error> {
         let mut clients = self.clients.borrow_mut();
         if let Some(client) = clients.get(region) {
             return Ok(client.clone());
         }
-        let endpoint = self.endpoints.get(&Some(region.to_owned()));
-        let endpoint = endpoint.or(self.endpoints.get(&None)).map(String::as_str);
+        let endpoint = self.endpoint(region)?;
         let credentials = self.credentials.clone();
-        let client = Client::open(&KMS, region, endpoint, &self.environment, credentials)?;
+        let client = Client::open(
+            &KMS,
+            region,
+            Some(&endpoint),
+            &self.environment,
+            credentials,
+        )?;
         let client = client.with_user_agent("meridian-key");
         Ok(clients.entry(region.to_owned()).or_insert(client).clone())
     }

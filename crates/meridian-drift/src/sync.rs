@@ -4,6 +4,7 @@ use clap::Args;
 use kms_admin::confirm::{ConfirmArgs, Cost};
 use kms_client::AwsEnvironment;
 use kms_os::{error::explain, say, table::escape_text};
+use std::collections::BTreeSet;
 
 use crate::{
     Error,
@@ -113,6 +114,10 @@ async fn confirm(api: &KmsApi, args: &SyncArgs, plan: &SyncPlan) -> Result<(), E
 }
 
 async fn apply(api: &KmsApi, args: &SyncArgs, plan: &mut SyncPlan) -> Result<(), Error> {
+    let regions: BTreeSet<_> = plan.changes.iter().map(|change| &change.region).collect();
+    for region in regions {
+        eprintln!("meridian: target: {region} at {}", api.endpoint(region)?);
+    }
     confirm(api, args, plan).await?;
     let mut failures = 0;
     let mut lacks_grant_in = None;

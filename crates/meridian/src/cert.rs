@@ -23,7 +23,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -196,7 +196,7 @@ pub struct RevokeArgs {
     #[arg(value_name = "FILE")]
     certificate: PathBuf,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

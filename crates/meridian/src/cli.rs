@@ -11,7 +11,7 @@ use meridian_agent::commands as agent;
 use meridian_files::commands;
 use meridian_kubernetes::plugin;
 use std::{
-    io::{self, IsTerminal},
+    io::{self, IsTerminal, Write},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -161,10 +161,18 @@ pub fn main() -> ExitCode {
     if !matches!(cli.command, Command::Man { .. }) {
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     }
-    match refuse_legacy_data(&matches).and_then(|()| execute(cli.command)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => report(&failure),
+    // A person must see the target before a confirmation. Programs such as the control API show
+    // the standard error of a failed command as its reason, so they get the target after success.
+    let mut target = operate::target::Target::to_announce(&matches);
+    let announce = |target: &_| drop(writeln!(io::stderr(), "meridian: target: {target}"));
+    target
+        .take_if(|_| io::stderr().is_terminal())
+        .inspect(announce);
+    if let Err(failure) = refuse_legacy_data(&matches).and_then(|()| execute(cli.command)) {
+        return report(&failure);
     }
+    target.inspect(announce);
+    ExitCode::SUCCESS
 }
 
 fn command_tree() -> clap::Command {

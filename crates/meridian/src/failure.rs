@@ -90,6 +90,12 @@ pub enum Failure {
         /// Why.
         source: std::io::Error,
     },
+    /// A command that reads audit files has a deployment as its target.
+    #[error(
+        "the audit files of {0} are on its nodes: pass --log and --remembered, or --data-dir for \
+         a local cluster"
+    )]
+    RemoteLogs(String),
     /// A directory that was named as a log.
     #[error("`{}` has no audit files: name `audit` below a node's data directory", .0.display())]
     NoLog(std::path::PathBuf),

@@ -1,10 +1,10 @@
-//! `meridian local env`: what to `eval` so that AWS tools talk to the local cluster.
+//! `meridian local env`: what to `eval` so that AWS tools and `meridian` use the local cluster.
 
 use clap::{Args, ValueEnum};
 use kms_os::say;
 
 use crate::{
-    commands::flags::DirArgs,
+    commands::flags::{DATA_DIR_VARIABLE, DirArgs, OPERATOR_VARIABLE},
     console_address,
     control_api::{Access, TOKEN_VARIABLE},
     credentials::root_credential,
@@ -46,19 +46,20 @@ enum Shell {
 
 /// boto3 reads the second one only.
 const REGION_NAMES: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
-/// What a shell may have from work with AWS itself, and what would win over the cluster's files or
-/// spoil its credential.
-const OTHER_NAMES: [&str; 5] = [
+/// Variables from work with AWS or a deployment that would lead away from the cluster, or spoil its
+/// credential.
+const OTHER_NAMES: [&str; 6] = [
     "AWS_PROFILE",
     "AWS_DEFAULT_PROFILE",
     "AWS_SESSION_TOKEN",
     "AWS_SECURITY_TOKEN",
     "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS",
+    OPERATOR_VARIABLE,
 ];
 
 /// Prints the lines; writes the profiles anew.
 pub(super) fn run(args: &EnvArgs) -> Result<(), Error> {
-    let dir = args.dir.data_dir()?;
+    let (dir, selection) = args.dir.select()?;
     let cluster = Cluster::open(&dir)?;
     env_files::write(&dir, &cluster)?;
     let endpoint = match (&args.host, args.https) {
@@ -72,7 +73,10 @@ pub(super) fn run(args: &EnvArgs) -> Result<(), Error> {
         pairs.push(("MERIDIAN_CONTROL_URL", access.url(args.host.as_deref())));
         pairs.push((TOKEN_VARIABLE, access.token));
     }
+    pairs.push((DATA_DIR_VARIABLE, selection));
     if args.json {
+        // JSON cannot unset a variable; an empty one counts as unset.
+        pairs.push((OPERATOR_VARIABLE, String::new()));
         let object: serde_json::Map<_, _> = pairs
             .into_iter()
             .map(|(k, v)| (k.to_owned(), v.into()))

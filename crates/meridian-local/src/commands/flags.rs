@@ -2,9 +2,18 @@
 
 use clap::Args;
 use kms_os::say;
-use std::path::PathBuf;
+use std::{env, path::PathBuf};
 
 use crate::{error::Error, layout::DataDir};
+
+/// Names the local cluster of a command without `--data-dir`.
+pub const DATA_DIR_VARIABLE: &str = "MERIDIAN_DATA_DIR";
+/// Names a deployment, which operator commands prefer to [`DATA_DIR_VARIABLE`].
+pub const OPERATOR_VARIABLE: &str = "MERIDIAN_OPERATOR";
+const DEFAULT_DIR: &str = ".meridian/local";
+/// Tells the path that `local env` exports from one that the user has set, without changing where
+/// it leads. A second variable would go stale when somebody sets only the first.
+const SELECTION_SUFFIX: &str = "/.";
 
 /// Which local cluster is meant.
 #[derive(Debug, Clone, Args)]
@@ -13,8 +22,8 @@ pub struct DirArgs {
     #[arg(
         long,
         value_name = "DIR",
-        env = "MERIDIAN_DATA_DIR",
-        default_value = ".meridian/local"
+        env = DATA_DIR_VARIABLE,
+        default_value = DEFAULT_DIR
     )]
     pub data_dir: PathBuf,
 }
@@ -23,6 +32,43 @@ impl DirArgs {
     /// The directory, made absolute.
     pub fn data_dir(&self) -> Result<DataDir, Error> {
         DataDir::new(&self.data_dir)
+    }
+
+    /// Returns the directory to start a cluster in. One that only `local env` has selected, and
+    /// that `is_taken`, gives way to the default.
+    pub fn dir_to_start(&self, is_taken: impl Fn(&DataDir) -> bool) -> Result<DataDir, Error> {
+        let (named, default) = (self.data_dir()?, DataDir::new(DEFAULT_DIR.as_ref())?);
+        if !self.is_selection() || !is_taken(&named) || is_taken(&default) {
+            return Ok(named);
+        }
+        eprintln!(
+            "meridian: using `{DEFAULT_DIR}`; other commands act on `{}` until you evaluate \
+             `meridian local env` again",
+            named.root().display()
+        );
+        Ok(default)
+    }
+
+    /// Returns the cluster for `local env`, and the value of [`DATA_DIR_VARIABLE`] that selects it.
+    /// A cluster in the default directory replaces an earlier selection.
+    pub(crate) fn select(&self) -> Result<(DataDir, String), Error> {
+        let default = DataDir::new(DEFAULT_DIR.as_ref())?;
+        let dir = match self.is_selection() && default.cluster_file().exists() {
+            true => default,
+            false => self.data_dir()?,
+        };
+        let is_users_own = env::var_os(DATA_DIR_VARIABLE).as_deref()
+            == Some(self.data_dir.as_os_str())
+            && !self.is_selection();
+        let suffix = if is_users_own { "" } else { SELECTION_SUFFIX };
+        let value = format!("{}{suffix}", dir.root().display());
+        Ok((dir, value))
+    }
+
+    fn is_selection(&self) -> bool {
+        // `--data-dir "$MERIDIAN_DATA_DIR"` has the same value, and a flag always wins.
+        let is_typed = env::args_os().any(|word| word.to_string_lossy().starts_with("--data-dir"));
+        !is_typed && self.data_dir.to_string_lossy().ends_with(SELECTION_SUFFIX)
     }
 }
 

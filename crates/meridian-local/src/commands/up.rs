@@ -207,7 +207,8 @@ fn open(dir: &DataDir, shape: &ShapeArgs, serving: &ServingArgs) -> Result<Clust
 
 /// Runs the command.
 pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
-    let dir = args.dir.data_dir()?;
+    let is_taken = |dir: &DataDir| is_supervised(dir) || args.wipe && dir.cluster_file().exists();
+    let dir = args.dir.dir_to_start(is_taken)?;
     // What this command deletes in the end must be of its own making.
     if args.wipe && dir.cluster_file().exists() {
         return Err(ClusterError::HoldsCluster(dir.root().to_owned()).into());

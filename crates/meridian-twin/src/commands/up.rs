@@ -38,7 +38,7 @@ pub struct UpArgs {
 
 pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
     let Twin { account, .. } = twin_file::load(&args.twin)?;
-    let dir = args.dir.data_dir()?;
+    let dir = args.dir.dir_to_start(|dir| dir.cluster_file().exists())?;
     let built = up::up(&account, &dir, &args.shape).await?;
     let summary = dir.aws().join("twin.json");
     kms_os::file::private_dir(&dir.aws())?;

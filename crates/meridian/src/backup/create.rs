@@ -23,7 +23,7 @@ use super::{
     describe::{describe, text},
     received::{Received, next},
 };
-use crate::{aws, failure::Failure, operate::access::AccessArgs};
+use crate::{aws, failure::Failure, operate::target::Target};
 
 /// Whoever waits longer is told how far it is.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroU32>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

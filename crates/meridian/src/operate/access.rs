@@ -1,7 +1,6 @@
 //! How an operator's command reaches a Region: through a local cluster's directory, an operator's
 //! folder, or an address and certificate files.
 
-use clap::{ArgMatches, Args, FromArgMatches, error::ErrorKind, parser::ValueSource};
 use futures::future::join_all;
 use kms_admin::{
     AdminClient, OperatorError,
@@ -16,7 +15,6 @@ use kms_os::{
 };
 use kms_types::Region;
 use meridian_local::{
-    commands::flags::DirArgs,
     layout::{Cluster, DataDir, RegionPlan},
     operator::LocalOperator,
 };
@@ -28,7 +26,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, operate::target::Target};
 
 /// A Region elects a leader well within this time.
 const LEADER_ATTEMPTS: u32 = 20;
@@ -40,63 +38,6 @@ const LEADER_WAIT: Duration = Duration::from_secs(30);
 const START_WAIT: Duration = Duration::from_secs(5);
 /// How often a command follows the lead to another node.
 const MOST_LEADERS: u32 = 5;
-
-/// Where to send commands. What is typed wins over what the environment says: a command that names
-/// a test cluster must not reach the deployment of `MERIDIAN_OPERATOR`.
-#[derive(Debug, Clone)]
-pub struct AccessArgs(AccessFlags);
-
-#[derive(Debug, Clone, Args)]
-struct AccessFlags {
-    #[command(flatten)]
-    dir: DirArgs,
-    /// Connect to a deployment through the operator directory that `meridian init` created.
-    #[arg(long, value_name = "DIR", env = "MERIDIAN_OPERATOR")]
-    operator: Option<PathBuf>,
-    /// Connect to one node by its cluster address.
-    #[arg(long, value_name = "HOST:PORT", requires_all = ["ca", "cert", "key_file"])]
-    admin: Option<String>,
-    /// The deployment's certificate authority (PEM).
-    #[arg(long, value_name = "FILE", requires = "admin")]
-    ca: Option<PathBuf>,
-    /// The operator's certificate (PEM).
-    #[arg(long, value_name = "FILE", requires = "admin")]
-    cert: Option<PathBuf>,
-    /// The operator's private key (PEM).
-    #[arg(long = "key-file", value_name = "FILE", requires = "admin")]
-    key_file: Option<PathBuf>,
-}
-
-impl Args for AccessArgs {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        AccessFlags::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        AccessFlags::augment_args_for_update(command)
-    }
-}
-
-impl FromArgMatches for AccessArgs {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let is_typed = |flag| matches.value_source(flag) == Some(ValueSource::CommandLine);
-        let mut flags = AccessFlags::from_arg_matches(matches)?;
-        let typed = ["data_dir", "operator", "admin"].map(is_typed);
-        if typed.iter().filter(|typed| **typed).count() > 1 {
-            let message = "pass only one of --data-dir, --operator and --admin\n";
-            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
-        }
-        if is_typed("data_dir") {
-            flags.operator = None;
-        }
-        Ok(Self(flags))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
 
 /// A Region and where its nodes are, as an operator's folder has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,25 +97,21 @@ enum Way {
     Node(String),
 }
 
-impl AccessArgs {
-    /// Loads what the flags name.
+impl Target {
+    /// Loads the operator's credentials and the addresses of the nodes.
     pub fn open(&self) -> Result<Access, Failure> {
-        let Self(flags) = self;
-        // All four or none: the command line refuses anything between.
-        if let (Some(address), Some(ca), Some(cert), Some(key)) =
-            (&flags.admin, &flags.ca, &flags.cert, &flags.key_file)
-        {
-            return Ok(Access {
-                operator: Operator::load(ca, cert, key)?,
-                way: Way::Node(address.clone()),
-                folder: None,
-                local: None,
-            });
-        }
-        if let Some(folder) = &flags.operator {
-            return deployment(folder);
-        }
-        let dir = flags.dir.data_dir()?;
+        let dir = match self {
+            Self::Local(dir) => dir.data_dir()?,
+            Self::Operator(folder) => return deployment(folder),
+            Self::Node(address, [ca, cert, key]) => {
+                return Ok(Access {
+                    operator: Operator::load(ca, cert, key)?,
+                    way: Way::Node(address.clone()),
+                    folder: None,
+                    local: None,
+                });
+            }
+        };
         let cluster = Cluster::open(&dir)?;
         Ok(Access {
             operator: Operator::of_cluster(&dir)?,
@@ -292,11 +229,6 @@ impl Access {
     /// Where a local cluster has its files.
     pub fn local(&self) -> Option<&DataDir> {
         self.local.as_ref()
-    }
-
-    /// The operators' folder.
-    pub fn folder(&self) -> Option<&Path> {
-        self.folder.as_deref()
     }
 
     /// Returns all known addresses, grouped by Region.
@@ -501,31 +433,8 @@ async fn status_in(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::Parser;
     use kms_os::system::now;
     use kms_pki::authority::Authority;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        access: AccessArgs,
-    }
-
-    fn flags(typed: &[&str]) -> Result<AccessFlags, clap::Error> {
-        let line = Line::try_parse_from([&["meridian"], typed].concat())?;
-        Ok(line.access.0)
-    }
-
-    #[test]
-    fn one_place_is_named_at_a_time() {
-        assert_eq!(
-            flags(&["--operator", "a"]).unwrap().operator,
-            Some("a".into())
-        );
-        assert!(flags(&["--data-dir", "b"]).unwrap().operator.is_none());
-        let both = flags(&["--operator", "a", "--data-dir", "b"]).unwrap_err();
-        assert_eq!(both.kind(), ErrorKind::ArgumentConflict);
-    }
 
     #[test]
     fn a_folder_learns_where_regions_are() {

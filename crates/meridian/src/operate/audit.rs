@@ -35,7 +35,7 @@ use std::{
 use super::patience::patiently;
 use crate::{
     failure::Failure,
-    operate::access::{Access, AccessArgs},
+    operate::{access::Access, target::Target},
 };
 
 /// By how much a record may come later than its time says, in seconds.
@@ -95,7 +95,7 @@ pub enum AuditCommand {
 #[derive(Debug, Args)]
 pub struct KeysArgs {
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -119,7 +119,7 @@ pub struct Place {
     )]
     regions: Vec<String>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -373,7 +373,7 @@ pub(super) struct Found {
 
 impl Place {
     /// Everything of all Regions.
-    pub(super) fn everywhere(access: AccessArgs, json: bool) -> Self {
+    pub(super) fn everywhere(access: Target, json: bool) -> Self {
         Self {
             since: None,
             until: None,
@@ -460,7 +460,7 @@ impl Asked {
     }
 
     /// The newest events, in as many questions as it takes.
-    async fn newest(&self, filter: &Filter, limit: usize) -> Result<Found, Failure> {
+    pub(super) async fn newest(&self, filter: &Filter, limit: usize) -> Result<Found, Failure> {
         let mut all = Found::default();
         loop {
             let missing = limit - all.events.events.len();

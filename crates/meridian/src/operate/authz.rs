@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use crate::{
     failure::Failure,
-    operate::{access::AccessArgs, query_error::EventError},
+    operate::{query_error::EventError, target::Target},
 };
 use recorded::RecordedRequest;
 
@@ -56,7 +56,7 @@ pub struct Question {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

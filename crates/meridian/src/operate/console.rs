@@ -25,7 +25,7 @@ use tokio::{net::TcpListener, process::Command};
 
 use crate::{
     failure::Failure,
-    operate::access::{Access, AccessArgs},
+    operate::{access::Access, target::Target},
 };
 
 /// Examples of the command.
@@ -49,7 +49,7 @@ pub struct ConsoleArgs {
     #[arg(long)]
     heartbeat: bool,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
 }
 
 fn place(text: &str) -> Result<(Region, String), String> {
@@ -70,7 +70,7 @@ pub async fn run(args: ConsoleArgs) -> Result<(), Failure> {
     let token = hex::encode(entropy.array::<16>());
     let console = Console {
         caller: caller(&args.regions).map_err(Failure::Console)?,
-        deployment: Arc::new(Own(args.access.open()?)),
+        deployment: Arc::new(Own(args.access.open()?, args.access)),
         token: Token::new(token.clone()),
         heartbeat: match args.heartbeat {
             true => Heartbeat::Beats,
@@ -99,7 +99,7 @@ fn caller(regions: &[(Region, String)]) -> Result<Caller, String> {
 }
 
 /// A deployment that applications rely on.
-struct Own(Access);
+struct Own(Access, Target);
 
 impl Deployment for Own {
     fn view(&self) -> Reply<'_, View> {
@@ -123,11 +123,10 @@ impl Deployment for Own {
     fn program(&self, words: &[String]) -> Result<Command, Refused> {
         let mut program = Command::new(own_program().map_err(|error| Refused(error.explain()))?);
         program.args(words).stdin(Stdio::null());
-        let place = self.0.folder().map(|folder| ("MERIDIAN_OPERATOR", folder));
-        let local = self.0.local().map(|dir| ("MERIDIAN_DATA_DIR", dir.root()));
-        program.env_remove("MERIDIAN_OPERATOR");
+        for (flag, value) in self.1.flags() {
+            program.arg(flag).arg(value);
+        }
         program.env_remove(kms_admin::confirm::ASSUME_YES);
-        program.envs(place.or(local));
         Ok(program)
     }
 }

@@ -2,13 +2,15 @@
 
 use clap::Args;
 use futures::{StreamExt, future::join_all, stream};
+use kms_audit::{Filter, Term, TermKind};
 use kms_client::{AwsEnvironment, CallError, Client, Credentials, service::KMS};
 use kms_os::{
     error::explain,
     say,
+    system::OsEntropy,
     table::{Align, Table, escape_text},
 };
-use kms_types::Region;
+use kms_types::{Entropy, Region};
 use meridian_local::{
     credentials::root_credential,
     layout::{Cluster, DataDir},
@@ -19,17 +21,24 @@ use std::collections::BTreeMap;
 
 use crate::{
     failure::Failure,
-    operate::{access::AccessArgs, patience::patiently, query_error::ListError},
+    operate::{
+        audit::{Asked, Place},
+        patience::patiently,
+        query_error::ListError,
+        target::Target,
+    },
 };
 
 const CONCURRENT_REQUESTS: usize = 16;
+const SEARCHED_RECORDS: usize = 500;
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian key list                              every Region of the local cluster
   meridian key list --region eu-west-1 --json
   meridian key list --region eu-west-1 --endpoint-url https://kms.eu.internal
 A local cluster is read as its first account's root. Otherwise credentials, Region and endpoint
-come from your AWS configuration. Exits with 1 if a Region or a key could not be read.";
+come from your AWS configuration, and that endpoint must belong to the deployment.
+Exits with 1 if a Region or a key could not be read.";
 
 /// Flags of `key list`.
 #[derive(Debug, Args)]
@@ -41,7 +50,7 @@ pub struct ListArgs {
     #[arg(long, value_name = "URL")]
     endpoint_url: Option<String>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -65,16 +74,26 @@ struct ListedKey {
 }
 
 pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
-    let source = match &args.endpoint_url {
-        Some(url) => KeySource::configured(Some(url.clone()))?,
-        None => match args.access.open()?.local() {
-            Some(dir) => KeySource::local(dir)?,
-            None => KeySource::configured(None)?,
-        },
+    let source = match (&args.endpoint_url, &args.access) {
+        (None, Target::Local(dir)) => KeySource::local(&dir.data_dir()?)?,
+        (url, _) => KeySource::configured(url.clone())?,
     };
     let clients = source.clients(&args.regions)?;
     let progress = "Reading keys, which takes one DescribeKey request for each.";
     let results = patiently(join_all(clients.iter().map(list_region)), progress).await;
+    // An operator directory has no KMS endpoint, so the AWS configuration has supplied one.
+    if args.endpoint_url.is_none()
+        && !matches!(args.access, Target::Local(_))
+        && let Some((client, _)) = clients.iter().zip(&results).find(|(_, keys)| keys.is_ok())
+        && let Err(why) = check_endpoint(client, &args.access).await
+    {
+        return Err(ListError::UnconfirmedEndpoint {
+            endpoint: source.endpoint,
+            target: args.access.to_string(),
+            why,
+        }
+        .into());
+    }
     let mut keys = Vec::new();
     let mut errors = Vec::new();
     for (client, result) in clients.iter().zip(results) {
@@ -89,6 +108,30 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
     match is_complete {
         true => Ok(()),
         false => Err(ListError::Incomplete.into()),
+    }
+}
+
+/// Sends a marked request, and looks for it in the target's audit log. Unlike a comparison of
+/// addresses or keys, this works behind a load balancer and for an empty account.
+async fn check_endpoint(client: &Client, target: &Target) -> Result<(), String> {
+    let nodes = Asked::of(&Place::everywhere(target.clone(), false)).await;
+    let nodes = nodes.map_err(|failure| failure.explain())?;
+    let entropy: &mut dyn Entropy = &mut OsEntropy;
+    let mark = &*format!("meridian-key/{}", hex::encode(entropy.array::<16>())).leak();
+    let client = client.clone().with_user_agent(mark);
+    let sent = client
+        .call::<Value>("ListKeys", &json!({ "Limit": 1 }))
+        .await;
+    sent.map_err(|error| explain(&error))?;
+    let filter = Filter {
+        terms: vec![Term::new(TermKind::EventName, "ListKeys")],
+        ..Filter::default()
+    };
+    let found = nodes.newest(&filter, SEARCHED_RECORDS).await;
+    let events = found.map_err(|failure| failure.explain())?.events.events;
+    match events.iter().any(|event| event.record.contains(mark)) {
+        true => Ok(()),
+        false => Err("no responding node has recorded a request that was sent there".into()),
     }
 }
 
@@ -117,10 +160,10 @@ impl KeySource {
         })
     }
 
-    fn clients(self, named: &[Region]) -> Result<Vec<Client>, ListError> {
+    fn clients(&self, named: &[Region]) -> Result<Vec<Client>, ListError> {
         let regions = match named {
             [] if self.default_regions.is_empty() => return Err(ListError::NoRegion),
-            [] => self.default_regions,
+            [] => self.default_regions.clone(),
             named => named.iter().map(Region::to_string).collect(),
         };
         let credentials = Credentials::new(self.environment.clone());

@@ -17,7 +17,7 @@ use kms_types::{Region, Timestamp};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
 
@@ -77,7 +77,7 @@ pub struct KeyStopArgs {
     #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = parse_timeout)]
     timeout: Duration,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

@@ -18,3 +18,4 @@ pub mod region;
 pub mod root_key;
 pub mod rotation;
 pub mod safe_to_delete;
+pub mod target;

@@ -13,7 +13,7 @@ use kms_types::{NodeId, Region};
 
 use crate::{
     failure::Failure,
-    operate::{access::AccessArgs, patience::patiently, region::print_change},
+    operate::{patience::patiently, region::print_change, target::Target},
 };
 
 /// Commands of `meridian node`.
@@ -59,7 +59,7 @@ pub struct RegionArgs {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

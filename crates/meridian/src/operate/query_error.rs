@@ -12,6 +12,19 @@ pub enum ListError {
     /// Neither a flag nor the AWS configuration names a Region.
     #[error("no Region is configured: pass --region, or set AWS_REGION")]
     NoRegion,
+    /// The configured endpoint may belong to another deployment than the command's target.
+    #[error(
+        "cannot confirm that {endpoint}, from your AWS configuration, belongs to {target}: {why}. \
+         Name the endpoint with --endpoint-url"
+    )]
+    UnconfirmedEndpoint {
+        /// The KMS endpoint.
+        endpoint: String,
+        /// The command's target.
+        target: String,
+        /// The result of the check.
+        why: String,
+    },
     /// Some Regions or keys could not be read.
     #[error("the list is incomplete because of the errors above")]
     Incomplete,

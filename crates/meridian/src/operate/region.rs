@@ -29,7 +29,7 @@ use serde_json::json;
 
 use crate::{
     failure::Failure,
-    operate::{access::AccessArgs, patience::patiently},
+    operate::{patience::patiently, target::Target},
 };
 
 /// Of commands about any number of keys.
@@ -121,7 +121,7 @@ pub struct EvictArgs {
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

@@ -22,11 +22,7 @@ use self::share_directory::ShareDirectory;
 use crate::{
     failure::Failure,
     opener::{OpenerArgs, ask, read_passphrase, read_tokens},
-    operate::{
-        access::{Access, AccessArgs},
-        key_error::KeyError,
-        region::print_change,
-    },
+    operate::{access::Access, key_error::KeyError, region::print_change, target::Target},
 };
 
 /// Nodes look at their files every second.
@@ -80,7 +76,7 @@ pub struct RegionArgs {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

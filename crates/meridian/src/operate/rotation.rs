@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     failure::Failure,
-    operate::access::{Access, AccessArgs},
+    operate::{access::Access, target::Target},
 };
 
 /// Commands of `meridian rotation`.
@@ -32,7 +32,7 @@ pub struct StatusArgs {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

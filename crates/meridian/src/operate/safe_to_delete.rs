@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 use super::audit::{Asked, Found, Place, Unseen, answer, describe_gap, escape_text, since};
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 /// Flags of `key safe-to-delete`.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ pub struct SafeToDeleteArgs {
     #[arg(long)]
     ignore_former_nodes: bool,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

@@ -10,7 +10,7 @@ use std::{
     str::FromStr,
 };
 
-use crate::failure::Failure;
+use crate::{failure::Failure, operate::target::Target};
 
 /// Which files are read.
 #[derive(Debug, Args)]
@@ -23,14 +23,8 @@ pub(super) struct Logs {
     /// repeated.
     #[arg(long, value_name = "DIR", requires = "log")]
     remembered: Vec<PathBuf>,
-    /// The data directory of the local cluster.
-    #[arg(
-        long,
-        env = "MERIDIAN_DATA_DIR",
-        default_value = ".meridian/local",
-        value_name = "DIR"
-    )]
-    data_dir: PathBuf,
+    #[command(flatten)]
+    target: Target,
 }
 
 /// The files of one node in one directory.
@@ -124,8 +118,11 @@ impl Logs {
 
     /// `<region>/node-<n>/data/<name>` of a local cluster.
     fn of_nodes(&self, name: &str) -> Result<Vec<PathBuf>, Failure> {
+        let Target::Local(dir) = &self.target else {
+            return Err(Failure::RemoteLogs(self.target.to_string()));
+        };
         let mut found = Vec::new();
-        for region in directories_in(&self.data_dir)? {
+        for region in directories_in(dir.data_dir.components().as_path())? {
             let nodes = directories_in(&region)?.into_iter();
             let named = nodes.map(|node| node.join("data").join(name));
             found.extend(named.filter(|directory| directory.is_dir()));

@@ -4,7 +4,7 @@ use clap::Args;
 use kms_client::AwsEnvironment;
 use meridian_watch::{Discovery, WatchArgs};
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 /// The flags of `audit watch`.
 #[derive(Debug, Args)]
@@ -12,7 +12,7 @@ pub struct WatchCommand {
     #[command(flatten)]
     watch: WatchArgs,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
 }
 
 pub(super) async fn run(args: &WatchCommand) -> Result<(), Failure> {
@@ -25,7 +25,7 @@ pub(super) async fn run(args: &WatchCommand) -> Result<(), Failure> {
 }
 
 /// Reads the operator's files again each time, to find new Regions and a renewed certificate.
-async fn discover(args: &AccessArgs) -> Result<Discovery, Failure> {
+async fn discover(args: &Target) -> Result<Discovery, Failure> {
     let access = args.open()?;
     Ok(Discovery {
         views: access.views().await?,

@@ -8,9 +8,9 @@ use super::encryption_context_key;
 use crate::{
     failure::Failure,
     operate::{
-        access::AccessArgs,
         audit::{Asked, Place},
         query_error::EventError,
+        target::Target,
     },
 };
 
@@ -64,7 +64,7 @@ impl RecordedRequest {
     }
 
     /// Searches the audit logs of all Regions.
-    pub(super) async fn find(access: &AccessArgs, event_id: &str) -> Result<Self, Failure> {
+    pub(super) async fn find(access: &Target, event_id: &str) -> Result<Self, Failure> {
         let id = event_id.trim().to_lowercase();
         let nodes = Asked::of(&Place::everywhere(access.clone(), false)).await?;
         let filter = Filter {

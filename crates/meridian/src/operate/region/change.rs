@@ -15,7 +15,10 @@ use std::path::{Path, PathBuf};
 use super::{prepare::PreparedRegion, print_change};
 use crate::{
     failure::Failure,
-    operate::access::{Access, AccessArgs, Contact},
+    operate::{
+        access::{Access, Contact},
+        target::Target,
+    },
 };
 
 pub(super) const INVITE_EXAMPLES: &str = "Examples:
@@ -93,7 +96,7 @@ pub struct IsolateArgs {
     #[arg(long = "in", value_name = "REGION")]
     commanded: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -106,7 +109,7 @@ pub(super) struct AskedArgs {
     #[arg(long = "in", value_name = "REGION")]
     proposer: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

@@ -6,7 +6,7 @@ use kms_os::{say, span::Span};
 use kms_types::{Region, Timestamp};
 use serde_json::json;
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region clock --in eu-west-1                        show the clocks and the affected keys
@@ -23,7 +23,7 @@ pub struct ClockArgs {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

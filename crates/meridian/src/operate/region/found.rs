@@ -6,7 +6,7 @@ use kms_os::say;
 use kms_types::Region;
 use serde_json::json;
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region found --operator deployment/operator                   every Region of a new deployment
@@ -23,7 +23,7 @@ pub struct FoundArgs {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

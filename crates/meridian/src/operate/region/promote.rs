@@ -15,9 +15,7 @@ use super::WHY_IT_TAKES_LONG;
 use crate::{
     failure::Failure,
     operate::{
-        access::{Access, AccessArgs},
-        patience::patiently,
-        region::recovery_key::read_seed,
+        access::Access, patience::patiently, region::recovery_key::read_seed, target::Target,
     },
 };
 
@@ -68,7 +66,7 @@ struct HowArgs {
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     failure::Failure,
-    operate::{access::AccessArgs, key_error::KeyError, progress_marker::ProgressMarker},
+    operate::{key_error::KeyError, progress_marker::ProgressMarker, target::Target},
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -32,7 +32,7 @@ pub struct RecoveryKeyArgs {
     #[arg(long, value_name = "FILE")]
     output: PathBuf,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

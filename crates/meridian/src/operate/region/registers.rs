@@ -7,7 +7,7 @@ use kms_types::{KeyId, Region};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region registers --in eu-west-1
@@ -29,7 +29,7 @@ pub struct RegistersArgs {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,

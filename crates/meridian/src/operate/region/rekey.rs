@@ -26,9 +26,10 @@ use crate::{
     failure::Failure,
     opener::OpenerArgs,
     operate::{
-        access::{Access, AccessArgs},
+        access::Access,
         key_error::KeyError,
         root_key::{drop_retired_keys, leader_status, retire_when_enrolled},
+        target::Target,
     },
 };
 
@@ -62,7 +63,7 @@ pub struct RekeyArgs {
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

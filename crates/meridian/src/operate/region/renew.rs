@@ -9,7 +9,7 @@ use serde_json::json;
 use std::path::PathBuf;
 
 use super::{change::write_invitation, prepare::PreparedRegion};
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region promote --lost us-east-1 --to eu-west-1     (its keys get another primary first)
@@ -43,7 +43,7 @@ pub struct RenewArgs {
     #[arg(long = "unsafe")]
     without_majority: bool,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,

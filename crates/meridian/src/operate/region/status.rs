@@ -9,7 +9,7 @@ use kms_os::{say, span::Span};
 use kms_types::Region;
 
 use super::health::{MissingRegions, Report};
-use crate::{failure::Failure, operate::access::AccessArgs};
+use crate::{failure::Failure, operate::target::Target};
 
 /// Flags of `region status`.
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub struct StatusArgs {
     #[arg(long = "in", value_name = "REGION")]
     pub(super) region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     pub(super) json: bool,

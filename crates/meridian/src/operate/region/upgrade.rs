@@ -7,7 +7,7 @@ use kms_os::say;
 use kms_types::Region;
 use serde_json::{Value, json};
 
-use crate::{failure::Failure, operate::access::AccessArgs, version::with_commit};
+use crate::{failure::Failure, operate::target::Target, version::with_commit};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region upgrade --in eu-west-1                        which releases its nodes run, and what comes next
@@ -24,7 +24,7 @@ pub struct UpgradeArgs {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
-    access: AccessArgs,
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,
