@@ -367,6 +367,7 @@ components:
         description: { type: string }
         hits: { type: [integer, "null"] }
         active: { type: boolean }
+        age_ms: { type: integer }
         lasted_ms: { type: integer }
         nodes: { type: array, items: { $ref: "#/components/schemas/NodeName" } }
         from: { type: array, items: { $ref: "#/components/schemas/NodeName" } }

@@ -44,12 +44,14 @@ def test_a_target_missed_while_the_machine_stalls_is_inconclusive(cluster, tmp_p
     assert "INCONCLUSIVE" in printed and "too slow to judge" in printed and "FAILED" not in printed
 
 
-def test_a_runbook_fails_over_and_back(cluster, tmp_path):
+def test_a_runbook_fails_over_and_back(cluster, tmp_path, monkeypatch):
+    monkeypatch.setenv("MERIDIAN_OPERATOR", str(tmp_path / "production"))
+    monkeypatch.setenv("MERIDIAN_CONTROL_TOKEN", "of-another-cluster")
     steps = [
         {"run": f"meridian local kill {HOME}"},
         {"run": f"meridian region promote {HOME} --in {OTHER}"},
         {"rotate": {"in": OTHER}},
-        {"run": {"command": "sh -c 'printf \"<b>\\033[31m$AWS_REGION $0\"; exit 3' $HOME", "exit-code": 3}},
+        {"run": {"command": "sh -c 'printf \"<b>\\033[31m$AWS_REGION $0$MERIDIAN_CONTROL_TOKEN\"; exit 3' $HOME", "exit-code": 3}},
         {"run": f"meridian local start {HOME}"},
         {"wait-until": {"condition": "stepped-down", "in": HOME, "within": "60s"}},
         {"update-primary": {"from": OTHER, "to": HOME, "within": "60s"}},

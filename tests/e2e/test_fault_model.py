@@ -166,10 +166,11 @@ def test_a_fault_meets_its_key_however_either_names_it(cluster):
         met += [is_throttled(kms.decrypt, CiphertextBlob=blob) for blob in blobs]
         assert met == [number == names[selected] for number in [*names.values(), 0, 1]], selected
         assert local(cluster, "heal", "--id", fault["id"])["fault"]["hits"] == sum(met) and not fault["warnings"]
-    assert "not found" in local(cluster, *THROTTLE, "--key", "alias/later", "--operation", "Decrypt")["warnings"][0]
+    assert "not found" in local(cluster, *THROTTLE, "--key", "alias/later", "--operation", "De*,En*")["warnings"][0]
     for number, change in enumerate([kms.create_alias, kms.update_alias]):
         change(AliasName="alias/later", TargetKeyId=keys[number]["Arn"])
         assert [is_throttled(kms.decrypt, CiphertextBlob=blob) for blob in blobs] == [number == 0, number == 1]
+        assert is_throttled(kms.encrypt, KeyId=f"alias/name-{number}", Plaintext=b"x")
 
 
 def test_unknown_regions_and_ids_are_refused(cluster):

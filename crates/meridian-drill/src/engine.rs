@@ -80,11 +80,15 @@ async fn experiment(
                 since_ms.filter(|_| error.is_timeout()),
             ))
         }
-        Ended::Stopped(reason) => Some(context.cut_short(
-            StepOutcome::Stopped,
-            &reason,
-            Some(began_ms).filter(|_| observer.violations().is_empty()),
-        )),
+        Ended::Stopped(reason) => {
+            let now_ms = observer.now_ms();
+            let since_ms = match now_ms - began_ms >= stop.time_limit.as_ms() {
+                true => began_ms,
+                false => now_ms.saturating_sub(crate::targets::AFTERMATH_MS),
+            };
+            let since_ms = observer.violations().is_empty().then_some(since_ms);
+            Some(context.cut_short(StepOutcome::Stopped, &reason, since_ms))
+        }
         Ended::Interrupted => {
             let reason = context.cut_short(StepOutcome::Interrupted, INTERRUPTED, None);
             context.leave(Some(traffic)).await;

@@ -248,7 +248,7 @@ mod tests {
         let record = |id: u64, active: bool, lasted_ms: u64| -> FaultRecord {
             from_value(json!({
                 "id": id, "seed": 0, "kind": "node", "fault": "disk-full", "nodes": [],
-                "description": "", "active": active, "lasted_ms": lasted_ms,
+                "description": "", "active": active, "lasted_ms": lasted_ms, "age_ms": 0,
             }))
             .unwrap()
         };

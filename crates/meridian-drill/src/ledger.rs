@@ -66,6 +66,8 @@ pub struct Missing {
     pub expected: Vec<String>,
     /// What is there.
     pub found: String,
+    /// The Region did not say what is there, so `found` is an error.
+    pub unanswered: bool,
 }
 
 /// Every change of a drill.

@@ -21,6 +21,7 @@ const YIELDS: usize = 3;
 const MAX_GAP_MS: u64 = 300;
 const MIN_STALL_MS: u64 = 250;
 /// Stalls of this length cause elections and timeouts, whose effects last longer than they do.
+/// A long period needs a twentieth of its length, because short stalls add up on any machine.
 const DISRUPTIVE_MS: u64 = 1_000;
 
 /// A period in which the machine was too slow.
@@ -114,7 +115,8 @@ impl Overrun {
             stall.lost_ms * overlap_ms / (stall.to_ms - stall.from_ms).max(1)
         };
         let lost_ms: u64 = stalls.iter().map(lost_in).sum();
-        (lost_ms >= self.excess_ms.unwrap_or(u64::MAX).clamp(1, DISRUPTIVE_MS)).then_some(lost_ms)
+        let disruptive_ms = DISRUPTIVE_MS.max(self.to_ms.saturating_sub(self.from_ms) / 20);
+        (lost_ms >= self.excess_ms.unwrap_or(u64::MAX).clamp(1, disruptive_ms)).then_some(lost_ms)
     }
 }
 
@@ -177,6 +179,7 @@ mod tests {
         assert_eq!(excused(0, 15_000, Some(7_000)), None);
         assert_eq!(excused(0, 8_200, Some(200)), Some(300));
         assert_eq!(excused(2_000, 10_200, Some(200)), None);
+        assert_eq!(excused(0, 90_000, None), None);
         assert_eq!(excused(15_000, 30_000, None), Some(2_000));
     }
 }

@@ -9,10 +9,15 @@ use crate::{
     stalls::{Overrun, Stall},
 };
 
+/// Requests can fail this long after a stall, while Regions elect leaders.
+pub(crate) const AFTERMATH_MS: u64 = 2_000;
+
 /// What shows whether a figure says something about the cluster.
 pub struct Evidence<'a> {
     /// Every request of the drill's clients.
     pub requests: &'a [ClientRequest],
+    /// What they felt of each fault.
+    pub disturbances: &'a [Disturbance],
     /// The outages of the user's application.
     pub app_outages: &'a [Outage],
     /// The stalls of the machine.
@@ -69,33 +74,88 @@ pub fn withdraw_shortened(
 }
 
 impl Evidence<'_> {
-    /// Returns the period in which a target was missed, if a slow machine can cause that.
+    /// Returns a stalled period, if the target would have been reached without all such periods.
     fn overrun(&self, measure: &Measure) -> Option<Overrun> {
         let target = measure.target?;
-        let periods_of = |is_bad: &dyn Fn(&ClientRequest) -> bool| {
-            let bad = self
-                .requests
-                .iter()
-                .filter(|it| it.can_fail_over() && is_bad(it));
-            bad.map(|it| (it.began_ms(), it.to_ms)).collect()
+        let too_long = |from_ms: u64, to_ms: u64| {
+            let excess_ms = to_ms.checked_sub(from_ms.saturating_add(target))?;
+            Some((
+                Overrun {
+                    from_ms,
+                    to_ms,
+                    excess_ms: Some(excess_ms),
+                },
+                1,
+            ))
         };
-        let periods: Vec<(u64, u64)> = match (measure.name, measure.phase) {
+        let failed = |from_ms: u64, to_ms, count| {
+            let from_ms = from_ms.saturating_sub(AFTERMATH_MS);
+            (
+                Overrun {
+                    from_ms,
+                    to_ms,
+                    excess_ms: Some(0),
+                },
+                count,
+            )
+        };
+        let of_phase = self
+            .disturbances
+            .iter()
+            .filter(|it| phase_of(it) == measure.phase);
+        let requests = self.requests.iter().filter(|it| it.can_fail_over());
+        let app = self.app_outages.iter();
+        // The periods that count against the target with their weights, and the weight it allows.
+        let (periods, allowed): (Vec<(Overrun, u64)>, u64) = match (measure.name, measure.phase) {
             (RPO, _) => return None,
-            (FAILED_CALLS, _) => periods_of(&|it| it.served_by.is_none()),
-            (P99, _) => periods_of(&|it| it.took_us > target.saturating_mul(1_000)),
-            (_, Phase::Throughout) => self
-                .app_outages
-                .iter()
-                .map(|it| (it.from_ms, it.to_ms))
-                .collect(),
-            _ => vec![(measure.from_ms?, measure.until_ms.unwrap_or(u64::MAX))],
+            (CRYPTO_RTO, _) => {
+                let outages = of_phase.flat_map(|it| it.calls.values());
+                (
+                    outages
+                        .filter_map(|it| too_long(it.from_ms, it.to_ms))
+                        .collect(),
+                    0,
+                )
+            }
+            (CONTROL_RTO, _) => (
+                of_phase
+                    .filter_map(|it| too_long(it.changes.from_ms, it.changes.to_ms))
+                    .collect(),
+                0,
+            ),
+            (FAILED_CALLS, _) => {
+                let bad = requests.filter(|it| it.served_by.is_none());
+                (
+                    bad.map(|it| failed(it.began_ms(), it.to_ms, 1)).collect(),
+                    target,
+                )
+            }
+            (P99, _) => {
+                let served = requests.filter(|it| it.served_by.is_some());
+                let slow = served
+                    .clone()
+                    .filter_map(|it| too_long(it.began_ms(), it.to_ms));
+                (slow.collect(), served.count() as u64 / 100)
+            }
+            (_, Phase::Throughout) if measure.unit == Unit::Count => (
+                app.map(|it| failed(it.from_ms, it.to_ms, it.errors))
+                    .collect(),
+                target,
+            ),
+            (_, Phase::Throughout) => (
+                app.filter_map(|it| too_long(it.from_ms, it.to_ms))
+                    .collect(),
+                0,
+            ),
+            _ => (vec![too_long(measure.from_ms?, measure.until_ms?)?], 0),
         };
-        let time = measure.value.filter(|_| measure.unit == Unit::Ms);
-        Some(Overrun {
-            from_ms: periods.iter().map(|(from_ms, _)| *from_ms).min()?,
-            to_ms: periods.iter().map(|(_, to_ms)| *to_ms).max()?,
-            excess_ms: time.map(|ms| ms.saturating_sub(target)),
-        })
+        let is_stalled = |(period, _): &(Overrun, u64)| period.excused_by(self.stalls).is_some();
+        let (stalled, others): (Vec<_>, Vec<_>) = periods.into_iter().partition(is_stalled);
+        let weight: u64 = others.iter().map(|(_, weight)| weight).sum();
+        stalled
+            .first()
+            .filter(|_| weight <= allowed)
+            .map(|(period, _)| *period)
     }
 }
 
@@ -106,4 +166,52 @@ pub fn without_target(measures: &[Measure]) -> Vec<&'static str> {
         .filter(|measure| measure.phase == Phase::Fault && measure.target.is_none());
     let names = open.map(|measure| measure.name);
     names.filter(|name| name.ends_with("RTO")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_report::Verdict::{self, Failed, Inconclusive};
+
+    use super::*;
+    use crate::html::tests::report;
+
+    /// Each outage lasts 3 s and has two errors. The machine stalls from 30 s to 32 s.
+    fn verdict(name: &'static str, unit: Unit, target: u64, starts_s: &[u64]) -> Verdict {
+        let outage = |start_s: &u64| Outage {
+            from_ms: start_s * 1_000,
+            to_ms: start_s * 1_000 + 3_000,
+            errors: 2,
+        };
+        let evidence = Evidence {
+            requests: &[],
+            disturbances: &[],
+            app_outages: &Vec::from_iter(starts_s.iter().map(outage)),
+            stalls: &[Stall {
+                from_ms: 30_000,
+                to_ms: 32_000,
+                lost_ms: 2_000,
+            }],
+        };
+        let missed = Measure {
+            name,
+            unit,
+            phase: Phase::Throughout,
+            target: Some(target),
+            ..report().measures.remove(0)
+        };
+        judge(&[missed], &evidence)[0].outcome
+    }
+
+    #[test]
+    fn a_miss_is_inconclusive_only_if_the_target_holds_outside_the_stalls() {
+        assert_eq!(verdict("app errors", Unit::Count, 0, &[5, 60]), Failed);
+        assert_eq!(verdict("app errors", Unit::Count, 1, &[5, 30]), Failed);
+        assert_eq!(
+            verdict("app errors", Unit::Count, 2, &[5, 30]),
+            Inconclusive
+        );
+        assert_eq!(verdict("app RTO", Unit::Ms, 1_000, &[5, 30]), Failed);
+        assert_eq!(verdict("app RTO", Unit::Ms, 1_000, &[30]), Inconclusive);
+        assert_eq!(verdict(RPO, Unit::Count, 0, &[30]), Failed);
+    }
 }

@@ -79,6 +79,8 @@ pub struct FaultRecord {
     pub hits: Option<u64>,
     /// `false` once it is healed, replaced or used up.
     pub active: bool,
+    /// The time since it was injected.
+    pub age_ms: u64,
     /// For how long it was active, or has been so far.
     pub lasted_ms: u64,
 }

@@ -86,6 +86,9 @@ impl Changes {
                 return None;
             }
             if Instant::now() >= until {
+                let unanswered = found
+                    .as_ref()
+                    .is_err_and(meridian_local::client::is_transient);
                 let found = found.unwrap_or_else(|error| error.to_string());
                 let subject = subject.clone();
                 let region = region.clone();
@@ -94,6 +97,7 @@ impl Changes {
                     region,
                     expected: allowed.to_vec(),
                     found,
+                    unanswered,
                 });
             }
             tokio::time::sleep(Duration::from_millis(200)).await;

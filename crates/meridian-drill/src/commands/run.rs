@@ -445,7 +445,7 @@ impl Runner<'_> {
 
     /// A cluster in which something did not hold is worth a look.
     fn keeps(&self, report: &Report) -> bool {
-        self.args.keep || report.outcome == Verdict::Failed
+        self.args.keep || report.verdict == RunStatus::Failed
     }
 
     async fn open(&self, store: &RunDir, observer: &Observer) -> Result<Ground, Error> {

@@ -59,15 +59,30 @@ impl Context<'_> {
         let check = check.unless_stalled(overrun, &self.observer.stalls());
         let is_undecryptable = check.outcome == Verdict::Failed;
         self.findings.checks.extend([check]);
-        let missing = self.changes.missing(&live, &self.faults.cut()).await;
+        let mut missing = self.changes.missing(&live, &self.faults.cut()).await;
+        let words: Vec<String> = missing.iter().map(in_words).collect();
+        let detail = if words.is_empty() {
+            "nothing is missing".to_owned()
+        } else {
+            words.join("; ")
+        };
+        let check = Check::new(
+            format!("no acknowledged change is missing {name}"),
+            missing.is_empty(),
+            detail,
+        );
+        let overrun = missing
+            .iter()
+            .all(|it| it.unanswered)
+            .then(|| self.observer.overrun_since(at_ms));
+        let check = check.unless_stalled(overrun, &self.observer.stalls());
+        if check.outcome == Verdict::Inconclusive {
+            // They are not known to be lost, so they are not part of the RPO.
+            missing.clear();
+        }
+        self.findings.checks.extend([check]);
         self.observer
             .event(format!("{} acknowledged changes missing", missing.len()));
-        let words: Vec<String> = missing.iter().map(in_words).collect();
-        self.findings.checks.none(
-            format!("no acknowledged change is missing {name}"),
-            &words,
-            "nothing is missing",
-        );
         let failed = found.failed;
         let lost = missing.len();
         self.findings.checkpoints.push(Checkpoint {
@@ -124,6 +139,7 @@ fn in_words(missing: &Missing) -> String {
         region,
         expected,
         found,
+        ..
     } = missing;
     format!(
         "{:?} of `{}` in {region}: {found} instead of {}",

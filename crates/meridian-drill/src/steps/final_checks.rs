@@ -327,6 +327,7 @@ impl Context<'_> {
         let evidence = Evidence {
             requests: &self.observer.requests(),
             app_outages: findings.application.as_ref().map_or(&[], |it| &it.outages),
+            disturbances: &findings.disturbances,
             stalls: &stalls,
         };
         findings

@@ -3,6 +3,7 @@
 use kms_types::Region;
 use meridian_local::{
     control,
+    error::io_error,
     fault::{Action, Fault},
     faults,
     layout::DataDir,
@@ -11,7 +12,7 @@ use meridian_local::{
     running::own_program,
     user_command::{CommandError, Environment, Process, Workspace, split},
 };
-use std::env;
+use std::{env, os::unix::fs::symlink};
 use tokio::time::timeout;
 
 use crate::{
@@ -26,10 +27,20 @@ use crate::{
 impl Context<'_> {
     pub(super) async fn run_command(&mut self, run: &RunCommand) -> Result<(), Error> {
         let mut environment = self.environment.command_environment().await?;
-        // `meridian` is found even if it is not installed.
-        if let Some((path, own)) = env::var_os("PATH").zip(own_program()?.parent()) {
-            environment.set("PATH", &format!("{}:{}", path.display(), own.display()));
-        }
+        // An installed `meridian` may be of another version than the cluster.
+        let programs = tempfile::tempdir().map_err(io_error("write in", &env::temp_dir()))?;
+        let link = programs.path().join("meridian");
+        symlink(own_program()?, &link).map_err(io_error("create", &link))?;
+        let path = env::var_os("PATH").unwrap_or("/usr/bin:/bin".into());
+        environment.set(
+            "PATH",
+            &format!("{}:{}", programs.path().display(), path.display()),
+        );
+        // On a deployment, a command without a target of its own must not find another one.
+        environment.set(
+            "MERIDIAN_DATA_DIR",
+            "/nonexistent/name-the-deployment-with--operator",
+        );
         let mut newest_fault = 0;
         if let Ok(dir) = self.environment.dir() {
             environment.set("MERIDIAN_DATA_DIR", &dir.root().to_string_lossy());
@@ -124,12 +135,11 @@ impl Context<'_> {
         let now_ms = self.observer.now_ms();
         for record in records.into_iter().filter(|it| it.id > newest) {
             let what = record.description.clone();
-            let at_ms = if record.active {
-                now_ms.saturating_sub(record.lasted_ms)
-            } else {
-                from_ms
-            };
+            let at_ms = now_ms.saturating_sub(record.age_ms);
             match &record.fault {
+                Fault::Process { .. } if !record.active => {
+                    self.faults.injected(what, record, at_ms)
+                }
                 Fault::Process {
                     action: Action::Pause,
                     nodes,

@@ -141,7 +141,11 @@ impl CallFaults {
             }),
             ..entry.fault.clone()
         };
-        self.entries().iter().map(left).collect()
+        let mut faults: Vec<CallFault> = self.entries().iter().map(left).collect();
+        faults
+            .iter_mut()
+            .for_each(|it| it.calls.drop_other_aliases());
+        faults
     }
 
     /// The first fault that meets this call; it counts as met.

@@ -23,7 +23,7 @@ pub struct Selection {
     /// Access key ids of those who call.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub callers: Vec<String>,
-    /// The aliases that are among `keys`, or point to one of them.
+    /// The cluster's aliases, if keys are selected. Any of them may come to name such a key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<AliasTarget>,
 }
@@ -106,34 +106,27 @@ impl Selection {
             || is_narrowed && signer.is_some_and(|(service, _)| is_named(service))
     }
 
-    /// Keeps those of the cluster's aliases that concern the selected keys.
-    pub fn set_aliases(&mut self, all: &[AliasTarget]) {
-        self.aliases = all
-            .iter()
-            .filter(|it| self.names(&it.alias))
-            .cloned()
-            .collect();
-        self.aliases = all
-            .iter()
-            .filter(|it| self.selects(&it.key))
-            .cloned()
-            .collect();
+    /// Drops the aliases that do not name a selected key now, for a listing.
+    pub(crate) fn drop_other_aliases(&mut self) {
+        let named = self.aliases.iter().filter(|it| self.names(&it.alias));
+        let mut keys: Vec<String> = named.map(|it| it.key.clone()).collect();
+        keys.extend(self.keys.iter().map(|key| key_name(key).to_owned()));
+        self.aliases.retain(|it| keys.contains(&it.key));
     }
 
     /// Follows a successful CreateAlias, UpdateAlias or DeleteAlias request.
     pub(super) fn change_alias(&mut self, region: &Region, input: &Value) {
         let text = |name| input.get(name).and_then(Value::as_str).map(key_name);
-        let Some(alias) = text("AliasName") else {
+        let Some(alias) = text("AliasName").filter(|_| !self.keys.is_empty()) else {
             return;
         };
-        let mut all = std::mem::take(&mut self.aliases);
+        let all = &mut self.aliases;
         all.retain(|it| it.region != *region || it.alias != alias);
         all.extend(text("TargetKeyId").map(|key| AliasTarget {
             region: region.clone(),
             alias: alias.to_owned(),
             key: key.to_owned(),
         }));
-        self.set_aliases(&all);
     }
 
     fn names(&self, name: &str) -> bool {
@@ -166,7 +159,11 @@ impl Selection {
         named.chain(sealed).any(|name| {
             let name = key_name(&name);
             let is_it = |it: &AliasTarget| it.alias == name && Some(&it.region) == asked.region;
-            self.selects(name) || self.aliases.iter().any(is_it)
+            self.selects(name)
+                || self
+                    .aliases
+                    .iter()
+                    .any(|it| is_it(it) && self.selects(&it.key))
         })
     }
 }

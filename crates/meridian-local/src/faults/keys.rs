@@ -27,7 +27,7 @@ struct Inventory {
     found: Vec<String>,
 }
 
-/// Adds the aliases of the selected keys to `calls`. Returns warnings about what may be missed.
+/// Adds the cluster's aliases to `calls`. Returns warnings about what may be missed.
 ///
 /// A key that does not exist is no error, because the program under test may be about to create it.
 pub async fn resolve_keys(dir: &DataDir, calls: &mut Selection) -> Result<Vec<String>, Error> {
@@ -72,7 +72,7 @@ pub async fn resolve_keys(dir: &DataDir, calls: &mut Selection) -> Result<Vec<St
             "`{key}` was not found; the fault applies once it exists"
         ));
     }
-    calls.set_aliases(&all.aliases);
+    calls.aliases = all.aliases;
     Ok(warnings)
 }
 

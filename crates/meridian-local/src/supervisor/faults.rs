@@ -62,12 +62,15 @@ impl Supervisor {
         // 32 bits, so that JavaScript reads the number exactly.
         let drawn = u32::from_le_bytes((&mut OsEntropy as &mut dyn Entropy).array());
         let seed = seed.unwrap_or(drawn.into());
-        let listed = ListedFault {
+        let mut listed = ListedFault {
             fault: fault.clone(),
             description: fault.describe(&self.cluster),
             seed,
             meter: FaultMeter::new(id, seed),
         };
+        if let Fault::Call(fault) = &mut listed.fault {
+            fault.calls.drop_other_aliases();
+        }
         self.note_ended_faults();
         let oldest_ended = self
             .faults
@@ -253,6 +256,7 @@ impl ListedFault {
             description: self.description.clone(),
             hits: self.fault.counts_hits().then(|| self.meter.hits()),
             active: lasted.is_none() && !self.fault.is_repair(),
+            age_ms: whole_ms(self.meter.age()).unwrap_or(u64::MAX),
             lasted_ms: whole_ms(lasted.unwrap_or_else(|| self.meter.age())).unwrap_or(u64::MAX),
         }
     }

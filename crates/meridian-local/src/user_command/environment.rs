@@ -83,7 +83,10 @@ impl Environment {
             is_secret(name) && value != crate::credentials::SECRET_ACCESS_KEY
         });
         secrets.fold(output, |text, (_, secret)| {
-            text.replace(secret, "[redacted]")
+            // Only the end of the output is kept, so it may begin inside a secret.
+            let mut tails = (1..secret.len().saturating_sub(4)).filter_map(|at| secret.get(at..));
+            let rest = tails.find_map(|tail| text.strip_prefix(tail));
+            rest.unwrap_or(&text).replace(secret, "[redacted]")
         })
     }
 
@@ -92,10 +95,26 @@ impl Environment {
         for (name, _) in env::vars_os().filter(|(name, _)| is_removed(&name.to_string_lossy())) {
             command.env_remove(name);
         }
-        // It would take the place of the local cluster.
+        // These would lead to whichever cluster the user's shell has selected.
         if self.0.iter().any(|(name, _)| name == "MERIDIAN_DATA_DIR") {
-            command.env_remove("MERIDIAN_OPERATOR");
+            for name in ["OPERATOR", "CONTROL_URL", "CONTROL_TOKEN", "CONSOLE"] {
+                command.env_remove(format!("MERIDIAN_{name}"));
+            }
         }
         command.envs(self.0.iter().cloned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_redacted_even_if_the_output_begins_inside_it() {
+        let environment = Environment::new("", "", ("id", "0123456789abcdef"));
+        assert_eq!(
+            environment.redact("6789abcdef, 0123456789abcdef".into()),
+            ", [redacted]"
+        );
     }
 }
