@@ -44,6 +44,20 @@ def test_a_target_missed_while_the_machine_stalls_is_inconclusive(cluster, tmp_p
     assert "INCONCLUSIVE" in printed and "too slow to judge" in printed and "FAILED" not in printed
 
 
+@pytest.mark.slow
+def test_failed_requests_count_as_latency_and_earlier_faults_stay(cluster, tmp_path):
+    cluster.local("delay", HOME, OTHER, "1ms")
+    steps = [{"fail-calls": {"silence": True}}, {"run": "true"}, {"hold": "10s"}]
+    file = write_drill(tmp_path, *steps, targets={"p99": "8s"})
+    report = drill(tmp_path / "store", file, "--allow-commands", "--rate", 5, *on(cluster), expect=1)
+    assert measure(report, "p99 of calls", "throughout")["reached"] is False
+    # The step must not wait for the silent Regions: the first timeout comes after it.
+    requests = map(json.loads, (tmp_path / "store/ours/latest/requests.jsonl").read_text().splitlines())
+    assert report["stalls"] or report["steps"][1]["to_ms"] < min(it["to_ms"] for it in requests if it["took_us"] >= 3e6)
+    assert len(cluster.status()["faults"]) == 1
+    cluster.local("heal")
+
+
 def test_a_runbook_fails_over_and_back(cluster, tmp_path, monkeypatch):
     monkeypatch.setenv("MERIDIAN_OPERATOR", str(tmp_path / "production"))
     monkeypatch.setenv("MERIDIAN_CONTROL_TOKEN", "of-another-cluster")

@@ -129,7 +129,7 @@ def test_a_grant_token_shows_its_grant_at_once(cluster):
 def test_only_a_node_of_a_local_cluster_obeys_the_gateways_header(cluster, tmp_path, request):
     def state_of_new_key(kms):
         def mark(request, **_):
-            request.headers["x-meridian-stale"] = json.dumps({"since_ms": 0, "requests": None, "alternate": False})
+            request.headers["x-simulate-stale"] = json.dumps({"since_ms": 0, "requests": None, "alternate": False})
 
         kms.meta.events.register("before-send", mark)
         return clients.key_state(kms, new_key(kms))

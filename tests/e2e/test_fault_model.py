@@ -13,7 +13,7 @@ import pytest
 from botocore.exceptions import ClientError, ReadTimeoutError
 from pytest_meridian.chaos import Chaos
 
-from harness import clients, settings
+from harness import clients, identities, settings
 from harness.cluster import Cluster, meridian, wait_until
 from harness.control_api import Api
 from harness.drills import drill, on, write_drill
@@ -129,7 +129,7 @@ def test_the_samples_have_every_option_of_the_command_line(cluster):
         assert flags - {"data-dir", "json", "log", "log-format"} == sampled, fault
 
 
-@pytest.mark.parametrize("front_end", [command_line, control_api, pytest_plugin, console])
+@pytest.mark.parametrize("front_end", [command_line, control_api, pytest_plugin, pytest.param(console, marks=pytest.mark.slow)])
 def test_every_option_can_be_set(cluster, front_end):
     earlier = len(listed(cluster))
     inject = front_end(cluster)
@@ -151,7 +151,7 @@ def test_a_drill_has_every_option_and_is_inconclusive_if_a_fault_hits_nothing(cl
 
 
 def test_a_fault_meets_its_key_however_either_names_it(cluster):
-    kms = clients.gateway(cluster, HOME, retries=clients.NONE)
+    kms = identities.kms(cluster, HOME, {"aws_access_key_id": "123456789012", "aws_secret_access_key": "test"})
     keys = [kms.create_key()["KeyMetadata"] for _ in range(2)]
     blobs = [kms.encrypt(KeyId=key["KeyId"], Plaintext=b"x")["CiphertextBlob"] for key in keys]
     aliases = {f"alias/name-{number}": number % 2 for number in range(4)}
@@ -212,6 +212,7 @@ def test_a_slow_or_hung_disk_delays_responses_until_it_is_healed(cluster):
         cluster.local(*words)
         with pytest.raises(ReadTimeoutError):
             wait_until(lambda: not hasty.generate_random(NumberOfBytes=1), "a request times out", 10)
+    assert "heal --all" in cluster.local("snapshot", check=False).stderr
     wait_until(lambda: not cluster.nodes(HOME)[0]["ready"], "the node notices")
     cluster.local("disk-free", HOME)
     cluster.wait_ready()

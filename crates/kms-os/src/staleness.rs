@@ -5,7 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 /// In a request, holds a [`Staleness`] as JSON. In a response, says that it changed the result.
-pub const HEADER: &str = "x-meridian-stale";
+/// The gateway cannot sign it, so its name does not begin with `x-meridian-`.
+pub const HEADER: &str = "x-simulate-stale";
 
 /// Selects the changes that a request does not see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -75,8 +75,8 @@ pub struct Context<'a> {
     pub former_primaries: BTreeSet<Region>,
     /// The number of the step that injected each fault.
     pub fault_steps: Vec<(usize, FaultId)>,
-    /// Whether a `run` step may have changed the cluster.
-    pub has_run_command: bool,
+    /// The start and the end of the newest command, which may have changed the cluster.
+    pub last_command: Option<(u64, u64)>,
     /// The start of a command whose effects are not known yet, and the newest fault before it.
     pub unfinished_command: Option<(u64, FaultId)>,
     /// The drill's seed.
@@ -206,7 +206,7 @@ impl<'a> Context<'a> {
             rotating: JoinSet::new(),
             former_primaries: BTreeSet::new(),
             fault_steps: Vec::new(),
-            has_run_command: false,
+            last_command: None,
             unfinished_command: None,
             seed,
             // Steps, changes and clients draw from streams of their own: one more draw here does

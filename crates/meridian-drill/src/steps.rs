@@ -21,12 +21,30 @@ mod succession;
 mod waiting;
 
 use meridian_local::node_fault::NodeFault;
+use std::time::Duration;
 
-use crate::{context::Context, definition::Step, error::Error};
+use crate::{
+    context::Context,
+    definition::{Condition, Step, WaitUntil},
+    error::Error,
+};
 
 impl Context<'_> {
     /// Does what `step` says.
     pub async fn carry_out(&mut self, step: &Step) -> Result<(), Error> {
+        // These fail if the drill has missed a command's promotion.
+        if matches!(
+            step,
+            Step::UpdatePrimary(_)
+                | Step::BeginRotations(_)
+                | Step::Rotate(_)
+                | Step::WaitUntil(WaitUntil {
+                    condition: Condition::SteppedDown | Condition::RotationsComplete,
+                    ..
+                })
+        ) {
+            self.follow_primaries(Duration::MAX).await?;
+        }
         match step {
             Step::Hold(time) => {
                 tokio::time::sleep(time.duration().mul_f64(self.pace)).await;

@@ -3,6 +3,7 @@
 use crate::{
     application::Outage,
     checks::Check,
+    definition::Time,
     figures::{CONTROL_RTO, CRYPTO_RTO, FAILED_CALLS, Measure, P99, Phase, RPO, Unit, phase_of},
     recovery::{Disturbance, Standstill},
     requests::ClientRequest,
@@ -27,9 +28,14 @@ pub struct Evidence<'a> {
 /// One check for each target that is judged.
 pub fn judge(measures: &[Measure], evidence: &Evidence<'_>) -> Vec<Check> {
     let judged = measures.iter().filter_map(|measure| {
+        // Not rounded, so that a narrow miss does not look like its target.
+        let value = match (measure.value, measure.unit) {
+            (Some(ms), Unit::Ms) => Time::from_ms(ms).to_string(),
+            (Some(count), Unit::Count) => count.to_string(),
+            (None, _) => "no time was measured".to_owned(),
+        };
         let detail = format!(
-            "{} {}, at most {}",
-            measure.in_words(measure.value),
+            "{value} {}, at most {}",
             measure.counted(),
             measure.target_in_words()
         );
@@ -131,11 +137,10 @@ impl Evidence<'_> {
                 )
             }
             (P99, _) => {
-                let served = requests.filter(|it| it.served_by.is_some());
-                let slow = served
+                let slow = requests
                     .clone()
                     .filter_map(|it| too_long(it.began_ms(), it.to_ms));
-                (slow.collect(), served.count() as u64 / 100)
+                (slow.collect(), requests.count() as u64 / 100)
             }
             (_, Phase::Throughout) if measure.unit == Unit::Count => (
                 app.map(|it| failed(it.from_ms, it.to_ms, it.errors))

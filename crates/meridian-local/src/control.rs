@@ -14,6 +14,7 @@ use crate::{
     layout::{Cluster, DataDir},
     protocol::{Reply, Request},
     report::Report,
+    seen_calls::{MAX_CALLS, SeenCall},
 };
 
 /// Far above any request or reply of a local cluster.
@@ -97,6 +98,21 @@ pub async fn report(dir: &DataDir) -> Result<Report, Error> {
         Reply::Status(report) => Ok(report),
         other => Err(ClusterError::UnexpectedReply(format!("{other:?}")).into()),
     }
+}
+
+/// Lists the requests that the gateway has seen, from the one after id `after` on.
+pub async fn calls(dir: &DataDir, after: u64) -> Result<Vec<SeenCall>, Error> {
+    let mut calls: Vec<SeenCall> = Vec::new();
+    // Bounded, because requests may arrive faster than they are read.
+    while calls.len() < MAX_CALLS {
+        let after = calls.last().map_or(after, |call| call.id);
+        match request(dir, &Request::Calls { after }).await? {
+            Reply::Calls { calls: page } if page.is_empty() => break,
+            Reply::Calls { calls: page } => calls.extend(page),
+            other => return Err(ClusterError::UnexpectedReply(format!("{other:?}")).into()),
+        }
+    }
+    Ok(calls)
 }
 
 async fn exchange(mut stream: UnixStream, request: &Request) -> std::io::Result<Reply> {

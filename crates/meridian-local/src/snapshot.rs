@@ -18,6 +18,7 @@ use crate::{
     faults,
     layout::{Cluster, DataDir},
     mirror::mirror_except,
+    node_fault::NodeFault,
     node_key::NodeKey,
     protocol::{Action, Request},
     regions,
@@ -104,7 +105,12 @@ pub(crate) async fn lock_layout(dir: &DataDir) -> Result<File, Error> {
 }
 
 async fn save_locked(dir: &DataDir) -> Result<(), Error> {
-    if !control::report(dir).await?.serves() {
+    let report = control::report(dir).await?;
+    // A node may not have noticed such a disk yet, but cannot start on it.
+    let mut nodes = report.nodes();
+    if !report.serves()
+        || nodes.any(|(_, it)| it.disk_full || it.slow_disk == Some(NodeFault::DiskHang))
+    {
         return Err(SnapshotError::NotServing.into());
     }
     // Every change that the nodes have acknowledged is on the disk.

@@ -464,8 +464,12 @@ impl Runner<'_> {
                 "using the cluster in `{}`",
                 environment.dir.root().display()
             ));
+            let report = control::report(&environment.dir).await?;
+            for fault in report.faults() {
+                observer.event(format!("active before the drill: {fault}"));
+            }
             // What is down before the first fault would be taken for a finding.
-            return match control::report(&environment.dir).await?.serves() {
+            return match report.serves() {
                 true => Ok(Ground::Local(environment)),
                 false => Err(SetupError::NotServing.into()),
             };
@@ -578,7 +582,12 @@ fn verdict(report: &Report) -> Result<(), Error> {
         RunStatus::Failed if report.outcome == Verdict::Inconclusive => {
             Err(Error::Inconclusive(report.failed().count()))
         }
-        RunStatus::Failed => Err(Error::ChecksFailed(report.failed().count())),
+        RunStatus::Failed => Err(Error::ChecksFailed(
+            report
+                .failed()
+                .filter(|it| it.outcome == Verdict::Failed)
+                .count(),
+        )),
         RunStatus::Interrupted => Err(Error::Interrupted),
     }
 }

@@ -45,6 +45,20 @@ impl Context<'_> {
         Ok(())
     }
 
+    /// Leaves the faults that a running cluster had before the drill, such as its latency.
+    pub(super) async fn heal_own_faults(&mut self) -> Result<(), Error> {
+        let at_ms = self.observer.now_ms();
+        let records = self
+            .faults
+            .windows()
+            .iter()
+            .filter_map(|it| it.fault.as_ref());
+        for record in records.filter(|it| it.active) {
+            faults::heal_one(self.environment.dir()?, record.id).await?;
+        }
+        self.update_faults(at_ms).await
+    }
+
     pub(super) async fn heal_step(&mut self, number: usize) -> Result<(), Error> {
         let at_ms = self
             .observer
@@ -101,7 +115,7 @@ impl Context<'_> {
         let regions = places.iter().map(|place| self.region(place));
         let mut fault =
             to_fault(regions.collect::<Result<_, _>>()?).map_err(DefinitionError::Whole)?;
-        for warning in faults::resolve_keys(self.environment.dir()?, &mut fault.calls).await? {
+        for warning in faults::resolve_keys(self.environment.dir()?, &mut fault).await? {
             self.observer.event(format!("warning: {warning}"));
         }
         self.inject(fault.to_string(), Fault::Call(fault.into()), seed)

@@ -10,7 +10,7 @@ use crate::{
     definition::{Targets, Time},
     engine::Traffic,
     error::{Error, StepError},
-    figures::{self, Figures, Seen},
+    figures::{self, Figures, Measure, RPO, Seen},
     ground::Ground,
     in_force::Ill,
     keys,
@@ -127,6 +127,7 @@ impl Context<'_> {
                 self.serves_since(&region, since);
             }
         }
+        self.follow_primaries(PATIENCE.duration()).await?;
         self.rotations_complete(PATIENCE).await?;
         self.agreement(PATIENCE).await
     }
@@ -145,9 +146,7 @@ impl Context<'_> {
         };
         let mending = async {
             // Links and disks before processes: a node that starts on a full disk ends again.
-            if self.faults.any_to_heal() {
-                self.heal_all().await?;
-            }
+            self.heal_own_faults().await?;
             for (ill, action) in [(Ill::Frozen, Action::Resume), (Ill::Down, Action::Start)] {
                 let nodes = self.faults.ill(ill);
                 if !nodes.is_empty() {
@@ -213,8 +212,8 @@ impl Context<'_> {
 
     fn measure(&mut self, targets: &Targets) {
         let operations = requests::samples(&self.observer.requests());
-        let served = operations.values().flatten().filter(|sample| sample.served);
-        let mut took: Vec<u64> = served.map(|sample| sample.took_us).collect();
+        let all = operations.values().flatten();
+        let mut took: Vec<u64> = all.map(|sample| sample.took_us).collect();
         took.sort_unstable();
         let ms = |percent| percentile(&took, percent).map(|us| us.div_ceil(1000));
         let seen = Seen {
@@ -269,6 +268,8 @@ impl Context<'_> {
         self.count_changes();
         // Without the final checks nobody knows whether a target was reached.
         self.measure(&Targets::default());
+        let is_measured = |it: &Measure| it.name != RPO && it.from_ms < Some(end_ms);
+        self.findings.measures.retain(is_measured);
     }
 
     fn judge(&mut self, targets: &Targets) {
@@ -314,7 +315,7 @@ impl Context<'_> {
         let is_under_fault = |end_ms: &u64| {
             let mut faults = self.faults.windows().iter();
             // The drill cannot see every fault that a command causes.
-            self.has_run_command
+            self.last_command.is_some()
                 || faults
                     .any(|it| it.from_ms < *end_ms && it.to_ms.is_none_or(|to_ms| *end_ms <= to_ms))
         };

@@ -244,9 +244,10 @@ impl Context<'_> {
             .filter(|b| *b != a)
             .map(Region::as_str)
             .collect();
-        let at_ms = self
-            .observer
-            .event(format!("healed: {a} and {}", names.join(", ")));
+        let at_ms = self.observer.event(format!(
+            "healed: the links between {a} and {}",
+            names.join(", ")
+        ));
         self.update_faults(at_ms).await
     }
 

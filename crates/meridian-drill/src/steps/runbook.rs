@@ -1,5 +1,6 @@
 //! The step `run`. A command may change the cluster, so the drill then finds out what it has done.
 
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use kms_types::Region;
 use meridian_local::{
     control,
@@ -12,7 +13,7 @@ use meridian_local::{
     running::own_program,
     user_command::{CommandError, Environment, Process, Workspace, split},
 };
-use std::{env, os::unix::fs::symlink};
+use std::{env, os::unix::fs::symlink, time::Duration};
 use tokio::time::timeout;
 
 use crate::{
@@ -23,6 +24,9 @@ use crate::{
     in_force::Ill,
     keys::DrillKey,
 };
+
+/// The wait for a silent Region between two steps would count as part of its outage.
+const BRIEF_WAIT: Duration = Duration::from_millis(150);
 
 impl Context<'_> {
     pub(super) async fn run_command(&mut self, run: &RunCommand) -> Result<(), Error> {
@@ -52,7 +56,6 @@ impl Context<'_> {
             "`{}` is run",
             kms_os::table::escape_text(&run.command)
         ));
-        self.has_run_command = true;
         self.unfinished_command = Some((self.observer.now_ms(), newest_fault));
         let result = self.execute(run, &environment).await;
         let followed = self.follow_command().await;
@@ -70,26 +73,22 @@ impl Context<'_> {
             self.follow_faults(dir, newest_fault, from_ms).await?;
         }
         self.unfinished_command = None;
-        self.follow_primaries(Some((from_ms, to_ms))).await
+        self.last_command = Some((from_ms, to_ms));
+        self.follow_primaries(BRIEF_WAIT).await
     }
 
-    /// Notes the keys whose primary a command has moved, within `period` if that is known.
-    pub(super) async fn follow_primaries(
-        &mut self,
-        period: Option<(u64, u64)>,
-    ) -> Result<(), Error> {
-        if !self.has_run_command {
+    /// Notes the keys whose primary a command has moved. Waits at most `limit` for each Region.
+    pub(super) async fn follow_primaries(&mut self, limit: Duration) -> Result<(), Error> {
+        let Some((from_ms, to_ms)) = self.last_command else {
             return Ok(());
-        }
+        };
         let keys = self.keys.all();
-        let found = futures::future::join_all(keys.iter().map(|key| self.new_primary(key))).await;
+        let found = join_all(keys.iter().map(|key| self.new_primary(key, limit))).await;
         for (key, to) in keys.into_iter().zip(found) {
             let Some(to) = to else { continue };
             self.observer
                 .event(format!("{to} is primary of `{}`", key.id));
-            if let Some((from_ms, to_ms)) = period {
-                self.promoted(&to, self.is_failback(&key.primary, &to), from_ms, to_ms);
-            }
+            self.promoted(&to, self.is_failback(&key.primary, &to), from_ms, to_ms);
             self.took_over(&key.primary.clone(), &to, vec![key]).await?;
         }
         Ok(())
@@ -162,7 +161,7 @@ impl Context<'_> {
         self.update_faults(now_ms).await
     }
 
-    async fn new_primary(&self, key: &DrillKey) -> Option<Region> {
+    async fn new_primary(&self, key: &DrillKey, limit: Duration) -> Option<Region> {
         let callers = self.callers.uncounted();
         // A Region that has lost the key may not know that yet.
         let deposed = self
@@ -170,17 +169,20 @@ impl Context<'_> {
             .iter()
             .find(|it| it.key.id == key.id)
             .map(|it| &it.from);
-        for region in self
-            .live()
+        let live = self.live();
+        let regions = live
             .iter()
-            .filter(|it| key.multi_region && Some(*it) != deposed)
-        {
-            let seen = catch_up::shared(&callers, region, key).await;
-            let named = seen.and_then(|seen| seen.primary.parse::<Region>().ok());
-            if let Some(named) =
-                named.filter(|it| *it != key.primary && (it == region || *region == key.primary))
-            {
-                return Some(named);
+            .filter(|it| key.multi_region && Some(*it) != deposed);
+        let queries = regions.map(async |region| {
+            let seen = timeout(limit, catch_up::shared(&callers, region, key)).await;
+            let named: Region = seen.ok()??.primary.parse().ok()?;
+            let is_first_hand = named == *region || *region == key.primary;
+            (named != key.primary && is_first_hand).then_some(named)
+        });
+        let mut queries = FuturesUnordered::from_iter(queries);
+        while let Some(found) = queries.next().await {
+            if found.is_some() {
+                return found;
             }
         }
         None

@@ -221,7 +221,7 @@ impl Context<'_> {
         let until = Instant::now() + within.duration();
         let differences = loop {
             // UpdatePrimaryRegion takes effect after the command that has called it.
-            self.follow_primaries(None).await?;
+            self.follow_primaries(within.duration()).await?;
             let found =
                 catch_up::differences(&self.callers, &self.remaining(), &self.keys.all()).await;
             if found.is_empty() || Instant::now() > until {

@@ -1,5 +1,8 @@
-use base64::{Engine, engine::general_purpose::STANDARD};
-use kms_crypto::ciphertext::Header;
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
+use kms_crypto::{GrantToken, ciphertext::Header};
 use kms_types::{Operation, Region};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -156,7 +159,10 @@ impl Selection {
         let named = named.into_iter().filter_map(text).map(str::to_owned);
         let sealed = text("CiphertextBlob").and_then(|blob| STANDARD.decode(blob).ok());
         let sealed = sealed.and_then(|blob| Some(Header::parse(&blob).ok()?.key_id.to_string()));
-        named.chain(sealed).any(|name| {
+        let token = text("GrantToken").and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
+        let granted =
+            token.and_then(|token| Some(GrantToken::parse(&token).ok()?.named().0.to_string()));
+        named.chain(sealed).chain(granted).any(|name| {
             let name = key_name(&name);
             let is_it = |it: &AliasTarget| it.alias == name && Some(&it.region) == asked.region;
             self.selects(name)

@@ -91,7 +91,7 @@ pub(super) async fn heal(args: &HealArgs) -> Result<(), Error> {
     let dir = args.output.data_dir()?;
     if let Some(id) = args.id {
         let record = faults::heal_one(&dir, id).await?;
-        let text = format!("healed: {}", record.description);
+        let text = format!("fault {id} has ended: {}", record.description);
         args.output.print(
             &text,
             json!({ "healed": record.description, "fault": record }),

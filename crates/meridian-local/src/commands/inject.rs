@@ -27,7 +27,7 @@ pub(super) async fn run(InjectCommand { spec, output }: &InjectCommand) -> Resul
         Err(usage) => clap::Error::raw(ErrorKind::InvalidValue, format!("{usage}\n")).exit(),
     };
     let warnings = match &mut fault {
-        Fault::Call(fault) => faults::resolve_keys(&dir, &mut fault.calls).await?,
+        Fault::Call(fault) => faults::resolve_keys(&dir, fault).await?,
         _ => Vec::new(),
     };
     let record = faults::inject(&dir, fault, spec.seed()).await?;

@@ -9,11 +9,7 @@ use kms_types::Timestamp;
 use serde_json::json;
 
 use crate::{
-    commands::flags::OutputArgs,
-    control,
-    error::{ClusterError, Error},
-    protocol::{Reply, Request},
-    seen_calls::{MAX_CALLS, SeenCall},
+    commands::flags::OutputArgs, control, error::Error, protocol::Request, seen_calls::SeenCall,
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -43,16 +39,7 @@ pub(super) async fn run(args: &CallsArgs) -> Result<(), Error> {
         args.output.print("cleared", json!({ "calls": [] }));
         return Ok(());
     }
-    let mut calls: Vec<SeenCall> = Vec::new();
-    // Bounded, because requests may arrive faster than they are read.
-    while calls.len() < MAX_CALLS {
-        let after = calls.last().map_or(args.after, |call| call.id);
-        match control::request(&dir, &Request::Calls { after }).await? {
-            Reply::Calls { calls: page } if page.is_empty() => break,
-            Reply::Calls { calls: page } => calls.extend(page),
-            other => return Err(ClusterError::UnexpectedReply(format!("{other:?}")).into()),
-        }
-    }
+    let calls = control::calls(&dir, args.after).await?;
     args.output
         .print(table(&calls).trim_end(), json!({ "calls": calls }));
     Ok(())

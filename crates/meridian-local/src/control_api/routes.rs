@@ -211,7 +211,7 @@ fn text(name: &str, value: &Value) -> Result<String, Rejection> {
             Ok(items.collect::<Result<Vec<_>, _>>()?.join(","))
         }
         _ => Err(invalid(format!(
-            "`{name}` must be a string, a number or a list of them"
+            "`{name}` must be a string, a number or a non-empty list of them"
         ))),
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
-    call_fault::{AliasTarget, Selection, key_name},
+    call_fault::{AliasTarget, CallFault, key_name},
     client::USER_AGENT,
     control,
     credentials::{ACCOUNT, SECOND_ACCOUNT, SECRET_ACCESS_KEY},
@@ -17,6 +17,7 @@ use crate::{
     report::RegionReport,
 };
 
+const MAX_ACCOUNTS: usize = 10;
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What one account has in one Region.
@@ -27,12 +28,23 @@ struct Inventory {
     found: Vec<String>,
 }
 
-/// Adds the cluster's aliases to `calls`. Returns warnings about what may be missed.
+/// Adds the cluster's aliases to a fault. Returns warnings about what may be missed.
 ///
 /// A key that does not exist is no error, because the program under test may be about to create it.
-pub async fn resolve_keys(dir: &DataDir, calls: &mut Selection) -> Result<Vec<String>, Error> {
+pub async fn resolve_keys(dir: &DataDir, fault: &mut CallFault) -> Result<Vec<String>, Error> {
+    let calls = &mut fault.calls;
+    let mut warnings = Vec::new();
+    if fault.share_ppm == 0 || fault.times == Some(0) || fault.for_ms == Some(0) {
+        warnings
+            .push("with a `share`, `times` or `for` of zero, no request is affected".to_owned());
+    }
+    for arn in calls.callers.iter().filter(|it| it.starts_with("arn:")) {
+        warnings.push(format!(
+            "`{arn}` matches no request: a caller is an access key id"
+        ));
+    }
     if calls.keys.is_empty() {
-        return Ok(Vec::new());
+        return Ok(warnings);
     }
     let first = Cluster::open(dir)?
         .twin_account()
@@ -43,7 +55,18 @@ pub async fn resolve_keys(dir: &DataDir, calls: &mut Selection) -> Result<Vec<St
         .chain(&calls.callers)
         .flat_map(|it| it.split(':'));
     let named = named.filter(|part| part.parse::<AccountId>().is_ok());
-    let accounts: BTreeSet<&str> = named.chain([first.as_str(), SECOND_ACCOUNT]).collect();
+    let mut accounts: BTreeSet<&str> = named.chain([first.as_str(), SECOND_ACCOUNT]).collect();
+    // The number of an account is also the access key id of its root.
+    let seen = control::calls(dir, 0).await?;
+    for call in seen
+        .iter()
+        .rev()
+        .filter(|it| it.caller.parse::<AccountId>().is_ok())
+    {
+        if accounts.len() < MAX_ACCOUNTS {
+            accounts.insert(&call.caller);
+        }
+    }
     let report = control::report(dir).await?;
     let regions = report.regions.iter().filter(|it| it.endpoint.is_some());
     let places: Vec<_> = regions
@@ -53,7 +76,6 @@ pub async fn resolve_keys(dir: &DataDir, calls: &mut Selection) -> Result<Vec<St
         .iter()
         .map(|(region, account)| read(region, account, &calls.keys));
     let mut all = Inventory::default();
-    let mut warnings = Vec::new();
     for ((region, _), result) in places.iter().zip(join_all(reads).await) {
         match result {
             Ok(inventory) => {

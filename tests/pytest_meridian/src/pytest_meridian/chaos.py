@@ -4,6 +4,7 @@ A target is a Region (`eu-west-1`), a node (`eu-west-1/2`), or whoever leads (`e
 """
 
 import pathlib
+import sys
 import tempfile
 
 from pytest_meridian.cluster import Cluster
@@ -32,7 +33,11 @@ class Chaos:
                 flags.append(flag if value is True else f"{flag}={text}")
         self._links_touched = True
         self._disk_touched |= fault.startswith("disk-")
-        return self.cluster.command("local", fault, *arguments, *flags).get("id")
+        injected = self.cluster.command("local", fault, *arguments, *flags)
+        # Not a Python warning, which some projects turn into an error.
+        for warning in injected.get("warnings", []):
+            print(f"meridian: warning: {warning}", file=sys.stderr)
+        return injected.get("id")
 
     def hits(self, fault_id: int) -> int | None:
         """The number of requests or transmissions that a fault has affected, also after it has ended."""
