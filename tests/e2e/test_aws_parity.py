@@ -131,8 +131,8 @@ def test_iam_rejects_what_is_not_an_arn(iam: Any, user: dict[str, str]) -> None:
         assert refused(request, "ValidationError").response["ResponseMetadata"]["HTTPStatusCode"] == 400
 
 
-def test_kms_checks_parameters_then_usage_then_state_then_the_algorithm(pair: Cluster) -> None:
-    kms = identities.kms(pair, HOME)
+def test_kms_checks_parameters_then_usage_then_state_then_the_algorithm(cluster: Cluster) -> None:
+    kms = identities.kms(cluster)
     key = kms.create_key(KeySpec="HMAC_256", KeyUsage="GENERATE_VERIFY_MAC")["KeyMetadata"]["KeyId"]
     kms.disable_key(KeyId=key)
     refused(lambda: kms.describe_key(KeyId="schlüssel"), "ValidationException")

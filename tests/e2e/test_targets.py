@@ -1,5 +1,6 @@
 """Commands, flags and environments in combination, judged by which of two clusters responded or changed."""
 
+import contextlib
 import dataclasses
 import itertools
 import json
@@ -14,9 +15,10 @@ from typing import Any
 
 import pytest
 
-from harness import clients, settings
+from harness import audit, clients, settings
 from harness.cluster import Cluster
 from harness.fixtures import serve
+from harness.guest import views
 
 REGION = settings.REGIONS[0]
 # A way to name a cluster, and the cluster. `a` is in the default directory.
@@ -47,8 +49,8 @@ class Site:
             return f'eval "$(meridian local env {self.flags("--data-dir")})"'
         return f"export {way}={shlex.quote(self.name(way))}"
 
-    def snapshots(self) -> int:
-        return sum(path.read_text().count("TriggerSnapshot") for path in self.cluster.data_dir.rglob("audit/*.jsonl"))
+    def transfers(self) -> int:
+        return sum(record["eventName"] == "TransferLeader" for record in audit.records(self.cluster))
 
     def is_failing(self) -> bool:
         kms: Any = clients.gateway(self.cluster, REGION)
@@ -61,7 +63,7 @@ class Site:
 
 def site_of(cluster: Cluster, operator: pathlib.Path) -> Site:
     shutil.copytree(cluster.data_dir / "pki", operator)
-    address = cluster.nodes(REGION)[0]["cluster"]
+    address = views(cluster)[REGION]["members"][0]["cluster"]
     (operator / "nodes.json").write_text(json.dumps([{"region": REGION, "role": "data", "nodes": [address]}]))
     return Site(cluster, operator, address, clients.gateway(cluster, REGION).create_key()["KeyMetadata"]["KeyId"])
 
@@ -73,9 +75,12 @@ def home(binary: pathlib.Path, tmp_path_factory: pytest.TempPathFactory) -> path
 
 @pytest.fixture(scope="module")
 def sites(home: pathlib.Path) -> Iterator[dict[str, Site]]:
-    for a in serve(Cluster(home / ".meridian/local", (REGION,), nodes=1)):
-        for b in serve(Cluster(home / "second", (REGION,), nodes=1)):
-            yield {"a": site_of(a, home / "operator-a"), "b": site_of(b, home / "operator-b")}
+    running = contextlib.contextmanager(serve)
+    with (
+        running(Cluster(home / ".meridian/local", (REGION,), nodes=1)) as a,
+        running(Cluster(home / "second", (REGION,), nodes=1)) as b,
+    ):
+        yield {"a": site_of(a, home / "operator-a"), "b": site_of(b, home / "operator-b")}
 
 
 def shell(cwd: pathlib.Path, *lines: str) -> subprocess.CompletedProcess[str]:
@@ -105,7 +110,7 @@ def expected_target(command: str, flag: Choice | None, steps: tuple[Choice, ...]
         "region status --json",
         "audit tail --event CreateKey --json",
         "key list",
-        "node snapshot",
+        "node transfer-leader 1",
     ],
 )
 def test_a_command_reaches_only_its_target(home: pathlib.Path, sites: dict[str, Site], command: str) -> None:
@@ -118,9 +123,9 @@ def test_a_command_reaches_only_its_target(home: pathlib.Path, sites: dict[str, 
         lines = [sites[name].setting(way) for way, name in steps]
         lines.append(f"meridian {command} {sites[flag[1]].flags(flag[0]) if flag else ''}")
         way, target = expected_target(command, flag, steps)
-        before = {name: site.snapshots() for name, site in sites.items()}
+        before = {name: site.transfers() for name, site in sites.items()}
         result = shell(home, *lines)
-        changed = {name for name, site in sites.items() if site.is_failing() or site.snapshots() > before[name]}
+        changed = {name for name, site in sites.items() if site.is_failing() or site.transfers() > before[name]}
         shown = {name for name, site in sites.items() if site.key in result.stdout or site.address in result.stdout}
         if command == "key list" and way != "--data-dir" and dict(steps).get("env") != target:
             assert (result.returncode, shown) == (1, set()) and "--endpoint-url" in result.stderr, result
@@ -140,13 +145,14 @@ def test_audit_files_are_those_of_the_target(home: pathlib.Path, sites: dict[str
 def test_the_variables_in_json_select_the_cluster_too(home: pathlib.Path, sites: dict[str, Site]) -> None:
     variables = json.loads(sites["b"].cluster.local("env", "--json").stdout)
     exports = [f"export {name}={shlex.quote(value)}" for name, value in variables.items()]
-    assert sites["b"].key in shell(home, sites["a"].setting("MERIDIAN_OPERATOR"), *exports, "meridian key list").stdout
+    result = shell(home, sites["a"].setting("MERIDIAN_OPERATOR"), *exports, "meridian region status --json")
+    assert sites["b"].address in result.stdout
 
 
 def test_a_failed_command_prints_only_its_reason(home: pathlib.Path, sites: dict[str, Site]) -> None:
     assert shell(home, "meridian local kill eu-west-9").stderr.count("meridian: ") == 1
     for flags in ("--operator x --data-dir y", "--operator ''", f"--operator x {sites['a'].flags('--admin')}"):
-        assert shell(home, f"meridian node snapshot {flags}").returncode == 2
+        assert shell(home, f"meridian node transfer-leader 1 {flags}").returncode == 2
 
 
 def test_another_cluster_can_be_started_after_a_selection(sites: dict[str, Site], tmp_path: pathlib.Path) -> None:

@@ -13,7 +13,7 @@ import re
 import pytest
 
 from harness import releases, settings
-from harness.clients import refused, wait_state
+from harness.clients import refused, wait_primary, wait_state
 from harness.cluster import wait_until
 from harness.key_stores import external
 from harness.load import Load
@@ -163,7 +163,7 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
         key = kms.create_key(Description=text)["KeyMetadata"]["KeyId"]
         return key, text, kms.encrypt(KeyId=key, Plaintext=text.encode())["CiphertextBlob"]
 
-    def replicate_and_rotate():
+    def replicate_rotate_and_move():
         kms = clients[len(shared) % len(clients)]
         metadata = kms.create_key(MultiRegion=True)["KeyMetadata"]
         key, text = metadata["KeyId"], os.urandom(8)
@@ -177,6 +177,8 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
 
         wait_until(rotated, f"{key} is rotated in {OTHER}")
         shared.append((other.encrypt(KeyId=key, Plaintext=text)["CiphertextBlob"], text))
+        kms.update_primary_region(KeyId=key, PrimaryRegion=OTHER)
+        wait_primary(other, key, OTHER)
 
     def roll(binary: pathlib.Path):
         """Every mix of the two releases serves the load, and agrees on changes between the Regions."""
@@ -188,7 +190,7 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
             # Every ordered pair of nodes, so from each release to the other.
             for leader in (1, 2, 3, 1, 3, 2, 1):
                 machines.operator("node", "transfer-leader", leader, "--in", REGION)
-            replicate_and_rotate()
+            replicate_rotate_and_move()
             wait_until(lambda: machines.operator("status", check=False).returncode == 0, "the mix is healthy")
             wait_until(lambda calls=calls: load.calls > calls + len(clients), "the load continues")
 
@@ -212,7 +214,7 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
         newest = known_levels(machines)[0]
         for region in (REGION, OTHER):
             assert levels(machines, "--confirm", region, region=region)["level"] == newest
-        replicate_and_rotate()
+        replicate_rotate_and_move()
     assert_nothing_is_lost()
 
     assert newest > level or release != LOWER_LEVEL_RELEASE

@@ -21,6 +21,8 @@ use super::{
 
 /// Messages that may wait for one peer.
 const QUEUE: usize = 64;
+/// A backlog that adds an eighth of a round trip to the next message.
+const CONGESTED: usize = IN_FLIGHT / 8;
 /// Messages on their way to one peer at a time; the replay window lets them overtake each other.
 /// Few of them with a long round trip would be a queue that never drains, in which every message is
 /// old: a satellite link takes a second and a half.
@@ -102,9 +104,9 @@ impl Outbox {
         self.link.is_down(to)
     }
 
-    /// Returns `true` while the queue to a Region is more than half full.
+    /// Returns `true` while several messages to a Region wait for their turn.
     pub(super) fn is_congested(&self, to: &Region) -> bool {
-        self.queue(to).capacity() < QUEUE / 2
+        QUEUE - self.queue(to).capacity() >= CONGESTED
     }
 
     /// Signs a message by the names in the state and queues it; nothing to a Region that an

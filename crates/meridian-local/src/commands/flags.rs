@@ -37,7 +37,8 @@ impl DirArgs {
     /// Returns the directory to start a cluster in. One that only `local env` has selected, and
     /// that `is_taken`, gives way to the default.
     pub fn dir_to_start(&self, is_taken: impl Fn(&DataDir) -> bool) -> Result<DataDir, Error> {
-        let (named, default) = (self.data_dir()?, DataDir::new(DEFAULT_DIR.as_ref())?);
+        let named = self.data_dir()?;
+        let default = DataDir::new(DEFAULT_DIR.as_ref())?;
         if !self.is_selection() || !is_taken(&named) || is_taken(&default) {
             return Ok(named);
         }

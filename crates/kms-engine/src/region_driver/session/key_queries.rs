@@ -99,8 +99,8 @@ impl Session {
         silence > SILENT_AFTER
     }
 
-    /// Sends a message once `compose` returns one. There is one for each new replica, so they leave
-    /// half of the queue to the protocol's messages about other keys.
+    /// Sends a message once `compose` returns one. There is one for each new replica, so they yield
+    /// to the protocol's messages about other keys.
     fn send_deferred(
         &mut self,
         to: Region,
