@@ -165,3 +165,11 @@ def test_another_cluster_can_be_started_after_a_selection(sites: dict[str, Site]
         assert json.loads(result.stdout)["endpoint"] == third.gateway()
     finally:
         third.end()
+
+
+def test_a_selection_alone_destroys_no_keys(sites: dict[str, Site], tmp_path: pathlib.Path) -> None:
+    b = sites["b"]
+    for command in ("down --wipe", "reset"):
+        result = shell(tmp_path, b.setting("env"), f"meridian local {command} --confirm {b.cluster.data_dir.name}")
+        assert result.returncode == 1 and "destroyed with --data-dir" in result.stderr
+    b.cluster.wait_ready()

@@ -180,6 +180,13 @@ pub enum ClusterError {
     /// A new cluster was to be made where one is.
     #[error("`{}` already holds a cluster: choose another --data-dir", .0.display())]
     HoldsCluster(PathBuf),
+    /// Only `local env` has named the cluster whose keys would be destroyed.
+    #[error(
+        "`meridian local env` has selected the cluster in `{}`; name the one whose keys are to be \
+         destroyed with --data-dir",
+        .0.display()
+    )]
+    OnlySelected(PathBuf),
     /// There is no cluster in the directory.
     #[error(
         "no local cluster in `{}`: run `meridian local up` there, or name its directory with \

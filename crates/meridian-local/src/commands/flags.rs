@@ -4,7 +4,10 @@ use clap::Args;
 use kms_os::say;
 use std::{env, path::PathBuf};
 
-use crate::{error::Error, layout::DataDir};
+use crate::{
+    error::{ClusterError, Error},
+    layout::DataDir,
+};
 
 /// Names the local cluster of a command without `--data-dir`.
 pub const DATA_DIR_VARIABLE: &str = "MERIDIAN_DATA_DIR";
@@ -50,6 +53,16 @@ impl DirArgs {
         Ok(default)
     }
 
+    /// Returns the cluster whose keys are to be destroyed. A script that was written for its own
+    /// default directory must not destroy what the shell has selected for another project.
+    pub(crate) fn dir_to_destroy(&self) -> Result<DataDir, Error> {
+        let named = self.data_dir()?;
+        match self.is_selection() && named.root() != DataDir::new(DEFAULT_DIR.as_ref())?.root() {
+            true => Err(ClusterError::OnlySelected(named.root().to_owned()).into()),
+            false => Ok(named),
+        }
+    }
+
     /// Returns the cluster for `local env`, and the value of [`DATA_DIR_VARIABLE`] that selects it.
     /// A cluster in the default directory replaces an earlier selection.
     pub(crate) fn select(&self) -> Result<(DataDir, String), Error> {
@@ -58,6 +71,11 @@ impl DirArgs {
             true => default,
             false => self.data_dir()?,
         };
+        if dir.root() != self.data_dir()?.root() {
+            eprintln!(
+                "meridian: using `{DEFAULT_DIR}`; for the selected cluster, add --data-dir \"${DATA_DIR_VARIABLE}\""
+            );
+        }
         let is_users_own = env::var_os(DATA_DIR_VARIABLE).as_deref()
             == Some(self.data_dir.as_os_str())
             && !self.is_selection();
@@ -77,7 +95,7 @@ impl DirArgs {
 #[derive(Debug, Args)]
 pub(crate) struct OutputArgs {
     #[command(flatten)]
-    dir: DirArgs,
+    pub(crate) dir: DirArgs,
     /// Print JSON.
     #[arg(long)]
     json: bool,

@@ -44,7 +44,11 @@ pub struct DownArgs {
 /// Stops the cluster and waits until nothing runs; with `--wipe` it is deleted. Not running is no
 /// error.
 pub(super) async fn down(args: &DownArgs) -> Result<(), Error> {
-    let dir = args.dir.data_dir()?;
+    let dir = if args.wipe {
+        args.dir.dir_to_destroy()?
+    } else {
+        args.dir.data_dir()?
+    };
     let cluster = Cluster::open(&dir)?;
     let was_running = is_supervised(&dir);
     if args.wipe {

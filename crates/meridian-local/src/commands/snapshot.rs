@@ -37,7 +37,7 @@ pub(super) async fn save(args: &SnapshotArgs) -> Result<(), Error> {
 }
 
 pub(super) async fn reset(args: &ResetArgs) -> Result<(), Error> {
-    let dir = args.output.data_dir()?;
+    let dir = args.output.dir.dir_to_destroy()?;
     args.confirm.of_or_assumed(&Cost {
         losses: vec!["every key and every change since the snapshot is discarded".to_owned()],
         name: dir.name(),

@@ -6,10 +6,12 @@
 
 use kms_engine::decide::Decider;
 use kms_ops::{Request, Response};
-use kms_state::State;
+use kms_state::{Level, State};
 use kms_types::{KeyId, KeyRef};
 use std::time::Duration;
 
+/// For the proposal to arrive, if the majority did not include this Region.
+const PROPOSAL_WAIT: Duration = Duration::from_millis(100);
 /// For the news that an accepted proposal is committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
@@ -39,11 +41,18 @@ fn absent_replica(request: &Request, view: &State) -> Option<KeyId> {
         KeyRef::Arn(arn) if Some(&arn.region) == view.region() => arn.key,
         _ => return None,
     };
-    (view.key(&key).is_none() && is_proposed_member(view, key)).then_some(key)
+    let is_upgrading = key.is_multi_region() && view.level() < Level::SUCCESSOR_POLICY;
+    (view.key(&key).is_none() && (is_upgrading || is_proposed_member(view, key))).then_some(key)
 }
 
 async fn view_with(decider: &Decider, key: KeyId) -> Option<State> {
     let exists = |state: &State| state.key(&key).is_some();
+    let is_expected = |state: &State| exists(state) || is_proposed_member(state, key);
+    decider
+        .group
+        .wait_until(is_expected, PROPOSAL_WAIT)
+        .await
+        .ok()?;
     decider.group.wait_until(exists, COMMIT_WAIT).await.ok()?;
     decider.view().await.ok()
 }
