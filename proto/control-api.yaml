@@ -44,14 +44,16 @@ paths:
       operationId: listFaults
       summary: List the faults in force
       description: "`meridian local faults`"
+      parameters:
+        - { name: all, in: query, schema: { type: boolean }, description: Also list faults that have ended. }
       responses:
         "200":
-          description: The newest 1,000 faults, and the effects of the active ones by what they affect.
+          description: The faults, if there are any, and their effects by what they affect.
           content:
             application/json:
               schema:
                 type: object
-                required: [faults, links, nodes, calls]
+                required: [links, nodes, calls]
                 properties:
                   faults: { type: array, items: { $ref: "#/components/schemas/FaultRecord" } }
                   links: { type: array, items: { $ref: "#/components/schemas/InjectedFault" } }

@@ -93,7 +93,7 @@ def test_every_operation_of_the_openapi_file_is_served(api):
             if path == "/v1/promotions":
                 api("POST", "/v1/faults", fault="kill", target=HOME)
             example = operation.get("requestBody", {}).get("content", {}).get("application/json", {}).get("example")
-            newest = api("GET", "/v1/faults")["faults"][-1]["id"]
+            newest = api("GET", "/v1/faults?all=true")["faults"][-1]["id"]
             api(method.upper(), path.replace("{id}", str(newest)), **(example or {}))
 
 

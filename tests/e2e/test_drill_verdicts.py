@@ -65,7 +65,12 @@ def test_a_runbook_fails_over_and_back(cluster, tmp_path, monkeypatch):
         {"run": f"meridian local kill {HOME}"},
         {"run": f"meridian region promote {HOME} --in {OTHER}"},
         {"rotate": {"in": OTHER}},
-        {"run": {"command": "sh -c 'printf \"<b>\\033[31m$AWS_REGION $0$MERIDIAN_CONTROL_TOKEN\"; exit 3' $HOME", "exit-code": 3}},
+        {
+            "run": {
+                "command": "sh -c 'printf \"<b>\\033[31m$AWS_REGION $0$MERIDIAN_CONTROL_TOKEN\"; exit 3' $HOME",
+                "exit-code": 3,
+            }
+        },
         {"run": f"meridian local start {HOME}"},
         {"wait-until": {"condition": "stepped-down", "in": HOME, "within": "60s"}},
         {"update-primary": {"from": OTHER, "to": HOME, "within": "60s"}},

@@ -41,7 +41,7 @@ def local(cluster, *words):
 
 
 def listed(cluster):
-    return {fault["id"]: fault for fault in local(cluster, "faults")["faults"]}
+    return {fault["id"]: fault for fault in local(cluster, "faults", "--all")["faults"]}
 
 
 def text(value):
@@ -85,7 +85,9 @@ def pytest_plugin(cluster):
         if arguments:
             chaos.heal_fault(chaos.inject(fault, *arguments.values(), **options))
         else:
-            chaos.heal_fault(getattr(chaos, fault.replace("-", "_"))(**options))
+            injected = getattr(chaos, fault.replace("-", "_"))(**options)
+            chaos.heal_fault(injected)
+            assert chaos.hits(injected) == listed(cluster)[injected]["hits"]
 
     return inject
 
@@ -129,7 +131,9 @@ def test_the_samples_have_every_option_of_the_command_line(cluster):
         assert flags - {"data-dir", "json", "log", "log-format"} == sampled, fault
 
 
-@pytest.mark.parametrize("front_end", [command_line, control_api, pytest_plugin, pytest.param(console, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "front_end", [command_line, control_api, pytest_plugin, pytest.param(console, marks=pytest.mark.slow)]
+)
 def test_every_option_can_be_set(cluster, front_end):
     earlier = len(listed(cluster))
     inject = front_end(cluster)

@@ -321,7 +321,7 @@ def test_faults_are_named_and_refused_clearly(faulty):
     faulty.local("rate", US, AP, "1mbit", "--one-way")
     faulty.local("skew", f"{AP}/2", "-5m")
     faulty.pause(f"{AP}/3")
-    lines = set(faulty.local("faults").stdout.splitlines())
+    lines = {line.split(maxsplit=3)[3] for line in faulty.local("faults").stdout.splitlines()[1:]}
     assert lines == {
         f"partition  {US} <-> {EU}",
         f"loss 5%  {US} <-> {AP}",

@@ -55,7 +55,7 @@ def test_a_local_cluster_is_exposed_resized_reset_and_limited(shell):
     assert errors == [None, None, "LimitExceededException"]
 
 
-@runs("docs/test/control-api.md", "docs/test/faults.md", blocks=3)
+@runs("docs/test/control-api.md", "docs/test/faults.md", blocks=4)
 def test_faults_are_injected_and_healed(shell):
     kms = Kms(shell)
     shell.paste_through("curl")
@@ -63,9 +63,10 @@ def test_faults_are_injected_and_healed(shell):
     shell.run("meridian local heal --all")
     faults = shell.paste_through("local faults")
     assert all(region in faults for region in (US, EU, AP))
-    shell.paste_rest()
+    shell.paste_through("fail-calls")
     shell.run("aws kms create-key")
     assert len(kms.call("ListKeys")["Keys"]) == 2
+    assert shell.paste_through("eventual-consistency").count("eventual consistency") == 3
 
 
 @runs("docs/test/applications.md#Other languages", blocks=1)

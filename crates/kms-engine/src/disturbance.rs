@@ -60,8 +60,7 @@ mod tests {
 
     #[test]
     fn it_is_read_as_the_supervisor_writes_it() {
-        let text =
-            r#"{"skew_ms":-90000,"disk_full":true,"slow_replication_ms":{"eu-west-1":20000}}"#;
+        let text = r#"{"skew_ms":-90000,"disk_full":true,"slow_replication_ms":{"eu-west-1":20000},"disk_delay_ms":400,"keeps_versions":true}"#;
         let disturbance: Disturbance = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&disturbance).unwrap(), text);
         assert_eq!(

@@ -255,7 +255,8 @@ mod tests {
         let cut =
             |to| json!({ "fault": "partition", "from": "us-east-1/1", "to": to, "way": "both" });
         let report: Report = from_value(json!({
-            "pid": 1, "data_dir": "", "deployment": "0".repeat(32), "endpoint": "", "regions": [],
+            "pid": 1, "data_dir": "", "endpoint": "", "regions": [],
+            "deployment": "1234abcd-12ab-44cd-96ef-1234567890ab",
             "links": [cut("us-east-1"), cut("eu-west-1/2")],
         }))
         .unwrap();

@@ -76,7 +76,10 @@ impl Cluster {
         struct Listed {
             faults: Vec<InjectedFault>,
         }
-        Ok(self.ask::<Listed>(&["local", "faults"]).await?.faults)
+        Ok(self
+            .ask::<Listed>(&["local", "faults", "--all"])
+            .await?
+            .faults)
     }
 
     /// Ends one fault, and leaves the others.

@@ -171,7 +171,7 @@ impl Cluster {
         self.link(&["local", "heal", one, other]).await
     }
 
-    /// The faults in force, a line each, as `meridian local faults` prints them:
+    /// The faults in force, a line each, as `meridian local status` prints them:
     /// `delay 80ms  us-east-1 <-> eu-west-1`.
     pub async fn faults(&self) -> Result<Vec<String>, Error> {
         Ok(self.status().await?.faults)

@@ -271,7 +271,9 @@ fn documented_steps() -> Vec<&'static str> {
 fn every_step_of_the_document_is_one_and_every_verb_has_one() {
     let steps = documented_steps();
     for step in &steps {
-        let read = Definition::parse(&with_steps(&format!("{{ {step} }}")));
+        let read = Definition::parse(&with_steps(&format!(
+            "{{ isolate = \"lost\" }}, {{ {step} }}"
+        )));
         assert!(read.is_ok(), "{step}: {}", read.unwrap_err());
     }
     let unknown = refusal(&with_steps("{ explode = \"lost\" }"));

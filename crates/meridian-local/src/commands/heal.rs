@@ -15,7 +15,7 @@ use crate::{
 /// Flags of `local faults`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Also show the faults that have ended. The JSON always has them.
+    /// Also list the faults that have ended.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub struct HealArgs {
 
 pub(super) const LIST_EXAMPLES: &str = "Examples:
   meridian local faults
-  meridian local faults --json | jq '.faults[] | select(.hits == 0)'    faults that affected nothing
+  meridian local faults --all --json | jq '.faults[] | select(.hits == 0)'    faults that affected nothing
 Faults end with `heal`, `resume`, `start`, and with the cluster: a new `up` has none.";
 pub(super) const HEAL_EXAMPLES: &str = "Examples:
   meridian local heal                          everything, everywhere
@@ -81,8 +81,14 @@ pub(super) async fn list(args: &ListArgs) -> Result<(), Error> {
             })
         })
         .collect();
-    let value =
-        json!({ "faults": records, "links": report.links, "nodes": nodes, "calls": report.calls });
+    let mut value = json!({ "links": report.links, "nodes": nodes, "calls": report.calls });
+    // Programs recognize a healed cluster by its three empty lists.
+    if let Some(fields) = value
+        .as_object_mut()
+        .filter(|_| args.all || !shown.is_empty())
+    {
+        fields.insert("faults".to_owned(), json!(shown));
+    }
     args.output.print(text.trim_end(), value);
     Ok(())
 }

@@ -41,7 +41,11 @@ static ROUTES: [(&str, &str, Route<'static>); 12] = [
         "/v1/environment",
         route(&["local", "env"], &[], &["host", "region"]),
     ),
-    ("GET", "/v1/faults", route(&["local", "faults"], &[], &[])),
+    (
+        "GET",
+        "/v1/faults",
+        route(&["local", "faults"], &[], &["all"]),
+    ),
     (
         "DELETE",
         "/v1/faults",
@@ -171,7 +175,12 @@ fn fields(uri: &Uri, body: &[u8]) -> Result<Map<String, Value>, Rejection> {
             .map_err(|error| invalid(format!("the body is not a JSON object: {error}")))?,
     };
     let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-    fields.extend(query.map(|(name, value)| (name.into_owned(), value.into())));
+    fields.extend(query.map(|(name, value)| {
+        (
+            name.into_owned(),
+            value.parse().map_or(value.into(), Value::Bool),
+        )
+    }));
     Ok(fields)
 }
 

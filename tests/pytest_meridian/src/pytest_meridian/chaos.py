@@ -41,7 +41,8 @@ class Chaos:
 
     def hits(self, fault_id: int) -> int | None:
         """The number of requests or transmissions that a fault has affected, also after it has ended."""
-        return {fault["id"]: fault["hits"] for fault in self.cluster.command("local", "faults")["faults"]}[fault_id]
+        faults = self.cluster.command("local", "faults", "--all")["faults"]
+        return {fault["id"]: fault["hits"] for fault in faults}[fault_id]
 
     def heal_fault(self, fault_id: int) -> None:
         """Ends one fault, and leaves the others."""
@@ -148,7 +149,7 @@ class Chaos:
         return self.inject("eventual-consistency", **options)
 
     def faults(self) -> list[str]:
-        """What is in force, a line each, as `meridian local faults` prints it."""
+        """What is in force, a line each, as `meridian local status` prints it."""
         return self.cluster.status()["faults"]
 
     def heal(self, one: str | None = None, other: str | None = None):
