@@ -69,15 +69,17 @@ CASES = {
             "the fault `{}` affects a request",
         ],
         [
+            {"run": "touch broken"},
             {"try-change": {"in": HOME}},
             {"fail-calls": {"silence": True, "operation": "Sign"}},
             *({"kill": it} for it in settings.REGIONS),
             {"wait-until": {"condition": "noticed", "in": HOME, "within": "30s"}},
             HOLD,
             {"check": "now"},
+            {"run": "rm broken"},
         ],
         tables={"targets": ALL_TARGETS},
-        flags=("--probe-command", f"{settings.BINARY} status --data-dir data"),
+        flags=("--probe-command", "test ! -e broken"),
     ),
     "lost-data": Case(
         [

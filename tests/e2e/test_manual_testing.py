@@ -63,10 +63,10 @@ def test_faults_are_injected_and_healed(shell):
     shell.run("meridian local heal --all")
     faults = shell.paste_through("local faults")
     assert all(region in faults for region in (US, EU, AP))
-    shell.paste_through("fail-calls")
+    shell.paste_through("--disconnect")
     shell.run("aws kms create-key")
     assert len(kms.call("ListKeys")["Keys"]) == 2
-    assert shell.paste_through("eventual-consistency").count("eventual consistency") == 3
+    assert shell.paste_rest().count("eventual consistency") == 3
 
 
 @runs("docs/test/applications.md#Other languages", blocks=1)

@@ -314,7 +314,7 @@ def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_pat
     s3.put_object(**where, Body=b"x")
     flags = ["--use-running", "--data-dir", cloud.cluster.data_dir, "--json", "--store", tmp_path / "store"]
     flags += ["--probe", s3.generate_presigned_url("get_object", where)]
-    for service, failed_checks in (("sqs", 0), ("S3", 1)):
+    for service, outcome, says in (("sqs", "inconclusive", "affects a request"), ("S3", "failed", "app errors")):
         (tmp_path / "drill.toml").write_text(f"""
             version = 1
             name = "throttled"
@@ -329,9 +329,10 @@ def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_pat
         """)
         env = programs.environment(tmp_path)
         result = meridian("drill", "run", tmp_path / "drill.toml", *flags, env=env, check=False, timeout_s=280)
-        assert result.returncode == failed_checks, result.stdout + result.stderr
-        failed = [it["name"] for it in json.loads(result.stdout)["checks"] if not it["held"]]
-        assert len(failed) == failed_checks and all("app" in name for name in failed), failed
+        assert result.returncode == 1, result.stdout + result.stderr
+        report = json.loads(result.stdout)
+        [check] = [it for it in report["checks"] if not it["held"]]
+        assert says in check["name"] and (report["outcome"] == outcome or report["stalls"]), check
 
 
 @pytest.mark.slow
