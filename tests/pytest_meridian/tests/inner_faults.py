@@ -4,6 +4,7 @@ test_plugin.py in a pytest of its own. Times are lower bounds, which a busy mach
 import time
 
 import pytest
+from botocore.exceptions import ClientError
 from botocore.exceptions import BotoCoreError, ClientError
 from pytest_meridian import ClusterError, wait_until
 
@@ -64,7 +65,7 @@ def test_rate(costs, kms_chaos):
     costs(60, lambda: [kms_chaos.rate(US, other, 200_000) for other in (EU, AP)], *both("rate 200kbit"))
 
 
-def test_loss(agreement, kms_client, kms_chaos):
+def test_loss(agreement, kms_chaos):
     wait_until(lambda: agreement() < 200, "an agreement takes less than a retransmission time-out")
     for other in (EU, AP):
         kms_chaos.loss(US, other, 40.5)
@@ -73,8 +74,10 @@ def test_loss(agreement, kms_client, kms_chaos):
     def is_delayed():
         try:
             return agreement() >= 200
-        except kms_client(US).exceptions.DependencyTimeoutException:
+        except ClientError as error:
             # Each further loss of a segment doubles its time-out, so some agreements miss their deadline.
+            # The SDK's retry may then find the replica.
+            assert error.response["Error"]["Code"] in ("DependencyTimeoutException", "AlreadyExistsException")
             return True
 
     wait_until(is_delayed, "an agreement meets a retransmission time-out")
