@@ -92,6 +92,7 @@ pub struct FailCallsOptions<R: RegionName> {
 }
 
 /// The options of `eventual-consistency`.
+// The selecting fields are repeated, because serde cannot both flatten and list unknown keys.
 #[derive(Debug, Clone, Args, Deserialize)]
 #[serde(deny_unknown_fields, bound = "")]
 pub struct ConsistencyOptions<R: RegionName> {
