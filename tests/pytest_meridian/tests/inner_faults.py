@@ -4,7 +4,6 @@ test_plugin.py in a pytest of its own. Times are lower bounds, which a busy mach
 import time
 
 import pytest
-from botocore.exceptions import ClientError
 from botocore.exceptions import BotoCoreError, ClientError
 from pytest_meridian import ClusterError, wait_until
 
