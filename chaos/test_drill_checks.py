@@ -197,7 +197,7 @@ def lying_proxy(cluster, lie):
 def test_every_check_in_the_source_has_a_case():
     sources = (settings.ROOT / "crates" / "meridian-drill" / "src").rglob("*.rs")
     code = "".join(path.read_text().partition("mod tests {")[0] for path in sources if path.stem != "tests")
-    start = r"(?:checks\s*\.(?:add|none)\(|Check::new\(|let (?:name|promise) =)\s*(?:format!\(\s*)?"
+    start = r"(?:checks\s*\.(?:add|none)\(|Check::(?:new|none)\(|let (?:name|promise) =)\s*(?:format!\(\s*)?"
     names = set(re.findall(start + r'"([^"]* [^"]* [^"]*)"', code))
     assert len(names) > 20
     assert names - ELSEWHERE - {name for case in CASES.values() for name in case.fails} == set()

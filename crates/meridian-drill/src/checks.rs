@@ -33,6 +33,14 @@ impl Check {
         }
     }
 
+    /// Returns a check that holds if `problems` is empty.
+    pub fn none(name: impl Into<String>, problems: &[String], fine: impl Into<String>) -> Self {
+        match problems {
+            [] => Self::new(name, true, fine),
+            _ => Self::new(name, false, problems.join("; ")),
+        }
+    }
+
     /// Returns a check that could not be made.
     pub fn inconclusive(name: impl Into<String>, detail: impl Into<String>) -> Self {
         Self {
@@ -69,12 +77,7 @@ impl Checks {
 
     /// Adds a check that holds if `problems` is empty.
     pub fn none(&mut self, name: impl Into<String>, problems: &[String], fine: impl Into<String>) {
-        let detail = if problems.is_empty() {
-            fine.into()
-        } else {
-            problems.join("; ")
-        };
-        self.add(name, problems.is_empty(), detail);
+        self.0.push(Check::none(name, problems, fine));
     }
 
     /// Adds checks that were judged elsewhere.

@@ -225,7 +225,7 @@ pub enum StepError {
         state: &'static str,
     },
     /// No disk is full that could be freed.
-    #[error("no disk of `{0}` is full")]
+    #[error("no disk of `{0}` is full, slow or hung")]
     NoFullDisk(Aim),
     /// Both sides of a fault are the same nodes.
     #[error("`{a}` and `{b}` are the same: there is no link between them")]

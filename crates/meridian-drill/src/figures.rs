@@ -49,6 +49,8 @@ pub struct Rpo {
     pub acknowledged: usize,
     /// Changes without an answer, which may or may not hold.
     pub unknown: usize,
+    /// Changes that a check could not read, because the machine stalled.
+    pub unread: usize,
     /// Changes that the service refused.
     pub refused: u64,
     /// On-demand rotations that were acknowledged and not complete when the first fault began.
@@ -318,7 +320,9 @@ pub fn measures(seen: &Seen<'_>, targets: &Targets) -> Vec<Measure> {
                 .map(|worst| standstill(CONTROL_RTO, phase, worst).with_target(changes));
             calls.into_iter().chain(changes).chain(steps(phase))
         });
-    all.filter(|measure| measure.value.is_some() || measure.target.is_some() || is_rto(measure))
+    // With unread changes, the RPO is only a lower bound. That can miss a target, but not reach it.
+    all.filter(|it| it.name != RPO || rpo.unread == 0 || it.reached == Some(false))
+        .filter(|measure| measure.value.is_some() || measure.target.is_some() || is_rto(measure))
         .collect()
 }
 
@@ -530,5 +534,29 @@ mod tests {
             keep_longest(&mut kept, stretch(to_ms));
         }
         assert_eq!(kept, Some(stretch(50)));
+    }
+
+    #[test]
+    fn no_rpo_is_reported_if_changes_could_not_be_read() {
+        for unread in [0, 1] {
+            let seen = Seen {
+                stretches: &Stretches::default(),
+                disturbances: &[],
+                waited_ms: [None; 2],
+                rpo: &Rpo {
+                    unread,
+                    ..Rpo::default()
+                },
+                counts: &Counts::default(),
+            };
+            let all = measures(
+                &seen,
+                &Targets {
+                    rpo: Some(0),
+                    ..Targets::default()
+                },
+            );
+            assert_eq!(all.iter().any(|it| it.name == RPO), unread == 0);
+        }
     }
 }

@@ -5,7 +5,11 @@ use kms_os::table::{
     Table,
 };
 use serde::Serialize;
-use std::{collections::BTreeMap, fmt::Write, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    time::Duration,
+};
 
 use crate::{latency::percentile, report::Report};
 
@@ -16,6 +20,7 @@ pub struct Series {
     first_seed: u64,
     wanted: u32,
     runs: Vec<OneRun>,
+    not_judged: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -42,6 +47,8 @@ pub struct Summary {
     pub runs: usize,
     /// Runs in which every check held.
     pub passed: usize,
+    /// The targets that some run did not judge, because it was shortened.
+    pub not_judged: BTreeSet<String>,
     /// Seed of the first run; the others count up.
     pub first_seed: u64,
     /// Seeds of the runs that failed.
@@ -94,11 +101,13 @@ impl Series {
             first_seed,
             wanted,
             runs: Vec::new(),
+            not_judged: BTreeSet::new(),
         }
     }
 
     /// One more.
     pub fn add(&mut self, report: &Report, took: Duration) {
+        self.not_judged.extend(report.not_judged.iter().cloned());
         self.runs.push(OneRun {
             seed: report.seed,
             passed: report.passed,
@@ -140,6 +149,7 @@ impl Series {
             wanted: self.wanted,
             runs: runs.len(),
             passed: runs.iter().filter(|run| run.passed).count(),
+            not_judged: self.not_judged.clone(),
             first_seed: self.first_seed,
             failed_seeds: runs
                 .iter()
@@ -195,6 +205,12 @@ impl Series {
             "\n  {ciphertexts} ciphertexts, {decrypts} decrypts in the checks, {undecryptable} \
              undecryptable\n  {acknowledged} acknowledged changes, {missing} missing"
         );
+        for name in &self.not_judged {
+            let _ = writeln!(
+                text,
+                "  not judged, because the drill was shortened: {name}"
+            );
+        }
         for seed in &summary.failed_seeds {
             let _ = writeln!(text, "  not passed with seed {seed}");
         }
@@ -220,5 +236,15 @@ mod tests {
             (3, 10, 20, 30, 30)
         );
         assert_eq!(spread(Vec::new()), None);
+    }
+
+    #[test]
+    fn the_summary_names_the_targets_that_were_not_judged() {
+        let mut report = crate::html::tests::report();
+        report.not_judged.push("failed calls".into());
+        let mut series = Series::new("ours", 1, 1);
+        series.add(&report, Duration::ZERO);
+        assert!(series.summary().not_judged.contains("failed calls"));
+        assert!(series.text().contains("shortened: failed calls"));
     }
 }

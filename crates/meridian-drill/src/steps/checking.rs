@@ -43,15 +43,10 @@ impl Context<'_> {
             "{} ciphertexts, {} decrypts",
             found.ciphertexts, found.decrypts
         );
-        let detail = if found.failed == 0 {
-            fine
-        } else {
-            found.failures.join("; ")
-        };
-        let check = Check::new(
+        let check = Check::none(
             format!("every ciphertext opens in every live Region {name}"),
-            found.failed == 0,
-            detail,
+            &found.failures,
+            fine,
         );
         // A refusal or a wrong plaintext is a failure on any machine.
         let overrun =
@@ -61,15 +56,10 @@ impl Context<'_> {
         self.findings.checks.extend([check]);
         let mut missing = self.changes.missing(&live, &self.faults.cut()).await;
         let words: Vec<String> = missing.iter().map(in_words).collect();
-        let detail = if words.is_empty() {
-            "nothing is missing".to_owned()
-        } else {
-            words.join("; ")
-        };
-        let check = Check::new(
+        let check = Check::none(
             format!("no acknowledged change is missing {name}"),
-            missing.is_empty(),
-            detail,
+            &words,
+            "nothing is missing",
         );
         let overrun = missing
             .iter()
@@ -78,6 +68,7 @@ impl Context<'_> {
         let check = check.unless_stalled(overrun, &self.observer.stalls());
         if check.outcome == Verdict::Inconclusive {
             // They are not known to be lost, so they are not part of the RPO.
+            self.findings.rpo.unread += missing.len();
             missing.clear();
         }
         self.findings.checks.extend([check]);
