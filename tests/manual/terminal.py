@@ -16,7 +16,9 @@ def main(command: str, lines: list[str]) -> int:
     while output := read(terminal):
         os.write(sys.stdout.fileno(), output)
         screen += output
-        if lines and screen.endswith(b": "):
+        # A message may arrive in pieces, of which one ends like a prompt.
+        is_message = screen.rpartition(b"\n")[2].startswith(b"meridian: ")
+        if lines and screen.endswith(b": ") and not is_message:
             # A passphrase prompt discards input until it has turned the echo off.
             while b"passphrase" in screen.lower() and termios.tcgetattr(terminal)[3] & termios.ECHO:
                 time.sleep(0.01)
