@@ -114,6 +114,9 @@ class Deployment(Kms):
         self.shell.run("meridian region found")
         for region, node in self.jobs:
             self.wait_ready(region, node)
+        # The identity key is replicated seconds later. Until then, the identity home cannot move.
+        for region in {region for region, _ in self.jobs} - {WITNESS, US}:
+            self.shell.wait_for(f"""meridian region registers --in {region} --json | grep '"{region}"'""")
         return self
 
     def endpoint(self, region: str) -> str:
