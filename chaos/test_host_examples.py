@@ -68,6 +68,14 @@ def test_a_leader_that_loses_large_packets_hands_over(site, judge):
     eventually(lambda: judge.check_service(site.others(leader)))
 
 
+@pytest.mark.full
+def test_a_former_leader_is_not_ready_on_the_strength_of_its_leadership(site, judge):
+    leader = site.leader()
+    cut(site, leader, site.others(leader), "tcp sport 9101 meta length > 1200")
+    eventually(lambda: assert_status(site, "degraded", f"a probe of node {site.nodes.index(leader) + 1} failed"))
+    eventually(lambda: judge.check_service(site.others(leader)), 5)
+
+
 def test_a_leader_that_cannot_reach_other_regions_hands_over_and_stays_ready(site, judge):
     leader = site.leader()
     cut(site, leader, [site.remote, site.witness])

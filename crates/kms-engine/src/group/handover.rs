@@ -78,10 +78,13 @@ pub async fn run_handover(group: Group) {
 async fn find_successor(group: &Group) -> (NodeId, HandoverReason) {
     let mut better_since = BTreeMap::new();
     let mut checked_at = Instant::now();
+    let mut served_all = false;
     loop {
         sleep(CHECK_INTERVAL).await;
+        let has_lost_one =
+            std::mem::replace(&mut served_all, group.serves_all_voters()) && !served_all;
         if better_since.is_empty() && group.storage_fault().is_none() {
-            if checked_at.elapsed() < PROBE_INTERVAL {
+            if checked_at.elapsed() < PROBE_INTERVAL && !has_lost_one {
                 continue;
             }
             checked_at = Instant::now();

@@ -17,7 +17,10 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
 
 /// The time between probes while they succeed.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,6 +32,9 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const ECHO_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Outlasts an election and two failed probes.
 const MAX_EVIDENCE_AGE: Duration = Duration::from_secs(12);
+/// How long a leader's evidence outlasts its leadership. It says nothing about the links that a
+/// follower needs, and those may be why it has handed over.
+const FORMER_LEADER_GRACE: Duration = Duration::from_secs(4);
 
 /// A log that requests need, and what is wrong with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +45,11 @@ pub struct StorageFault {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ProbeResults(Mutex<Results>);
+pub(super) struct ProbeResults {
+    results: Mutex<Results>,
+    /// Starts the next read probe early.
+    due: Notify,
+}
 
 #[derive(Debug, Default)]
 struct Results {
@@ -51,7 +61,22 @@ struct Results {
 
 /// Runs until it is dropped.
 pub async fn run_probes(group: Group) {
-    tokio::join!(probe_reads(&group), probe_idle_storage(&group));
+    tokio::join!(
+        probe_reads(&group),
+        probe_idle_storage(&group),
+        age_evidence_of_leader(&group)
+    );
+}
+
+async fn age_evidence_of_leader(group: &Group) {
+    loop {
+        group.until_leader().await;
+        group.until_not_leader().await;
+        let aged = Instant::now().checked_sub(MAX_EVIDENCE_AGE - FORMER_LEADER_GRACE);
+        let confirmed_at = group.probe_results().confirmed_at;
+        group.probe_results().confirmed_at = confirmed_at.min(aged);
+        group.probes.due.notify_one();
+    }
 }
 
 async fn probe_reads(group: &Group) {
@@ -69,7 +94,7 @@ async fn probe_reads(group: &Group) {
         if result.is_ok() {
             group.probe_results().confirmed_at = Some(Instant::now());
             (kind, pause) = (ProbeKind::Read, RETRY_PAUSE);
-            sleep(PROBE_INTERVAL).await;
+            let _ = timeout(PROBE_INTERVAL, group.probes.due.notified()).await;
         } else {
             group.core.pause(pause).await;
             (kind, pause) = (ProbeKind::ReadAgain, (pause * 2).min(RETRY_INTERVAL));
@@ -254,6 +279,9 @@ impl Group {
     }
 
     fn probe_results(&self) -> MutexGuard<'_, Results> {
-        self.probes.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.probes
+            .results
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
