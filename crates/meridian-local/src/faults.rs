@@ -115,7 +115,7 @@ async fn target_nodes(
     Ok(target.resolve(cluster, leader)?)
 }
 
-/// Starts or resumes every node, and returns when all serve.
+/// Starts or resumes every node, and returns when all serve that are still members.
 pub async fn start_all(dir: &DataDir, wait: Duration) -> Result<(), Error> {
     let nodes = Cluster::open(dir)?.nodes().map(|(key, _)| key).collect();
     control::request(
@@ -127,8 +127,18 @@ pub async fn start_all(dir: &DataDir, wait: Duration) -> Result<(), Error> {
     )
     .await?;
     let until = Instant::now() + wait;
+    let mut asked_at = Instant::now();
     loop {
-        match readiness(dir, &control::report(dir).await?, until, wait) {
+        let mut report = control::report(dir).await?;
+        if asked_at.elapsed() > Duration::from_secs(1) {
+            asked_at = Instant::now();
+            let status = crate::status::collect(dir, &report).await?;
+            for (region, status) in report.regions.iter_mut().zip(status.regions) {
+                let is_member = |id| status.leader.is_none() || status.members.contains(&id);
+                region.nodes.retain(|node| is_member(node.id));
+            }
+        }
+        match readiness(dir, &report, until, wait) {
             Some(result) => return result,
             None => tokio::time::sleep(Duration::from_millis(10)).await,
         }
