@@ -42,6 +42,7 @@ pub fn raft_config(region: &str, tuning: Tuning) -> Result<Config, ConfigError> 
     Config {
         cluster_name: region.to_owned(),
         enable_tick: false,
+        enable_elect: false,
         heartbeat_interval: APPEND_LIMIT_MS,
         election_timeout_min: VOTE_LIMIT_MS,
         election_timeout_max: VOTE_LIMIT_MS + 1,
@@ -69,7 +70,7 @@ mod tests {
     #[test]
     fn defaults_are_valid() {
         let config = raft_config("us-east-1", Tuning::default()).unwrap();
-        assert!(!config.enable_tick);
+        assert!(!config.enable_tick && !config.enable_elect);
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.enable_leader_restore, Some(false));
     }

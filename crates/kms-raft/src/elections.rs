@@ -11,7 +11,7 @@ use kms_os::write_monitor::WriteFault;
 use openraft::{
     Instant as _, ServerState,
     async_runtime::WatchReceiver,
-    error::{Fatal, RaftError},
+    errors::{Fatal, RaftError},
     raft::TransferLeaderRequest,
 };
 use std::{
@@ -94,15 +94,18 @@ impl Elections {
         // A node that cannot store entries must not look like part of a working quorum.
         let is_confirmed =
             self.positions.confirms(&request) && self.positions.log_writes().fault.is_none();
+        let last = request.entries.last().map(|entry| entry.log_id);
+        let last = last.or(request.prev_log_id);
         let appended = self.raft.append_entries(request);
         // openraft responds only after all earlier entries are flushed. On a slow disk, that would
         // delay every read, and the next heartbeat.
-        let response = match is_confirmed {
+        let result = match is_confirmed {
             true => timeout(HEARTBEAT_FLUSH_WAIT, appended)
                 .await
-                .unwrap_or(Ok(AppendResponse::Success))?,
+                .unwrap_or(Ok(Ok(last)))?,
             false => appended.await?,
         };
+        let response = AppendResponse::from_result(result, last);
         if !matches!(response, AppendResponse::HigherVote(_)) {
             self.positions.followed();
         }
@@ -124,11 +127,11 @@ impl Elections {
     pub async fn vote(&self, mut request: VoteRequest) -> Result<VoteResponse, NotServed> {
         self.check_log()?;
         let (refusal, has_leader) = self.refusal().await?;
-        if !request.leadership_transfer && has_leader {
+        if request.leadership_transfer_from.is_none() && has_leader {
             return Ok(refusal);
         }
-        // The flag's only effect is that openraft skips its own lease.
-        request.leadership_transfer = true;
+        // The only effect is that openraft skips its own lease, unless the vote changes meanwhile.
+        request.leadership_transfer_from = Some(refusal.vote);
         Ok(self.raft.vote(request).await?)
     }
 

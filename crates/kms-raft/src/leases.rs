@@ -112,7 +112,7 @@ impl Leases {
     /// True when every entry that follows on a state with these members needs a follower's
     /// acknowledgement. A lone voter commits without any, so that no lease counts in its Region.
     pub fn bind(members: &StoredMembership) -> bool {
-        // The next list of members has one of these sets of voters, too.
+        // `Group::remove` goes from two voters to one through a joint list, which has both sets.
         let voters = members.membership().get_joint_config();
         !voters.is_empty() && voters.iter().all(|voters| voters.len() > 1)
     }

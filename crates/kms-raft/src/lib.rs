@@ -3,6 +3,7 @@
 //! Knows nothing of the network (kms-transport) and nothing of requests (kms-node). What must
 //! survive lives in a log of our own, what can be rebuilt lives in sled (docs/adr/0002-storage.md).
 
+mod append_response;
 mod applied;
 mod applied_changes;
 mod applied_store;
@@ -44,6 +45,7 @@ mod storage;
 mod tests;
 mod types;
 
+pub use append_response::AppendResponse;
 pub use applied::Applied;
 pub use applied_changes::AppliedChanges;
 pub use checkpoint::Checkpoint;
@@ -67,10 +69,10 @@ pub use snapshot_format::SnapshotError;
 pub use snapshot_store::SnapshotInbox;
 pub use state_engine::{StateBatch, StateEngine, StateRecord, StateScan, StateTree};
 pub use state_machine::{SnapshotBuilder, StateMachine};
-pub use storage::{Storage, StorageError, StorageOptions, is_opening_state};
+pub use storage::{STATE_DIR, Storage, StorageError, StorageOptions, is_opening_state};
 pub use types::{
-    AppendRequest, AppendResponse, Entry, LeaderId, LogId, Peer, Raft, SnapshotMeta,
-    StoredMembership, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, Entry, LeaderId, LogId, Peer, Raft, SnapshotMeta, StoredMembership, TypeConfig,
+    Vote, VoteRequest, VoteResponse,
 };
 
 /// True when known bugs are compiled in for kms-sim. Nothing that ships may be built so.

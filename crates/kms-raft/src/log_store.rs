@@ -109,8 +109,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
         let entries = self.read(start, end, READ_LIMIT_BYTES).await?;
-        // openraft 0.10.0-alpha.37 may purge under a replication stream that is ending, which would
-        // then send entries that do not follow its `prev_log_id`.
+        // Entries after a purged start would not follow the request's `prev_log_id`.
         match entries.first() {
             Some(first) if first.log_id.index == start => Ok(entries),
             _ => Ok(Vec::new()),

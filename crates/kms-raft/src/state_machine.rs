@@ -253,7 +253,10 @@ pub struct SnapshotBuilder {
 
 impl SnapshotBuilder {
     /// The snapshot is durable, and the stored state with it, before openraft may purge the log.
-    fn build(self) -> io::Result<Snapshot<crate::LeaderId, u64, crate::Peer, SnapshotFile>> {
+    fn build(
+        self,
+    ) -> io::Result<Snapshot<crate::LeaderId, openraft::Membership<u64, crate::Peer>, SnapshotFile>>
+    {
         let saved = self.snapshots.save(&self.view);
         let durable = saved.and_then(|()| rules::sync_state(|| self.store.sync()));
         durable.inspect_err(|error| (self.fatal)(error))?;
@@ -276,7 +279,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
     async fn build_snapshot(
         &mut self,
-    ) -> Result<Snapshot<crate::LeaderId, u64, crate::Peer, SnapshotFile>, io::Error> {
+    ) -> Result<
+        Snapshot<crate::LeaderId, openraft::Membership<u64, crate::Peer>, SnapshotFile>,
+        io::Error,
+    > {
         let builder = Self {
             view: self.view.clone(),
             store: self.store.clone(),

@@ -25,7 +25,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-const STATE_DIR: &str = "state";
+/// The directory of the stored state, within a node's data directory.
+pub const STATE_DIR: &str = "state";
 /// Log files are removed whole, so this is also how much of what is no longer needed stays.
 const SEGMENT_BYTES: u64 = 16 << 20;
 /// Entries go from here to followers and to the state machine; the disk is read only for those who

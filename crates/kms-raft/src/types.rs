@@ -49,8 +49,6 @@ pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// AppendEntries.
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-/// The answer to AppendEntries.
-pub type AppendResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
 /// RequestVote.
 pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 /// The answer to RequestVote.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use kms_crypto::KeyPin;
 use kms_engine::region_driver::RegionLink;
 use kms_raft::{
-    AppendRequest, AppendResponse, Boot, Leases, NodeHistory, NodePosition, NodePositions, Peer,
-    PeerNodePosition, SnapshotFile, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, Boot, Leases, NodeHistory, NodePosition, NodePositions, Peer, PeerNodePosition,
+    SnapshotFile, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use kms_state::Proposal;
 use kms_transport::{
@@ -18,7 +18,7 @@ use kms_transport::{
 };
 use kms_types::{NodeId, Region, Timestamp};
 use openraft::RPCTypes;
-use openraft::error::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};
 use openraft::type_config::alias::SnapshotOf;
@@ -128,7 +128,7 @@ impl RaftNetworkV2<TypeConfig> for RaftLink {
         &mut self,
         request: AppendRequest,
         option: RPCOption,
-    ) -> Asked<AppendResponse> {
+    ) -> Asked<openraft::raft::AppendResult<TypeConfig>> {
         let limit = match self.purpose {
             Purpose::Heartbeats => HEARTBEAT_TIMEOUT,
             Purpose::Entries => option.soft_ttl(),
@@ -158,7 +158,7 @@ impl RaftNetworkV2<TypeConfig> for RaftLink {
         known.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
         let leases = &self.exit.leases;
         leases.release(self.to.node, &vote, last, &answer).await;
-        Ok(answer)
+        Ok(answer.into_result(previous, last)?)
     }
 
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Asked<VoteResponse> {

@@ -124,7 +124,7 @@ impl fmt::Display for Request {
 impl fmt::Display for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Append(response) => write!(f, "{response}"),
+            Self::Append(response) => write!(f, "{response:?}"),
             Self::Vote(response) => write!(f, "{response}"),
             Self::Snapshot(response) => write!(f, "snapshot installed: {response}"),
             Self::Transfer(_) => f.write_str("transfer taken"),

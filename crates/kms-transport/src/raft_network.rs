@@ -23,12 +23,12 @@ use kms_raft::{
 };
 use kms_types::NodeId;
 use openraft::{
-    Config, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
-    error::{
-        Fatal, NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
+    Config, ConfigError, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
+    errors::{
+        NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable,
     },
     network::{Backoff, RPCOption, stream_append_sequential},
-    raft::{SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse},
+    raft::{AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse},
 };
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ impl RaftNetwork {
         settings: Arc<Config>,
         log: LogStore,
         machine: StateMachine,
-    ) -> BoxFuture<'static, Result<Raft, Fatal<TypeConfig>>> {
+    ) -> BoxFuture<'static, Result<Raft, RaftError<TypeConfig, ConfigError>>> {
         Box::pin(Raft::new(self.own, settings, self, log, machine))
     }
 
@@ -212,14 +212,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         &mut self,
         request: AppendRequest,
         option: RPCOption,
-    ) -> Answer<AppendResponse> {
-        // openraft 0.10.0-alpha.37 checks that it leads and reads the commit index afterwards, so
-        // a descheduled thread can pair an old entry with a newer leader's commit. A vote is stored
-        // before any commit under it is known, so this later check catches that request.
-        if self.positions.own().voted > Some(request.vote.leader_id) {
-            let deposed = CallError::Refused("this node has voted for a newer leader".to_owned());
-            return Err(self.failed(RPCTypes::AppendEntries, deposed));
-        }
+    ) -> Answer<AppendResult<TypeConfig>> {
         let packed = pack_append(&request);
         let call = |channel| self.appends.send(channel, packed.message);
         let reply = self.link.call(option.soft_ttl(), call).await;
@@ -236,14 +229,14 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         self.leases
             .release(self.target, &request.vote, last, &answer)
             .await;
-        Ok(answer)
+        Ok(answer.into_result(request.prev_log_id, last)?)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Answer<BoxStream<'s, Answer<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, Answer<BoxStream<'s, Answer<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
     {

@@ -12,17 +12,12 @@ use crate::{
 };
 use futures::{StreamExt, stream::BoxStream};
 use kms_pki::TlsPeer;
-use kms_raft::{
-    Elections, LogId, NodePositions, Raft, SnapshotInbox, SnapshotMeta, Vote, VoteRequest,
-};
+use kms_raft::{Elections, NodePositions, Raft, SnapshotInbox, SnapshotMeta, Vote, VoteRequest};
 use kms_types::NodeId;
 use openraft::{Snapshot, vote::RaftLeaderId};
-use std::{fmt::Display, sync::Arc, time::Duration};
-use tokio::sync::{Mutex, watch};
+use std::{fmt::Display, sync::Arc};
+use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
-
-/// How often a snapshot's acknowledgement checks whether the disk has caught up.
-const DURABILITY_POLL: Duration = Duration::from_millis(5);
 
 /// The receiving end of Raft on this node.
 #[derive(Clone)]
@@ -31,7 +26,6 @@ pub(crate) struct RaftService {
     elections: Arc<Elections>,
     positions: Arc<NodePositions>,
     snapshots: Arc<SnapshotAssembly>,
-    installing: Arc<Mutex<()>>,
     access_check: AccessCheck,
     /// True once the port closes.
     stopped: watch::Receiver<bool>,
@@ -51,7 +45,6 @@ impl RaftService {
             elections,
             positions,
             snapshots: Arc::new(SnapshotAssembly::new(inbox)),
-            installing: Arc::default(),
             access_check,
             stopped,
         }
@@ -80,17 +73,6 @@ impl RaftService {
                 "this node is not admitted to its Region",
             )),
         }
-    }
-
-    /// Waits until the disk holds everything up to `last`. openraft 0.10.0-alpha.37 acknowledges a
-    /// duplicate or unneeded snapshot at once, while the entries that it covers may still be only
-    /// in memory (invariant A1).
-    async fn until_durable(&self, last: Option<LogId>) -> Result<(), Status> {
-        while self.positions.own().last < last {
-            self.takes_part()?;
-            tokio::time::sleep(DURABILITY_POLL).await;
-        }
-        Ok(())
     }
 
     async fn answer_vote(
@@ -240,20 +222,8 @@ impl RaftRpc for RaftService {
             tracing::warn!(%error, sender, "snapshot refused");
             return Err(Status::data_loss(error.to_string()));
         }
-        let last = meta.last_log_id;
-        // In openraft 0.10.0-alpha.37, applying can overtake an install that is queued behind
-        // another, and panic. The task keeps the lock even if the sender gives up.
-        let turn = self.installing.clone().lock_owned().await;
-        let raft = raft.clone();
-        let install = tokio::spawn(async move {
-            let _turn = turn;
-            raft.install_full_snapshot(vote, Snapshot { meta, snapshot })
-                .await
-        });
-        let answer = install.await.map_err(stopped)?.map_err(stopped)?;
-        if answer.vote == vote {
-            self.until_durable(last).await?;
-        }
+        let install = raft.install_full_snapshot(vote, Snapshot { meta, snapshot });
+        let answer = install.await.map_err(stopped)?;
         Ok(Response::new(pb::SnapshotReply {
             response: answer.to_wire(),
         }))

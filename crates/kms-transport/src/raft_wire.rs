@@ -31,14 +31,19 @@ impl WireMessage for VoteRequest {
     type Form = (Vote, Option<LogId>, bool);
 
     fn to_form(&self) -> Self::Form {
-        (self.vote, self.last_log_id, self.leadership_transfer)
+        (
+            self.vote,
+            self.last_log_id,
+            self.leadership_transfer_from.is_some(),
+        )
     }
 
-    fn from_form((vote, last_log_id, leadership_transfer): Self::Form) -> Self {
+    fn from_form((vote, last_log_id, is_transfer): Self::Form) -> Self {
         Self {
             vote,
             last_log_id,
-            leadership_transfer,
+            // `Elections::vote` looks only at whether there is one, and then replaces it.
+            leadership_transfer_from: is_transfer.then_some(vote),
         }
     }
 }
@@ -67,33 +72,15 @@ impl WireMessage for SnapshotResponse<TypeConfig> {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-pub(crate) enum AppendForm {
-    Success,
-    PartialSuccess(Option<LogId>),
-    Conflict,
-    HigherVote(Vote),
-}
-
 impl WireMessage for AppendResponse {
-    type Form = AppendForm;
+    type Form = Self;
 
-    fn to_form(&self) -> AppendForm {
-        match *self {
-            Self::Success => AppendForm::Success,
-            Self::PartialSuccess(last) => AppendForm::PartialSuccess(last),
-            Self::Conflict => AppendForm::Conflict,
-            Self::HigherVote(vote) => AppendForm::HigherVote(vote),
-        }
+    fn to_form(&self) -> Self {
+        *self
     }
 
-    fn from_form(form: AppendForm) -> Self {
-        match form {
-            AppendForm::Success => Self::Success,
-            AppendForm::PartialSuccess(last) => Self::PartialSuccess(last),
-            AppendForm::Conflict => Self::Conflict,
-            AppendForm::HigherVote(vote) => Self::HigherVote(vote),
-        }
+    fn from_form(form: Self) -> Self {
+        form
     }
 }
 
@@ -144,6 +131,11 @@ mod tests {
         let vote = Vote::new_committed(2, 3);
         let last = Some(LogId::new(vote.leader_id, 4));
         assert_form(VoteRequest::new(vote, last), &[VOTE, LAST, "00"]);
+        let transfer = VoteRequest {
+            leadership_transfer_from: Some(vote),
+            ..VoteRequest::new(vote, last)
+        };
+        assert_form(transfer, &[VOTE, LAST, "01"]);
         assert_form(VoteResponse::new(vote, last, false), &[VOTE, "00", LAST]);
         assert_form(SnapshotResponse::new(vote), &[VOTE]);
         assert_form(AppendResponse::Success, &["00000000"]);

@@ -10,10 +10,12 @@ use kms_raft::{NodeHistory, NodeIncarnation, Peer, TypeConfig};
 use kms_transport::CallError;
 use kms_types::{Entropy, NodeId};
 use openraft::{
-    ChangeMembers,
+    ChangeMembers, EntryPayload, Membership,
     async_runtime::watch::WatchReceiver,
-    error::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError},
-    raft::ClientWriteResponse,
+    errors::{
+        ChangeMembershipError, ClientWriteError, InitializeError, MembershipError, RaftError,
+    },
+    raft::{ClientWriteResponse, Precondition},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -299,16 +301,7 @@ impl Group {
             self.transfer_leader(None).await?;
             return Err(self.not_leader());
         }
-        let voter = self.core.raft.voter_ids().any(|voter| voter == node);
-        let nodes = BTreeSet::from([node]);
-        let change = if voter {
-            ChangeMembers::RemoveVoters(nodes)
-        } else {
-            ChangeMembers::RemoveNodes(nodes)
-        };
-        // `false`: a voter that is removed does not stay as a learner.
-        self.written(|| self.core.raft.change_membership(change.clone(), false))
-            .await?;
+        self.written(|| self.write_removal(node)).await?;
         let gone = self.core.until(|metrics| {
             let agreed = &metrics.committed_membership_config;
             agreed.get_node(&node).is_none()
@@ -316,6 +309,43 @@ impl Group {
         // It is removed in any case; this node may have lost its leadership just now.
         let _ = timeout(REFUSAL_TIMEOUT, gone).await;
         Ok(())
+    }
+
+    async fn write_removal(&self, node: NodeId) -> Written {
+        let raft = &self.core.raft;
+        let members = raft.with_raft_state(|state| state.membership_state.effective().clone());
+        let members = members.await?;
+        let removed = BTreeSet::from([node]);
+        let unchanged_since = |last_membership_log_id| {
+            [Precondition::LastMembershipLogId {
+                last_membership_log_id,
+            }]
+        };
+        let mut observed = *members.log_id();
+        // openraft would go from two voters to one in a single entry, which the leader commits
+        // alone while leases are running (B1). A joint list ends them first.
+        if let Some(voters) = members.get_joint_config().last()
+            && voters.len() == 2
+            && voters.contains(&node)
+        {
+            let sets = vec![voters.clone(), voters - &removed];
+            let nodes: BTreeMap<_, _> = members.nodes().map(|(id, at)| (*id, at.clone())).collect();
+            let joint = Membership::new(sets, nodes).map_err(|error| {
+                RaftError::APIError(
+                    ChangeMembershipError::from(MembershipError::from(error)).into(),
+                )
+            })?;
+            let written =
+                raft.append_membership(joint, EntryPayload::Blank, unchanged_since(observed));
+            observed = Some(written.await?.log_id);
+        }
+        let change = match members.voter_ids().any(|voter| voter == node) {
+            true => ChangeMembers::RemoveVoters(removed),
+            false => ChangeMembers::RemoveNodes(removed),
+        };
+        // `false`: a voter that is removed does not stay as a learner.
+        raft.change_membership_if(change, false, unchanged_since(observed))
+            .await
     }
 
     /// Hands leadership to a node, or to the most advanced voter; returns the new leader.

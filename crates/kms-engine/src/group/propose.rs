@@ -12,7 +12,7 @@ use kms_state::{Command, Origin, Outcome, Proposal};
 use kms_transport::{CallError, ForwardAnswer};
 use kms_types::NodeId;
 use kms_types::{Entropy, ProposalId};
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 

@@ -1,7 +1,6 @@
 //! Sends a leader's heartbeats, and starts a follower's elections.
 //!
-//! openraft's own ticker is off: its timeouts cannot adapt to a slow machine, and it would wake an
-//! idle node five times for each heartbeat.
+//! openraft's own timers are off, because their timeouts cannot adapt to a slow machine.
 
 use super::Group;
 use crate::entropy::OsEntropy;

@@ -3,12 +3,12 @@
 
 use super::fixture::{self, bootstrap, create_key};
 use crate::{
-    AppendRequest, AppendResponse, Peer, Raft, SnapshotFile, SnapshotInbox, Storage, StorageError,
-    Tuning, TypeConfig, Vote, VoteRequest, VoteResponse, raft_config,
+    AppendRequest, Peer, Raft, SnapshotFile, SnapshotInbox, Storage, StorageError, Tuning,
+    TypeConfig, Vote, VoteRequest, VoteResponse, raft_config,
 };
 use kms_state::{Command, Origin, Outcome, Proposal};
 use kms_types::{ProposalId, Timestamp};
-use openraft::error::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::SnapshotResponse;
 use openraft::type_config::alias::SnapshotOf;
@@ -67,7 +67,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         rpc: AppendRequest,
         _: RPCOption,
-    ) -> Result<AppendResponse, RPCError<TypeConfig>> {
+    ) -> Result<openraft::raft::AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         Ok(self
             .target()?
             .raft

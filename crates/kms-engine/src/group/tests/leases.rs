@@ -49,18 +49,7 @@ async fn a_holder_asks_nobody_until_its_lease_is_over() {
         };
         let group = cluster.group(holder).clone();
         let clock = cluster.nodes[&holder].clock.clone();
-        let now = group.core.lease_time() + LEASE;
-        clock
-            .stopped_ms
-            .store(now.as_millis() as u64 + 1, Ordering::Relaxed);
-        // A follower gets none before its leader has heard that it lacks nothing.
-        for _ in 0..1_000 {
-            group.leased_view().await.unwrap();
-            if group.core.leases.read(|| group.core.lease_time()).is_some() {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        hold_lease(&cluster, holder).await;
         // The leader last, so that nobody is elected meanwhile.
         let leader = cluster.leader().await;
         let mut others: Vec<_> = (1..=3).filter(|node| *node != holder).collect();
@@ -85,4 +74,32 @@ async fn changes_go_on_after_the_loss_of_a_holder() {
     cluster.stop(holder).await;
     let leader = cluster.leader().await;
     cluster.group(leader).propose(tick(7)).await.unwrap();
+}
+
+/// Stops a node's clock, and lets it get a lease, which then lasts.
+async fn hold_lease(cluster: &TestCluster, holder: u64) {
+    let (group, clock) = (cluster.group(holder), &cluster.nodes[&holder].clock);
+    let now = group.core.lease_time() + LEASE;
+    clock
+        .stopped_ms
+        .store(now.as_millis() as u64 + 1, Ordering::Relaxed);
+    // A follower gets none before its leader has heard that it lacks nothing.
+    for _ in 0..1_000 {
+        group.leased_view().await.unwrap();
+        if group.core.leases.read(|| group.core.lease_time()).is_some() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn b1_leases_end_before_a_lone_voter_commits() {
+    let cluster = TestCluster::start(2).await;
+    let (leader, holder) = (cluster.leader().await, cluster.follower().await);
+    hold_lease(&cluster, holder).await;
+    cluster.group(leader).remove(holder).await.unwrap();
+    cluster.group(leader).propose(tick(7)).await.unwrap();
+    let seen = cluster.group(holder).leased_view().await;
+    assert_eq!(seen.ok().map(|view| view.state.region_time()), None);
 }
