@@ -50,16 +50,21 @@ def test_election_times_out_of_range_are_refused(binary, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_missing_audit_archive_is_an_alarm_and_leaves_the_node_ready(deploy, tmp_path):
+def test_a_missing_audit_archive_or_state_is_an_alarm_and_leaves_the_node_ready(deploy, tmp_path):
     archive = tmp_path / "archive"
     archive.mkdir()
     machines = deploy("127.0.151.1", f'[audit_archive]\nto = "{archive}"')
     assert machines.stop(FIRST) == 0
     archive.rmdir()
     machines.start(FIRST)
+    machines.wait_ready()
+    state = machines.output / FIRST / "data" / "state"
+    moved = state.rename(tmp_path / "state")
     wait_until(lambda: "cannot archive audit files" in status(machines).stdout, "the alarm is raised", every_s=1)
+    wait_until(lambda: "cannot find the stored state" in status(machines).stdout, "the alarm is raised", every_s=1)
     assert status(machines).returncode == 1 and machines.is_ready(FIRST)
     archive.mkdir()
+    moved.rename(state)
     wait_until(lambda: status(machines).returncode == 0, "the alarm ends", every_s=1)
 
 
@@ -117,3 +122,14 @@ def test_leadership_neither_goes_to_a_dead_node_nor_stays_with_a_sealed_one(depl
     wait_until(lambda: "not ready: its root key is sealed" in status(machines).stdout, "the node takes part")
     machines.operator("node", "transfer-leader", 1)
     wait_until(lambda: "transferring leadership to node" in machines.log(FIRST), "it hands over")
+
+
+@pytest.mark.slow
+def test_healing_does_not_wait_for_a_removed_node(binary, tmp_path, request):
+    cluster = Cluster(tmp_path / "cluster", regions=(REGION,), nodes=2)
+    request.addfinalizer(cluster.end)
+    cluster.up()
+    meridian("node", "remove", 2, "--confirm", REGION, "--data-dir", tmp_path / "cluster")
+    wait_until(lambda: [node["ready"] for node in cluster.region(REGION)["nodes"]] == [True, False], "one node serves")
+    cluster.local("heal", "--all")
+    assert cluster.region(REGION)["members"] == [1]

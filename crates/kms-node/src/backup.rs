@@ -156,7 +156,10 @@ pub(crate) fn about_new(
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum NoDomainKey {
     /// It is under another root key.
-    #[error("this node cannot unwrap domain key {0}")]
+    #[error(
+        "this node cannot unwrap domain key {0}: its root key is sealed, or is not the Region's; \
+         run `meridian root-key unlock`, or check `meridian status`"
+    )]
     Closed(u32),
     /// There is none.
     #[error("a witness holds no key material: there is nothing to back up")]

@@ -8,6 +8,7 @@ mod open;
 pub(crate) mod peer_histories;
 pub(crate) mod readiness;
 pub(crate) mod regions;
+mod state_watch;
 mod tasks;
 
 pub(crate) use open::read_signing_keys;

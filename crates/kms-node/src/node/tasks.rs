@@ -279,6 +279,7 @@ impl Node {
         tasks.add_endless(run_pinning(self.group.clone()));
         tasks.add_endless(run_raft_timers(self.group.clone()));
         tasks.add_endless(run_probes(self.group.clone()));
+        tasks.add_endless(super::state_watch::run(self.config.data_dir.clone()));
         tasks.add_endless(run_handover(self.group.clone()));
         tasks.add_endless(run_stop_lease(self.group.clone()));
         tasks.add_endless(run_majority_watch(self.group.clone()));
