@@ -121,7 +121,7 @@ def test_nodes_of_a_region_agree_after_kills_of_all_of_them_under_load(region_al
     """Many writers at once, so that entries are on their way to every disk when the kill comes.
 
     A leader that was restored in its old term after such a kill once gave used log ids to new entries: each node had the
-    same number of keys and not the same keys. `enable_leader_restore` in kms-raft brings that back.
+    same number of keys and not the same keys.
     """
     cluster, region = region_alone, settings.REGIONS[0]
     clients = [gateway(cluster, region) for _ in range(16)]

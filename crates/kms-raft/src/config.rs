@@ -1,7 +1,6 @@
 //! openraft's run-time settings with the values that were measured for a Region
 //! (docs/adr/0001).
 
-use crate::rules;
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
 /// openraft abandons a heartbeat after its heartbeat interval, and a vote after its election
@@ -48,7 +47,8 @@ pub fn raft_config(region: &str, tuning: Tuning) -> Result<Config, ConfigError> 
         election_timeout_max: VOTE_LIMIT_MS + 1,
         // A node that comes back from a partition must not depose a working leader.
         enable_pre_vote: Some(true),
-        enable_leader_restore: Some(rules::restores_leader()),
+        // A restarted leader would campaign before it is admitted (A5).
+        enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(tuning.snapshot_every_entries),
         max_in_snapshot_log_to_keep: tuning.kept_entries,
         // A follower this far behind is better served by a snapshot; must exceed the snapshot

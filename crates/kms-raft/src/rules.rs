@@ -65,16 +65,6 @@ pub(crate) fn sync_state(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()
     sync()
 }
 
-/// A leader that restarts does not go on in its old term (A1, A3).
-///
-/// A leader sends entries before its own disk has them, so after a crash its log may end before
-/// what a quorum of followers holds. Restored in its old term it would give the same log ids to
-/// other entries, which followers take for those they have: acknowledged writes lost, nodes that
-/// differ. A new term overwrites nothing.
-pub(crate) fn restores_leader() -> bool {
-    false
-}
-
 /// An entry is committed only once every holder of a lease has it (B1).
 pub(crate) fn lacks(acknowledged: u64, index: u64) -> bool {
     acknowledged < index

@@ -77,10 +77,6 @@ pub(crate) fn sync_state(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()
     }
 }
 
-pub(crate) fn restores_leader() -> bool {
-    is(Bug::RestoreLeader) || sound::restores_leader()
-}
-
 pub(crate) fn lacks(acknowledged: u64, index: u64) -> bool {
     !is(Bug::CommitPastHolder) && sound::lacks(acknowledged, index)
 }

@@ -21,8 +21,6 @@ kms_state::seeded_bugs! {
         TrustStoredState,
         /// The log is purged before the snapshot that covers it is durable (A1).
         PurgeBeforeDurable,
-        /// A leader that restarts goes on in its old term (A1, A3).
-        RestoreLeader,
         /// An entry is committed that the holder of a lease lacks (B1).
         CommitPastHolder,
         /// A new leader commits while leases of the old one last (B1).

@@ -322,10 +322,11 @@ impl Group {
             }]
         };
         let mut observed = *members.log_id();
-        // openraft would go from two voters to one in a single entry, which the leader commits
-        // alone while leases are running (B1). A joint list ends them first.
+        // openraft would remove a voter with a single entry. The node would then look removed, and
+        // its disk be emptied, while a majority may still count on its vote (A5). And a last voter
+        // would commit alone while leases are running (B1).
         if let Some(voters) = members.get_joint_config().last()
-            && voters.len() == 2
+            && voters.len() > 1
             && voters.contains(&node)
         {
             let sets = vec![voters.clone(), voters - &removed];

@@ -144,6 +144,7 @@ pub(super) async fn start(net: &Net, dir: &Path, id: u64) {
     };
     let config = Arc::new(openraft::Config {
         enable_tick: true,
+        enable_elect: true,
         heartbeat_interval: 100,
         election_timeout_min: 600,
         election_timeout_max: 1200,

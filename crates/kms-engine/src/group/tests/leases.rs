@@ -78,7 +78,8 @@ async fn changes_go_on_after_the_loss_of_a_holder() {
 
 /// Stops a node's clock, and lets it get a lease, which then lasts.
 async fn hold_lease(cluster: &TestCluster, holder: u64) {
-    let (group, clock) = (cluster.group(holder), &cluster.nodes[&holder].clock);
+    let group = cluster.group(holder);
+    let clock = &cluster.nodes[&holder].clock;
     let now = group.core.lease_time() + LEASE;
     clock
         .stopped_ms
@@ -96,7 +97,8 @@ async fn hold_lease(cluster: &TestCluster, holder: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b1_leases_end_before_a_lone_voter_commits() {
     let cluster = TestCluster::start(2).await;
-    let (leader, holder) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let holder = cluster.follower().await;
     hold_lease(&cluster, holder).await;
     cluster.group(leader).remove(holder).await.unwrap();
     cluster.group(leader).propose(tick(7)).await.unwrap();

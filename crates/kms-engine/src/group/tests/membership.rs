@@ -221,3 +221,23 @@ async fn the_leader_knows_who_is_left_to_agree_without_a_node() {
     assert!(!left.can_agree() && left.majority() == 2);
     assert!(without(away).await.unwrap().can_agree());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a5_a_voter_stays_listed_while_its_removal_lacks_a_quorum() {
+    let mut cluster = TestCluster::start(3).await;
+    let leader = cluster.leader().await;
+    let removed = cluster.follower().await;
+    let group = cluster.group(leader).clone();
+    group.propose(tick(1)).await.unwrap();
+    for node in (1..=3).filter(|node| *node != leader) {
+        cluster.stop(node).await;
+    }
+    let written = group
+        .core
+        .until(|it| it.membership_config != it.committed_membership_config);
+    tokio::select! {
+        result = group.remove(removed) => assert!(result.is_err()),
+        () = written => {}
+    }
+    assert!(group.core.peer(removed).is_some());
+}
