@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_client::{AwsEnvironment, read_endpoint};
-use kms_os::{interrupt::Interrupt, system::OsEntropy};
+use kms_os::{interrupt::Interrupt, span::Span, system::OsEntropy};
 use kms_types::Entropy;
 use std::{
     collections::BTreeMap,
@@ -92,6 +92,10 @@ struct CommonArgs {
     /// The KMS endpoint, for all Regions or for one. May be repeated.
     #[arg(long, value_name = "[REGION=]URL", value_parser = read_endpoint)]
     endpoint: Vec<(Option<String>, String)>,
+    /// How long to wait for KMS when it does not respond. A request is sent again after a third
+    /// of this time.
+    #[arg(long, value_name = "TIME", default_value = "9s")]
+    timeout: Span,
 }
 
 fn read_pair(text: &str) -> Result<(String, String), String> {
@@ -235,7 +239,11 @@ pub async fn decrypt(args: DecryptArgs, environment: AwsEnvironment) -> Result<(
 
 impl CommonArgs {
     fn keys(&self, environment: AwsEnvironment) -> Keys {
-        Keys::new(environment, self.endpoint.iter().cloned().collect())
+        Keys::new(
+            environment,
+            self.endpoint.iter().cloned().collect(),
+            std::time::Duration::from_millis(self.timeout.as_ms()),
+        )
     }
 
     fn open_output(&self, beside: Option<PathBuf>, input: &Input) -> Result<Output, Error> {

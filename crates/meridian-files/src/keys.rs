@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{StreamExt, stream::FuturesUnordered};
-use kms_client::{AwsEnvironment, CallError, Client, Credentials, service};
+use kms_client::{AwsEnvironment, CallError, Client, Credentials, retry::PAUSES, service};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha384};
@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
-use tokio::time::{error::Elapsed, timeout};
+use tokio::time::{Instant, error::Elapsed, sleep, timeout};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -31,6 +31,7 @@ pub(crate) struct Keys {
     credentials: Credentials,
     /// By Region; the one without a Region is for all others.
     endpoints: BTreeMap<Option<String>, String>,
+    timeout: Duration,
 }
 
 /// The members of answers that are read.
@@ -60,11 +61,13 @@ impl Keys {
     pub(crate) fn new(
         environment: AwsEnvironment,
         endpoints: BTreeMap<Option<String>, String>,
+        timeout: Duration,
     ) -> Self {
         Self {
             credentials: Credentials::new(environment.clone()),
             environment,
             endpoints,
+            timeout,
         }
     }
 
@@ -254,7 +257,23 @@ impl Keys {
             &self.environment,
             self.credentials.clone(),
         )?;
-        Ok(kms.call(operation, question).await?)
+        // Outside the time limit, because a credential process may wait for a person.
+        self.credentials.current(kms_os::system::now()).await?;
+        let mut pauses = PAUSES.into_iter().skip(1);
+        let mut limit = self.timeout / 3;
+        let mut left = self.timeout;
+        loop {
+            let sent = Instant::now();
+            let result = kms.call_once(operation, question, limit).await;
+            left = left.saturating_sub(sent.elapsed());
+            limit = left;
+            match (result, pauses.next()) {
+                (Err(error), Some(pause)) if error.is_retryable() && !left.is_zero() => {
+                    sleep(pause).await
+                }
+                (result, _) => return Ok(result?),
+            }
+        }
     }
 }
 
