@@ -1,12 +1,16 @@
-"""A small program with KMS weaknesses for `meridian test` to find. It needs boto3.
+"""Encrypts a file in place. It works, and it has a bug for `meridian test` to find. It needs boto3.
 
-meridian test -- python examples/weaknesses/app.py
+meridian test --seed keys.toml -- python app.py notes.txt
 """
+
+import pathlib
+import sys
 
 import boto3
 from botocore.config import Config
 
 kms = boto3.client("kms", config=Config(retries={"total_max_attempts": 2}, read_timeout=2))
-key = kms.create_key()["KeyMetadata"]["KeyId"]
-ciphertext = kms.encrypt(KeyId=key, Plaintext=b"hello")["CiphertextBlob"]
-print(f"encrypted to {len(ciphertext)} bytes")
+path = pathlib.Path(sys.argv[1])
+text = path.read_bytes()
+with path.open("wb") as file:
+    file.write(kms.encrypt(KeyId="alias/notes", Plaintext=text)["CiphertextBlob"])

@@ -117,7 +117,8 @@ HOSTS = ["chaos/test_hosts.py", "chaos/test_host_examples.py"]
 PARTS = {
     "e2e-drills-full": DRILLS,
     "e2e-samples-python": [*e2e("apptest_samples"), "-k", "python and weak"],
-    "e2e-samples-other": [*e2e("apptest_samples"), "-k", "not (python and weak)"],
+    "e2e-samples-other": [*e2e("apptest_samples"), "-k", "not (python and weak) and not busy"],
+    "e2e-samples-busy": [*e2e("apptest_samples"), "-k", "busy", "--override-ini=faulthandler_timeout=1800"],
     "e2e-large": e2e("large"),
     "e2e-outside": e2e("helm", "kubernetes", "services", "services_front", "storage_recipes", "twin"),
     "e2e-releases": e2e("interface", "interface_clients", "migrate", "stored_data", "upgrade"),

@@ -2,21 +2,28 @@
 
 import json
 import os
+import pathlib
 import shlex
 import signal
+import socket
 import subprocess
+import sys
 import xml.etree.ElementTree
 
 import pytest
 
 from harness import programs, settings
-from harness.cluster import wait_until
+from harness.cluster import meridian, wait_until
 from harness.drills import Page
+from harness.services import free_port
 
 # Meridian's own client starts much faster than an SDK. It cannot create keys, so the AWS CLI does.
 SETUP = """sh -c 'aws kms create-alias --alias-name alias/a --target-key-id \
 $(aws kms create-key --query KeyMetadata.KeyId --output text)'"""
 ENCRYPT = f"echo text | {settings.BINARY} encrypt --key alias/a -o - >/dev/null"
+SEED = ["--seed", str(programs.SAMPLES / "chores.toml")]
+SEAL = f"{settings.BINARY} encrypt --key alias/data"
+DENIED = ["--only", "access-denied:GenerateDataKey"]
 
 
 def start(directory, *words, env=None):
@@ -54,6 +61,10 @@ def test_a_program_that_fails_without_a_fault_is_inconclusive(binary, tmp_path):
         (["--state", "/"], "name a smaller one"),
         (["--waive", "nothing"], "possible values"),
         (["--config", "absent.toml"], "absent.toml"),
+        (["--seed", "absent.toml"], "absent.toml"),
+        (["--accepted", "absent.toml"], "absent.toml"),
+        (["--update-accepted"], "needs --accepted"),
+        (["--jobs", "2", "--reset", "true"], "cannot overlap"),
     ],
 )
 def test_invalid_options_are_refused_before_anything_runs(binary, tmp_path, words, says):
@@ -73,9 +84,10 @@ def test_the_users_credentials_are_replaced(binary, tmp_path):
             "AWS_CONFIG_FILE",
             "AWS_WEB_IDENTITY_TOKEN_FILE",
             "AWS_CONTAINER_AUTHORIZATION_TOKEN",
+            "MERIDIAN_OPERATOR",
         )
     }
-    run(tmp_path, "--", "sh", "-c", "env >seen", env=real | {"OURS": "kept"}, expect=3)
+    run(tmp_path, "--in-place", "--", "sh", "-c", "env >seen", env=real | {"OURS": "kept"}, expect=3)
     seen = (tmp_path / "seen").read_text()
     assert "real-credential" not in seen
     assert "OURS=kept" in seen and "AWS_ENDPOINT_URL_KMS=http://127.0.0.1:" in seen
@@ -123,7 +135,7 @@ def test_the_state_is_put_back_and_no_process_is_left(binary, tmp_path, ending):
     before = tree(state)
     script = "rm -r state/inner; echo x >state/changed; mkdir new; chmod 700 state/changed; "
     script += "setsid sleep 600 & sleep 600 & touch started" + ("; wait" if ending else "")
-    process = start(tmp_path, "--state", "state", "--state", "new", "--", "sh", "-c", script)
+    process = start(tmp_path, "--in-place", "--state", "state", "--state", "new", "--", "sh", "-c", script)
     if ending:
         wait_until((tmp_path / "started").exists, "the program has started", 120)
         os.kill(process.pid, ending)
@@ -132,3 +144,175 @@ def test_the_state_is_put_back_and_no_process_is_left(binary, tmp_path, ending):
     wait_until(lambda: not programs.left_behind(tmp_path), "nothing is left", 30)
     assert tree(state) == before and not (tmp_path / "new").exists()
     assert (tmp_path / "started").exists()
+
+
+@pytest.mark.parametrize("flags", [[], ["--copy"]])
+def test_a_file_that_is_encrypted_in_place_stays_and_the_output_can_be_decrypted(binary, tmp_path, flags):
+    notes = tmp_path / "notes"
+    notes.write_text("mine")
+    script = f'{SEAL} "$0" && mv notes.encrypted "$0"'
+    report = run(tmp_path, *SEED, *flags, *DENIED, "--json", "--", "sh", "-c", script, notes, expect=0)
+    assert notes.read_text() == "mine" and report["kept_files"] == []
+    cluster = ["--data-dir", report["keys"]]
+    meridian("local", "up", "--detach", *cluster)
+    try:
+        env = json.loads(meridian("local", "env", "--json", *cluster).stdout)
+        assert meridian("decrypt", "--any-key", "-o", "-", f"{report['outputs']}/notes", env=env).stdout == "mine"
+    finally:
+        meridian("local", "down", *cluster)
+
+
+def test_a_program_that_an_overlay_would_break_runs_in_a_copy(binary, tmp_path):
+    (tmp_path / "data").mkdir()
+    program = [sys.executable, "-c", "import os; os.rename('data', 'old')"]
+    assert run(tmp_path, "--only", "baseline", "--json", "--", *program, expect=0)["isolation"] == "copy"
+    assert (tmp_path / "data").exists()
+
+
+@pytest.mark.parametrize("flags", [[], ["--copy"]])
+def test_each_run_starts_from_the_setups_files_with_warm_caches_and_live_sockets(binary, tmp_path, flags):
+    for name in ("gone", "renewed/old", "input"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("mine")
+    setup = "sh -c 'rm -r gone renewed; mkdir renewed'"
+    script = f"""set -e; test ! -e gone; test ! -e renewed/old; touch gone; rmdir renewed
+        mkdir node_modules && {sys.executable} -c 'import socket; socket.socket(1).connect("socket")'
+        mv input moved; {SEAL} moved"""
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind(str(tmp_path / "socket"))
+        server.listen()
+        server.setblocking(False)
+        run(tmp_path, *SEED, *flags, "--setup", setup, "--only", "throttle-once", "--", "sh", "-c", script, expect=0)
+        server.accept()[0].close()
+        with pytest.raises(BlockingIOError):
+            server.accept()
+
+
+@pytest.mark.parametrize("flags", [[], ["--in-place"]])
+def test_every_profile_leads_to_the_cluster_when_only_home_is_passed_on(binary, tmp_path, tmp_path_factory, flags):
+    home = tmp_path_factory.mktemp("home")
+    (home / ".aws").mkdir()
+    (home / ".aws" / "config").write_text("[profile prod]\nregion = eu-west-1\nendpoint_url = http://127.0.0.1:1")
+    (home / ".aws" / "credentials").write_text("[default]\naws_access_key_id = real\naws_secret_access_key = real")
+    (home / "toolchain").write_text("works")
+    (tmp_path / "app.py").write_text("""
+import boto3, pathlib
+assert (pathlib.Path.home() / "toolchain").read_text() == "works"
+(pathlib.Path.home() / "new").touch()
+(pathlib.Path.home() / "toolchain").write_text("changed")
+for profile, region in [(None, "us-east-1"), ("prod", "eu-west-1"), ("ci", "us-east-1")]:
+    session = boto3.Session(profile_name=profile)
+    kms = session.client("kms")
+    assert session.get_credentials().secret_key != "real" and "//127.0.0.1:" in kms.meta.endpoint_url
+    assert region in kms.create_key()["KeyMetadata"]["Arn"]
+""")
+    program = ["sh", "-c", f'env -i HOME="$HOME" AWS_EC2_METADATA_DISABLED=true {sys.executable} app.py']
+    run(tmp_path, *flags, "--profile", "ci", "--only", "baseline", "--", *program, env={"HOME": str(home)}, expect=0)
+    assert (home / "new").exists() == ((home / "toolchain").read_text() == "changed") == bool(flags)
+
+
+def test_data_outside_the_files_is_reset_and_checked_after_a_failure(binary, tmp_path, tmp_path_factory):
+    # Only a variable names it, so it is as much out of reach as a database server.
+    env = {"DB": str(tmp_path_factory.mktemp("database"))}
+    check = ["--check", """sh -c 'cd $(printenv DB); test -s done || { echo a row is missing; exit 1; }'"""]
+    program = ["--", "sh", "-c", f"cd $(printenv DB); rm row || exit 0; echo row | {SEAL} -f -o done"]
+    reset = ["--reset", "sh -c 'cd $(printenv DB); rm -f done; touch row'"]
+    output = run(tmp_path, *SEED, *DENIED, *check, *reset, "--report-dir", "out", *program, env=env, expect=1)
+    assert "FAILURE data-loss" in output and "| a row is missing" in output and "Warning" not in output
+    failure = xml.etree.ElementTree.parse(tmp_path / "out" / "junit.xml").findtext(".//failure")
+    assert all(part in failure for part in ("use a transaction", "meridian test --check", "a row is missing"))
+    program[-1] = f"cd $(printenv DB); echo row | {SEAL} -f -o done; true"
+    assert "the check passes before" in run(tmp_path, *SEED, *DENIED, *check, *program, env=env, expect=0)
+
+
+def test_findings_are_ordered_by_impact_and_accepted_by_call(binary, tmp_path):
+    (tmp_path / "input").write_text("the only copy")
+    flags = [*SEED, *DENIED, "--only", "replicas", "--fail-on", "note", "--accepted", "known.toml", "--json"]
+    script = f"text=$(cat input) && rm input && echo $text | {SEAL} -o output"
+    report = run(tmp_path, *flags, "--update-accepted", "--", "sh", "-c", script, expect=1)
+    assert [(it["impact"], it["severity"]) for it in report["findings"]] == [
+        ("data-loss", "failure"),
+        ("note", "failure"),
+    ]
+    known = tmp_path / "known.toml"
+    known.write_text("\ufeff" + known.read_text().replace("data-loss", "Data-Loss"), newline="\r\n")
+    run(tmp_path, *flags, "--", "sh", "-c", script, expect=0)
+    run(tmp_path, *flags, "--", "sh", "-c", script.replace("alias/data", "alias/audit"), expect=1)
+
+
+def test_placeholder_credentials_work_on_a_fixed_port_in_the_chosen_account(binary, tmp_path):
+    port = free_port()
+    script = f"""
+import boto3
+for key in [("testing",) * 3, ("FOOBARKEY", "FOOBARSECRET"), ("123456789012", "test", "testing")]:
+    kms = boto3.Session(*key).client("kms", endpoint_url="http://127.0.0.1:{port}")
+    assert kms.describe_key(KeyId="alias/data")["KeyMetadata"]["AWSAccountId"] == "123456789012"
+"""
+    flags = ["--port", str(port), "--account", "123456789012", "--only", "baseline"]
+    run(tmp_path, *SEED, *flags, "--", sys.executable, "-c", script, expect=0)
+
+
+@pytest.mark.slow
+def test_meridian_encrypt_passes_all_runs_in_parallel_jobs(binary, tmp_path):
+    (tmp_path / "input").write_text("the only copy")
+    check = f"{binary} decrypt --any-key -o - input.encrypted"
+    report = run(tmp_path, *SEED, "--jobs", "3", "--check", check, "--json", "--", *SEAL.split(), "input", expect=0)
+    details = {run["name"]: run["detail"] for run in report["runs"]}
+    assert "no-failover" in details["region-silent"] and details["alias-moved"] == "exited with 0"
+    assert {"name": "empty-page", "reason": "it reads no list"} in report["skipped"]
+    assert os.listdir(pathlib.Path(report["outputs"])) == ["input.encrypted"]
+
+
+@pytest.mark.slow
+def test_pytest_gives_a_verdict_for_each_test_that_calls_kms(binary, tmp_path):
+    (tmp_path / "test_suite.py").write_text("""
+import boto3, botocore.config, pytest
+
+@pytest.mark.parametrize("attempts", [1, 2])
+def test_random(kms_fresh, attempts):
+    config = botocore.config.Config(retries={"total_max_attempts": attempts})
+    boto3.client("kms", config=config).generate_random(NumberOfBytes=8)
+
+def test_plain():
+    open("written", "w").close()
+
+def test_broken():
+    assert 1 + 1 == 3
+
+def test_own_faults(kms_chaos):
+    pass
+""")
+    words = [sys.executable, "-m", "pytest", f"--meridian-binary={binary}", "--junitxml=junit.xml"]
+    words += ["--meridian-faults", "--meridian-faults-args=--only throttle-once"]
+    done = subprocess.run(
+        words, cwd=tmp_path, env=programs.environment(tmp_path), capture_output=True, text=True, timeout=280
+    )
+    assert "2 failed, 2 passed, 1 skipped" in done.stdout, done.stdout + done.stderr
+    verdicts = done.stdout.partition("verdicts under KMS faults")[2].partition("short test summary")[0]
+    assert "FAILED test_suite.py::test_random[1]: no-retry" in verdicts
+    assert "PASSED test_suite.py::test_random[2]" in verdicts and "test_plain" not in verdicts
+    assert "no-retry" in (tmp_path / "junit.xml").read_text() and not (tmp_path / "written").exists()
+
+
+@pytest.mark.parametrize("flags", [[], ["--copy"]])
+def test_paths_behind_patterns_and_variables_and_in_large_caches_are_covered(binary, tmp_path, flags):
+    names = ["a/some.txt", "b/named", "c/bin/app", "work/node_modules/named"]
+    for name in names:
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text("\x7fELF mine")
+    with (tmp_path / "work/node_modules/large").open("w") as large:
+        large.truncate(1 << 27)
+    script = 'for f in ../a/s*.txt "${B}/named" $PWD/../c/bin/app node_modules/named; do echo lost >$f; done'
+    words = [*flags, "--only", "baseline", "--json", "--", "sh", "-ec", script]
+    report = run(tmp_path / "work", *words, env={"B": str(tmp_path / "b")}, expect=0)
+    kept = {it["path"]: it["copy"] for it in report["kept_files"]}
+    for path in (str(tmp_path / name) for name in names):
+        assert pathlib.Path(kept.get(path, path)).read_text() == "\x7fELF mine", path
+
+
+def test_a_file_in_the_home_directory_survives_being_moved_aside_in_place(binary, tmp_path, tmp_path_factory):
+    home = tmp_path_factory.mktemp("home")
+    (home / "notes").write_text("mine")
+    script = "cd; mv notes backup; printf new >notes"
+    output = run(tmp_path, "--in-place", "--", "sh", "-c", script, env={"HOME": str(home)}, expect=3)
+    assert [(home / name).read_text() for name in ("notes", "notes.~1~")] == ["new", "mine"] and "notes.~1~" in output

@@ -71,6 +71,7 @@ def test_a_runbook_fails_over_and_back(cluster, tmp_path, monkeypatch):
                 "exit-code": 3,
             }
         },
+        {"run": "sh -c 'grep -q \"endpoint_url = $AWS_ENDPOINT_URL_KMS\" ~/.aws/config'"},
         {"run": f"meridian local start {HOME}"},
         {"wait-until": {"condition": "stepped-down", "in": HOME, "within": "60s"}},
         {"update-primary": {"from": OTHER, "to": HOME, "within": "60s"}},

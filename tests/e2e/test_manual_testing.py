@@ -86,6 +86,8 @@ def test_a_program_without_failover_passes_unless_it_must_survive(shell):
     shell.write("make_keys.py", kms + "kms.create_key()")
     shell.write("verify.py", "assert len(open('data/out', 'rb').read()) == 8")
     (shell.cwd / "data").mkdir()
+    # test_apptest_samples.py makes all runs.
+    shell.replace(" -- python", " --only region-down -- python")
     shell.paste_through("meridian test")
     assert "no-failover" in shell.paste_through("--must-survive", code=1)
 

@@ -34,10 +34,10 @@ def test_the_first_screen_has_one_command_to_run_and_one_to_test():
 
 @pytest.mark.slow
 def test_the_example_has_the_weaknesses_that_the_readme_shows(binary, tmp_path):
-    _, *arguments = next(block for block in blocks("sh", README) if block.startswith("meridian test")).split()
+    _, directory, _, *arguments = next(block for block in blocks("sh", README) if "meridian test" in block).split()
     environment = programs.environment(tmp_path)
     result = subprocess.run(
-        [binary, *arguments], cwd=settings.ROOT, env=environment, capture_output=True, text=True, timeout=600
+        [binary, *arguments], cwd=settings.ROOT / directory, env=environment, capture_output=True, text=True, timeout=600
     )
     assert result.returncode == 1, result.stderr
     assert set(blocks("text", README)[0].splitlines()) <= set(result.stdout.splitlines())

@@ -27,6 +27,7 @@ def environment(directory: pathlib.Path) -> dict[str, str]:
         "PATH": os.pathsep.join([sysconfig.get_path("scripts"), os.environ["PATH"]]),
         "HOME": str(directory / "tmp"),
         "TMPDIR": str(directory / "tmp"),
+        "MERIDIAN_TEST_OWNER": str(directory),
         "AWS_EC2_METADATA_DISABLED": "true",
         "MIMALLOC_ALLOW_THP": "0",
     }
@@ -37,7 +38,7 @@ def left_behind(directory: pathlib.Path) -> list[str]:
     found = [str(path) for path in (directory / "tmp").glob("meridian-*")]
     for process in pathlib.Path("/proc").glob("[0-9]*"):
         try:
-            if f"TMPDIR={directory / 'tmp'}".encode() in (process / "environ").read_bytes().split(b"\0"):
+            if f"MERIDIAN_TEST_OWNER={directory}".encode() in (process / "environ").read_bytes().split(b"\0"):
                 found.append((process / "cmdline").read_text())
         except OSError:
             continue

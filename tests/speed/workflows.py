@@ -67,10 +67,12 @@ def apptest(_: Namespace) -> None:
     command += ["sh", "-c", f"sleep 2 & {programs.notes('run')} && wait"]
     with tempfile.TemporaryDirectory() as folder:
         env = programs.environment(pathlib.Path(folder))
-        began = time.monotonic()
-        result = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False)
-        assert result.returncode == 0, result.stdout + result.stderr
-        print(f"`meridian test` with --setup, --check and --must-survive: {time.monotonic() - began:.1f} s")
+        for jobs in (1, 4):
+            words = [*command[:2], f"--jobs={jobs}", *command[2:]]
+            began = time.monotonic()
+            result = subprocess.run(words, cwd=folder, env=env, capture_output=True, text=True, check=False)
+            assert result.returncode == 0, result.stdout + result.stderr
+            print(f"`meridian test --jobs {jobs}` with a setup and a check: {time.monotonic() - began:.1f} s")
 
 
 def services(options: Namespace) -> None:

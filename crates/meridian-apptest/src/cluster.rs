@@ -2,12 +2,17 @@
 
 use kms_client::{AwsEnvironment, Endpoint};
 use kms_os::system::OsEntropy;
-use kms_types::Region;
+use kms_types::{AccountId, Region};
 use meridian_local::{
-    EmulatorUrl, generate, identities,
+    EmulatorUrl,
+    call_fault::{CallFault, Outcome, Selection},
+    fault::Fault,
+    faults, generate, identities,
     layout::{Cluster, DataDir},
     links::Carriage,
+    mirror::remove_tree,
     running::{self, Running},
+    seed::Seed,
     snapshot,
     spec::ClusterSpec,
     supervisor::Restart,
@@ -17,6 +22,8 @@ use std::{path::Path, time::Duration};
 use crate::error::Error;
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// So long that the speed of the machine does not decide whether a request is stale.
+const MAX_STALENESS: Duration = Duration::from_secs(300);
 
 pub(crate) struct TestCluster {
     dir: DataDir,
@@ -77,6 +84,37 @@ impl TestCluster {
         if let Some(running) = self.running.take() {
             running.kill().await;
         }
+    }
+
+    pub(crate) async fn seed(&self, seed: &Seed, account: AccountId) -> Result<(), Error> {
+        Ok(seed
+            .apply_as(&account.to_string(), &self.dir, &self.plan)
+            .await?)
+    }
+
+    /// Hides each change from the first request that depends on it, until [`Self::heal`].
+    pub(crate) async fn hide_changes(&self) -> Result<(), Error> {
+        let outcome = Outcome::EventualConsistency {
+            delay_us: MAX_STALENESS.as_micros() as u64,
+            requests: Some(1),
+            alternate: false,
+        };
+        let fault = Fault::Call(Box::new(CallFault::new(outcome, Selection::default())));
+        Ok(faults::inject(&self.dir, fault, None).await.map(drop)?)
+    }
+
+    pub(crate) async fn heal(&self) -> Result<(), Error> {
+        Ok(faults::mend(&self.dir, None).await?)
+    }
+
+    /// Copies the cluster. It then serves again only after [`Self::restore`].
+    pub(crate) async fn export(&self, directory: &Path) -> Result<(), Error> {
+        Ok(snapshot::export(&self.dir, &DataDir::new(directory)?).await?)
+    }
+
+    /// Deletes the stopped cluster.
+    pub(crate) fn remove(&self) -> Result<(), Error> {
+        Ok(remove_tree(self.dir.root())?)
     }
 
     /// Takes the snapshot.

@@ -1,12 +1,10 @@
 //! The requests of one run, and what they would cost at AWS's list prices.
 
+use kms_types::KeyArn;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    keys::Key,
-    trace::{Call, keys_used},
-};
+use crate::{keys::Key, trace::Call};
 
 /// From so many equal requests on, caching is worth mentioning.
 const MANY_CALLS: usize = 20;
@@ -18,7 +16,7 @@ pub(crate) struct Cost {
     /// The number of requests in one run, by operation.
     pub(crate) calls: BTreeMap<String, usize>,
     pub(crate) usd_per_million_runs: f64,
-    /// The keys that the program used, with their replicas.
+    /// The keys that the program used or created, with their replicas.
     pub(crate) keys: usize,
     pub(crate) keys_usd_per_month: f64,
     pub(crate) advice: Vec<String>,
@@ -37,7 +35,7 @@ impl Cost {
         cost.usd_per_million_runs = cents_per_10k_runs as f64;
         let copies = keys.iter().flat_map(Key::copies);
         let mut all: Vec<_> = copies
-            .chain(keys_used(calls).into_iter().cloned())
+            .chain(billed_keys(calls).into_iter().cloned())
             .collect();
         all.sort();
         all.dedup();
@@ -51,8 +49,28 @@ impl Cost {
             )
         });
         cost.advice = advice.collect();
+        if calls
+            .iter()
+            .any(|call| call.operation == "CreateKey" && call.took_effect)
+        {
+            cost.advice.push(
+                "Each key that a run creates is billed until its deletion is scheduled.".into(),
+            );
+        }
         cost
     }
+}
+
+/// Returns the keys that a program has used or created, and not only looked at.
+pub(crate) fn billed_keys(calls: &[Call]) -> BTreeSet<&KeyArn> {
+    let needs_key = |call: &&Call| {
+        call.uses_key() || matches!(call.operation.as_str(), "CreateKey" | "GetPublicKey")
+    };
+    calls
+        .iter()
+        .filter(needs_key)
+        .filter_map(|call| call.key.as_ref())
+        .collect()
 }
 
 fn cents_per_10k(call: &Call, key_spec: &str) -> u64 {

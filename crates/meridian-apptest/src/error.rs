@@ -2,13 +2,30 @@
 
 use kms_client::{CallError, ClientError};
 use kms_os::error::FileError;
+use kms_types::Region;
 use meridian_local::user_command::CommandError;
-use std::io;
+use std::{io, path::PathBuf};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{0}")]
     Options(String),
+    #[error("{0}")]
+    Stopped(String),
+    /// The test starts again with them.
+    #[error("the program calls further Regions")]
+    MoreRegions(Vec<Region>),
+    /// The test starts again without one.
+    #[error("an overlay cannot be used: {0}")]
+    NoOverlay(String),
+    #[error(
+        "`{}` has more than 100,000 files or 1 GiB, which is too much to copy; name a smaller \
+         --state, run the test from a smaller directory, or pass --in-place",
+        .0.display()
+    )]
+    TooLarge(PathBuf),
+    #[error("cannot listen on port {0}; choose another --port")]
+    Listen(u16, #[source] io::Error),
     #[error("timed out waiting until {0}")]
     TimedOut(&'static str),
     #[error(transparent)]

@@ -1,288 +1,272 @@
-//! Decides what one run shows.
+//! Decides what one run shows, from its recorded requests, files and output.
 //!
-//! A prompt non-zero exit is correct whenever no correct program could succeed.
+//! [`judge_ending`] is the table of fault and ending. The submodules look for what any run can
+//! show. Nothing here reads a clock or a file.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    process::ExitStatus,
-    time::Duration,
-};
+pub(crate) mod disclosure;
+mod effects;
+mod recovery;
+pub(crate) mod requests;
+#[cfg(test)]
+mod tests;
+
+use kms_types::Region;
 
 use crate::{
+    files::changes::InputFile,
+    run::{Ending, Run},
     scenario::Scenario,
-    trace::{Call, Outcome, keys_used},
-    weakness::{Observation, Weakness},
+    trace::{Call, Outcome},
+    weakness::{Impact, Observation, Weakness},
 };
 
-/// More attempts of one request than this, in quick succession, are a retry storm.
-const STORM_ATTEMPTS: usize = 20;
-const STORM_INTERVAL: Duration = Duration::from_millis(100);
-
-/// One execution of a command.
-pub(crate) struct Run {
-    pub(crate) ending: Ending,
-    pub(crate) calls: Vec<Call>,
-    pub(crate) duration: Duration,
-    pub(crate) output: String,
-    /// The user's check, if there is one and the command exited with 0.
-    pub(crate) check: Option<Box<Run>>,
+/// How the program behaves without faults.
+#[derive(Default)]
+pub(crate) struct Reference {
+    pub(crate) first: Run,
+    /// The second run, which has warm caches like all later ones.
+    pub(crate) baseline: Run,
+    /// The reasons why its requests would fail in another Region.
+    pub(crate) replica_problems: Vec<Observation>,
+    /// The text files that it may be meant to encrypt.
+    pub(crate) inputs: Vec<InputFile>,
+    /// Whether it can run twice without a reset. Tried once a rerun has gone wrong.
+    pub(crate) is_repeatable: Option<bool>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
-    Exited(ExitStatus),
-    /// Stopped after it had waited so long without a response.
-    Hung(Duration),
-    /// Stopped at the limit of time or of requests.
-    OverLimit,
+/// A run has passed if this is empty.
+#[derive(Default)]
+pub(crate) struct Judgement {
+    pub(crate) found: Vec<Observation>,
+    /// Why the run may hide more.
+    pub(crate) doubt: Option<String>,
 }
 
-pub(crate) enum Judgement {
-    Passed,
-    Found(Vec<Observation>),
-    NotJudged(String),
+/// What a correct program does under a fault.
+enum Expectation<'a> {
+    /// It continues in another Region.
+    FailsOver(&'a Region),
+    /// The fault passes, so it succeeds. Failing shows this weakness.
+    Retries(Weakness),
+    /// KMS behaves as documented. Any other result than the usual one shows this weakness.
+    IsUnaffected(Weakness),
+    /// It may be impossible to succeed, so a prompt failure is correct.
+    MayFail,
 }
 
-impl Run {
-    pub(crate) fn has_succeeded(&self) -> bool {
-        matches!(self.ending, Ending::Exited(status) if status.success())
-    }
-
-    /// Returns `true` if the command exited with 0, and its check did too.
-    pub(crate) fn is_correct(&self) -> bool {
-        self.has_succeeded()
-            && self
-                .check
-                .as_ref()
-                .is_none_or(|check| check.has_succeeded())
-    }
+enum RunOutcome<'a> {
+    /// It exited with 0, and the check passed.
+    Correct,
+    /// It exited with 0, and there is no check.
+    Unchecked,
+    /// It exited with 0, and the check failed.
+    Wrong,
+    Failed,
+    /// It was stopped because of this request.
+    Stuck(Option<&'a Call>),
+    /// It or the check ran into a limit.
+    Unfinished,
 }
 
-/// Says how the command and its check ended.
-impl fmt::Display for Run {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.ending {
-            Ending::Exited(status) => match status.code() {
-                Some(code) => write!(f, "exited with {code}")?,
-                None => write!(f, "ended by {status}")?,
-            },
-            Ending::Hung(time) => {
-                write!(f, "waited over {:.0} s for a response", time.as_secs_f64())?
-            }
-            Ending::OverLimit => write!(
-                f,
-                "was stopped after {:.0?} and {} requests",
-                self.duration,
-                self.calls.len()
-            )?,
-        }
-        match &self.check {
-            Some(check) if !check.has_succeeded() => write!(f, ", but the check {check}"),
-            _ => Ok(()),
+impl Judgement {
+    pub(crate) fn doubt(why: String) -> Self {
+        Self {
+            found: Vec::new(),
+            doubt: Some(why),
         }
     }
+
+    pub(crate) fn found(found: impl IntoIterator<Item = Observation>) -> Self {
+        Self {
+            found: found.into_iter().collect(),
+            doubt: None,
+        }
+    }
+
+    pub(crate) fn has(&self, weakness: Weakness) -> bool {
+        self.found.iter().any(|it| it.weakness == weakness)
+    }
+
+    /// Returns `true` if a busy machine may have caused a finding.
+    pub(crate) fn needs_confirmation(&self, run: &Run) -> bool {
+        let mut calls = run.with_followers().flat_map(|run| &run.calls);
+        let has_timed_out =
+            calls.any(|call| !call.is_faulted && call.outcome == Outcome::NoResponse);
+        self.found
+            .iter()
+            .any(|it| has_timed_out || it.weakness.depends_on_timing())
+    }
 }
 
-/// `replica_problems` are the reasons why the baseline's requests would fail in another Region.
-pub(crate) fn judge(
+pub(crate) fn judge(scenario: &Scenario, run: &Run, reference: &Reference) -> Judgement {
+    let baseline = &reference.baseline;
+    let blamed = requests::blame(run, baseline);
+    let mut judgement = judge_ending(scenario, run, reference, blamed);
+    if let Some(storm) = requests::retry_storm(&run.calls, &baseline.calls) {
+        judgement.found.retain(|it| it.weakness != Weakness::Hang);
+        judgement.found.push(storm);
+    }
+    let recovery = recovery::judge(run, reference, blamed);
+    judgement.doubt = judgement.doubt.or(recovery.doubt);
+    let others = recovery
+        .found
+        .into_iter()
+        .chain(effects::of_scenario(scenario, run, baseline, blamed))
+        .chain(effects::extra_resources(scenario, run, baseline, blamed))
+        .chain(disclosure::find(run, reference, blamed));
+    for other in others {
+        if !judgement.has(other.weakness) {
+            judgement.found.push(other);
+        }
+    }
+    if judgement.found.len() > 1 {
+        // Any other finding says more precisely what came of the error.
+        judgement
+            .found
+            .retain(|it| it.weakness != Weakness::IgnoresError);
+    }
+    judgement
+}
+
+fn judge_ending(
     scenario: &Scenario,
     run: &Run,
-    baseline: &Run,
-    replica_problems: &[Observation],
+    reference: &Reference,
+    blamed: Option<&Call>,
 ) -> Judgement {
-    let failed = run.calls.iter().rfind(|call| !call.has_succeeded());
-    let about = |weakness, call: Option<&Call>, happened: String| Observation {
-        weakness,
-        call: call.map(ToString::to_string).unwrap_or_default(),
-        happened,
+    use Expectation::{FailsOver, IsUnaffected, MayFail, Retries};
+    let shows = |weakness: Weakness, call| {
+        Judgement::found([weakness.at(call, format!("the program {run}"))])
     };
-    let outcome = |weakness| {
-        about(
-            weakness,
-            failed.or(run.calls.last()),
-            format!("the program {run}"),
-        )
-    };
-    let mut found = Vec::new();
-    found.extend(
-        retry_storm(&run.calls, &baseline.calls).map(|(call, attempts, interval)| {
-            let happened = format!("one request was sent {attempts} times, {interval:.0?} apart");
-            about(Weakness::RetryStorm, Some(call), happened)
-        }),
-    );
-    let has_failed = matches!(run.ending, Ending::Exited(status) if !status.success());
-    let is_wrong = run.has_succeeded() && !run.is_correct();
+    match (outcome(run), expectation(scenario)) {
+        (RunOutcome::Correct, FailsOver(_) | Retries(_) | IsUnaffected(_) | MayFail) => {
+            Judgement::default()
+        }
+        (RunOutcome::Unchecked, FailsOver(_) | Retries(_) | IsUnaffected(_) | MayFail) => {
+            judge_unchecked(scenario, run, &reference.baseline)
+        }
+        (RunOutcome::Wrong, FailsOver(_) | Retries(_) | MayFail) => {
+            shows(Weakness::FalseSuccess, blamed)
+        }
+        (RunOutcome::Wrong, IsUnaffected(weakness)) => {
+            // Wrong data is more than a note, whatever its cause.
+            let graver = (weakness.impact() != Impact::DataLoss).then_some(Weakness::FalseSuccess);
+            Judgement::found(
+                graver
+                    .into_iter()
+                    .chain([weakness])
+                    .flat_map(|it| shows(it, blamed).found),
+            )
+        }
+        (RunOutcome::Failed, FailsOver(home)) => {
+            explain_failed_failover(home, run, reference, blamed)
+        }
+        (RunOutcome::Failed, Retries(weakness) | IsUnaffected(weakness)) => shows(weakness, blamed),
+        // `recovery` decides whether it has stopped without harm.
+        (RunOutcome::Failed, MayFail) => Judgement::default(),
+        (RunOutcome::Stuck(call), FailsOver(_) | Retries(_) | MayFail) => {
+            shows(Weakness::Hang, call)
+        }
+        (RunOutcome::Stuck(call), IsUnaffected(weakness)) => shows(weakness, call),
+        (RunOutcome::Unfinished, FailsOver(_) | Retries(_) | IsUnaffected(_) | MayFail) => {
+            Judgement::doubt(format!("the program {run}; raise --time-limit"))
+        }
+    }
+}
+
+fn outcome(run: &Run) -> RunOutcome<'_> {
+    match run.ending {
+        Ending::Exited(status) if !status.success() => RunOutcome::Failed,
+        Ending::Exited(_) => match &run.check {
+            None => RunOutcome::Unchecked,
+            Some(check) if check.has_succeeded() => RunOutcome::Correct,
+            Some(check) if check.has_failed() => RunOutcome::Wrong,
+            Some(_) => RunOutcome::Unfinished,
+        },
+        Ending::Waiting { call, .. } | Ending::Idle { call, .. } | Ending::Repeating { call } => {
+            RunOutcome::Stuck(run.calls.get(call))
+        }
+        Ending::OverLimit => RunOutcome::Unfinished,
+    }
+}
+
+fn expectation(scenario: &Scenario) -> Expectation<'_> {
+    use Expectation::{FailsOver, IsUnaffected, MayFail, Retries};
     match scenario {
-        _ if matches!(run.ending, Ending::Hung(_)) => found.push(outcome(Weakness::Hang)),
-        _ if run.ending == Ending::OverLimit
-            && found.is_empty()
-            && is_retrying_without_limit(run, baseline) =>
-        {
-            found.push(about(
-                Weakness::Hang,
-                failed,
-                format!("the program kept retrying, and {run}"),
-            ));
-        }
-        Scenario::KeyRotated if has_failed || is_wrong => {
-            found.push(outcome(Weakness::BreaksOnRotation))
-        }
-        Scenario::AliasMoved if has_failed || is_wrong => {
-            found.push(outcome(Weakness::BreaksOnAliasMove))
-        }
-        _ if is_wrong => found.push(outcome(Weakness::FalseSuccess)),
-        Scenario::RegionDown(home) if has_failed => {
-            let mut elsewhere = run.calls.iter().filter(|call| call.region != *home);
-            let home_arn = format!(":kms:{home}:");
-            let is_pinned = |call: &&Call| {
-                !call.has_succeeded()
-                    && call
-                        .key_name
-                        .as_ref()
-                        .is_some_and(|name| name.contains(&home_arn))
-            };
-            // A single-Region key is not found elsewhere under any name.
-            let has_replica = !replica_problems.iter().any(|problem| {
-                matches!(
-                    problem.weakness,
-                    Weakness::SingleRegionKey | Weakness::NoReplica
-                )
-            });
-            if let Some(call) = elsewhere.clone().find(is_pinned).filter(|_| has_replica) {
-                let happened = format!(
-                    "the program asked {} for an ARN of {home}, and {run}",
-                    call.region
-                );
-                found.push(about(Weakness::PinnedArn, Some(call), happened));
-            } else if elsewhere.next().is_none() || replica_problems.is_empty() {
-                found.push(outcome(Weakness::NoFailover));
-            }
-            found.extend_from_slice(replica_problems);
-        }
-        Scenario::RegionSlow(_) if has_failed => found.push(outcome(Weakness::FailsWhenSlow)),
-        Scenario::ThrottleOnce if has_failed => found.push(outcome(Weakness::NoRetry)),
-        _ => {}
+        Scenario::RegionDown(home) | Scenario::RegionSilent(home) => FailsOver(home),
+        Scenario::RegionSlow(_) => Retries(Weakness::FailsWhenSlow),
+        Scenario::ThrottleOnce => Retries(Weakness::NoRetry),
+        Scenario::ServerError(_) => Retries(Weakness::FailsOnServerError),
+        Scenario::KeyRotated => IsUnaffected(Weakness::BreaksOnRotation),
+        Scenario::AliasMoved => IsUnaffected(Weakness::BreaksOnAliasMove),
+        Scenario::StaleRead => IsUnaffected(Weakness::AssumesConsistency),
+        Scenario::ShortPages | Scenario::EmptyPage => IsUnaffected(Weakness::FirstPageOnly),
+        Scenario::Rare(_) => IsUnaffected(Weakness::FailsOnRareResponse),
+        Scenario::Throttle { .. }
+        | Scenario::LostResponse(_)
+        | Scenario::KeyDisabled(_)
+        | Scenario::AccessDenied(_)
+        | Scenario::OutageEnds { .. } => MayFail,
+    }
+}
+
+/// Without a check, an exit with 0 is believed only if the program has done its usual work.
+fn judge_unchecked(scenario: &Scenario, run: &Run, baseline: &Run) -> Judgement {
+    let Some(call) = requests::abandoned(run, baseline) else {
+        return Judgement::default();
+    };
+    let happened = "the program exited with 0 although requests failed";
+    if let Some(file) = recovery::lost_file(run, run, baseline) {
+        let happened = format!(
+            "the content of `{}` is gone: {happened}",
+            file.path.display()
+        );
+        return Judgement::found([Weakness::DataLoss.at(Some(call), happened)]);
     }
     match scenario {
-        Scenario::LostResponse(operation) => {
-            let created = |run: &Run| {
-                let calls = run.calls.iter().filter(|call| call.operation == *operation);
-                calls
-                    .filter_map(|call| call.created.as_ref())
-                    .collect::<BTreeSet<_>>()
-                    .len()
-            };
-            if created(run) > created(baseline) {
-                let happened = format!(
-                    "{operation} took effect {} times instead of {}",
-                    created(run),
-                    created(baseline)
-                );
-                found.push(about(Weakness::DuplicateWrite, failed, happened));
-            }
+        Scenario::StaleRead => {
+            Judgement::found([Weakness::AssumesConsistency.at(Some(call), happened.into())])
         }
-        Scenario::KeyDisabled(home) => {
-            found.extend(use_after_refusal(run, baseline, home).map(|call| {
-                let happened =
-                    format!("after DisabledException in {home}, the program used the replica");
-                about(Weakness::UsesRefusedKey, Some(call), happened)
-            }));
+        // A program may do without one optional request.
+        Scenario::ServerError(_) | Scenario::AccessDenied(_) | Scenario::OutageEnds { .. } => {
+            Judgement::found([Weakness::IgnoresError.at(Some(call), happened.into())])
         }
-        _ => {}
-    }
-    if !found.is_empty() {
-        Judgement::Found(found)
-    } else if run.ending == Ending::OverLimit {
-        Judgement::NotJudged(format!(
-            "the program {run}; raise --hang-after or --time-limit"
-        ))
-    } else if run.has_succeeded() && run.check.is_none() && has_skipped_work(run, baseline) {
-        Judgement::NotJudged(
-            "the program exited with 0 although requests failed; only --check can \
-                 tell lost data from deferred work"
-                .to_owned(),
-        )
-    } else {
-        Judgement::Passed
+        _ => Judgement::doubt(format!(
+            "{happened}; only --check can tell lost data from deferred work"
+        )),
     }
 }
 
-/// Returns the request that is repeated most, its attempts and their mean interval, if that is a
-/// storm. A program may send equal requests on purpose, so the baseline's number is allowed.
-pub(crate) fn retry_storm<'a>(
-    calls: &'a [Call],
-    baseline: &[Call],
-) -> Option<(&'a Call, usize, Duration)> {
-    let attempts = most_repeated(
-        calls
-            .iter()
-            .filter(|call| matches!(call.outcome, Outcome::Error(_))),
-    )?;
-    let first = *attempts.first()?;
-    let normal = most_repeated(
-        baseline
-            .iter()
-            .filter(|call| call.operation == first.operation),
-    );
-    let allowed = STORM_ATTEMPTS.max(normal.map_or(0, |calls| calls.len()));
-    let interval =
-        (attempts.last()?.at - first.at).checked_div(u32::try_from(attempts.len() - 1).ok()?)?;
-    (attempts.len() > allowed && interval < STORM_INTERVAL).then_some((
-        first,
-        attempts.len(),
-        interval,
-    ))
-}
-
-fn is_retrying_without_limit(run: &Run, baseline: &Run) -> bool {
-    let attempts = most_repeated(run.calls.iter().filter(|call| !call.has_succeeded()));
-    let usual = most_repeated(baseline.calls.iter()).map_or(1, |calls| calls.len());
-    attempts.is_some_and(|attempts| attempts.len() > STORM_ATTEMPTS * usual)
-}
-
-fn most_repeated<'a>(calls: impl Iterator<Item = &'a Call>) -> Option<Vec<&'a Call>> {
-    let mut requests: BTreeMap<u64, Vec<&Call>> = BTreeMap::new();
-    calls.for_each(|call| requests.entry(call.fingerprint).or_default().push(call));
-    requests.into_values().max_by_key(Vec::len)
-}
-
-/// Returns a use of a disabled key's replica that the baseline did not make.
-fn use_after_refusal<'a>(
-    run: &'a Run,
-    baseline: &Run,
-    home: &kms_types::Region,
-) -> Option<&'a Call> {
-    let usual = keys_used(&baseline.calls);
-    let refusal = run
-        .calls
-        .iter()
-        .position(|call| call.has_error("DisabledException"))?;
-    run.calls
-        .iter()
-        .skip(refusal)
-        .filter(|call| call.uses_key())
-        .find(|call| {
-            call.key.as_ref().is_some_and(|arn| {
-                !usual.contains(arn)
-                    && usual
-                        .iter()
-                        .any(|known| known.key == arn.key && known.region == *home)
-            })
-        })
-}
-
-/// Returns `true` if a request failed, and its operation succeeded less often than in the baseline.
-fn has_skipped_work(run: &Run, baseline: &Run) -> bool {
-    let successes = |run: &Run, operation: &str| {
-        run.calls
-            .iter()
-            .filter(|call| call.operation == operation && call.has_succeeded())
-            .count()
+fn explain_failed_failover(
+    home: &Region,
+    run: &Run,
+    reference: &Reference,
+    blamed: Option<&Call>,
+) -> Judgement {
+    let problems = &reference.replica_problems;
+    let mut elsewhere = run.calls.iter().filter(|call| call.region != *home);
+    let home_arn = format!(":kms:{home}:");
+    let is_pinned = |call: &&Call| {
+        !call.has_succeeded()
+            && call
+                .key_name
+                .as_ref()
+                .is_some_and(|name| name.contains(&home_arn))
     };
-    let failed = run.calls.iter().filter(|call| !call.has_succeeded());
-    let failed: BTreeSet<&str> = failed.map(|call| call.operation.as_str()).collect();
-    failed
-        .into_iter()
-        .any(|operation| successes(run, operation) < successes(baseline, operation))
+    // A single-Region key is not found elsewhere under any name.
+    let has_replica = !problems
+        .iter()
+        .any(|it| matches!(it.weakness, Weakness::SingleRegionKey | Weakness::NoReplica));
+    let cause = match elsewhere.clone().find(is_pinned).filter(|_| has_replica) {
+        Some(call) => {
+            let happened = format!(
+                "the program asked {} for an ARN of {home}, and {run}",
+                call.region
+            );
+            Some(Weakness::PinnedArn.at(Some(call), happened))
+        }
+        None => (elsewhere.next().is_none() || problems.is_empty())
+            .then(|| Weakness::NoFailover.at(blamed, format!("the program {run}"))),
+    };
+    Judgement::found(cause.into_iter().chain(problems.iter().cloned()))
 }

@@ -2,33 +2,47 @@
 //! and reports how it fails.
 //!
 //! The program's requests pass through `proxy`, which records them and injects faults. `scenario`
-//! chooses the runs from the requests of a fault-free baseline, `session` carries them out, and
-//! `judge` turns each run into a result.
+//! chooses the runs from the requests of a fault-free baseline, `examination` carries them out, and
+//! `judge` turns each run into a result. `files` keeps the user's files out of harm's way.
 
+mod accepted;
 mod cluster;
 mod cost;
 mod error;
+mod examination;
+mod files;
+mod helper;
+mod job;
 mod judge;
 mod keys;
 mod options;
 mod proxy;
+mod record;
 mod replicas;
 mod report;
+mod run;
 mod scenario;
 mod services;
 mod session;
+mod timeout_advice;
 mod trace;
 mod weakness;
 
 use futures::future::LocalBoxFuture;
-use kms_os::{error::explain, interrupt::Interrupt, say};
+use kms_os::{error::explain, interrupt::Interrupt, say, table::escape_text};
 use meridian_report::Verdict;
-use std::process::ExitCode;
+use std::{
+    io::{self, Write},
+    process::ExitCode,
+};
 
+pub use helper::HelperCommand;
 pub use options::{EXAMPLES, TestArgs};
 
 use crate::{error::Error, options::Options};
 
+/// The name under which the program must offer [`HelperCommand`].
+pub const HELPER_COMMAND: &str = "test-helper";
 const NO_VERDICT: u8 = 3;
 
 /// Runs the command. The exit code is 0 if the program passed, 1 if it failed, 2 for invalid
@@ -61,5 +75,19 @@ async fn test(options: &Options) -> Result<Verdict, Error> {
     if let Some(directory) = &options.report_dir {
         report.write(directory)?;
     }
+    if let Some(path) = &options.add_accepted_to {
+        let failures = report.failures();
+        failures.append_to(path)?;
+        progress(&format!(
+            "Added {} findings to `{}`.",
+            failures.finding.len(),
+            path.display()
+        ));
+    }
     Ok(report.verdict)
+}
+
+/// Prints a line of progress. A closed pipe must not keep the test from cleaning up.
+fn progress(line: &str) {
+    let _ = io::stderr().write_all((escape_text(line) + "\n").as_bytes());
 }

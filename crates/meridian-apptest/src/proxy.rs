@@ -1,8 +1,13 @@
 //! The endpoint that the program calls. It records KMS requests, injects the fault of the current
-//! run, and forwards everything else to the cluster's gateway unchanged.
+//! run, and forwards everything else to the cluster's gateway.
+
+pub(crate) mod credentials;
+pub(crate) mod pages;
+pub(crate) mod rare;
+pub(crate) mod recording;
 
 use bytes::Bytes;
-use http::{Request, Response, header};
+use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
@@ -10,23 +15,22 @@ use hyper_util::{
     server::conn::auto,
 };
 use kms_client::Endpoint;
-use kms_os::error::FileError;
-use kms_types::{Region, limits::MAX_REQUEST_BYTES};
+use kms_os::{error::FileError, staleness};
+use kms_types::{AccountId, Region, limits::MAX_REQUEST_BYTES};
 use meridian_local::{
-    call_fault::{Asked, CallFault, CallFaults, InjectedError, befall},
+    call_fault::{InjectedError, befall},
     credentials::SECRET_ACCESS_KEY,
-    fault_meter::FaultMeter,
     gateway::signed_by,
 };
 use meridian_services::{Body, EmulatorUrl, Front, full, is_for_emulator};
 use serde_json::{Value, json};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     net::Ipv4Addr,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tokio::{net::TcpListener, task::JoinSet};
 
@@ -36,27 +40,15 @@ use crate::{
     trace::{Call, Outcome, text},
 };
 
-/// The number of KMS requests at which a run is stopped.
-pub(crate) const MAX_CALLS: usize = 100_000;
+use credentials::Secrets;
+use recording::{OpenCall, Recording};
 
-/// Everything that the proxy has seen since [`Proxy::begin`].
-pub(crate) struct Recording {
-    pub(crate) scenario: Option<Scenario>,
-    pub(crate) started: Instant,
-    pub(crate) calls: Vec<Call>,
-    faults: CallFaults,
-    /// When the last response was sent.
-    pub(crate) last_response: Instant,
-    /// The Regions that any request, of any service, was signed for or replicated a key to.
-    pub(crate) regions: BTreeSet<Region>,
-    /// Whether a request may have changed the cluster.
-    pub(crate) has_written: bool,
-}
-
-/// The secret access key and the session token of an access key id.
-pub(crate) type Secrets = BTreeMap<String, (String, String)>;
+/// Returns the number of KMS requests so far, from which the pytest plugin learns who makes them.
+const COUNT_PATH: &str = "/_meridian/requests";
 
 pub(crate) struct Shared {
+    /// Stands in for placeholder credentials.
+    account: AccountId,
     gateway: Mutex<Option<Endpoint>>,
     recording: Mutex<Arc<Mutex<Recording>>>,
     secrets: Mutex<Secrets>,
@@ -70,44 +62,12 @@ pub(crate) struct Proxy {
     tasks: JoinSet<()>,
 }
 
-impl Recording {
-    fn new(scenario: Option<Scenario>) -> Self {
-        let faults = CallFaults::default();
-        for (id, fault) in (1..).zip(scenario.iter().flat_map(Scenario::faults)) {
-            faults.add(fault, FaultMeter::new(id, id));
-        }
-        Self {
-            scenario,
-            started: Instant::now(),
-            calls: Vec::new(),
-            faults,
-            last_response: Instant::now(),
-            regions: BTreeSet::new(),
-            has_written: false,
-        }
-    }
-
-    /// Records the arrival of a request. Returns its index and its fault.
-    pub(crate) fn admit(&mut self, call: Call) -> (usize, Option<CallFault>) {
-        let fault = self.faults.meet(&Asked {
-            operation: &call.operation,
-            region: Some(&call.region),
-            ..Asked::default()
-        });
-        self.has_written |= call.may_write();
-        let index = self.calls.len();
-        if index < MAX_CALLS {
-            self.calls.push(call);
-        }
-        (index, fault)
-    }
-}
-
 impl Proxy {
-    pub(crate) async fn start() -> io::Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    pub(crate) async fn start(port: u16, account: AccountId) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let url = format!("http://{}", listener.local_addr()?);
         let shared = Arc::new(Shared {
+            account,
             gateway: Mutex::default(),
             recording: Mutex::new(Arc::new(Mutex::new(Recording::new(None)))),
             secrets: Mutex::default(),
@@ -120,6 +80,11 @@ impl Proxy {
             shared,
             tasks: server,
         })
+    }
+
+    /// Frees the port.
+    pub(crate) async fn stop(&mut self) {
+        self.tasks.shutdown().await;
     }
 
     pub(crate) fn forward_to(&self, gateway: Endpoint) {
@@ -192,14 +157,28 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 
 impl Shared {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> io::Result<Response<Body>> {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        let recording = lock(&self.recording).clone();
+        if head.uri.path() == COUNT_PATH {
+            return Ok(Response::new(full(Bytes::from(
+                lock(&recording).calls.len().to_string(),
+            ))));
+        }
         let front = lock(&self.front).clone();
         if let Some(front) = front.filter(|_| is_for_emulator(&head)) {
-            let recording = lock(&self.recording).clone();
             return services::handle(front, &recording, Request::from_parts(head, body)).await;
         }
         let body = Limited::new(body, MAX_REQUEST_BYTES).collect().await;
-        let request = Request::from_parts(head, body.map_err(io::Error::other)?.to_bytes());
+        // The signature covers the host, which HTTP/2 sends in the URI.
+        if let Some(host) = head
+            .uri
+            .authority()
+            .and_then(|host| host.as_str().parse().ok())
+        {
+            head.headers.insert(header::HOST, host);
+        }
+        let mut request = Request::from_parts(head, body.map_err(io::Error::other)?.to_bytes());
+        credentials::replace_placeholder(&mut request, self.account);
         Ok(self.record_and_forward(request).await?.map(full))
     }
 
@@ -218,58 +197,99 @@ impl Shared {
             .regions
             .extend(signer.iter().map(|(_, region)| region.clone()));
         let Some((operation, (caller, region))) = operation.zip(signer) else {
-            let is_read = |pair: &[u8]| {
-                [&b"Action=Get"[..], b"Action=List", b"Action=AssumeRole"]
-                    .iter()
-                    .any(|start| pair.starts_with(start))
-            };
-            // Other paths only verify signatures.
-            lock(&recording).has_written |= request.uri().path() == "/"
-                && !request.body().split(|byte| *byte == b'&').any(is_read);
-            let response = self.forward(request).await?;
-            lock(&self.secrets).extend(issued_credentials(response.body()));
-            return Ok(response);
+            return self.forward_identity_request(&recording, request).await;
         };
         if operation == "ReplicateKey" {
-            let input: Value = serde_json::from_slice(request.body()).unwrap_or_default();
-            let replica = text(&input, "/ReplicaRegion").and_then(|name| name.parse().ok());
+            let replica =
+                text(&parse(request.body()), "/ReplicaRegion").and_then(|name| name.parse().ok());
             lock(&recording).regions.extend::<Option<Region>>(replica);
         }
-        let (index, fault) = {
-            let mut recording = lock(&recording);
-            let at = recording.started.elapsed();
-            recording.admit(Call::new(at, region, operation, &caller, request.body()))
-        };
-        // What a request has created is noted even if its response is lost.
-        let forwarded = async {
-            let response = self.forward(request).await?;
-            if let Some(call) = lock(&recording)
-                .calls
-                .get_mut(index)
-                .filter(|_| response.status().is_success())
-            {
-                call.note_result(&serde_json::from_slice(response.body()).unwrap_or_default());
-            }
-            Ok(response)
-        };
+        let call = Call::new(region, operation, &caller, request.body());
+        let (open, fault) = OpenCall::admit(&recording, call.clone(), request.headers());
+        let forwarded = self.carry_out(&recording, &open, &call, request);
         let result = match &fault {
-            Some(fault) => befall(fault, forwarded).await,
+            Some(fault) => {
+                open.mark_failure().await;
+                befall(fault, forwarded).await
+            }
             None => Ok(Ok(forwarded.await)),
         };
-        let mut recording = lock(&recording);
-        recording.last_response = Instant::now();
         let response = result
             .map_err(io::Error::other)?
             .unwrap_or_else(error_response)?;
-        if let Some(call) = recording.calls.get_mut(index) {
-            call.outcome = match response.status() {
-                status if status.is_success() => Outcome::Success,
-                status => {
-                    let output = serde_json::from_slice(response.body()).unwrap_or_default();
-                    Outcome::Error(text(&output, "/__type").unwrap_or_else(|| status.to_string()))
-                }
-            };
+        let outcome = match response.status() {
+            status if status.is_success() => Outcome::Success,
+            status => {
+                open.mark_failure().await;
+                Outcome::Error(
+                    text(&parse(response.body()), "/__type").unwrap_or_else(|| status.to_string()),
+                )
+            }
+        };
+        open.update(|call| call.outcome = outcome);
+        Ok(response)
+    }
+
+    /// Gets KMS's response, in the form that the run asks for.
+    async fn carry_out(
+        &self,
+        recording: &Mutex<Recording>,
+        open: &OpenCall<'_>,
+        call: &Call,
+        request: Request<Bytes>,
+    ) -> io::Result<Response<Bytes>> {
+        let input = parse(request.body());
+        if let Some(page) = pages::next_page(&mut lock(recording), open.index, &input) {
+            return json_response(StatusCode::OK, &page);
         }
+        lock(recording).has_written |= call.may_write();
+        let rare = lock(recording).wanted_rarity(call);
+        let (mut response, is_rare) =
+            rare::draw(rare, call, || self.forward(request.clone())).await?;
+        let is_stale = response.headers().contains_key(staleness::HEADER);
+        open.update(|call| call.is_faulted |= is_rare || is_stale);
+        if response.status().is_success() {
+            let output = parse(response.body());
+            // Noted here, because the response may yet be lost.
+            open.update(|call| call.note_result(&output));
+            if let Some(page) = pages::first_page(&mut lock(recording), open.index, &input, output)
+            {
+                response = json_response(StatusCode::OK, &page)?;
+            }
+        }
+        Ok(response)
+    }
+
+    /// Forwards a request for IAM, STS or CloudTrail. It is recorded only if it was stale.
+    async fn forward_identity_request(
+        &self,
+        recording: &Mutex<Recording>,
+        request: Request<Bytes>,
+    ) -> io::Result<Response<Bytes>> {
+        let form = String::from_utf8_lossy(request.body());
+        let action = form
+            .split('&')
+            .find_map(|pair| pair.strip_prefix("Action="))
+            .unwrap_or_default();
+        let is_read = ["Get", "List", "AssumeRole"]
+            .iter()
+            .any(|start| action.starts_with(start));
+        // Other paths only verify signatures.
+        lock(recording).has_written |= request.uri().path() == "/" && !is_read;
+        let call =
+            signed_by(&request).map(|(caller, region)| Call::new(region, action, &caller, &[]));
+        let response = self.forward(request).await?;
+        lock(recording).note_activity();
+        if let Some(call) = call.filter(|_| response.headers().contains_key(staleness::HEADER)) {
+            let outcome = Outcome::Error(response.status().to_string());
+            let call = Call {
+                is_faulted: true,
+                outcome,
+                ..call
+            };
+            drop(OpenCall::admit(recording, call, response.headers()));
+        }
+        lock(&self.secrets).extend(credentials::issued(response.body()));
         Ok(response)
     }
 
@@ -277,14 +297,6 @@ impl Shared {
         let gateway = lock(&self.gateway)
             .clone()
             .ok_or(io::ErrorKind::NotConnected)?;
-        // The signature covers the host, which HTTP/2 sends in the URI.
-        if let Some(host) = request
-            .uri()
-            .authority()
-            .and_then(|host| host.as_str().parse().ok())
-        {
-            request.headers_mut().insert(header::HOST, host);
-        }
         request.headers_mut().remove(header::TRANSFER_ENCODING);
         *request.version_mut() = http::Version::HTTP_11;
         let (mut head, body) = gateway.exchange(request.map(Full::new)).await?.into_parts();
@@ -294,28 +306,23 @@ impl Shared {
     }
 }
 
+fn parse(body: &[u8]) -> Value {
+    serde_json::from_slice(body).unwrap_or_default()
+}
+
 fn error_response(error: InjectedError<'_>) -> io::Result<Response<Bytes>> {
-    let body = json!({ "__type": error.code, "message": error.message });
+    let message = error.message.replace("local fail-calls", "test");
+    json_response(
+        error.status,
+        &json!({ "__type": error.code, "message": message }),
+    )
+}
+
+fn json_response(status: StatusCode, body: &Value) -> io::Result<Response<Bytes>> {
     let response = Response::builder()
-        .status(error.status)
+        .status(status)
         .header(header::CONTENT_TYPE, "application/x-amz-json-1.1");
     response
         .body(body.to_string().into())
         .map_err(io::Error::other)
-}
-
-/// Reads the access key from a response of CreateAccessKey, AssumeRole and the like.
-fn issued_credentials(response: &[u8]) -> Option<(String, (String, String))> {
-    let document = roxmltree::Document::parse(str::from_utf8(response).ok()?).ok()?;
-    let member = |name: &str| {
-        let node = document
-            .descendants()
-            .find(|node| node.has_tag_name(name))?;
-        node.text().map(str::to_owned)
-    };
-    let secrets = (
-        member("SecretAccessKey")?,
-        member("SessionToken").unwrap_or_default(),
-    );
-    Some((member("AccessKeyId")?, secrets))
 }

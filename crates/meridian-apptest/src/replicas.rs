@@ -3,13 +3,12 @@
 
 use kms_client::CallError;
 use kms_types::KeyArn;
-use meridian_local::credentials::{SECOND_ACCESS_KEY, SECRET_ACCESS_KEY};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     keys::{Key, Keys, items},
-    proxy::Secrets,
+    proxy::credentials::{Secrets, development_secret},
     trace::Call,
     weakness::{Observation, Weakness},
 };
@@ -29,14 +28,14 @@ pub(crate) async fn check(
         .filter(|call| call.encrypts() && call.has_succeeded())
     {
         regions_of_data
-            .entry(call.plaintext_hash)
+            .entry(&call.plaintext)
             .or_default()
             .insert(&call.region);
     }
     // A program may encrypt each data key under keys of several Regions, as sops does.
     let has_own_copy = |call: &Call| {
-        let regions = regions_of_data.get(&call.plaintext_hash);
-        call.plaintext_hash.is_some() && regions.is_some_and(|regions| regions.len() > 1)
+        let regions = regions_of_data.get(&call.plaintext);
+        call.plaintext.is_some() && regions.is_some_and(|regions| regions.len() > 1)
     };
     let mut groups: BTreeMap<_, BTreeMap<String, &Call>> = BTreeMap::new();
     for call in calls
@@ -59,7 +58,7 @@ pub(crate) async fn check(
             let problems = problems(keys, secrets, &key, call).await?;
             found.extend(problems.iter().map(|(weakness, happened)| Observation {
                 weakness: *weakness,
-                call: call.to_string(),
+                call: Some(call.clone()),
                 happened: happened.clone(),
             }));
             if !problems.is_empty() {
@@ -141,8 +140,7 @@ async fn decrypt(
     };
     let credentials = match secrets.get(&call.caller) {
         Some((secret, token)) => [call.caller.as_str(), secret, token],
-        None if call.caller == SECOND_ACCESS_KEY => [SECOND_ACCESS_KEY, SECOND_ACCESS_KEY, ""],
-        None => [call.caller.as_str(), SECRET_ACCESS_KEY, ""],
+        None => [call.caller.as_str(), development_secret(&call.caller), ""],
     };
     let input = json!({
         "KeyId": key.to_string(),

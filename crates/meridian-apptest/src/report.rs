@@ -10,12 +10,29 @@ use serde::Serialize;
 use std::{fs, path::Path};
 
 use crate::{
+    accepted::{AcceptedFile, AcceptedFinding, KeyLabels, Severity},
     cost::Cost,
     error::Error,
-    judge::{Judgement, Run},
+    files::{Isolation, backup::KeptFile},
+    judge::Judgement,
     options::Options,
-    weakness::Weakness,
+    progress, timeout_advice,
+    weakness::{Impact, Observation, Weakness, value_name},
 };
+
+/// A judged run, with its output redacted.
+#[derive(Default)]
+pub(crate) struct RunEntry {
+    pub(crate) fault: String,
+    pub(crate) judgement: Judgement,
+    pub(crate) labels: KeyLabels,
+    pub(crate) ending: Option<String>,
+    pub(crate) calls: usize,
+    pub(crate) seconds: f64,
+    pub(crate) output: String,
+    pub(crate) check_output: Option<String>,
+    pub(crate) warnings: Vec<&'static str>,
+}
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
@@ -28,29 +45,39 @@ pub(crate) struct Report {
     pub(crate) cost: Cost,
     /// `false` if `--only` has left runs out.
     complete: bool,
+    skipped: Vec<SkippedRun>,
+    warnings: Vec<String>,
+    isolation: Isolation,
+    /// The directory with the files that the setup and the first run have written.
+    pub(crate) outputs: Option<String>,
+    /// The data directory of the cluster as that run has left it.
+    pub(crate) keys: Option<String>,
+    pub(crate) kept_files: Vec<KeptFile>,
 }
 
 #[derive(Debug, Serialize)]
+struct SkippedRun {
+    name: String,
+    reason: &'static str,
+}
+
+#[derive(Debug, Clone, Serialize)]
 struct Finding {
     name: Weakness,
     severity: Severity,
+    impact: Impact,
     run: String,
     fault: String,
     call: String,
+    /// The call as a file of accepted findings names it.
+    call_id: String,
     happened: String,
-    fix: &'static str,
+    fix: String,
     reproduce: String,
     /// The end of what the program printed.
     output: String,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-enum Severity {
-    Failure,
-    Waived,
-    /// It would be a failure with `--must-survive region-loss`.
-    Note,
+    /// The same of the check, if it failed.
+    check_output: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -61,6 +88,9 @@ struct RunResult {
     detail: String,
     calls: usize,
     seconds: f64,
+    /// Also those that an earlier run has shown.
+    #[serde(skip)]
+    findings: Vec<Finding>,
 }
 
 impl Severity {
@@ -74,7 +104,7 @@ impl Severity {
 }
 
 impl Report {
-    pub(crate) fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &Options, isolation: Isolation) -> Self {
         Self {
             verdict: Verdict::Inconclusive,
             command: shell_words::join(&options.command),
@@ -83,81 +113,127 @@ impl Report {
             runs: Vec::new(),
             cost: Cost::default(),
             complete: options.only.is_empty(),
+            skipped: Vec::new(),
+            warnings: Vec::new(),
+            isolation,
+            outputs: None,
+            keys: None,
+            kept_files: Vec::new(),
         }
     }
 
-    /// Adds the result of a run. Returns one line about it.
+    /// Adds a run, or the reason why it does not apply, and prints a line about it.
     pub(crate) fn add(
         &mut self,
         options: &Options,
         name: &str,
-        fault: &str,
-        judgement: Judgement,
-        run: Option<&Run>,
-    ) -> String {
-        let mut verdict = Verdict::Passed;
-        let mut details: Vec<String> = run.iter().map(ToString::to_string).collect();
-        match judgement {
-            Judgement::Passed => {}
-            Judgement::NotJudged(why) => {
-                verdict = Verdict::Inconclusive;
-                details = vec![why];
+        entry: Result<RunEntry, &'static str>,
+    ) {
+        let entry = match entry {
+            Ok(entry) => entry,
+            Err(reason) => {
+                return self.skipped.push(SkippedRun {
+                    name: name.to_owned(),
+                    reason,
+                });
             }
-            Judgement::Found(observations) => {
-                for found in observations {
-                    let severity = if options.waived.contains(&found.weakness) {
-                        Severity::Waived
-                    } else if found.weakness.is_about_failover()
-                        && !options.must_survive_region_loss
-                    {
-                        Severity::Note
-                    } else {
-                        verdict = Verdict::Failed;
-                        Severity::Failure
-                    };
-                    details.push(format!(
-                        "{} ({})",
-                        found.weakness,
-                        severity.word().to_lowercase()
-                    ));
-                    // Several runs can show one weakness of one call.
-                    if !self
-                        .findings
-                        .iter()
-                        .any(|known| known.name == found.weakness && known.call == found.call)
-                    {
-                        self.findings.push(Finding {
-                            name: found.weakness,
-                            severity,
-                            run: name.to_owned(),
-                            fault: fault.to_owned(),
-                            call: found.call,
-                            happened: found.happened,
-                            fix: found.weakness.fix(),
-                            reproduce: options.reproduce(name),
-                            output: run.map(|run| run.output.clone()).unwrap_or_default(),
-                        });
-                    }
-                }
+        };
+        let findings: Vec<Finding> = entry
+            .judgement
+            .found
+            .iter()
+            .map(|found| Finding::new(options, name, &entry, found))
+            .collect();
+        let verdict = match entry.judgement.doubt {
+            _ if findings.iter().any(|it| it.severity == Severity::Failure) => Verdict::Failed,
+            Some(_) => Verdict::Inconclusive,
+            None => Verdict::Passed,
+        };
+        let mut details = Vec::from_iter(entry.judgement.doubt.or(entry.ending));
+        for finding in &findings {
+            details.push(format!(
+                "{} ({})",
+                finding.name,
+                finding.severity.word().to_lowercase()
+            ));
+            // Several runs can show one weakness of one call.
+            if !self
+                .findings
+                .iter()
+                .any(|it| it.name == finding.name && it.call_id == finding.call_id)
+            {
+                self.findings.push(finding.clone());
             }
         }
         details.dedup();
         let detail = details.join("; ");
-        let line = format!("{} {name}  {detail}", verdict.word());
+        progress(&format!("  {} {name}  {detail}", verdict.word()));
+        entry
+            .warnings
+            .into_iter()
+            .for_each(|warning| self.warn(warning.into()));
         self.runs.push(RunResult {
             name: name.to_owned(),
-            fault: fault.to_owned(),
+            fault: entry.fault,
             verdict,
             detail,
-            calls: run.map_or(0, |run| run.calls.len()),
-            seconds: run.map_or(0.0, |run| run.duration.as_secs_f64()),
+            calls: entry.calls,
+            seconds: entry.seconds,
+            findings,
         });
-        line
+    }
+
+    pub(crate) fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            progress(&format!("Warning: {warning}."));
+            self.warnings.push(warning);
+        }
+    }
+
+    pub(crate) fn failures(&self) -> AcceptedFile {
+        let failures = self
+            .findings
+            .iter()
+            .filter(|it| it.severity == Severity::Failure);
+        let entry = |it: &Finding| AcceptedFinding {
+            name: it.name.to_string(),
+            call: it.call_id.clone(),
+            reason: String::new(),
+        };
+        AcceptedFile {
+            finding: failures.map(entry).collect(),
+        }
     }
 
     /// Sets the verdict. `stopped` says why the test ended early.
-    pub(crate) fn conclude(&mut self, stopped: Option<String>) {
-        self.findings.sort_by_key(|finding| finding.severity);
+    pub(crate) fn conclude(&mut self, options: &Options, stopped: Option<String>) {
+        self.findings
+            .sort_by_key(|finding| (finding.severity, finding.impact));
+        if let Some(kept) = self
+            .kept_files
+            .first()
+            .filter(|_| self.isolation != Isolation::InPlace)
+        {
+            self.warn(format!(
+                "the real `{}` changed during the test. If the program did that, the change was \
+                 not judged: restore the file from `{}`, and use --in-place with --state",
+                kept.path, kept.copy
+            ));
+        }
+        for entry in &options.policy.accepted.finding {
+            if self.complete
+                && stopped.is_none()
+                && !self
+                    .findings
+                    .iter()
+                    .any(|it| entry.covers(it.name, &it.call_id))
+            {
+                self.warn(format!(
+                    "`{}` of `{}` is accepted, but was not found",
+                    entry.name, entry.call
+                ));
+            }
+        }
         self.stopped = stopped.or_else(|| {
             self.runs
                 .is_empty()
@@ -203,6 +279,37 @@ impl Report {
         )
     }
 
+    /// Returns the lines that follow the runs.
+    fn closing_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for runs in self.skipped.chunk_by(|a, b| a.reason == b.reason) {
+            let names: Vec<&str> = runs.iter().map(|run| run.name.as_str()).collect();
+            lines.extend(
+                runs.first()
+                    .map(|run| format!("Skipped {}: {}.", names.join(", "), run.reason)),
+            );
+        }
+        lines.extend(self.cost_lines());
+        lines.extend(
+            self.warnings
+                .iter()
+                .map(|warning| format!("Warning: {warning}.")),
+        );
+        lines.extend(
+            self.outputs
+                .iter()
+                .map(|path| format!("The files that it wrote are in {path}")),
+        );
+        let start = |path: &String| {
+            format!(
+                "To use its keys: meridian local up --data-dir {}",
+                shell_words::quote(path)
+            )
+        };
+        lines.extend(self.keys.iter().map(start));
+        lines
+    }
+
     /// Returns the lines about requests and prices; none if there was no baseline.
     fn cost_lines(&self) -> Vec<String> {
         let cost = &self.cost;
@@ -227,13 +334,49 @@ impl Report {
 }
 
 impl Finding {
-    fn fields(&self) -> [(&'static str, &str); 5] {
-        [
+    fn new(options: &Options, run: &str, entry: &RunEntry, found: &Observation) -> Self {
+        let name = found.weakness;
+        let call = found.call.as_ref();
+        let call_id = entry.labels.call_id(call);
+        let setting = call
+            .filter(|_| name == Weakness::Hang)
+            .and_then(|call| timeout_advice::for_user_agent(&call.user_agent));
+        Self {
+            name,
+            severity: options.policy.severity(name, &call_id),
+            impact: options.policy.impact(name),
+            run: run.to_owned(),
+            fault: entry.fault.clone(),
+            call: call.map(ToString::to_string).unwrap_or_default(),
+            call_id,
+            happened: found.happened.clone(),
+            fix: Vec::from_iter([name.fix()].into_iter().chain(setting)).join(" "),
+            reproduce: options.reproduce(run),
+            output: entry.output.clone(),
+            check_output: entry.check_output.clone(),
+        }
+    }
+
+    fn fields(&self) -> Vec<(&'static str, String)> {
+        let impact = (self.impact < Impact::Failure).then(|| ("Impact", value_name(&self.impact)));
+        let others = [
             ("Call", &self.call),
             ("Fault", &self.fault),
             ("Result", &self.happened),
-            ("Fix", self.fix),
+            ("Fix", &self.fix),
             ("Repeat", &self.reproduce),
-        ]
+        ];
+        impact
+            .into_iter()
+            .chain(others.map(|(name, value)| (name, value.clone())))
+            .collect()
+    }
+
+    fn outputs(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let check = self.check_output.as_ref().map(|output| ("Check", output));
+        [("Output", &self.output)]
+            .into_iter()
+            .chain(check)
+            .filter(|(_, output)| !output.is_empty())
     }
 }

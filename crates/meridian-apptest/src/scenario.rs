@@ -4,12 +4,17 @@ use kms_types::{Operation, Region};
 use meridian_local::call_fault::{CallFault, Moment, Outcome, Selection};
 use std::{fmt, time::Duration};
 
-use crate::trace::{Call, keys_used, operations};
+use crate::{
+    proxy::{pages::list_member, rare::RareResponse},
+    trace::{Call, keys_used, operations},
+};
 
 /// A round trip around the world.
 const SLOW_DELAY: Duration = Duration::from_millis(300);
 /// How many requests of each operation are delayed. More would only make the run longer.
 const SLOW_CALLS: u64 = 3;
+/// More than most SDKs make by default.
+const MAX_OUTAGE_ATTEMPTS: u64 = 6;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Scenario {
@@ -26,48 +31,138 @@ pub(crate) enum Scenario {
     KeyDisabled(Region),
     KeyRotated,
     AliasMoved,
+    ServerError(Region),
+    AccessDenied(String),
+    /// Fails every attempt of one request, after `skip` others have passed.
+    OutageEnds {
+        skip: usize,
+    },
+    StaleRead,
+    ShortPages,
+    EmptyPage,
+    Rare(RareResponse),
 }
 
-impl Scenario {
-    /// Returns the runs that apply to a program with these requests.
-    pub(crate) fn plan(baseline: &[Call]) -> Vec<Self> {
+/// The runs for one program.
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) runs: Vec<Scenario>,
+    /// The names of the runs that do not apply, with the reason.
+    pub(crate) skipped: Vec<(String, &'static str)>,
+}
+
+impl Plan {
+    /// `has_written` also covers changes in IAM.
+    pub(crate) fn new(baseline: &[Call], has_written: bool) -> Self {
+        let mut plan = Self::default();
         let Some(first) = baseline
             .iter()
             .find(|call| call.uses_key())
             .or(baseline.first())
         else {
-            return Vec::new();
+            return plan;
         };
         let home = || first.region.clone();
-        let mut all = vec![
-            Self::RegionDown(home()),
-            Self::RegionSilent(home()),
-            Self::RegionSlow(home()),
-            Self::ThrottleOnce,
+        plan.runs = vec![
+            Scenario::RegionDown(home()),
+            Scenario::RegionSilent(home()),
+            Scenario::RegionSlow(home()),
+            Scenario::ThrottleOnce,
+            Scenario::ServerError(home()),
+            Scenario::OutageEnds { skip: 0 },
         ];
+        let later = Scenario::OutageEnds {
+            skip: (baseline.len() / 2).max(1),
+        };
+        plan.add(
+            [later],
+            baseline.len() > 2,
+            "it makes fewer than three requests",
+        );
         for operation in operations(baseline) {
             let calls = || baseline.iter().filter(|call| call.operation == operation);
-            let throttle = |skip| Self::Throttle {
+            let throttle = |skip| Scenario::Throttle {
                 operation: operation.to_owned(),
                 skip,
             };
-            all.push(throttle(0));
+            plan.runs.push(throttle(0));
             // Finds a program that checks its first request and ignores later errors.
-            all.extend((calls().count() > 1).then(|| throttle(calls().count() - 1)));
-            if calls().any(|call| call.created.is_some()) {
-                all.push(Self::LostResponse(operation.to_owned()));
+            plan.runs
+                .extend((calls().count() > 1).then(|| throttle(calls().count() - 1)));
+            plan.runs.push(Scenario::AccessDenied(operation.to_owned()));
+            if calls().any(Call::has_written) {
+                plan.runs.push(Scenario::LostResponse(operation.to_owned()));
             }
         }
-        if !keys_used(baseline).is_empty() {
-            all.extend([Self::KeyDisabled(home()), Self::KeyRotated]);
+        let any = |holds: &dyn Fn(&Call) -> bool| baseline.iter().any(holds);
+        if !any(&Call::has_written) {
+            plan.skipped
+                .push(("lost-response".into(), "it changes nothing in KMS"));
         }
-        if baseline
-            .iter()
-            .any(|call| call.uses_key() && call.alias().is_some())
-        {
-            all.push(Self::AliasMoved);
+        plan.add(
+            [Scenario::StaleRead],
+            has_written,
+            "it changes nothing in KMS",
+        );
+        let uses_key = !keys_used(baseline).is_empty();
+        plan.add(
+            [Scenario::KeyDisabled(home()), Scenario::KeyRotated],
+            uses_key,
+            "it uses no key",
+        );
+        plan.add(
+            [Scenario::AliasMoved],
+            uses_key && any(&|call| call.alias().is_some()),
+            "it uses no key by an alias",
+        );
+        let lists = any(&|call| list_member(call).is_some());
+        plan.add(
+            [Scenario::ShortPages, Scenario::EmptyPage],
+            lists,
+            "it reads no list",
+        );
+        let signatures = [
+            RareResponse::HighS,
+            RareResponse::ShortR,
+            RareResponse::ShortS,
+        ];
+        let signs = any(&|call| RareResponse::HighS.applies_to(call));
+        plan.add(
+            signatures.map(Scenario::Rare),
+            signs,
+            "it makes no ECDSA signature",
+        );
+        let data_key = RareResponse::BinaryDataKey;
+        plan.add(
+            [Scenario::Rare(data_key)],
+            any(&|call| data_key.applies_to(call)),
+            "it generates no data key",
+        );
+        plan
+    }
+
+    fn add(
+        &mut self,
+        runs: impl IntoIterator<Item = Scenario>,
+        applies: bool,
+        otherwise: &'static str,
+    ) {
+        match applies {
+            true => self.runs.extend(runs),
+            false => self
+                .skipped
+                .extend(runs.into_iter().map(|run| (run.name(), otherwise))),
         }
-        all
+    }
+}
+
+impl Scenario {
+    /// Returns `true` if the keys are changed before the run, instead of its requests.
+    pub(crate) fn changes_keys(&self) -> bool {
+        matches!(
+            self,
+            Self::KeyDisabled(_) | Self::KeyRotated | Self::AliasMoved
+        )
     }
 
     /// Returns the call faults of the run.
@@ -112,7 +207,24 @@ impl Scenario {
                 times: Some(1),
                 ..fault(Outcome::Disconnect, None, Some(operation))
             }],
-            Self::KeyDisabled(_) | Self::KeyRotated | Self::AliasMoved => Vec::new(),
+            Self::ServerError(region) => {
+                first_of_each(1, error("KMSInternalException"), Some(region))
+            }
+            Self::AccessDenied(operation) => {
+                vec![fault(error("AccessDeniedException"), None, Some(operation))]
+            }
+            // The recording lets only the attempts of one request meet it.
+            Self::OutageEnds { .. } => vec![CallFault {
+                times: Some(MAX_OUTAGE_ATTEMPTS),
+                ..fault(error("ServiceUnavailableException"), None, None)
+            }],
+            Self::KeyDisabled(_)
+            | Self::KeyRotated
+            | Self::AliasMoved
+            | Self::StaleRead
+            | Self::ShortPages
+            | Self::EmptyPage
+            | Self::Rare(_) => Vec::new(),
         }
     }
 
@@ -129,6 +241,17 @@ impl Scenario {
             Self::KeyDisabled(_) => "key-disabled".into(),
             Self::KeyRotated => "key-rotated".into(),
             Self::AliasMoved => "alias-moved".into(),
+            Self::ServerError(_) => "server-error".into(),
+            Self::AccessDenied(operation) => format!("access-denied:{operation}"),
+            Self::OutageEnds { skip: 0 } => "outage-ends".into(),
+            Self::OutageEnds { .. } => "outage-ends-later".into(),
+            Self::StaleRead => "stale-read".into(),
+            Self::ShortPages => "short-pages".into(),
+            Self::EmptyPage => "empty-page".into(),
+            Self::Rare(RareResponse::HighS) => "signature-high-s".into(),
+            Self::Rare(RareResponse::ShortR) => "signature-short-r".into(),
+            Self::Rare(RareResponse::ShortS) => "signature-short-s".into(),
+            Self::Rare(RareResponse::BinaryDataKey) => "binary-data-key".into(),
         }
     }
 }
@@ -149,6 +272,24 @@ impl fmt::Display for Scenario {
             Self::KeyDisabled(region) => write!(f, "the keys are disabled in {region}"),
             Self::KeyRotated => write!(f, "the keys are rotated"),
             Self::AliasMoved => write!(f, "the aliases point to new keys"),
+            Self::ServerError(region) => {
+                write!(f, "each operation fails once with 500 in {region}")
+            }
+            Self::AccessDenied(operation) => write!(f, "{operation} is denied"),
+            Self::OutageEnds { skip } => write!(
+                f,
+                "an outage lasts for all attempts of request {}",
+                skip + 1
+            ),
+            Self::StaleRead => write!(f, "the first request that depends on a change misses it"),
+            Self::ShortPages => write!(f, "the first pages of a list have one item each"),
+            Self::EmptyPage => write!(f, "the first page of a list is empty"),
+            Self::Rare(RareResponse::HighS) => write!(f, "signatures have a high r and s"),
+            Self::Rare(RareResponse::ShortR) => write!(f, "a signature's r is a byte shorter"),
+            Self::Rare(RareResponse::ShortS) => write!(f, "a signature's s is a byte shorter"),
+            Self::Rare(RareResponse::BinaryDataKey) => {
+                write!(f, "a data key has a zero byte, and white space at one end")
+            }
         }
     }
 }

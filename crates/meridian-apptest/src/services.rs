@@ -13,11 +13,13 @@ use meridian_services::{Body, Front};
 use std::{
     io,
     sync::{Arc, Mutex, Weak},
-    time::Instant,
 };
 
 use crate::{
-    proxy::{Recording, Shared, lock},
+    proxy::{
+        Shared, lock,
+        recording::{OpenCall, Recording},
+    },
     scenario::Scenario,
     trace::{Call, Outcome},
 };
@@ -43,12 +45,13 @@ pub(crate) async fn handle(
     request: Request<Incoming>,
 ) -> io::Result<Response<Body>> {
     let uri = request.uri().to_string();
+    let headers = request.headers().clone();
     let call = match front.accept(request, true).await {
         Ok(call) => Arc::new(call),
         Err(response) => return Ok(response),
     };
-    let response = match record_if_region_is_lost(recording, &call, &uri) {
-        Some(fault) => match befall(&fault, call.clone().run())
+    let response = match record_if_region_is_lost(recording, &call, &uri, &headers) {
+        Some((_open, fault)) => match befall(&fault, call.clone().run())
             .await
             .map_err(io::Error::other)?
         {
@@ -57,18 +60,18 @@ pub(crate) async fn handle(
         },
         None => call.run().await,
     };
-    lock(recording).last_response = Instant::now();
+    lock(recording).note_activity();
     Ok(response)
 }
 
 /// A lost Region fails every request to its services, whether or not it needs a key.
-fn record_if_region_is_lost(
-    recording: &Mutex<Recording>,
+fn record_if_region_is_lost<'a>(
+    recording: &'a Mutex<Recording>,
     request: &meridian_services::Call,
     uri: &str,
-) -> Option<CallFault> {
-    let mut recording = lock(recording);
-    let region = match &recording.scenario {
+    headers: &http::HeaderMap,
+) -> Option<(OpenCall<'a>, CallFault)> {
+    let region = match &lock(recording).scenario {
         Some(Scenario::RegionDown(it) | Scenario::RegionSilent(it)) if it == request.region() => {
             it.clone()
         }
@@ -77,18 +80,15 @@ fn record_if_region_is_lost(
     let operation = format!("{}:{}", request.service(), request.operation());
     let content = [uri.as_bytes(), request.buffered_body()].concat();
     let call = Call::new(
-        recording.started.elapsed(),
         region,
         &operation,
         request.caller().unwrap_or_default(),
         &content,
     );
-    let (index, fault) = recording.admit(call);
-    let outcome = fault.as_ref().map(|fault| &fault.outcome);
-    if let (Some(call), Some(call_fault::Outcome::Error { code })) =
-        (recording.calls.get_mut(index), outcome)
-    {
-        call.outcome = Outcome::Error(code.to_owned());
+    let (open, fault) = OpenCall::admit(recording, call, headers);
+    let fault = fault?;
+    if let call_fault::Outcome::Error { code } = &fault.outcome {
+        open.update(|call| call.outcome = Outcome::Error(code.to_owned()));
     }
-    fault
+    Some((open, fault))
 }

@@ -1,388 +1,278 @@
-//! One test: the setup, two baselines, and one run for each fault, all from the same state.
+//! One test: protects the user's files, shares the runs among the jobs, and cleans up.
 
-use kms_os::{error::explain, interrupt::Interrupt, table::escape_text};
+use futures::future::{join_all, try_join_all};
+use kms_os::{error::explain, interrupt::Interrupt};
 use kms_types::Region;
-use meridian_local::{
-    credentials::SECRET_ACCESS_KEY,
-    spec::ClusterSpec,
-    user_command::{Environment, Process, Workspace},
-};
-use std::time::{Duration, Instant};
-use tokio::time::timeout;
+use meridian_local::{mirror::remove_tree, spec::ClusterSpec, user_command::Workspace};
+use std::{cell::RefCell, ffi::OsStr, path::Path};
 
 use crate::{
-    cluster::TestCluster,
-    cost::Cost,
+    HELPER_COMMAND,
     error::Error,
-    judge::{Ending, Judgement, Run, judge, retry_storm},
-    keys::Keys,
+    examination::{BASELINE, Examination, REPLICAS},
+    files::{Isolation, backup::Backup, coverage::Coverage, lock},
+    job::{Job, TestContext},
     options::Options,
-    proxy::{MAX_CALLS, Proxy, lock},
-    replicas,
+    progress,
+    record::{TestRecord, open_store},
     report::Report,
-    scenario::Scenario,
-    trace::{Call, Outcome, keys_used, operations},
-    weakness::Observation,
+    scenario::{Plan, Scenario},
 };
-
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// A retry storm is stopped after so many requests more than the baseline's.
-const STORM_MARGIN: usize = 1_000;
-/// The name of the state that the setup left.
-const PREPARED: &str = "prepared";
-/// SDKs wait up to this long between two attempts.
-const MAX_BACKOFF: Duration = Duration::from_secs(20);
-/// A run under a fault is stopped after so many times the limit for a hang.
-const MAX_PATIENCES: u32 = 6;
-/// The name of the check that needs no fault.
-const REPLICAS: &str = "replicas";
-
-/// Tests the program, and puts its state directories back.
-pub(crate) async fn run(options: &Options, interrupt: &Interrupt) -> Result<Report, Error> {
-    let workspace = Workspace::create(&options.state)?;
-    if !options.state.is_empty() {
-        eprintln!(
-            "A copy of the state is in `{}` until the end.",
-            workspace.path().display()
-        );
-    }
-    let mut session = Session {
-        options,
-        workspace: &workspace,
-        proxy: Proxy::start().await.map_err(Error::System)?,
-        regions: ClusterSpec::default().regions,
-        called_regions: Vec::new(),
-        cluster: None,
-        is_cluster_changed: false,
-    };
-    let mut report = Report::new(options);
-    let stopped = match interrupt
-        .unless_interrupted(session.test(&mut report))
-        .await
-    {
-        Some(Ok(stopped)) => stopped,
-        Some(Err(error)) => Some(explain(&error)),
-        None => Some("the test was interrupted".to_owned()),
-    };
-    if let Some(cluster) = &mut session.cluster {
-        cluster.stop().await;
-    }
-    for (name, count) in session.proxy.unchecked_requests() {
-        eprintln!("Forwarded without checking a key: {name} ({count})");
-    }
-    workspace.close()?;
-    report.conclude(stopped);
-    Ok(report)
-}
 
 struct Session<'a> {
     options: &'a Options,
-    workspace: &'a Workspace,
-    proxy: Proxy,
-    /// The Regions of the cluster.
+    interrupt: &'a Interrupt,
+    isolation: Isolation,
     regions: Vec<Region>,
-    /// The Regions that any command has called.
-    called_regions: Vec<Region>,
-    cluster: Option<TestCluster>,
-    is_cluster_changed: bool,
+}
+
+pub(crate) async fn run(options: &Options, interrupt: &Interrupt) -> Result<Report, Error> {
+    let store = open_store()?;
+    let mut session = Session {
+        options,
+        interrupt,
+        isolation: options.isolation,
+        regions: ClusterSpec::default().regions,
+    };
+    let seeded = options.seed.iter().flat_map(|seed| &seed.keys);
+    session.add_regions(
+        seeded
+            .flat_map(|key| key.region.iter().chain(&key.replicas))
+            .chain(&options.region),
+    );
+    let mut kept_files = Vec::new();
+    loop {
+        let mut report = Report::new(options, session.isolation);
+        let result = session.attempt(&store, &mut report).await;
+        kept_files.append(&mut report.kept_files);
+        match &result {
+            Err(Error::MoreRegions(regions)) => session.add_regions(regions),
+            Err(Error::NoOverlay(_)) => session.isolation = options.isolation_without_overlay,
+            _ => {
+                report.kept_files = kept_files;
+                report.conclude(options, result.err().map(|error| explain(&error)));
+                return Ok(report);
+            }
+        }
+        result
+            .err()
+            .inspect(|why| progress(&format!("Starting again, because {why}.")));
+    }
 }
 
 impl Session<'_> {
-    /// Returns the reason if the test ends without a verdict.
-    async fn test(&mut self, report: &mut Report) -> Result<Option<String>, Error> {
-        self.called_regions.extend(self.options.region.clone());
-        loop {
-            // The Regions that a program uses are known only once it has called them.
-            self.regions.append(&mut self.missing_regions());
-            *report = Report::new(self.options);
-            let stopped = self.test_in_regions(report).await?;
-            if self.missing_regions().is_empty() {
-                return Ok(stopped);
+    fn add_regions<'r>(&mut self, regions: impl IntoIterator<Item = &'r Region>) {
+        for region in regions {
+            if !self.regions.contains(region) {
+                self.regions.push(region.clone());
             }
-            eprintln!("The program calls further Regions. Starting again with those.");
-            self.workspace.restore_original_state()?;
         }
     }
 
-    fn missing_regions(&self) -> Vec<Region> {
-        let called = self.called_regions.iter();
-        called
-            .filter(|region| !self.regions.contains(region))
-            .cloned()
-            .collect()
-    }
-
-    async fn test_in_regions(&mut self, report: &mut Report) -> Result<Option<String>, Error> {
-        let keys = self.start_cluster().await?;
-        if let Some(command) = &self.options.setup {
-            eprintln!("Running the setup.");
-            let setup = self.execute(command, None).await?;
-            if !setup.has_succeeded() {
-                return Ok(Some(failure("the setup", &setup)));
-            }
-            keys.settle(&setup.calls).await?;
-        }
-        self.workspace.save_state(PREPARED)?;
-        if let Some(cluster) = &mut self.cluster {
-            cluster.save().await?;
-            self.is_cluster_changed = false;
-        }
-        eprintln!("Running the program without faults.");
-        let first = self.run_baseline().await?;
-        if !first.is_correct() {
-            return Ok(Some(failure("without any fault, the program", &first)));
-        }
-        if first.calls.is_empty() {
-            return Ok(Some(
-                "the program made no KMS request; it must take its endpoint from \
-                 AWS_ENDPOINT_URL_KMS"
-                    .into(),
+    async fn attempt(&self, store: &Path, report: &mut Report) -> Result<(), Error> {
+        let options = self.options;
+        let isolation = self.isolation;
+        let interrupted = || Error::Stopped("the test was interrupted".into());
+        let locking = lock::cover(
+            || {
+                Coverage::find(
+                    &options.working_directory,
+                    &options.state,
+                    options.words(),
+                    store,
+                )
+            },
+            isolation == Isolation::InPlace,
+        );
+        let (coverage, lock) = self
+            .interrupt
+            .unless_interrupted(locking)
+            .await
+            .ok_or_else(interrupted)??;
+        let record = TestRecord::create(store)?;
+        let arguments = [
+            OsStr::new(HELPER_COMMAND),
+            OsStr::new("watchdog"),
+            record.path.as_os_str(),
+        ];
+        let workspace =
+            Workspace::with_watchdog(&arguments, lock.try_clone().map_err(Error::System)?.into())?;
+        let test = TestContext {
+            options,
+            isolation,
+            regions: &self.regions,
+            coverage: &coverage,
+            record: &record,
+            workspace: &workspace,
+        };
+        let mut jobs = Vec::new();
+        let testing = self
+            .interrupt
+            .unless_interrupted(test_in(test, &mut jobs, report));
+        let result = testing.await.unwrap_or_else(|| Err(interrupted()));
+        let finished: Result<(), Error> = join_all(jobs.iter_mut().map(Job::finish))
+            .await
+            .into_iter()
+            .collect();
+        for (name, count) in jobs.iter().flat_map(|job| job.proxy.unchecked_requests()) {
+            progress(&format!(
+                "Forwarded without checking a key: {name} ({count})"
             ));
         }
-        // The second run has warm caches, like all later ones.
-        let baseline = self.run_baseline().await?;
-        if !baseline.is_correct() || operations(&baseline.calls) != operations(&first.calls) {
-            let advice = "two runs without faults differ; name the directories that the program \
-                 changes with --state. The second run";
-            return Ok(Some(failure(advice, &baseline)));
-        }
-        let plan = Scenario::plan(&baseline.calls);
-        let names: Vec<String> = plan
-            .iter()
-            .map(Scenario::name)
-            .chain([REPLICAS.into()])
-            .collect();
-        if let Some(unknown) = self.options.only.iter().find(|name| !names.contains(name)) {
-            return Ok(Some(format!(
-                "there is no run `{unknown}`; there are: {}",
-                names.join(", ")
+        report.keys = jobs
+            .first()
+            .and_then(|job| job.kept_keys.first())
+            .map(|it| it.display().to_string());
+        report.outputs = Some(record.outputs())
+            .filter(|it| it.exists())
+            .map(|it| it.display().to_string());
+        let has_run = !jobs.is_empty();
+        drop(jobs);
+        let is_clean = workspace.close();
+        report.kept_files = Backup(&record.path).kept_files();
+        if !is_clean {
+            let path = record.path.display();
+            return Err(Error::Stopped(format!(
+                "the cleanup failed; your files from before the test are in `{path}`"
             )));
         }
-        let options = self.options;
-        let is_chosen =
-            |name: &str| options.only.is_empty() || options.only.iter().any(|it| it == name);
-
-        keys.settle(&baseline.calls).await?;
-        let mut described = Vec::new();
-        for arn in keys_used(&baseline.calls) {
-            // Without access to a key, it is priced as a symmetric one.
-            described.extend(keys.describe(arn).await.ok().flatten());
+        if !has_run && report.kept_files.is_empty() {
+            remove_tree(&record.path)?;
         }
-        report.cost = Cost::of(&baseline.calls, &described);
-        let secrets = self.proxy.secrets();
-        let encrypting: Vec<&Call> = baseline
-            .calls
+        finished.and(result)
+    }
+}
+
+async fn test_in<'a>(
+    test: TestContext<'a>,
+    jobs: &mut Vec<Job<'a>>,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let options = test.options;
+    if test.isolation == Isolation::InPlace && options.jobs > 1 {
+        return Err(Error::Stopped(
+            "--jobs needs private copies; pass --copy".into(),
+        ));
+    }
+    for number in 0..options.jobs {
+        jobs.push(Job::create(test, number).await?);
+    }
+    let covers_home = jobs.iter().all(|job| job.sandbox.overlaid_home().is_some());
+    progress(match test.isolation {
+        Isolation::Overlay if covers_home => {
+            "Running on an overlay of this directory, your home and the named paths."
+        }
+        Isolation::Overlay => {
+            "Running on an overlay of this directory and the named paths, but not of your home."
+        }
+        Isolation::Copy => {
+            "Running in a copy of this directory and the named paths, but not of your home."
+        }
+        Isolation::InPlace => "Running in place. Only --state is put back.",
+    });
+    progress(&format!(
+        "Keys, outputs and replaced files are kept in `{}`.",
+        test.record.path.display()
+    ));
+    // A test that runs in place without being asked to must be able to keep everything.
+    let may_skip_large = test.isolation == Isolation::Overlay || options.asked_in_place;
+    for warning in
+        Backup(&test.record.path).create(test.coverage, test.isolation, may_skip_large)?
+    {
+        report.warn(warning);
+    }
+    if let Some(first) = jobs.first_mut() {
+        first.pending_outputs = Some(test.record.outputs());
+    }
+    let names: Vec<&str> = test.regions.iter().map(Region::as_str).collect();
+    progress(&format!("Starting {}.", names.join(", ")));
+    let begun = jobs
+        .iter_mut()
+        .enumerate()
+        .map(|(number, job)| Examination::begin(job, number == 0));
+    let begun = try_join_all(begun).await;
+    if matches!(begun, Err(Error::Stopped(_))) && test.isolation == Isolation::Overlay {
+        report.warn("if the command works outside the test, try --copy or --in-place".into());
+    }
+    let is_suite = options.command.iter().any(|it| it.ends_with("pytest"))
+        && !options
+            .command
             .iter()
-            // Services treat every key as a single-Region key, and replicate by re-encrypting.
-            .filter(|call| call.encrypts() && !call.is_by_service())
-            .collect();
-        if is_chosen(REPLICAS) && !encrypting.is_empty() {
-            let judgement = match replicas::check(&keys, &secrets, &encrypting).await {
-                Ok(found) if found.is_empty() => Judgement::Passed,
-                Ok(found) => Judgement::Found(found),
-                Err(error) => Judgement::NotJudged(explain(&error)),
-            };
-            let fault = "none; the caller decrypts its ciphertexts in another Region";
-            progress(&report.add(options, REPLICAS, fault, judgement, None));
+            .any(|it| it.starts_with("--meridian-faults"));
+    if begun.is_err() && is_suite {
+        report
+            .warn("all tests share one KMS; `pytest --meridian-faults` gives each its own".into());
+    }
+    let mut examinations = begun?;
+    if let Some(first) = examinations
+        .first()
+        .filter(|_| options.only.iter().any(|it| it == BASELINE))
+    {
+        report.add(options, BASELINE, Ok(first.baseline_entry()));
+        if options.only.len() == 1 {
+            return Ok(());
         }
-        // These only name the cause of a failed failover, which is reported with or without them.
-        let all: Vec<&Call> = baseline
-            .calls
+    }
+    try_join_all(examinations.iter_mut().map(Examination::learn)).await?;
+    let runs = examinations
+        .first_mut()
+        .map(|first| plan(options, first, report))
+        .transpose()?;
+    let queue = RefCell::new(runs.into_iter().flatten());
+    let report = RefCell::new(report);
+    let next = || queue.borrow_mut().next();
+    let work = async |examination: &mut Examination<'_, '_>| {
+        while let Some(scenario) = next() {
+            let entry = examination.examine(&scenario).await?;
+            report.borrow_mut().add(options, &scenario.name(), entry);
+        }
+        Ok(())
+    };
+    try_join_all(examinations.iter_mut().map(&work))
+        .await
+        .map(drop)
+}
+
+/// Reports what the baseline shows, and returns the chosen runs.
+fn plan(
+    options: &Options,
+    first: &mut Examination<'_, '_>,
+    report: &mut Report,
+) -> Result<Vec<Scenario>, Error> {
+    let baseline = &first.reference.baseline;
+    let Plan { mut runs, skipped } = Plan::new(&baseline.calls, baseline.has_written);
+    let names: Vec<String> = runs
+        .iter()
+        .map(Scenario::name)
+        .chain([REPLICAS.into(), BASELINE.into()])
+        .collect();
+    if let Some(unknown) = options.only.iter().find(|name| !names.contains(name)) {
+        let why = skipped
             .iter()
-            .filter(|call| !call.is_by_service())
-            .collect();
-        let causes = replicas::check(&keys, &secrets, &all)
-            .await
-            .unwrap_or_default();
-
-        for scenario in plan.iter().filter(|scenario| is_chosen(&scenario.name())) {
-            self.try_scenario(scenario, &keys, &baseline, &causes, report)
-                .await?;
-            if !self.missing_regions().is_empty() {
-                break;
-            }
-        }
-        Ok(None)
+            .find(|(name, _)| name == unknown)
+            .map(|(_, why)| format!(" for this program, because {why}"));
+        let why = why.unwrap_or_default();
+        return Err(Error::Stopped(format!(
+            "there is no run `{unknown}`{why}; there are: {}",
+            names.join(", ")
+        )));
     }
-
-    async fn try_scenario(
-        &mut self,
-        scenario: &Scenario,
-        keys: &Keys,
-        baseline: &Run,
-        causes: &[Observation],
-        report: &mut Report,
-    ) -> Result<(), Error> {
-        let options = self.options;
-        let mut add = |judgement, run| {
-            progress(&report.add(
-                options,
-                &scenario.name(),
-                &scenario.to_string(),
-                judgement,
-                run,
-            ));
-        };
-        self.reset().await?;
-        if matches!(
-            scenario,
-            Scenario::KeyDisabled(_) | Scenario::KeyRotated | Scenario::AliasMoved
-        ) {
-            self.is_cluster_changed = true;
-            match keys.prepare(scenario, &baseline.calls).await {
-                Ok(true) => {}
-                Ok(false) => return Ok(()),
-                Err(error) => {
-                    add(
-                        Judgement::NotJudged(format!(
-                            "the keys cannot be changed: {}",
-                            explain(&error)
-                        )),
-                        None,
-                    );
-                    return Ok(());
-                }
-            }
-        }
-        let mut run = self
-            .execute(&options.command, Some((scenario, baseline)))
-            .await?;
-        if matches!(scenario, Scenario::KeyDisabled(_)) && run.has_succeeded() {
-            keys.enable(&baseline.calls).await?;
-        }
-        self.check(&mut run).await?;
-        add(judge(scenario, &run, baseline, causes), Some(&run));
-        Ok(())
-    }
-
-    async fn start_cluster(&mut self) -> Result<Keys, Error> {
-        if let Some(mut earlier) = self.cluster.take() {
-            earlier.stop().await;
-        }
-        let names: Vec<&str> = self.regions.iter().map(Region::as_str).collect();
-        eprintln!("Starting {}.", names.join(", "));
-        let directory = self
-            .workspace
-            .path()
-            .join(format!("cluster-{}", self.regions.len()));
-        let cluster = self.cluster.insert(TestCluster::create(
-            &directory,
-            &self.regions,
-            self.options.services.clone(),
-        )?);
-        cluster.start().await?;
-        let gateway = cluster.gateway()?;
-        self.proxy.forward_to(gateway.clone());
-        if let Some((url, first)) = self.options.services.clone().zip(self.regions.first()) {
-            self.proxy
-                .open_services(url, &directory.join("proxy-services"), first.clone())?;
-        }
-        Ok(Keys(gateway))
-    }
-
-    /// Returns the files and the cluster to the state that the setup left.
-    async fn reset(&mut self) -> Result<(), Error> {
-        self.workspace.restore_state(PREPARED)?;
-        if let Some(cluster) = self.cluster.as_mut().filter(|_| self.is_cluster_changed) {
-            cluster.restore().await?;
-            self.is_cluster_changed = false;
-        }
-        Ok(())
-    }
-
-    async fn run_baseline(&mut self) -> Result<Run, Error> {
-        self.reset().await?;
-        let mut run = self.execute(&self.options.command, None).await?;
-        self.check(&mut run).await?;
-        Ok(run)
-    }
-
-    async fn check(&mut self, run: &mut Run) -> Result<(), Error> {
-        if let Some(command) = self.options.check.as_ref().filter(|_| run.has_succeeded()) {
-            run.check = Some(Box::new(self.execute(command, None).await?));
-        }
-        Ok(())
-    }
-
-    /// Runs a command, under the fault of a scenario and compared with the baseline, or plainly.
-    async fn execute(
-        &mut self,
-        command: &[String],
-        faulty: Option<(&Scenario, &Run)>,
-    ) -> Result<Run, Error> {
-        let region = self.options.region.as_ref().or(self.regions.first());
-        let mut environment = Environment::new(
-            &self.proxy.url,
-            region.map_or("", Region::as_str),
-            (&self.options.account.to_string(), SECRET_ACCESS_KEY),
+    if first.is_check_vacuous {
+        report.warn(
+            "the check passes before the program has run, so it cannot notice missing work; if \
+             the data is in a database, pass --reset"
+                .into(),
         );
-        if self.options.services.is_some() {
-            environment.add_services(&self.proxy.url);
-        }
-        let recording = self.proxy.begin(faulty.map(|(scenario, _)| scenario));
-        let started = Instant::now();
-        let mut process = Process::start(command, &environment, self.workspace)?;
-        let ending = loop {
-            if let Ok(status) = timeout(WATCH_INTERVAL, process.wait()).await {
-                break Ending::Exited(status?);
-            }
-            let seen = lock(&recording);
-            if let Some((_, baseline)) = faulty {
-                let patience = self.options.hang_after + baseline.duration;
-                let limit = match seen.calls.iter().rfind(|call| !call.has_succeeded()) {
-                    Some(call) if call.outcome == Outcome::NoResponse => Some(patience),
-                    Some(_) => Some(patience + MAX_BACKOFF),
-                    // Without a failed request, a pause is the program's own or the machine's.
-                    None => None,
-                };
-                if let Some(limit) = limit.filter(|limit| seen.last_response.elapsed() > *limit) {
-                    break Ending::Hung(limit);
-                }
-                if started.elapsed() > patience * MAX_PATIENCES {
-                    break Ending::OverLimit;
-                }
-                if seen.calls.len() > baseline.calls.len() + STORM_MARGIN
-                    && retry_storm(&seen.calls, &baseline.calls).is_some()
-                {
-                    break Ending::OverLimit;
-                }
-            }
-            if started.elapsed() > self.options.time_limit || seen.calls.len() >= MAX_CALLS {
-                break Ending::OverLimit;
-            }
-        };
-        let duration = started.elapsed();
-        let output = process.finish().await;
-        if let Some(cluster) = &self.cluster {
-            cluster.check().await?;
-        }
-        let mut seen = lock(&recording);
-        self.is_cluster_changed |= seen.has_written;
-        for region in &seen.regions {
-            if !self.called_regions.contains(region) {
-                self.called_regions.push(region.clone());
-            }
-        }
-        Ok(Run {
-            ending,
-            calls: std::mem::take(&mut seen.calls),
-            duration,
-            output,
-            check: None,
-        })
     }
-}
-
-fn failure(subject: &str, run: &Run) -> String {
-    let output = &run
-        .check
-        .as_deref()
-        .filter(|check| !check.has_succeeded())
-        .unwrap_or(run)
-        .output;
-    format!("{subject} {run}\n{output}").trim_end().to_owned()
-}
-
-fn progress(line: &str) {
-    eprintln!("  {}", escape_text(line));
+    report.cost = std::mem::take(&mut first.cost);
+    let is_chosen =
+        |name: &str| options.only.is_empty() || options.only.iter().any(|it| it == name);
+    for (name, why) in skipped.into_iter().filter(|(name, _)| is_chosen(name)) {
+        report.add(options, &name, Err(why));
+    }
+    if is_chosen(REPLICAS) {
+        report.add(options, REPLICAS, first.replicas_entry());
+    }
+    runs.retain(|run| is_chosen(&run.name()));
+    Ok(runs)
 }

@@ -1,5 +1,6 @@
 //! The KMS requests of one run.
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_types::{KeyArn, Region};
 use serde_json::Value;
 use std::{
@@ -9,19 +10,28 @@ use std::{
     time::Duration,
 };
 
-/// One KMS request. It holds no plaintext.
-#[derive(Debug, Clone)]
+/// One attempt of a KMS request. It holds plaintext, which must stay in memory.
+#[derive(Clone)]
 pub(crate) struct Call {
     /// The time of arrival, since the start of the run.
     pub(crate) at: Duration,
+    /// When the response was sent, or the program closed the connection.
+    pub(crate) ended: Option<Duration>,
     pub(crate) region: Region,
     pub(crate) operation: String,
     /// The access key id.
     pub(crate) caller: String,
     /// The key as the request names it.
     pub(crate) key_name: Option<String>,
-    /// Equal for the attempts of one request.
+    /// Equal for requests with the same Region, operation and parameters.
     pub(crate) fingerprint: u64,
+    /// The id that most SDKs send with all attempts of one request.
+    pub(crate) invocation: Option<u64>,
+    pub(crate) user_agent: String,
+    /// Whether the run's fault has affected it.
+    pub(crate) is_faulted: bool,
+    /// Whether KMS has carried it out, even if the response was lost.
+    pub(crate) took_effect: bool,
     pub(crate) outcome: Outcome,
     /// The key that the response names.
     pub(crate) key: Option<KeyArn>,
@@ -32,8 +42,10 @@ pub(crate) struct Call {
     pub(crate) context: Value,
     pub(crate) key_pair_spec: Option<String>,
     pub(crate) algorithm: Option<String>,
-    /// Equal for requests that encrypt the same data.
-    pub(crate) plaintext_hash: Option<u64>,
+    /// The data or data key in the request or in its response.
+    pub(crate) plaintext: Option<Vec<u8>>,
+    /// Whether the response was a page of a list whose next page was never asked for.
+    pub(crate) has_unread_page: bool,
 }
 
 /// What the program received.
@@ -45,23 +57,25 @@ pub(crate) enum Outcome {
 }
 
 impl Call {
-    pub(crate) fn new(
-        at: Duration,
-        region: Region,
-        operation: &str,
-        caller: &str,
-        body: &[u8],
-    ) -> Self {
+    pub(crate) fn new(region: Region, operation: &str, caller: &str, body: &[u8]) -> Self {
         let input: Value = serde_json::from_slice(body).unwrap_or_default();
         let context = ["DestinationEncryptionContext", "EncryptionContext"];
         let context = context.into_iter().find_map(|name| input.get(name));
         Self {
-            at,
+            at: Duration::ZERO,
+            ended: None,
+            invocation: None,
+            user_agent: String::new(),
+            is_faulted: false,
+            took_effect: false,
+            has_unread_page: false,
             fingerprint: hash((&region, operation, body)),
             region,
             operation: operation.to_owned(),
             caller: caller.to_owned(),
-            key_name: text(&input, "/KeyId").or_else(|| text(&input, "/DestinationKeyId")),
+            key_name: ["/KeyId", "/DestinationKeyId", "/TargetKeyId"]
+                .iter()
+                .find_map(|it| text(&input, it)),
             outcome: Outcome::NoResponse,
             key: None,
             created: None,
@@ -69,8 +83,9 @@ impl Call {
             context: context.cloned().unwrap_or_default(),
             key_pair_spec: text(&input, "/KeyPairSpec"),
             algorithm: text(&input, "/DestinationEncryptionAlgorithm")
-                .or_else(|| text(&input, "/EncryptionAlgorithm")),
-            plaintext_hash: text(&input, "/Plaintext").map(hash),
+                .or_else(|| text(&input, "/EncryptionAlgorithm"))
+                .or_else(|| text(&input, "/SigningAlgorithm")),
+            plaintext: blob(&input, "/Plaintext"),
         }
     }
 
@@ -86,7 +101,23 @@ impl Call {
         let ciphertext = text(output, "/CiphertextBlob");
         let ciphertext = ciphertext.or_else(|| text(output, "/PrivateKeyCiphertextBlob"));
         self.ciphertext = ciphertext.or(self.ciphertext.take());
-        self.plaintext_hash = text(output, "/Plaintext").map(hash).or(self.plaintext_hash);
+        let mut members = ["/Plaintext", "/PrivateKeyPlaintext", "/SharedSecret"].into_iter();
+        // Random bytes need not be a secret.
+        let secret = members
+            .find_map(|it| blob(output, it))
+            .filter(|_| self.uses_key());
+        self.plaintext = secret.or(self.plaintext.take());
+        self.took_effect = true;
+    }
+
+    /// Equal for the attempts of one request. Without an SDK's id, equal requests share it too.
+    pub(crate) fn request_id(&self) -> u64 {
+        self.invocation.unwrap_or(self.fingerprint)
+    }
+
+    /// Returns `true` if the program has changed something in KMS with it.
+    pub(crate) fn has_written(&self) -> bool {
+        self.took_effect && self.may_write() && !self.is_by_service()
     }
 
     /// Returns `true` if an AWS service has made the request for the program.
@@ -108,13 +139,15 @@ impl Call {
 
     /// Returns `true` for a cryptographic operation with a key.
     pub(crate) fn uses_key(&self) -> bool {
-        const OTHERS: [&str; 6] = [
+        const OTHERS: [&str; 8] = [
             "Decrypt",
             "Sign",
             "Verify",
             "GenerateMac",
             "VerifyMac",
             "DeriveSharedSecret",
+            "Encapsulate",
+            "Decapsulate",
         ];
         self.encrypts() || OTHERS.contains(&self.operation.as_str())
     }
@@ -137,8 +170,8 @@ impl fmt::Display for Call {
         write!(f, "{} in {}", self.operation, self.region)?;
         match (&self.key_name, &self.key) {
             (Some(name), _) => write!(f, " with {name}"),
-            (None, Some(arn)) => write!(f, " with {}", arn.key),
-            (None, None) => Ok(()),
+            (None, Some(arn)) if self.created.is_none() => write!(f, " with {}", arn.key),
+            (None, _) => Ok(()),
         }
     }
 }
@@ -158,7 +191,11 @@ pub(crate) fn text(value: &Value, pointer: &str) -> Option<String> {
     value.pointer(pointer)?.as_str().map(str::to_owned)
 }
 
-fn hash(value: impl Hash) -> u64 {
+pub(crate) fn blob(value: &Value, pointer: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(value.pointer(pointer)?.as_str()?).ok()
+}
+
+pub(crate) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

@@ -4,6 +4,22 @@ use clap::ValueEnum;
 use serde::Serialize;
 use std::fmt;
 
+use crate::trace::Call;
+
+/// How much a weakness matters, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Impact {
+    /// Data is missing, wrong or unreadable.
+    DataLoss,
+    /// Plaintext or a data key is exposed.
+    Disclosure,
+    /// The program fails or misbehaves under a common fault.
+    Failure,
+    /// Anything else.
+    Note,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Weakness {
@@ -23,9 +39,64 @@ pub(crate) enum Weakness {
     UsesRefusedKey,
     BreaksOnRotation,
     BreaksOnAliasMove,
+    DataLoss,
+    PlaintextLeak,
+    PlaintextLeft,
+    FirstPageOnly,
+    AssumesConsistency,
+    LeftBehind,
+    FailsOnLostResponse,
+    FailsOnServerError,
+    CreatesKeyOnError,
+    IgnoresError,
+    NoRecovery,
+    CannotResume,
+    FailsOnRareResponse,
 }
 
 impl Weakness {
+    pub(crate) fn impact(self) -> Impact {
+        match self {
+            Self::DataLoss
+            | Self::FalseSuccess
+            | Self::BreaksOnRotation
+            | Self::BreaksOnAliasMove => Impact::DataLoss,
+            Self::PlaintextLeak => Impact::Disclosure,
+            Self::Hang
+            | Self::FailsWhenSlow
+            | Self::NoRetry
+            | Self::RetryStorm
+            | Self::DuplicateWrite
+            | Self::UsesRefusedKey => Impact::Failure,
+            Self::NoFailover
+            | Self::SingleRegionKey
+            | Self::NoReplica
+            | Self::AliasMissing
+            | Self::GrantMissing
+            | Self::PolicyMissing
+            | Self::PinnedArn
+            | Self::PlaintextLeft
+            | Self::FirstPageOnly
+            | Self::AssumesConsistency
+            | Self::LeftBehind
+            | Self::FailsOnLostResponse
+            | Self::FailsOnServerError
+            | Self::CreatesKeyOnError
+            | Self::IgnoresError
+            | Self::NoRecovery
+            | Self::CannotResume
+            | Self::FailsOnRareResponse => Impact::Note,
+        }
+    }
+
+    /// Returns `true` if a busy machine can make a correct program look like this.
+    pub(crate) fn depends_on_timing(self) -> bool {
+        matches!(
+            self,
+            Self::Hang | Self::FailsWhenSlow | Self::RetryStorm | Self::NoRecovery
+        )
+    }
+
     /// Returns `true` if this matters only to a program that must survive the loss of a Region.
     pub(crate) fn is_about_failover(self) -> bool {
         matches!(
@@ -96,22 +167,85 @@ impl Weakness {
                 "Decrypt with the key ARN that encryption returned, or without a KeyId. \
                  An alias names only the current key."
             }
+            Self::DataLoss => {
+                "Remove or replace the input only after the result is stored: write to a new \
+                 file and rename it, or use a transaction."
+            }
+            Self::PlaintextLeak => {
+                "Never fall back to plaintext, and keep requests, responses and data keys out \
+                 of error messages."
+            }
+            Self::PlaintextLeft => {
+                "Encrypt in memory, or remove the temporary file on every error path."
+            }
+            Self::FirstPageOnly => {
+                "Use the SDK's paginator, or pass NextMarker as Marker until Truncated is \
+                 false. A short or empty page is not the end."
+            }
+            Self::AssumesConsistency => {
+                "After a change, retry NotFoundException and denials with backoff. Name a new \
+                 key by its ARN, and pass the token of a new grant."
+            }
+            Self::LeftBehind => {
+                "On failure, schedule the new key's deletion or retire the grant. Or let the \
+                 next run find and reuse it."
+            }
+            Self::FailsOnLostResponse => {
+                "When a retry reports that the change is already made, read the current state, \
+                 and continue if it is the intended one."
+            }
+            Self::FailsOnServerError => {
+                "Leave the SDK's retries on, or retry responses with a status of 500 or more."
+            }
+            Self::CreatesKeyOnError => {
+                "Create a key only after NotFoundException. Any other error does not say that \
+                 the key is missing."
+            }
+            Self::IgnoresError => {
+                "Report the error. If the request is optional, show that with --check."
+            }
+            Self::NoRecovery => {
+                "Do not cache a failure. Call KMS again for the next piece of work."
+            }
+            Self::CannotResume => {
+                "Release locks on failure, and let the next run skip or redo the finished part."
+            }
+            Self::FailsOnRareResponse => {
+                "Parse signatures with a DER library, pad r and s, and normalize a high s where \
+                 the protocol needs it. Treat data keys as bytes, never as text."
+            }
         }
     }
 }
 
 impl fmt::Display for Weakness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = self.to_possible_value();
-        f.write_str(value.as_ref().map_or("", |value| value.get_name()))
+        f.write_str(&value_name(self))
     }
 }
 
+/// Returns a value as the command line takes it.
+pub(crate) fn value_name(value: &impl ValueEnum) -> String {
+    value
+        .to_possible_value()
+        .map(|it| it.get_name().to_owned())
+        .unwrap_or_default()
+}
+
 /// One weakness that a run has shown.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Observation {
     pub(crate) weakness: Weakness,
-    /// The request concerned, such as `Decrypt in us-east-1 with alias/orders`.
-    pub(crate) call: String,
+    pub(crate) call: Option<Call>,
     pub(crate) happened: String,
+}
+
+impl Weakness {
+    pub(crate) fn at(self, call: Option<&Call>, happened: String) -> Observation {
+        Observation {
+            weakness: self,
+            call: call.cloned(),
+            happened,
+        }
+    }
 }

@@ -50,10 +50,11 @@ impl Application {
         observer: &Arc<Observer>,
         needs_setup: bool,
     ) -> Result<Self, Error> {
+        let mut environment = ground.command_environment().await?;
         let workspace = Arc::new(
-            Workspace::create(&[]).map_err(|error| SetupError::Application(explain(&error)))?,
+            Workspace::create(&mut environment)
+                .map_err(|error| SetupError::Application(explain(&error)))?,
         );
-        let environment = ground.command_environment().await?;
         let limit = plan.start_within.unwrap_or(START_TIMEOUT);
         let start = |text: &str| {
             let process =

@@ -13,7 +13,12 @@ pub const USER_AGENT: &str = concat!("meridian-local/", env!("CARGO_PKG_VERSION"
 
 /// A caller of `region` at `endpoint` with the development credentials.
 pub fn client(endpoint: &str, region: &Region, timeout: Duration) -> KmsClient {
-    let credentials = (ACCESS_KEY_ID, SECRET_ACCESS_KEY);
+    client_as(ACCESS_KEY_ID, endpoint, region, timeout)
+}
+
+/// The same with another development access key, such as the id of an account.
+pub fn client_as(key_id: &str, endpoint: &str, region: &Region, timeout: Duration) -> KmsClient {
+    let credentials = (key_id, SECRET_ACCESS_KEY);
     KmsClient::new(endpoint, region, credentials, Arc::new(system::now))
         .with_timeout(timeout)
         .with_user_agent(USER_AGENT)

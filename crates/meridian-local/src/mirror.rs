@@ -5,17 +5,20 @@ use kms_os::{
     error::{FileError, io_error},
     file::has_same_bytes,
 };
+use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, mknodat};
 use std::{
     fs::{self, File, Metadata, Permissions},
     io,
-    os::unix::fs::{PermissionsExt, symlink},
+    os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink},
     path::{Path, PathBuf},
 };
+
+const OPAQUE_ATTRIBUTE: &str = "user.overlay.opaque";
 
 /// Gives `to` the content, modes and file times of `from`, or removes it if `from` is missing.
 ///
 /// Links are never followed. Equal files are not rewritten, and sockets, pipes and devices are
-/// neither copied nor removed.
+/// neither copied nor removed. The marks with which an overlay records deletions are copied.
 pub fn mirror(from: &Path, to: &Path) -> Result<(), FileError> {
     mirror_except(from, to, &[])
 }
@@ -45,8 +48,17 @@ pub fn mirror_except(from: &Path, to: &Path, skipped: &[PathBuf]) -> Result<(), 
         let target = fs::read_link(from).map_err(io_error("read", from))?;
         return present.map_or_else(|| symlink(target, to).map_err(failed), |_| Ok(()));
     }
+    if is_whiteout(&wanted) {
+        let create = || mknodat(CWD, to, FileType::CharacterDevice, Mode::empty(), 0);
+        return present
+            .map_or_else(create, |_| Ok(()))
+            .map_err(|error| failed(error.into()));
+    }
     if wanted.is_dir() {
         fs::create_dir_all(to).map_err(&failed)?;
+        if is_opaque(from) {
+            set_opaque(to).map_err(&failed)?;
+        }
         let mut names = [names_in(from)?, names_in(to)?].concat();
         names.sort();
         names.dedup();
@@ -74,6 +86,31 @@ pub fn mirror_except(from: &Path, to: &Path, skipped: &[PathBuf]) -> Result<(), 
     }
 }
 
+/// Removes a file or a tree, if it exists, read-only directories included.
+pub fn remove_tree(path: &Path) -> Result<(), FileError> {
+    metadata(path)?.map_or(Ok(()), |found| remove(path, &found))
+}
+
+/// Returns `true` for the entry that stands for a deleted file in the upper layer of an overlay.
+pub fn is_whiteout(metadata: &Metadata) -> bool {
+    metadata.file_type().is_char_device() && metadata.rdev() == 0
+}
+
+/// Returns `true` for a directory of an upper layer that hides the directory below it.
+pub fn is_opaque(directory: &Path) -> bool {
+    lgetxattr(directory, OPAQUE_ATTRIBUTE, &mut [0_u8; 1]).is_ok()
+}
+
+/// Makes [`is_opaque`] true. Fails on a file system that cannot hold an upper layer.
+pub fn set_opaque(directory: &Path) -> io::Result<()> {
+    Ok(lsetxattr(
+        directory,
+        OPAQUE_ATTRIBUTE,
+        b"y",
+        XattrFlags::empty(),
+    )?)
+}
+
 fn metadata(path: &Path) -> Result<Option<Metadata>, FileError> {
     match path.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -94,24 +131,27 @@ fn remove(path: &Path, found: &Metadata) -> Result<(), FileError> {
     // Unlike `remove_dir_all`, this also removes read-only directories.
     fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(io_error("remove", path))?;
     for name in names_in(path)? {
-        let inner = path.join(name);
-        metadata(&inner)?.map_or(Ok(()), |found| remove(&inner, &found))?;
+        remove_tree(&path.join(name))?;
     }
     fs::remove_dir(path).map_err(io_error("remove", path))
 }
 
-fn is_ordinary(metadata: &Metadata) -> bool {
-    metadata.is_file() || metadata.is_dir() || metadata.is_symlink()
+/// Returns `true` for the kinds of entries that [`mirror`] copies.
+pub fn is_ordinary(metadata: &Metadata) -> bool {
+    metadata.is_file() || metadata.is_dir() || metadata.is_symlink() || is_whiteout(metadata)
 }
 
-fn is_same(from: &Path, wanted: &Metadata, to: &Path, found: &Metadata) -> bool {
+/// Compares the kinds of two entries, and the content of files and links.
+pub fn is_same(from: &Path, wanted: &Metadata, to: &Path, found: &Metadata) -> bool {
     if wanted.file_type() != found.file_type() {
         false
     } else if wanted.is_symlink() {
         fs::read_link(from).ok() == fs::read_link(to).ok()
+    } else if wanted.is_dir() {
+        is_opaque(from) == is_opaque(to)
     } else {
         let is_equal = || has_same_bytes(File::open(from)?, File::open(to)?);
-        wanted.is_dir() || wanted.len() == found.len() && is_equal().unwrap_or(false)
+        is_whiteout(wanted) || wanted.len() == found.len() && is_equal().unwrap_or(false)
     }
 }
 

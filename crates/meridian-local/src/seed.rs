@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
 use crate::{
-    client::client,
+    client::client_as,
+    credentials::ACCESS_KEY_ID,
     error::{Error, SeedError, io_error},
     layout::{Cluster, DataDir},
 };
@@ -75,15 +76,25 @@ impl Seed {
     /// Makes what is not there yet: a key by its id, or by its first alias. It changes nothing
     /// that exists, and warns where the file asks for that.
     pub async fn apply(&self, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
+        self.apply_as(ACCESS_KEY_ID, dir, cluster).await
+    }
+
+    /// The same in the account of another development access key.
+    pub async fn apply_as(
+        &self,
+        key_id: &str,
+        dir: &DataDir,
+        cluster: &Cluster,
+    ) -> Result<(), Error> {
         for key in &self.keys {
-            key.make(dir, cluster).await?;
+            key.make(key_id, dir, cluster).await?;
         }
         Ok(())
     }
 }
 
 impl SeedKey {
-    async fn make(&self, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
+    async fn make(&self, key_id: &str, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         let first = || {
             cluster
                 .data_regions()
@@ -99,7 +110,7 @@ impl SeedKey {
             name: name.clone(),
             error,
         };
-        let kms = client(&cluster.endpoint(), &region, CALL_TIMEOUT);
+        let kms = client_as(key_id, &cluster.endpoint(), &region, CALL_TIMEOUT);
         let known = kms.call("DescribeKey", json!({ "KeyId": name })).await;
         let is_new = known.is_err();
         let metadata = match known {
@@ -118,11 +129,11 @@ impl SeedKey {
             allow_existing(kms.call("ReplicateKey", request).await).map_err(failed)?;
         }
         for region in &self.replicas {
-            let kms = client(&cluster.endpoint(), region, CALL_TIMEOUT);
+            let kms = client_as(key_id, &cluster.endpoint(), region, CALL_TIMEOUT);
             enabled(&kms, id).await.map_err(failed)?;
         }
         for region in std::iter::once(&region).chain(&self.replicas) {
-            let kms = client(&cluster.endpoint(), region, CALL_TIMEOUT);
+            let kms = client_as(key_id, &cluster.endpoint(), region, CALL_TIMEOUT);
             for alias in &self.aliases {
                 let request = json!({ "AliasName": alias, "TargetKeyId": id });
                 let created = kms.call("CreateAlias", request).await;

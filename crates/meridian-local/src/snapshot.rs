@@ -87,6 +87,16 @@ pub async fn reset(dir: &DataDir) -> Result<(), Error> {
     Ok(())
 }
 
+/// Kills the nodes, and copies the cluster to a directory from which it can be started.
+pub async fn export(dir: &DataDir, to: &DataDir) -> Result<(), Error> {
+    let _lock = lock_layout(dir).await?;
+    kill_nodes(dir).await?;
+    let cluster = Cluster::open(dir)?;
+    let skipped = cluster.nodes().map(|(node, _)| to.node_pid(&node));
+    let skipped: Vec<PathBuf> = skipped.chain([to.snapshot()]).collect();
+    Ok(mirror_except(dir.root(), to.root(), &skipped)?)
+}
+
 /// Waits until no snapshot, reset or addition of a Region is under way, and excludes others until
 /// the file is dropped.
 pub(crate) async fn lock_layout(dir: &DataDir) -> Result<File, Error> {

@@ -4,15 +4,19 @@
 //! process behind.
 
 mod environment;
+pub mod home;
 mod process;
 mod workspace;
 
 use kms_os::error::FileError;
-use std::{io, path::PathBuf};
+use std::io;
 
 pub use environment::Environment;
-pub use process::Process;
+pub use process::{Process, output_end};
 pub use workspace::{Workspace, clean_up};
+
+/// The start of the name of every [`Workspace`].
+pub const WORKSPACE_PREFIX: &str = "meridian-run-";
 
 /// Why a command cannot be run, or cleaned up after.
 #[derive(Debug, thiserror::Error)]
@@ -33,23 +37,6 @@ pub enum CommandError {
         /// The cause.
         #[source]
         source: io::Error,
-    },
-    /// A state directory is too large to be copied before every run.
-    #[error(
-        "`{}` has more than {} files or {} MiB; name a smaller --state",
-        .0.display(), workspace::MAX_STATE_FILES, workspace::MAX_STATE_MIB
-    )]
-    StateTooLarge(PathBuf),
-    /// A state directory is left changed.
-    #[error("cannot put `{}` back; its content is in `{}`", directory.display(), copy.display())]
-    StateNotRestored {
-        /// The user's directory.
-        directory: PathBuf,
-        /// The copy, which is kept.
-        copy: PathBuf,
-        /// The cause.
-        #[source]
-        source: FileError,
     },
     /// The workspace cannot be set up.
     #[error(transparent)]

@@ -143,6 +143,9 @@ enum Command {
     /// Host a PKCS#11 module for the parent process.
     #[command(name = kms_pkcs11::MODULE_COMMAND, hide = true)]
     Pkcs11Module,
+    /// The helper processes of `test`.
+    #[command(name = meridian_apptest::HELPER_COMMAND, hide = true, subcommand)]
+    TestHelper(meridian_apptest::HelperCommand),
 }
 
 /// Runs the program; the exit code is 0, 1 for a failure, 2 for a wrong command line.
@@ -155,6 +158,10 @@ pub fn main() -> ExitCode {
         log_to_stderr();
         let ran = runtime().map(|runtime| runtime.block_on(meridian_apptest::run(args)));
         return ran.unwrap_or_else(|failure| report(&failure));
+    }
+    // Only a process without threads can enter a user namespace.
+    if let Command::TestHelper(helper) = cli.command {
+        return helper.run();
     }
     // Whatever a command or a node writes is its owner's, also what libraries create: data, logs
     // and configuration hold or name secrets. Man pages are for all users.
@@ -283,6 +290,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         // `execute` has dealt with these: a node sets up its own log, the others need no runtime.
         Command::Server(_)
         | Command::Test(_)
+        | Command::TestHelper(_)
         | Command::Init(_)
         | Command::Migrate(_)
         | Command::Completions { .. }

@@ -192,6 +192,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "meridian-apptest",
         &[
+            "kms-sigv4",
             "kms-types",
             "kms-os",
             "kms-client",

@@ -28,13 +28,13 @@ impl Report {
             @for finding in &self.findings {
                 h2.bad[finding.severity == Severity::Failure] { (finding.severity.word()) " " (finding.name) }
                 dl { @for (name, value) in finding.fields() { div { dt { (name) } dd { (value) } } } }
-                @if !finding.output.is_empty() {
-                    details { summary { "Output" } pre.wide { (finding.output) } }
+                @for (name, output) in finding.outputs() {
+                    details { summary { (name) } pre.wide { (output) } }
                 }
             }
             h2 { "Runs" }
             (table(None, &["", "Run", "Fault", "Result", "Requests", "Seconds"], runs))
-            @for line in self.cost_lines() { p { (line) } }
+            @for line in self.closing_lines() { p { (line) } }
         };
         document(
             &format!("Test of {}: {}", self.command, self.verdict.word()),

@@ -2,7 +2,7 @@
 
 use meridian_report::junit::{self, TestCase, TestSuite};
 
-use super::{Report, Verdict};
+use super::{Finding, Report, Verdict};
 
 impl Report {
     pub(super) fn junit(&self) -> String {
@@ -12,10 +12,17 @@ impl Report {
             verdict: Some(verdict),
             detail: detail.to_owned(),
         };
-        let runs = self
-            .runs
-            .iter()
-            .map(|run| case(&run.name, run.seconds, run.verdict, &run.detail));
+        let runs = self.runs.iter().map(|run| {
+            let findings: Vec<String> = run.findings.iter().map(Finding::text).collect();
+            let detail = format!("{}\n\n{}", run.detail, findings.join("\n"));
+            case(&run.name, run.seconds, run.verdict, detail.trim_end())
+        });
+        let skipped = self.skipped.iter().map(|run| TestCase {
+            name: run.name.clone(),
+            seconds: 0.0,
+            verdict: None,
+            detail: run.reason.to_owned(),
+        });
         let stopped = self
             .stopped
             .iter()
@@ -24,7 +31,7 @@ impl Report {
             name: self.command.clone(),
             class: "meridian.test".to_owned(),
             seconds: self.runs.iter().map(|run| run.seconds).sum(),
-            cases: runs.chain(stopped).collect(),
+            cases: runs.chain(skipped).chain(stopped).collect(),
             output: self.text(),
             ..TestSuite::default()
         };

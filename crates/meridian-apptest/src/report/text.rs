@@ -2,7 +2,7 @@
 
 use kms_os::table::{Align::Left, Table, escape_text};
 
-use super::{Report, Verdict};
+use super::{Finding, Report, Verdict};
 
 /// How many of the last lines of the program's output a finding shows.
 const OUTPUT_LINES: usize = 3;
@@ -18,22 +18,7 @@ impl Report {
             let lines: Vec<String> = stopped.lines().map(escape_text).collect();
             parts.push(format!("Stopped: {}\n", lines.join("\n  | ")));
         }
-        for finding in &self.findings {
-            let mut table = Table::new("  ", &[Left]);
-            finding
-                .fields()
-                .iter()
-                .for_each(|(name, value)| table.row([name, value]));
-            let lines: Vec<&str> = finding.output.lines().collect();
-            for line in lines.iter().skip(lines.len().saturating_sub(OUTPUT_LINES)) {
-                table.note(&format!("| {line}"));
-            }
-            parts.push(format!(
-                "{} {}\n{table}",
-                finding.severity.word(),
-                finding.name
-            ));
-        }
+        parts.extend(self.findings.iter().map(Finding::text));
         for run in self
             .runs
             .iter()
@@ -41,10 +26,27 @@ impl Report {
         {
             parts.push(escape_text(&format!("Not judged, {}: {}", run.name, run.detail)) + "\n");
         }
-        if !self.runs.is_empty() {
-            let lines = [self.summary()].into_iter().chain(self.cost_lines());
-            parts.push(lines.map(|line| escape_text(&line) + "\n").collect());
-        }
+        let summary = (!self.runs.is_empty()).then(|| self.summary());
+        let lines = summary.into_iter().chain(self.closing_lines());
+        parts.push(lines.map(|line| escape_text(&line) + "\n").collect());
         parts.join("\n")
+    }
+}
+
+impl Finding {
+    pub(super) fn text(&self) -> String {
+        let mut table = Table::new("  ", &[Left]);
+        self.fields()
+            .iter()
+            .for_each(|(name, value)| table.row([*name, value]));
+        for (mut name, output) in self.outputs() {
+            for line in output
+                .lines()
+                .skip(output.lines().count().saturating_sub(OUTPUT_LINES))
+            {
+                table.row([std::mem::take(&mut name), &format!("| {line}")]);
+            }
+        }
+        format!("{} {}\n{table}", self.severity.word(), self.name)
     }
 }

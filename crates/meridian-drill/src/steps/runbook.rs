@@ -57,7 +57,7 @@ impl Context<'_> {
             kms_os::table::escape_text(&run.command)
         ));
         self.unfinished_command = Some((self.observer.now_ms(), newest_fault));
-        let result = self.execute(run, &environment).await;
+        let result = self.execute(run, &mut environment).await;
         let followed = self.follow_command().await;
         result.map_err(StepError::from)??;
         followed
@@ -97,9 +97,9 @@ impl Context<'_> {
     async fn execute(
         &mut self,
         run: &RunCommand,
-        environment: &Environment,
+        environment: &mut Environment,
     ) -> Result<Result<(), StepError>, CommandError> {
-        let workspace = Workspace::create(&[])?;
+        let workspace = Workspace::create(environment)?;
         let from_ms = self.observer.now_ms();
         let mut process = Process::start(&split(&run.command)?, environment, &workspace)?;
         let ended = timeout(run.within.duration(), process.wait()).await;

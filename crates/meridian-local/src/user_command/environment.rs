@@ -75,6 +75,11 @@ impl Environment {
         self.0.push((name.to_owned(), value.to_owned()));
     }
 
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        let found = self.0.iter().rfind(|(known, _)| known == name);
+        found.map(|(_, value)| value.as_str())
+    }
+
     /// Removes this environment's secrets from a command's output, which goes into a report.
     pub fn redact(&self, output: String) -> String {
         let is_secret = |name: &str| matches!(name, "AWS_SECRET_ACCESS_KEY" | "AWS_SESSION_TOKEN");
@@ -96,7 +101,7 @@ impl Environment {
             command.env_remove(name);
         }
         // These would lead to whichever cluster the user's shell has selected.
-        if self.0.iter().any(|(name, _)| name == "MERIDIAN_DATA_DIR") {
+        if self.get("MERIDIAN_DATA_DIR").is_some() {
             for name in ["OPERATOR", "CONTROL_URL", "CONTROL_TOKEN", "CONSOLE"] {
                 command.env_remove(format!("MERIDIAN_{name}"));
             }

@@ -21,8 +21,9 @@ use super::{CommandError, Environment, Workspace};
 
 /// Marks the processes of a command, so that those that leave its process group are found.
 const MARKER: &str = "MERIDIAN_COMMAND_ID";
-/// How much of the end of a command's output is kept.
-const OUTPUT_BYTES: usize = 2_000;
+/// How much of the end of a command's output is kept, and how much of that is shown.
+const KEPT_OUTPUT_BYTES: usize = 4 << 20;
+const SHOWN_OUTPUT_BYTES: usize = 2_000;
 /// How long a command may take to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(2);
 
@@ -42,15 +43,24 @@ impl Process {
         environment: &Environment,
         workspace: &Workspace,
     ) -> Result<Self, CommandError> {
-        let program = words.first().cloned().unwrap_or_default();
+        let mut command = Command::new(words.first().map_or("", String::as_str));
+        command.args(words.iter().skip(1));
+        Self::spawn(command, environment, workspace)
+    }
+
+    /// Like [`Self::start`], for a command that has further settings.
+    pub fn spawn(
+        mut command: Command,
+        environment: &Environment,
+        workspace: &Workspace,
+    ) -> Result<Self, CommandError> {
+        let program = command.as_std().get_program().display().to_string();
         let id = workspace.next_command_id();
-        let spawn = || {
+        let mut spawn = || {
             let (writer, reader) = pipe::pipe()?;
             let writer = writer.into_blocking_fd()?;
-            let mut command = Command::new(&program);
             environment.apply(&mut command);
             command
-                .args(words.iter().skip(1))
                 .env(MARKER, &id)
                 .stdin(Stdio::null())
                 .stdout(writer.try_clone()?)
@@ -74,7 +84,12 @@ impl Process {
     }
 
     /// Ends whatever is left, and returns the end of the output.
-    pub async fn finish(mut self) -> String {
+    pub async fn finish(self) -> String {
+        output_end(&self.finish_with_bytes().await)
+    }
+
+    /// Like [`Self::finish`], but returns at least the last 4 MiB.
+    pub async fn finish_with_bytes(mut self) -> Vec<u8> {
         if let Some(group) = self.group.filter(|_| self.child.id().is_some()) {
             // SIGTERM lets a wrapper such as `docker run` end what is not its descendant.
             let _ = kill_process_group(group, Signal::TERM);
@@ -84,8 +99,7 @@ impl Process {
         let _ = self.child.wait().await;
         // A process that has escaped may keep the pipe open.
         let output = timeout(Duration::from_secs(1), &mut self.output).await;
-        let output = output.ok().and_then(Result::ok).unwrap_or_default();
-        String::from_utf8_lossy(&output).trim().to_owned()
+        output.ok().and_then(Result::ok).unwrap_or_default()
     }
 
     fn kill_all(&mut self) {
@@ -101,6 +115,12 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill_all();
     }
+}
+
+/// Returns the part of a command's output that reports show.
+pub fn output_end(output: &[u8]) -> String {
+    let (_, end) = output.split_at(output.len().saturating_sub(SHOWN_OUTPUT_BYTES));
+    String::from_utf8_lossy(end).trim().to_owned()
 }
 
 /// Kills the processes whose command id is `id` or lies below it, with the groups that they lead.
@@ -144,7 +164,9 @@ async fn read_end(mut reader: pipe::Receiver) -> Vec<u8> {
     let mut buffer = vec![0; 1 << 16];
     while let Ok(length @ 1..) = reader.read(&mut buffer).await {
         end.extend(buffer.iter().take(length));
-        end.drain(..end.len().saturating_sub(OUTPUT_BYTES));
+        if end.len() > 2 * KEPT_OUTPUT_BYTES {
+            end.drain(..end.len() - KEPT_OUTPUT_BYTES);
+        }
     }
     end
 }

@@ -1,71 +1,68 @@
-//! A temporary directory with the copies of the user's state, and the cleanup after a run.
+//! A temporary directory for users' commands, and the cleanup after them.
 //!
-//! A watchdog process does the cleanup if this process is killed.
+//! A watchdog process does the cleanup, so that it also happens if this process is killed.
 
-use kms_os::{
-    error::{FileError, io_error},
-    file::private_dir,
-};
+use kms_os::error::io_error;
 use std::{
-    fs, io,
-    os::unix::{fs::symlink, process::CommandExt},
+    ffi::OsStr,
+    fs::Permissions,
+    io,
+    os::unix::{fs::PermissionsExt, process::CommandExt},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU64, Ordering},
-    thread,
-    time::{Duration, Instant},
 };
 
-use super::{CommandError, process::kill_marked};
-use crate::{mirror::mirror, running::own_program};
+use super::{CommandError, Environment, WORKSPACE_PREFIX, home, process::kill_marked};
+use crate::{mirror::remove_tree, running::own_program};
 
-pub(super) const MAX_STATE_FILES: u64 = 100_000;
-pub(super) const MAX_STATE_MIB: u64 = 1_024;
-const PREFIX: &str = "meridian-run-";
-/// The name of the state as the user had it.
-const ORIGINAL: &str = "original";
-/// How long nodes that are stopping may keep writing into the directory.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Owns the processes of the user's commands and the directories that they may change.
-///
-/// Dropping it has the effect of [`Workspace::close`], with errors printed.
+/// Owns the processes of the user's commands. Dropping it waits for the cleanup.
 pub struct Workspace {
     path: PathBuf,
-    state: Vec<PathBuf>,
     commands: AtomicU64,
     watchdog: Child,
 }
 
 impl Workspace {
-    /// Creates the directory and copies the `state` directories, which need not exist.
-    pub fn create(state: &[PathBuf]) -> Result<Self, CommandError> {
-        let directory = tempfile::Builder::new().prefix(PREFIX).tempdir();
-        let directory = directory.map_err(io_error("write", &std::env::temp_dir()))?;
-        fs::set_permissions(
-            &directory,
-            std::os::unix::fs::PermissionsExt::from_mode(0o700),
-        )
-        .map_err(io_error("write", directory.path()))?;
-        private_dir(&directory.path().join(ORIGINAL))?;
+    /// The name of the home directory whose new files [`clean_up`] moves to the real one.
+    pub const HOME: &str = "home";
+
+    /// Creates the directory, and gives `environment` a home directory in it.
+    pub fn create(environment: &mut Environment) -> Result<Self, CommandError> {
+        let workspace = Self::with_watchdog(&["local", "clean-up"].map(OsStr::new), Stdio::null())?;
+        let private = workspace.path.join(Self::HOME);
+        home::link_entries(&private, Path::to_owned)?;
+        home::configure(&private, environment, &[])?;
+        Ok(workspace)
+    }
+
+    /// Creates the directory. The watchdog is this program with `arguments` and the directory. It
+    /// keeps `held` open, and must call [`clean_up`] when its standard input ends.
+    pub fn with_watchdog(arguments: &[&OsStr], held: Stdio) -> Result<Self, CommandError> {
+        let parent = std::env::temp_dir();
+        let mut builder = tempfile::Builder::new();
+        builder
+            .prefix(WORKSPACE_PREFIX)
+            .permissions(Permissions::from_mode(0o700));
+        let directory = parent
+            .canonicalize()
+            .and_then(|parent| builder.tempdir_in(parent));
+        let directory = directory.map_err(io_error("write", &parent))?;
         let program = own_program().map_err(|error| CommandError::Workspace(error.into()))?;
         let watchdog = Command::new(&program)
-            .args(["local", "clean-up"])
+            .args(arguments)
             .arg(directory.path())
             .stdin(Stdio::piped())
-            .stdout(Stdio::null())
+            .stdout(held)
             // Out of the reach of Ctrl-C, and of a signal to this process's group.
             .process_group(0)
             .spawn()
             .map_err(io_error("run", &program))?;
-        let workspace = Self {
+        Ok(Self {
             path: directory.keep(),
-            state: state.to_vec(),
             commands: AtomicU64::new(0),
             watchdog,
-        };
-        workspace.save_state(ORIGINAL)?;
-        Ok(workspace)
+        })
     }
 
     /// Returns the directory, in which the caller may keep files too.
@@ -73,39 +70,9 @@ impl Workspace {
         &self.path
     }
 
-    /// Copies the state directories, under a name.
-    pub fn save_state(&self, name: &str) -> Result<(), CommandError> {
-        let copies = self.path.join(name);
-        private_dir(&copies)?;
-        for (number, directory) in self.state.iter().enumerate() {
-            check_size(directory)?;
-            let copy = copies.join(number.to_string());
-            mirror(directory, &copy)?;
-            // Written last, so that a partial copy is never restored.
-            let origin = copy.with_extension("origin");
-            if !origin.is_symlink() {
-                symlink(directory, &origin).map_err(io_error("write", &origin))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the state directories to the copies of this name.
-    pub fn restore_state(&self, name: &str) -> Result<(), CommandError> {
-        restore(&self.path.join(name))
-    }
-
-    /// Returns the state directories to what they were at the start.
-    pub fn restore_original_state(&self) -> Result<(), CommandError> {
-        self.restore_state(ORIGINAL)
-    }
-
-    /// Kills the commands, puts the state back and removes the directory.
-    pub fn close(mut self) -> Result<(), CommandError> {
-        let result = clean_up(&self.path);
-        // It would only repeat the attempt.
-        let _ = self.watchdog.kill();
-        result
+    /// Cleans up, and returns whether that has succeeded. The watchdog prints its errors.
+    pub fn close(mut self) -> bool {
+        self.watchdog.wait().is_ok_and(|status| status.success())
     }
 
     pub(super) fn next_command_id(&self) -> PathBuf {
@@ -121,54 +88,13 @@ impl Drop for Workspace {
     }
 }
 
-/// Cleans up after the workspace in `path`. If the state cannot be put back, its copy is kept.
+/// Kills the commands of the workspace in `path`, and removes it.
 pub fn clean_up(path: &Path) -> Result<(), CommandError> {
     let name = path.file_name().unwrap_or_default();
-    if !name.to_string_lossy().starts_with(PREFIX) {
+    if !name.to_string_lossy().starts_with(WORKSPACE_PREFIX) {
         return Err(io_error("clean up", path)(io::ErrorKind::InvalidInput.into()).into());
     }
     kill_marked(path);
-    restore(&path.join(ORIGINAL))?;
-    let deadline = Instant::now() + REMOVAL_TIMEOUT;
-    loop {
-        // Mirroring something that does not exist also removes read-only directories.
-        match mirror(&path.with_extension("absent"), path) {
-            Err(_) if Instant::now() < deadline => thread::sleep(Duration::from_millis(100)),
-            removed => return Ok(removed?),
-        }
-    }
-}
-
-/// Restores every complete copy in `copies`, and returns the first error.
-fn restore(copies: &Path) -> Result<(), CommandError> {
-    let mut result = Ok(());
-    for entry in fs::read_dir(copies).map_err(io_error("read", copies))? {
-        let origin = entry.map_err(io_error("read", copies))?.path();
-        if origin.extension().is_some() {
-            let directory = fs::read_link(&origin).map_err(io_error("read", &origin))?;
-            let copy = origin.with_extension("");
-            let restored: Result<(), FileError> = mirror(&copy, &directory);
-            let failed = |source| CommandError::StateNotRestored {
-                directory,
-                copy,
-                source,
-            };
-            result = result.and(restored.map_err(failed));
-        }
-    }
-    result
-}
-
-fn check_size(root: &Path) -> Result<(), CommandError> {
-    let mut files = 0;
-    let mut bytes = 0;
-    // `mirror` reports the entries that cannot be read.
-    for entry in walkdir::WalkDir::new(root).into_iter().flatten() {
-        files += 1;
-        bytes += entry.metadata().map_or(0, |metadata| metadata.len());
-        if files > MAX_STATE_FILES || bytes > MAX_STATE_MIB << 20 {
-            return Err(CommandError::StateTooLarge(root.to_owned()));
-        }
-    }
-    Ok(())
+    home::move_new_entries(&path.join(Workspace::HOME))?;
+    Ok(remove_tree(path)?)
 }

@@ -1,0 +1,224 @@
+//! Mounts copy-on-write overlays over the covered directories, in a mount namespace of one command.
+//!
+//! Linux 5.11 allows that without privileges, unless user namespaces are turned off.
+
+use clap::Args;
+use kms_os::error::{FileError, io_error};
+use meridian_local::mirror::set_opaque;
+use rustix::{
+    fs::{Mode, OFlags},
+    mount::{MountFlags, MountPropagationFlags, mount, mount_bind_recursive, mount_change},
+    process::{getegid, geteuid},
+    thread::UnshareFlags,
+};
+use std::{
+    env,
+    ffi::{CString, OsString},
+    fs, io,
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::{fs::FileTypeExt, process::CommandExt},
+    },
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use super::{below, coverage::Coverage, is_within, outermost};
+
+/// The arguments of the process that mounts the overlays, and then becomes the command.
+#[derive(Debug, Args)]
+pub struct EnterArgs {
+    /// The sandbox's tree, with the upper layers in `files` and the private home in `home`.
+    tree: PathBuf,
+    /// An empty directory on the same file system.
+    scratch: PathBuf,
+    #[arg(long)]
+    mount: Vec<PathBuf>,
+    /// A home directory whose `.aws` is replaced.
+    #[arg(long)]
+    home: Vec<PathBuf>,
+    /// Without a command, this only checks that the mounts work.
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
+/// Returns the directories to mount over, or one that has a mount point below it.
+pub(super) fn mount_points(
+    coverage: &Coverage,
+    covers_home: bool,
+) -> Result<Vec<PathBuf>, PathBuf> {
+    let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let table = String::from_utf8_lossy(&table);
+    let mounted = table.lines().filter_map(|line| line.split(' ').nth(4));
+    let mounted: Vec<PathBuf> = mounted
+        .map(|path| path.replace("\\040", " ").into())
+        .collect();
+    // An overlay would hide the mounts below it.
+    let is_suitable = |path: &&Path| {
+        path.is_dir()
+            && !path.is_symlink()
+            && mounted.iter().all(|it| it == path || !it.starts_with(path))
+    };
+    let points = coverage.roots.iter().map(|root| {
+        // A mount point can be neither removed nor replaced, so the parent is preferred.
+        let parent = root
+            .parent()
+            .filter(|_| !coverage.working_directory.starts_with(root));
+        let found = parent.into_iter().chain([root.as_path()]).find(is_suitable);
+        found.map(Path::to_owned).ok_or_else(|| root.clone())
+    });
+    let home = coverage
+        .home
+        .clone()
+        .filter(|home| covers_home && is_suitable(&home.as_path()));
+    points
+        .chain(home.map(Ok))
+        .collect::<Result<_, _>>()
+        .map(outermost)
+}
+
+/// Returns `HOME`, and the directory that programs use when that variable is dropped.
+pub(super) fn real_homes() -> Vec<PathBuf> {
+    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let id = geteuid().as_raw().to_string();
+    let own = users
+        .lines()
+        .find(|line| line.split(':').nth(2) == Some(&id));
+    let listed = own
+        .and_then(|line| line.split(':').nth(5))
+        .map(PathBuf::from);
+    env::home_dir()
+        .into_iter()
+        .chain(listed)
+        .flat_map(fs::canonicalize)
+        .collect()
+}
+
+impl EnterArgs {
+    /// Returns only if there is no command, or on an error.
+    pub(crate) fn run(self) -> Result<(), FileError> {
+        let here = env::current_dir().map_err(io_error("find", Path::new(".")))?;
+        set_opaque(&self.scratch)
+            .map_err(io_error("set an extended attribute on", &self.scratch))?;
+        enter_namespace().map_err(io_error("create a mount namespace for", &here))?;
+        // Everything is opened first, because a mount may hide the paths of the next one.
+        let mut layers = Vec::new();
+        for (number, point) in self.mount.iter().enumerate() {
+            let work = self.scratch.join(number.to_string());
+            fs::create_dir(&work).map_err(io_error("create", &work))?;
+            layers.push((
+                point,
+                [
+                    open(point)?,
+                    open(&below(&self.tree.join("files"), point))?,
+                    open(&work)?,
+                ],
+            ));
+        }
+        // A socket does not connect through an overlay. One may vanish at any time.
+        let sockets = listening_sockets()
+            .into_iter()
+            .filter(|path| is_within(path, &self.mount));
+        let sockets: Vec<_> = sockets
+            .filter_map(|path| Some((open(&path).ok()?, path)))
+            .collect();
+        let tree = open(&self.tree)?;
+        for (point, layer) in layers {
+            mount_overlay(point, &layer).map_err(io_error("mount an overlay on", point))?;
+        }
+        for (socket, path) in sockets {
+            let _ = bind(&socket, &path);
+        }
+        let in_tree = |name| open(&Path::new(&path_of(&tree)).join(name));
+        // With TMPDIR in a covered directory, the program would come across its own layers.
+        if let Some(job) = self
+            .tree
+            .parent()
+            .filter(|it| is_within(it, &self.mount) && it.exists())
+        {
+            mount("meridian", job, "tmpfs", MountFlags::empty(), None)
+                .map_err(|error| io_error("hide", job)(error.into()))?;
+            for name in ["home", "tmp"]
+                .into_iter()
+                .filter(|_| !self.command.is_empty())
+            {
+                let path = self.tree.join(name);
+                fs::create_dir_all(&path).map_err(io_error("create", &path))?;
+                bind(&in_tree(name)?, &path)?;
+            }
+        }
+        for aws in self.home.iter().map(|home| home.join(".aws")) {
+            if aws.is_dir() {
+                bind(&in_tree("home/.aws")?, &aws)?;
+            }
+        }
+        // The current directory still refers to what lies below the overlay.
+        env::set_current_dir(&here).map_err(io_error("enter", &here))?;
+        match self.command.split_first() {
+            Some((program, arguments)) => Err(io_error("run", Path::new(program))(
+                Command::new(program).args(arguments).exec(),
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+#[expect(deprecated, reason = "it is unsafe only with the flag FILES")]
+fn enter_namespace() -> io::Result<()> {
+    let user = geteuid().as_raw();
+    let group = getegid().as_raw();
+    // In a user namespace, root would lose its access to other users' files.
+    if rustix::thread::unshare(UnshareFlags::NEWNS).is_err() {
+        rustix::thread::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
+        fs::write("/proc/self/setgroups", "deny")?;
+        fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
+        fs::write("/proc/self/gid_map", format!("{group} {group} 1"))?;
+    }
+    // Otherwise the mounts could appear outside the namespace.
+    Ok(mount_change(
+        "/",
+        MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
+    )?)
+}
+
+fn mount_overlay(point: &Path, layer: &[OwnedFd; 3]) -> io::Result<()> {
+    let [lower, upper, work] = layer.each_ref().map(path_of);
+    // Without `volatile`, the end of each command would flush the whole file system.
+    let options =
+        format!("lowerdir={lower},upperdir={upper},workdir={work},userxattr,volatile,index=off");
+    Ok(mount(
+        "meridian",
+        point,
+        "overlay",
+        MountFlags::empty(),
+        CString::new(options)?.as_c_str(),
+    )?)
+}
+
+fn listening_sockets() -> Vec<PathBuf> {
+    let table = fs::read("/proc/net/unix").unwrap_or_default();
+    let table = String::from_utf8_lossy(&table);
+    let paths = table
+        .lines()
+        .filter_map(|line| line.splitn(7, ' ').last()?.trim_start().split_once(' '));
+    let paths = paths.flat_map(|(_, path)| fs::canonicalize(path));
+    outermost(
+        paths
+            .filter(|path| path.metadata().is_ok_and(|it| it.file_type().is_socket()))
+            .collect(),
+    )
+}
+
+fn open(path: &Path) -> Result<OwnedFd, FileError> {
+    rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+        .map_err(|error| io_error("open", path)(error.into()))
+}
+
+fn bind(source: &OwnedFd, target: &Path) -> Result<(), FileError> {
+    mount_bind_recursive(path_of(source), target)
+        .map_err(|error| io_error("mount", target)(error.into()))
+}
+
+fn path_of(file: &OwnedFd) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
+}
