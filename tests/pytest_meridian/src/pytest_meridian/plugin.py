@@ -1,5 +1,6 @@
 """The pytest options and fixtures."""
 
+import argparse
 from collections.abc import Iterator
 
 import pytest
@@ -7,7 +8,9 @@ import pytest
 from pytest_meridian.binary import BinaryNotFound
 from pytest_meridian.chaos import Chaos
 from pytest_meridian.cluster import REGIONS, Cluster
+from pytest_meridian.faults import FaultRunner
 from pytest_meridian.fresh import DEFAULT_ACCOUNT, INITIAL_REGIONS, FreshKms, ResettableCluster
+from pytest_meridian.under_faults import SELECTION, UnderFaults
 
 
 def pytest_addoption(parser):
@@ -23,6 +26,22 @@ def pytest_addoption(parser):
         group.addoption(f"--meridian-{flag}", metavar=flag.upper(), help=text)
         parser.addini(f"meridian_{flag}", text)
     group.addoption("--meridian-keep", action="store_true", help="keep the directory of every cluster, with its logs")
+    group.addoption("--meridian-faults", action="store_true", help="run each test that calls KMS under `meridian test`")
+    text = "options of `meridian test`, such as '--seed keys.toml --jobs 4'"
+    group.addoption("--meridian-faults-args", metavar="OPTIONS", help=text)
+    parser.addini("meridian_faults_args", text)
+    group.addoption(SELECTION, help=argparse.SUPPRESS)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption(SELECTION):
+        config.pluginmanager.register(UnderFaults(config))
+    elif config.getoption("--meridian-faults"):
+        asked = _asked_for(config)
+        account = config.getoption("--meridian-account") or config.getini("meridian_account") or DEFAULT_ACCOUNT
+        flags = [f"--account={account}", *([f"--services={asked['services']}"] if "services" in asked else [])]
+        config.pluginmanager.register(FaultRunner(config, asked["meridian"], flags))
 
 
 def _asked_for(config) -> dict:
