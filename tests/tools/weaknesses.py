@@ -1,13 +1,9 @@
-"""Runs a recipe under `meridian test`. As a script, this is the setup: it writes the key ARNs to `keys`."""
+"""Runs a recipe under `meridian test`, with aliases, existing data and a check."""
 
 import json
 import pathlib
 import shlex
 import subprocess
-import sys
-import time
-
-import boto3
 
 SECOND_REGION = "eu-west-1"
 KEYS = {
@@ -20,11 +16,13 @@ KEYS = {
 
 def examine(binary: pathlib.Path, recipe: list[str], directory: pathlib.Path, environment: dict[str, str]) -> str:
     """Returns the findings for a table cell. Raises RuntimeError if the test did not reach its end."""
-    command = ["sh", "-c", '. ./keys && exec "$@"', "recipe", *recipe]
-    # The recipe runs once in the setup, so that later runs have something to decrypt.
-    setup = shlex.join(["sh", "-c", f'{shlex.join([sys.executable, __file__])} && exec "$@"', "setup", *command])
-    words = [str(binary), "test", "--json", "--setup", setup, "--state", ".", "--", *command]
     directory.mkdir(exist_ok=True)
+    (directory / "keys.toml").write_text("".join(seed_entry(name, spec) for name, spec in KEYS.items()))
+    environment = environment | {name: f"arn:aws:kms:us-east-1:000000000000:{alias(name)}" for name in KEYS}
+    # A recipe reads what its last run has kept, and then replaces it. So it is its own check.
+    setup = shlex.join(["sh", "-ec", '"$@"; [ ! -e kept ] || cp kept earlier', "setup", *recipe])
+    check = shlex.join(["sh", "-c", '! cmp -s kept earlier && exec "$@"', "check", *recipe])
+    words = [str(binary), "test", "--json", "--seed", "keys.toml", "--setup", setup, "--check", check, "--", *recipe]
     done = subprocess.run(words, cwd=directory, env=environment, capture_output=True, text=True, check=False)
     directory.with_suffix(".json").write_text(done.stdout)
     if not done.stdout:
@@ -32,21 +30,16 @@ def examine(binary: pathlib.Path, recipe: list[str], directory: pathlib.Path, en
     report = json.loads(done.stdout)
     if report["stopped"]:
         raise RuntimeError(report["stopped"])
-    names = sorted({f"`{finding['name']}`" for finding in report["findings"]})
+    names = list(dict.fromkeys(f"`{finding['name']}`" for finding in report["findings"]))
     if not_judged := [run["name"] for run in report["runs"] if run["verdict"] == "inconclusive"]:
         names.append(f"not judged: {', '.join(not_judged)}")
     return ", ".join(names) or "Nothing"
 
 
-def create_keys() -> None:
-    home, second = boto3.client("kms"), boto3.client("kms", SECOND_REGION)
-    arns = {name: home.create_key(MultiRegion=True, **spec)["KeyMetadata"]["Arn"] for name, spec in KEYS.items()}
-    for arn in arns.values():
-        home.replicate_key(KeyId=arn, ReplicaRegion=SECOND_REGION)
-    while len(second.list_keys()["Keys"]) < len(arns):
-        time.sleep(0.05)
-    pathlib.Path("keys").write_text("".join(f"export {name}={arn}\n" for name, arn in arns.items()))
+def alias(name: str) -> str:
+    return "alias/" + name.lower().replace("_", "-")
 
 
-if __name__ == "__main__":
-    create_keys()
+def seed_entry(name: str, spec: dict[str, str]) -> str:
+    kind = f'spec = "{spec["KeySpec"]}"\nusage = "{spec["KeyUsage"]}"\n' if spec else ""
+    return f'[[key]]\naliases = ["{alias(name)}"]\nreplicas = ["{SECOND_REGION}"]\n{kind}'

@@ -3,4 +3,5 @@
 if [ -e kept ]; then
   aws kms decrypt --ciphertext-blob fileb://kept --query Plaintext --output text | base64 -d | grep -q text
 fi
-aws kms encrypt --key-id "$KEY" --plaintext "$(printf text | base64)" --query CiphertextBlob --output text | base64 -d >kept
+aws kms encrypt --key-id "$KEY" --plaintext "$(printf text | base64)" --query CiphertextBlob --output text >new
+base64 -d new >kept

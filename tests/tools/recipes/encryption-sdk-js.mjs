@@ -6,7 +6,7 @@ import fs from "node:fs";
 const client = buildClient(CommitmentPolicy.REQUIRE_ENCRYPT_REQUIRE_DECRYPT);
 const keyring = new KmsKeyringNode({ generatorKeyId: process.env.KEY });
 if (fs.existsSync("kept")) {
-  const { plaintext } = await client.decrypt(keyring, fs.readFileSync("kept"));
+  const { plaintext } = await client.decrypt(new KmsKeyringNode({ discovery: true }), fs.readFileSync("kept"));
   if (plaintext.toString() !== "text") throw new Error("another text");
 }
 fs.writeFileSync("kept", (await client.encrypt(keyring, "text")).result);

@@ -4,7 +4,8 @@ import os
 
 from kmsauth import KMSTokenGenerator, KMSTokenValidator
 
-key, region = os.environ["KEY"], os.environ["AWS_REGION"]
+# It takes every ARN for that of a key, so an alias must be given by name.
+key, region = os.environ["KEY"].rpartition(":")[2].removeprefix("key/"), os.environ["AWS_REGION"]
 context = {"from": "a", "to": "b", "user_type": "service"}
 generator = KMSTokenGenerator(key, context, region, token_cache_file="")
 token = generator.get_token()

@@ -26,7 +26,7 @@ factory, connection = encryption.CryptoFactory(Kms), encryption.KmsConnectionCon
 if pathlib.Path("kept").exists():
     opened = factory.file_decryption_properties(connection, encryption.DecryptionConfiguration())
     assert parquet.read_table("kept", decryption_properties=opened)["a"].to_pylist() == [1, 2]
-key = os.environ["KEY"].split("/")[1]
+key = os.environ["KEY"].rpartition(":")[2].removeprefix("key/")
 config = encryption.EncryptionConfiguration(footer_key=key, column_keys={key: ["a"]})
 sealed = factory.file_encryption_properties(connection, config)
 parquet.write_table(pyarrow.table({"a": [1, 2]}), "kept", encryption_properties=sealed)

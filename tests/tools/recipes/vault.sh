@@ -24,6 +24,9 @@ if [ ! -e token ]; then
 fi
 export VAULT_TOKEN=$(cat token)
 until $program status | grep -q 'HA Mode *active'; do kill -0 $!; sleep 0.2; done
-[ -z "${new-}" ] || $program secrets enable -path=kv kv
+if [ -n "${new-}" ]; then
+  $program secrets enable -path=kv kv
+else
+  $program kv get -field=b kv/a | grep -q text
+fi
 $program kv put kv/a b=text
-$program kv get -field=b kv/a | grep -q text
