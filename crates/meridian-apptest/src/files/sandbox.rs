@@ -27,6 +27,8 @@ use super::{
 };
 use crate::{HELPER_COMMAND, error::Error};
 
+/// Programs create sockets there, whose paths have at most 107 bytes.
+const MAX_TMPDIR_BYTES: usize = 64;
 const MAX_INPUT_FILES: usize = 1_000;
 /// Shorter content may appear in another file by chance.
 const INPUT_BYTES: std::ops::RangeInclusive<u64> = 12..=1 << 20;
@@ -94,8 +96,9 @@ impl<'a> Sandbox<'a> {
         profiles: &[String],
     ) -> Result<(), Error> {
         home::configure(&self.home, environment, profiles)?;
-        if self.isolation != Isolation::InPlace {
-            environment.set("TMPDIR", &self.current.join("tmp").to_string_lossy());
+        let temporary = self.current.join("tmp");
+        if self.isolation != Isolation::InPlace && temporary.as_os_str().len() <= MAX_TMPDIR_BYTES {
+            environment.set("TMPDIR", &temporary.to_string_lossy());
         }
         // It is private already, and a new file in it must have the same path for everyone.
         if let Some(home) = self.overlaid_home() {
