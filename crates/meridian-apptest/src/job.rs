@@ -86,11 +86,8 @@ impl<'a> Job<'a> {
         let region = options.region.as_ref().or(test.regions.first());
         let key = (&*options.account.to_string(), SECRET_ACCESS_KEY);
         let mut environment = Environment::new(&proxy.url, region.map_or("", Region::as_str), key);
-        // An operator's command must not find the deployment that the user's shell has selected.
-        environment.set(
-            "MERIDIAN_DATA_DIR",
-            "/nonexistent/name-a-cluster-with--data-dir",
-        );
+        // The default, in place of the cluster or deployment that the user's shell has selected.
+        environment.set("MERIDIAN_DATA_DIR", ".meridian/local");
         if let Some((url, first)) = options.services.clone().zip(test.regions.first()) {
             proxy.open_services(url, &test.workspace.path().join("services"), first.clone())?;
             environment.add_services(&proxy.url);
