@@ -120,12 +120,12 @@ async fn a_matrix_of_latencies_is_of_round_trips() {
 #[tokio::test]
 async fn a_rate_costs_time_for_every_byte() {
     let cluster = cluster(&[US, EU]).await;
-    let rate = async { cluster.rate(US, EU, 200_000).await.unwrap() };
+    let rate = async { cluster.rate(US, EU, 100_000).await.unwrap() };
     costs(
         &cluster,
-        ms(60),
+        ms(120),
         rate,
-        "rate 200kbit  us-east-1 <-> eu-west-1",
+        "rate 100kbit  us-east-1 <-> eu-west-1",
     )
     .await;
 }

@@ -169,6 +169,22 @@ impl TestCluster {
         cluster
     }
 
+    /// Waits for the entry that pins the members' keys, after which the log stands still.
+    pub(super) async fn until_pinned(&self) {
+        for node in self.nodes.values() {
+            let is_pinned = || {
+                node.group
+                    .applied()
+                    .membership
+                    .nodes()
+                    .filter(|(_, it)| it.key.is_some())
+                    .count()
+                    == self.nodes.len()
+            };
+            eventually("the keys are pinned", is_pinned).await;
+        }
+    }
+
     /// Starts a node, new or stopped before, on its old port and directory.
     pub(super) async fn run(&mut self, node: NodeId) {
         let listener = match self.peers.get(&node) {
