@@ -88,9 +88,10 @@ pub fn find_regions(
 
 fn read(path: &Path, warnings: &mut Vec<String>) -> Result<NodeConfig, Error> {
     let bytes = Zeroizing::new(files::read_limited(path, MAX_CONFIG_MIB)?);
-    // `message` does not quote the line, which may hold a secret.
-    let mut config: NodeConfig = toml::from_slice(&bytes)
-        .map_err(|error| malformed(path, "the configuration of a node", error.message()))?;
+    let invalid = |why: String| malformed(path, "the configuration of a node", &why);
+    let text = str::from_utf8(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let mut config: NodeConfig =
+        kms_config::parse_toml(text).map_err(|error| invalid(error.to_string()))?;
     let root_key = config.root_key.as_mut().map(|root_key| &mut root_key.file);
     let named = [&mut config.data_dir, &mut config.signing_key];
     let mut has_relative = false;
