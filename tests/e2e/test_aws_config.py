@@ -206,6 +206,36 @@ def test_encrypt_and_boto3_choose_the_same_identity_region_and_endpoint(
     assert SECRET not in ours.stderr.replace("aws_secret", "")
 
 
+LONG_ROLE = f"{ROLE}/LONG\nduration_seconds = 7200\n"
+
+
+@pytest.mark.parametrize(
+    ("config", "credentials", "sessions"),
+    [
+        (f"{KEYS} ASIAOLD\naws_session_token = old", f"[own]\n{KEYS} AKIA1", [(None, None)]),
+        (f"{KEYS} ASIA1\naws_session_token = own", "", [("own", None)]),
+        ("", f"[own]\n{KEYS} ASIA1\naws_security_token = legacy=", [("legacy=", None)]),
+        ("", f"[own]\naws_session_token = own\n[DEFAULT]\n{KEYS} ASIA1\naws_session_token = all", [("own", None)]),
+        (f"[DEFAULT]\n{KEYS} AKIA1", "", [(None, None)]),
+        (f"{LONG_ROLE}source_profile = own", f"[own]\n{KEYS} AKIA1", [(None, "7200"), ("t", None)]),
+        (f"{LONG_ROLE}source_profile = role", "", [(None, None), ("t", "7200"), ("t", None)]),
+        (f"{LONG_ROLE}credential_source = EcsContainer", "", [("t", "7200"), ("t", None)]),
+    ],
+)
+def test_encrypt_and_boto3_send_the_same_token_and_duration(mock, environment, config, credentials, sessions):
+    env = environment(AWS_PROFILE="own")
+    profile = f"[profile own]\nregion = {EU}\nendpoint_url = {mock.url}\n{config}"
+    for name, text in (("config", profile), ("credentials", credentials)):
+        with open(f"{env['HOME']}/.aws/{name}", "a") as file:
+            print(text, file=file)
+    if settings.FULL:
+        theirs = subprocess.run([sys.executable, "-c", BOTO3], env=env, capture_output=True, text=True, check=False)
+        assert mock.sessions == sessions, theirs.stderr
+        mock.sessions.clear()
+    ours = encrypt(env)
+    assert mock.sessions == sessions, ours.stderr
+
+
 def test_a_flag_overrides_the_configured_endpoint(mock, environment):
     encrypt(environment(AWS_ENDPOINT_URL_KMS="URL/kms"), "--endpoint", f"{mock.url}/flag")
     assert mock.calls == [KmsCall("AKIADEFAULT", "us-east-1", "flag")]

@@ -34,6 +34,8 @@ class AwsMock:
 
     def __init__(self, folder: pathlib.Path):
         self.calls: list[KmsCall] = []
+        # The session token and the `DurationSeconds` of each request to KMS or STS.
+        self.sessions: list[tuple[str | None, str | None]] = []
         self.serves_kms = False
         # The container's role: its current key and that key's lifetime, or a failure.
         self.role_key = "ASIACONTAINER"
@@ -129,13 +131,14 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
         signer = re.search(r"Credential=(\w+)/\d+/([\w-]+)/", self.headers.get("Authorization", ""))
+        form = dict(urllib.parse.parse_qsl(body))
+        self.mock.sessions.append((self.headers["X-Amz-Security-Token"], form.get("DurationSeconds")))
         if "X-Amz-Target" in self.headers:
             is_direct = self.headers["Host"].startswith("127.")
             assert signer, "a KMS request is not signed"
             endpoint = self.path.strip("/") if is_direct else self.headers["Host"]
             self.mock.calls.append(KmsCall(signer[1], signer[2], endpoint))
             return self.respond(200, {}) if self.mock.serves_kms else self.respond(400, {"__type": "Noted"})
-        form = dict(urllib.parse.parse_qsl(body))
         # The key of a session says which role was assumed, and by whom.
         key = f"ASIA{form['RoleArn'].rsplit('/', 1)[1]}BY{signer[1] if signer else form['WebIdentityToken']}"
         keys = {"AccessKeyId": key, "SecretAccessKey": SECRET, "SessionToken": "t", "Expiration": expiry(3600)}

@@ -2,12 +2,17 @@
 
 use aws_config::{
     BehaviorVersion, Region, credential_process::CredentialProcessProvider,
-    profile::ProfileFileCredentialsProvider, provider_config::ProviderConfig,
+    ecs::EcsCredentialsProvider, environment::EnvironmentVariableCredentialsProvider,
+    imds::credentials::ImdsCredentialsProvider, profile::ProfileFileCredentialsProvider,
+    provider_config::ProviderConfig, sts::AssumeRoleProviderBuilder,
 };
-use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider};
+use aws_credential_types::{
+    Credentials,
+    provider::{ProvideCredentials, SharedCredentialsProvider},
+};
 use kms_os::error::explain;
 use kms_types::Timestamp;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use crate::{AccessKeys, AwsEnvironment, ClientError, profiles::Profiles, sdk_http::SdkHttp};
 
@@ -114,29 +119,14 @@ async fn provider(
     // Without a Region, `aws-config` would ask the instance metadata service for one.
     let region = Region::new(environment.region()?.unwrap_or("us-east-1".to_owned()));
     let http = SdkHttp::new(environment.clone());
-    if environment.is_profile_forced() {
-        let config = ProviderConfig::without_region()
-            .with_region(Some(region))
-            .with_behavior_version(Some(BehaviorVersion::latest()))
-            .with_http_client(http);
-        let provider = ProfileFileCredentialsProvider::builder()
-            .configure(&config)
-            .profile_files(profiles.files(""))
-            .profile_name(profiles.name());
-        return Ok(Some(SharedCredentialsProvider::new(provider.build())));
-    }
-    // `aws-config` prefers a profile's keys to a web identity in variables, and the AWS CLI does
-    // the opposite. So it gets a profile with the same endpoints and no keys.
-    let mut derived = format!("[profile {DERIVED_PROFILE}]\n");
-    for name in ["services", "endpoint_url", "use_fips_endpoint"] {
-        derived.extend(
-            profiles
-                .setting(name)
-                .map(|value| format!("{name}={value}\n")),
-        );
-    }
-    let config = aws_config::defaults(BehaviorVersion::latest())
-        .profile_files(profiles.files(&derived))
+    let config = ProviderConfig::without_region()
+        .with_region(Some(region.clone()))
+        .with_behavior_version(Some(BehaviorVersion::latest()))
+        .with_http_client(http.clone());
+    let loader = aws_config::defaults(BehaviorVersion::latest())
+        .profile_files(profiles.files(&with_same_endpoints(profiles, DERIVED_PROFILE)))
+        // `aws-config` prefers a profile's keys to a web identity in variables, and the AWS CLI
+        // does the opposite. So it gets a profile with the same endpoints and no keys.
         .profile_name(if is_web_identity {
             DERIVED_PROFILE
         } else {
@@ -144,5 +134,98 @@ async fn provider(
         })
         .region(region)
         .http_client(http);
-    Ok(Box::pin(config.load()).await.credentials_provider())
+    if let Some(role) = role_with_duration(profiles)?
+        && let Some(source) = source_of_role(profiles, &config)
+    {
+        let role = role.configure(&Box::pin(loader.load()).await);
+        let provider = Box::pin(role.build_from_provider(source)).await;
+        return Ok(Some(SharedCredentialsProvider::new(provider)));
+    }
+    Ok(match environment.is_profile_forced() {
+        true => Some(of_profile(profiles, profiles.name(), &config)),
+        false => Box::pin(loader.load()).await.credentials_provider(),
+    })
+}
+
+/// Returns a section that gives the profile `name` the endpoints of the selected one.
+fn with_same_endpoints(profiles: &Profiles, name: &str) -> String {
+    // `[profile default]` would hide `[default]` instead of extending it.
+    let mut section = match name {
+        "default" => "[default]\n".to_owned(),
+        _ => format!("[profile {name}]\n"),
+    };
+    for name in ["services", "endpoint_url", "use_fips_endpoint"] {
+        section.extend(
+            profiles
+                .setting(name)
+                .map(|value| format!("{name}={value}\n")),
+        );
+    }
+    section
+}
+
+fn of_profile(
+    profiles: &Profiles,
+    name: &str,
+    config: &ProviderConfig,
+) -> SharedCredentialsProvider {
+    let provider = ProfileFileCredentialsProvider::builder()
+        .configure(config)
+        .profile_files(profiles.files(&with_same_endpoints(profiles, name)))
+        .profile_name(name);
+    SharedCredentialsProvider::new(provider.build())
+}
+
+/// Returns the profile's role if it has `duration_seconds`, which `aws-config` ignores.
+fn role_with_duration(
+    profiles: &Profiles,
+) -> Result<Option<AssumeRoleProviderBuilder>, ClientError> {
+    let [Some(arn), Some(seconds)] =
+        ["role_arn", "duration_seconds"].map(|name| profiles.setting(name))
+    else {
+        return Ok(None);
+    };
+    let seconds: u16 = seconds.parse().map_err(|_| {
+        ClientError::Settings("the profile's `duration_seconds` must be from 900 to 43200".into())
+    })?;
+    let mut role =
+        AssumeRoleProviderBuilder::new(arn).session_length(Duration::from_secs(seconds.into()));
+    if let Some(name) = profiles.setting("role_session_name") {
+        role = role.session_name(name);
+    }
+    if let Some(id) = profiles.setting("external_id") {
+        role = role.external_id(id);
+    }
+    Ok(Some(role))
+}
+
+/// Returns the credentials that assume the profile's role. `aws-config` explains an invalid source.
+fn source_of_role(
+    profiles: &Profiles,
+    config: &ProviderConfig,
+) -> Option<SharedCredentialsProvider> {
+    use SharedCredentialsProvider as Shared;
+    Some(
+        match ["source_profile", "credential_source"].map(|name| profiles.setting(name)) {
+            [Some(name), None] => match profiles.keys_of(name) {
+                Some(keys) => Shared::new(Credentials::from_keys(
+                    keys.access_key_id,
+                    keys.secret.as_str(),
+                    keys.session_token,
+                )),
+                None => of_profile(profiles, name, config),
+            },
+            [None, Some(source)] => match source.to_lowercase().as_str() {
+                "environment" => Shared::new(EnvironmentVariableCredentialsProvider::new()),
+                "ecscontainer" => {
+                    Shared::new(EcsCredentialsProvider::builder().configure(config).build())
+                }
+                "ec2instancemetadata" => {
+                    Shared::new(ImdsCredentialsProvider::builder().configure(config).build())
+                }
+                _ => return None,
+            },
+            _ => return None,
+        },
+    )
 }

@@ -10,9 +10,12 @@ use aws_runtime::env_config::{
 };
 use aws_types::os_shim_internal::{Env, Fs};
 use futures::FutureExt;
-use kms_os::{error::explain, file::read_text_file};
+use kms_os::{
+    error::explain,
+    file::{MAX_TEXT_FILE_BYTES, read_text_file},
+};
 use kms_types::percent;
-use std::{io, path::PathBuf};
+use std::{collections::BTreeSet, io, path::PathBuf};
 use zeroize::Zeroizing;
 
 use crate::{AccessKeys, AwsEnvironment, ClientError};
@@ -30,6 +33,7 @@ impl Profiles {
     pub(crate) fn read(environment: &AwsEnvironment) -> Result<Self, ClientError> {
         let config = read(environment, "AWS_CONFIG_FILE", "config")?;
         let credentials = read(environment, "AWS_SHARED_CREDENTIALS_FILE", "credentials")?;
+        let (config, credentials) = keep_tokens_with_keys(&config, &credentials)?;
         let named = environment.profile_name();
         let selected = identifier(named.unwrap_or("default"));
         let sections = parse(&config, &credentials, &selected)?;
@@ -93,6 +97,11 @@ impl Profiles {
         keys_of(&self.sections, self.name())
     }
 
+    /// Returns the access key that is written in another profile.
+    pub(crate) fn keys_of(&self, name: &str) -> Option<AccessKeys> {
+        keys_of(&self.sections, name)
+    }
+
     /// Like [`Self::keys`], but ignores the configuration file.
     pub(crate) fn keys_in_credentials_file(&self) -> Option<AccessKeys> {
         let sections = parse("", &self.credentials, self.name()).ok()?;
@@ -108,6 +117,77 @@ fn keys_of(sections: &EnvConfigSections, name: &str) -> Option<AccessKeys> {
         get("aws_secret_access_key")?,
         get("aws_session_token"),
     ))
+}
+
+/// Rewrites both files so that a profile's token comes from the file that has its key. `aws-config`
+/// merges them setting by setting, and does not know the older name `aws_security_token`.
+fn keep_tokens_with_keys(
+    config: &str,
+    credentials: &str,
+) -> Result<(Zeroizing<String>, Zeroizing<String>), ClientError> {
+    let without_tokens = |text: &str| {
+        let mut out = Zeroizing::new(String::with_capacity(2 * text.len()));
+        for line in text.lines() {
+            let name = line.split('=').next().unwrap_or_default().trim_end();
+            // Renamed and not removed, because a value may continue on the next line.
+            let is_token = name.eq_ignore_ascii_case("aws_session_token");
+            out.extend([if is_token { "unused_" } else { "" }, line, "\n"]);
+        }
+        out
+    };
+    let by_priority = [
+        parse("", credentials, "default")?,
+        parse(config, "", "default")?,
+    ];
+    let mut credentials = without_tokens(credentials);
+    let mut seen = BTreeSet::new();
+    for file in &by_priority {
+        for name in file.profiles() {
+            let get = |setting| {
+                file.get_profile(name)?
+                    .get(setting)
+                    .filter(|it| !it.is_empty())
+            };
+            if get("aws_access_key_id").is_some()
+                && seen.insert(name)
+                && let Some(token) = get("aws_session_token").or(get("aws_security_token"))
+            {
+                credentials.extend(["[", name, "]\naws_session_token="]);
+                credentials.extend(token.lines().chain(["\n"]));
+            }
+        }
+    }
+    Ok((without_tokens(config), credentials))
+}
+
+/// Gives the settings of `[DEFAULT]` to every other section of a normalized file, as Python's
+/// `configparser` does.
+fn apply_defaults(text: Zeroizing<String>) -> io::Result<Zeroizing<String>> {
+    let mut defaults = Zeroizing::new(String::with_capacity(text.len()));
+    let mut headers = Vec::new();
+    let mut is_default = false;
+    for line in text.split_inclusive('\n') {
+        if line.starts_with('[') {
+            is_default = line == "[DEFAULT]\n";
+            headers.extend((!line.starts_with("[services")).then_some(line));
+        } else if is_default {
+            defaults.push_str(line);
+        }
+    }
+    let added_bytes = defaults.len().saturating_mul(headers.len());
+    if added_bytes == 0 {
+        return Ok(text);
+    } else if added_bytes as u64 > MAX_TEXT_FILE_BYTES {
+        let limit_mib = MAX_TEXT_FILE_BYTES >> 20;
+        let why = format!("[DEFAULT] adds more than {limit_mib} MiB to the profiles; shorten it");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
+    // The first copy keeps the line numbers in errors, and the second overrides the defaults.
+    let mut out = Zeroizing::new(String::with_capacity(3 * text.len() + added_bytes));
+    out.push_str(&text);
+    out.extend(headers.into_iter().flat_map(|header| [header, &defaults]));
+    out.push_str(&text);
+    Ok(out)
 }
 
 fn files(config: &str, credentials: &str) -> EnvConfigFiles {
@@ -129,7 +209,7 @@ fn parse(config: &str, credentials: &str, profile: &str) -> Result<EnvConfigSect
         None => "the parser did not finish".to_owned(),
     };
     Err(ClientError::Settings(format!(
-        "cannot parse ~/.aws/config or ~/.aws/credentials: {why}"
+        "cannot parse the AWS config or credentials file: {why}"
     )))
 }
 
@@ -149,7 +229,9 @@ fn read(
         return Ok(Zeroizing::default());
     };
     match read_text_file(&path) {
-        Ok(text) => Ok(normalize(&text, name == "config")),
+        Ok(text) => {
+            apply_defaults(normalize(&text, name == "config")).map_err(ClientError::file(path))
+        }
         Err(error) => match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(Zeroizing::default()),
             // A service often inherits a `HOME` that its user cannot enter.

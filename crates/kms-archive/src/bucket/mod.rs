@@ -115,8 +115,15 @@ impl Bucket {
             Some(endpoint) => (endpoint, format!("/{bucket}/")),
             None => endpoint_of_aws(bucket, &environment.aws_host(&S3, &region)?),
         };
+        let endpoint = Endpoint::parse(&endpoint, environment)?;
+        let path = endpoint.path().split('?').next().unwrap_or_default();
+        let root = match path.trim_end_matches('/') {
+            // Some providers show a bucket's URL as its endpoint.
+            path if path.strip_prefix('/') == Some(bucket) => root,
+            path => format!("{path}{root}"),
+        };
         Ok(Self {
-            endpoint: Endpoint::parse(&endpoint, environment)?,
+            endpoint,
             root,
             prefix: prefix.to_owned(),
             region,

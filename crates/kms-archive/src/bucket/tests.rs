@@ -95,6 +95,14 @@ impl Server {
             }
             ("POST", _) if query == "uploads=" => ok("<R><UploadId>a/b</UploadId></R>"),
             ("POST", _) => {
+                // Cloudflare R2 requires equal parts, and writes of any size must give them.
+                assert!(
+                    self.parts
+                        .values()
+                        .rev()
+                        .skip(1)
+                        .all(|part| part.len() == 8 << 20)
+                );
                 let last = self.parts.len();
                 let end = format!(
                     "<PartNumber>{last}</PartNumber><ETag>\"tag-{last}\"</ETag></Part>\
@@ -190,7 +198,8 @@ struct Zeros(usize);
 
 impl Content for Zeros {
     fn write(&mut self, out: &mut dyn Write) -> Result<(), BoxError> {
-        let piece = [0; 1 << 16];
+        // Not a divisor of the size of a part.
+        let piece = [0; 65_001];
         let mut left = self.0;
         while left > 0 {
             let (now, _) = piece.split_at(left.min(piece.len()));
@@ -375,5 +384,30 @@ fn without_an_endpoint_it_is_that_of_aws() {
             &AwsEnvironment::default().aws_host(&S3, region).unwrap(),
         );
         assert_eq!((endpoint.as_str(), root.as_str()), expected);
+    }
+}
+
+#[tokio::test]
+async fn requests_go_below_the_path_of_the_endpoint() {
+    for (path, expected) in [
+        ("/", "/bucket/kms/a"),
+        ("/storage/v1/s3", "/storage/v1/s3/bucket/kms/a"),
+        ("/s3/", "/s3/bucket/kms/a"),
+        ("/bucket", "/bucket/kms/a"),
+    ] {
+        let options = BucketOptions {
+            endpoint: Some(format!("http://127.0.0.1:1{path}")),
+            environment: AwsEnvironment::of([
+                ("AWS_ACCESS_KEY_ID", "a"),
+                ("AWS_SECRET_ACCESS_KEY", "b"),
+            ]),
+            ..BucketOptions::default()
+        };
+        let bucket =
+            Bucket::open("bucket", "kms/", &options, Arc::new(Timestamp::default)).unwrap();
+        let request = bucket
+            .request(&Call::new(Method::GET, Some("a".into())))
+            .await;
+        assert_eq!(request.unwrap().uri(), expected);
     }
 }

@@ -44,6 +44,8 @@ impl PartWriter {
 
 impl Write for PartWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // Cloudflare R2 requires that all parts but the last have the same size.
+        let bytes = bytes.get(..PART_BYTES - self.part.len()).unwrap_or(bytes);
         self.part.extend_from_slice(bytes);
         if self.part.len() >= PART_BYTES {
             self.send()?;
