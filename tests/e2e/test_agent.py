@@ -9,9 +9,10 @@ import time
 import boto3
 import pytest
 from botocore.config import Config
+from botocore.exceptions import ClientError
 from harness import settings
 from harness.clients import CREDENTIALS, gateway, multi_region_key, refused
-from harness.cluster import Cluster
+from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.identities import iam, keys_of, kms, policy
 
@@ -24,9 +25,9 @@ def regions(binary, tmp_path_factory):
 
 
 @contextlib.contextmanager
-def agent(cluster, **variables: str):
+def agent(cluster, *flags, **variables: str):
     """Runs one in front of both Regions; its address."""
-    command = [settings.BINARY, "agent", "--listen", "127.0.0.1:0"]
+    command = [settings.BINARY, "agent", "--listen", "127.0.0.1:0", *flags]
     for region in (HOME, SECOND):
         command += ["--region", f"{region}={cluster.region_endpoint(region)}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
@@ -74,6 +75,66 @@ def test_calls_go_on_when_their_region_is_lost(regions):
             regions.wait_ready(HOME)
         assert calls.decrypt(CiphertextBlob=again["CiphertextBlob"])["Plaintext"] == b"during"
         assert calls.decrypt(CiphertextBlob=alone)["Plaintext"] == b"alone"
+
+
+def test_an_agent_that_starts_during_the_outage_fails_over_an_alias(regions, tmp_path):
+    key, other_key = (multi_region_key(regions, HOME, SECOND) for _ in range(2))
+    for region, name, target in (
+        (HOME, "same", key),
+        (SECOND, "same", key),
+        (HOME, "only-home", key),
+        (HOME, "differs", key),
+        (SECOND, "differs", other_key),
+        (SECOND, "unshared", multi_region_key(regions, SECOND)),
+    ):
+        gateway(regions, region).create_alias(AliasName=f"alias/{name}", TargetKeyId=target)
+    # An access key that the first agent never sees, and that may not call DescribeKey.
+    iam(regions).create_user(UserName="renewed")
+    iam(regions).put_user_policy(UserName="renewed", PolicyName="use", PolicyDocument=policy("kms:Encrypt"))
+    renewed = keys_of(iam(regions).create_access_key(UserName="renewed"))
+
+    def encrypt(address, name, credentials=None):
+        return client(address, credentials).encrypt(KeyId=f"alias/{name}", Plaintext=b"a")
+
+    def is_known_in_second():
+        with contextlib.suppress(ClientError):
+            return client(regions.region_endpoint(SECOND), renewed, SECOND).encrypt(KeyId=key, Plaintext=b"a")
+
+    wait_until(is_known_in_second, "the access key is replicated")
+    with agent(regions, "--state-dir", tmp_path) as address:
+        encrypt(address, "only-home")
+        before = encrypt(address, "differs")
+        wait_until(lambda: "differs" in (tmp_path / f"agent-{HOME}.json").read_text(), "it saves while it runs")
+    regions.kill(HOME)
+    try:
+        for name in ("only-home", "differs"):
+            with agent(regions, "--state-dir", tmp_path, **{k.upper(): v for k, v in renewed.items()}) as address:
+                assert encrypt(address, name, renewed)["KeyId"] == before["KeyId"]
+        with agent(regions, "--alias", f"alias/differs={before['KeyId']}") as address:
+            assert encrypt(address, "differs")["KeyId"] == before["KeyId"]
+            decrypted = client(address).decrypt(KeyId="alias/same", CiphertextBlob=before["CiphertextBlob"])
+            assert decrypted["Plaintext"] == b"a"
+            with pytest.raises(ClientError, match=r"--alias .* --trust-fallback-aliases"):
+                encrypt(address, "same")
+        with agent(regions, "--trust-fallback-aliases") as address:
+            assert encrypt(address, "same")["KeyId"] == before["KeyId"]
+            refused(lambda: encrypt(address, "unshared"), "ServiceUnavailableException")
+    finally:
+        regions.start(HOME)
+        regions.wait_ready(HOME)
+
+
+def test_a_wrong_pin_or_state_file_is_explained(regions, tmp_path):
+    arn = f"arn:aws:kms:{HOME}:{settings.ACCOUNT}:key/mrk-{'1' * 32}"
+    (tmp_path / f"agent-{HOME}.json").write_text("{")
+    for flag, message in (
+        (f"--alias=a={arn}", "use alias/NAME="),
+        (f"--alias=alias/a={arn.replace(HOME, SECOND)}", "check --region"),
+        (f"--alias=alias/a={arn},alias/a={arn[:-1]}2", "two keys"),
+        (f"--state-dir={tmp_path}", "delete the file"),
+    ):
+        command = ["agent", "--listen=127.0.0.1:0", f"--region={HOME}={regions.region_endpoint(HOME)}", flag]
+        assert message in meridian(*command, check=False).stderr
 
 
 def test_a_caller_stays_who_it_is(regions, tmp_path):

@@ -1,5 +1,6 @@
 """`meridian encrypt` and `decrypt`, and the AWS Encryption SDK on the other side."""
 
+import contextlib
 import os
 import pathlib
 import signal
@@ -13,6 +14,7 @@ from aws_encryption_sdk.key_providers import kms as providers
 from harness import settings
 from harness.clients import gateway, multi_region_key
 from harness.cluster import meridian, wait_until
+from harness.scripted_kms import ScriptedKms
 
 HOME, SECOND, _ = settings.REGIONS
 # One frame, another one, and a rest.
@@ -64,6 +66,20 @@ def test_a_region_that_is_silent_is_passed_over(key, run, tmp_path):
     silent = ["--endpoint", f"{HOME}=http://127.0.0.1:9"]
     run("decrypt", tmp_path / "text.encrypted", *keys, *silent, "--output", tmp_path / "there")
     assert (tmp_path / "there").read_bytes() == TEXT
+
+
+def test_any_key_uses_the_replica_unless_the_first_region_refuses(cluster, key, run, variables, tmp_path):
+    run("encrypt", tmp_path / "text", "--key", arn(key))
+    variables["AWS_REGION"] = SECOND
+    decrypt = ["decrypt", tmp_path / "text.encrypted", "--any-key", "--output", tmp_path / "there"]
+    # The first Region is down, or the only endpoint is that of the surviving Region.
+    for endpoint in (f"{HOME}=http://127.0.0.1:9", cluster.api(SECOND, 1)):
+        run(*decrypt, "--endpoint", endpoint)
+        assert (tmp_path / "there").read_bytes() == TEXT
+        (tmp_path / "there").unlink()
+    with contextlib.closing(ScriptedKms(HOME)) as home:
+        home.error = "DisabledException"
+        assert home.error in run(*decrypt, "--endpoint", f"{HOME}={home.endpoint}", check=False).stderr
 
 
 def test_the_encryption_sdk_opens_ours_and_we_open_its(cluster, key, run, tmp_path):

@@ -19,6 +19,7 @@ class ScriptedKms:
         self.region = region
         self.arn = f"arn:aws:kms:{region}:{ACCOUNT}:key/{KEY_ID}"
         self.error: str | None = None
+        self.spared_operation: str | None = None
         self.delay_s = 0.0
         self.key_state = "Enabled"
         self.requests = 0
@@ -26,7 +27,8 @@ class ScriptedKms:
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_POST(self) -> None:
-                status, body = respond(json.loads(self.rfile.read(int(self.headers["content-length"]))))
+                request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+                status, body = respond(self.headers["x-amz-target"].split(".")[1], request)
                 self.send_response(status)
                 self.send_header("content-length", str(len(body)))
                 self.end_headers()
@@ -43,9 +45,9 @@ class ScriptedKms:
         self._server.shutdown()
         self._server.server_close()
 
-    def _respond(self, request: dict[str, str]) -> tuple[int, bytes]:
+    def _respond(self, operation: str, request: dict[str, str]) -> tuple[int, bytes]:
         self.requests += 1
-        error = self.error
+        error = None if operation == self.spared_operation else self.error
         time.sleep(self.delay_s)
         if error:
             status = 500 if error == "KMSInternalException" else 400
@@ -57,6 +59,8 @@ class ScriptedKms:
             members = {"KeyId": self.arn, "CiphertextBlob": request["CiphertextBlob"]}
         elif "CiphertextBlob" in request:
             members = {"KeyId": self.arn, "Plaintext": request["CiphertextBlob"]}
+        elif operation != "DescribeKey":
+            members = {"KeyId": self.arn}
         else:
             members = {"KeyMetadata": {"KeyId": KEY_ID, "Arn": self.arn, "KeyState": self.key_state}}
         return 200, json.dumps(members).encode()

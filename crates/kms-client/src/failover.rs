@@ -6,10 +6,11 @@
 //! 1. Every request goes to the intended Region. Its response wins, unless that is a server error.
 //! 2. A fallback's response is used only after the intended Region has failed or missed a deadline.
 //! 3. A refusal by the intended Region is remembered, even if it arrives late. It blocks failover
-//!    until that Region allows the request again.
+//!    until that Region allows a request of the refused kind.
 //! 4. From a fallback, only NotFound, AccessDenied and unavailability mean "try the next".
 
 mod refusals;
+mod scope;
 #[cfg(test)]
 mod tests;
 
@@ -27,12 +28,12 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::Semaphore,
+    sync::{Notify, Semaphore},
     time::{Instant, sleep_until, timeout},
 };
 
 use self::refusals::Refusals;
-pub use self::refusals::Scope;
+pub use self::{refusals::UnusableKey, scope::Scope};
 use crate::Response;
 
 /// After this time without a usable response, the next Region is asked as well.
@@ -67,13 +68,34 @@ pub struct Unavailable {
 impl Failover {
     /// Starts with no remembered refusals.
     pub fn new(region: &str) -> Arc<Self> {
+        Self::resume(region, Vec::new(), Arc::default())
+    }
+
+    /// Starts with the [`Self::unusable_keys`] of an earlier run, and notifies when they change.
+    pub fn resume(region: &str, unusable: Vec<UnusableKey>, changed: Arc<Notify>) -> Arc<Self> {
         Arc::new(Self {
             region: region.to_owned(),
-            refusals: Mutex::default(),
+            refusals: Mutex::new(Refusals::new(unusable, changed)),
             is_silent: AtomicBool::new(false),
             is_failed_over: AtomicBool::new(false),
             late_requests: Arc::new(Semaphore::new(MAX_LATE_REQUESTS)),
         })
+    }
+
+    /// Returns the keys whose state blocks failover.
+    pub fn unusable_keys(&self) -> Vec<UnusableKey> {
+        self.refusals().unusable_keys()
+    }
+
+    /// Blocks failover of a key that a caller has just disabled in the intended Region.
+    pub fn note_disabled(&self, key_id: &str) {
+        self.refusals()
+            .mark_unusable(&[key_id.to_owned()], refusals::OperationKind::DescribeKey);
+    }
+
+    /// Returns why a request must not fail over, for a fallback that has only just found its keys.
+    pub fn blocked(&self, scope: &Scope) -> Option<&'static str> {
+        self.refusals().find(scope, None)
     }
 
     /// Sends a request that changes nothing, and returns the response that counts within `limit`.
@@ -182,7 +204,9 @@ impl Failover {
 
     fn log_change(&self, served: &Response) {
         let is_fallback = served.region != self.region;
-        if self.is_failed_over.swap(is_fallback, Relaxed) == is_fallback {
+        if served.status.is_server_error()
+            || self.is_failed_over.swap(is_fallback, Relaxed) == is_fallback
+        {
             return;
         }
         let region = &self.region;

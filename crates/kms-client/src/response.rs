@@ -29,6 +29,14 @@ pub(crate) struct ErrorBody {
     pub(crate) message: String,
 }
 
+impl ErrorBody {
+    pub(crate) fn arn(&self) -> Option<&str> {
+        let mut words = self.message.split([' ', '\'', '"']);
+        let arn = words.find(|word| word.starts_with("arn:"))?;
+        Some(arn.trim_end_matches(['.', ',']))
+    }
+}
+
 impl Response {
     /// Reads the body of a response from `region`.
     pub async fn read(region: String, response: http::Response<Incoming>) -> io::Result<Self> {
@@ -72,11 +80,16 @@ impl Response {
     }
 
     /// Returns whether the Region failed or throttled the request instead of judging it.
-    pub(crate) fn is_retryable(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         // AWS's SDKs treat `LimitExceededException` as throttling too.
         self.error_code().is_some_and(|code| {
             retry::is_retryable(self.status.as_u16(), &code) || code == "LimitExceededException"
         })
+    }
+
+    /// Returns the first ARN in the message of an error: the denied caller, or the key or alias.
+    pub fn error_arn(&self) -> Option<String> {
+        self.error()?.arn().map(str::to_owned)
     }
 
     /// Returns the error code without its namespace, or `None` for a successful response.

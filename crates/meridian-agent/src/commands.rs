@@ -4,14 +4,13 @@ use clap::Args;
 use kms_client::{AwsEnvironment, Credentials, Endpoint, service::KMS};
 use kms_os::{say, stop::stop_requested};
 use kms_types::Region;
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{collections::BTreeMap, net::SocketAddr};
 use tokio::net::{TcpListener, lookup_host};
 
 use crate::{
     Error,
     port::{Agent, serve},
-    regions::Regions,
-    upstream::Upstream,
+    regions::{AliasArgs, Regions},
 };
 
 /// Examples of the command.
@@ -44,6 +43,8 @@ pub struct AgentArgs {
         env = "MERIDIAN_AGENT_LISTEN"
     )]
     listen: SocketAddr,
+    #[command(flatten)]
+    aliases: AliasArgs,
 }
 
 fn upstream(text: &str) -> Result<(Region, Option<String>), String> {
@@ -66,22 +67,30 @@ pub async fn run(args: AgentArgs, environment: AwsEnvironment) -> Result<(), Err
     let listener = TcpListener::bind(address).await;
     let listener = listener.map_err(|source| Error::Listen { address, source })?;
     let own = listener.local_addr().unwrap_or(address);
-    let mut seen = BTreeSet::new();
-    let mut upstreams = Vec::with_capacity(args.regions.len());
+    let order: Vec<Region> = args
+        .regions
+        .iter()
+        .map(|(region, _)| region.clone())
+        .collect();
+    let mut endpoints = BTreeMap::new();
     for (region, url) in args.regions {
-        if !seen.insert(region.clone()) {
+        let endpoint = endpoint(&region, url, own, &environment).await?;
+        if endpoints.insert(region.clone(), endpoint).is_some() {
             return Err(Error::Twice(region));
         }
-        let endpoint = endpoint(&region, url, own, &environment).await?;
-        upstreams.push(Upstream { region, endpoint });
     }
+    let regions = Regions::open(&order, &args.aliases)?;
+    // A directory that cannot be written is reported now, and not by the next outage.
+    regions.save()?;
+    regions.save_in_background();
     let agent = Agent {
-        regions: Regions::new(upstreams),
+        regions: regions.clone(),
+        endpoints: endpoints.into(),
         credentials: Credentials::new(environment),
     };
     say!("serving; for programs on this machine: export AWS_ENDPOINT_URL_KMS=http://{own}");
     serve(agent, listener, stop_requested()).await;
-    Ok(())
+    regions.save()
 }
 
 /// Returns `url`, or else the first endpoint of the AWS configuration that is not the agent itself.

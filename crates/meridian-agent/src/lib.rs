@@ -20,8 +20,16 @@ mod call;
 mod callers;
 pub mod commands;
 mod error;
+mod fallback;
+mod learning;
+mod memory;
+mod names;
 mod port;
 mod regions;
 mod upstream;
 
+pub use aliases::PinnedAlias;
+pub use call::Call;
 pub use error::Error;
+pub use regions::{AliasArgs, NoAnswer, Regions};
+pub use upstream::Transport;

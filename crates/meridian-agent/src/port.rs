@@ -28,7 +28,7 @@ use crate::{
     call::Call,
     callers::{self, Unknown},
     regions::{NoAnswer, Regions},
-    upstream::Outgoing,
+    upstream::{Endpoints, SigningTransport},
 };
 
 const MAX_CONNECTIONS: u64 = 16_384;
@@ -42,6 +42,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// What every call is answered with.
 pub(crate) struct Agent {
     pub(crate) regions: Regions,
+    pub(crate) endpoints: Endpoints,
     pub(crate) credentials: Credentials,
 }
 
@@ -161,13 +162,14 @@ impl Agent {
             region,
             body,
         };
-        let outgoing = Outgoing {
+        let transport = SigningTransport {
+            endpoints: self.endpoints.clone(),
             keys,
             target: target.clone(),
             user_agent: head.headers.get(header::USER_AGENT).cloned(),
             now: time,
         };
-        match self.regions.answer(call, outgoing).await {
+        match self.regions.answer(call, transport).await {
             Ok(answer) => passed_on(answer),
             Err(error @ NoAnswer::NotKnown(..)) => {
                 let status = StatusCode::BAD_REQUEST;

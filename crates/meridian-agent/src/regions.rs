@@ -1,28 +1,59 @@
 //! Sends a call to the Region that it is signed for, and to the others if it may fail over.
 
-use kms_client::{Failover, Response, Unavailable};
+use clap::Args;
+use kms_client::{Response, Unavailable};
 use kms_types::Region;
-use std::{io, sync::Arc, time::Duration};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 use crate::{
-    aliases::Aliases,
-    call::Call,
-    upstream::{Outgoing, Upstream},
+    Error,
+    aliases::PinnedAlias,
+    call::{Call, KeyUsage},
+    fallback::Fallback,
+    learning::{learn_from_change, learn_from_usage},
+    memory::RegionMemory,
+    upstream::Transport,
 };
 
 /// Longest wait for a response; SDKs wait for a minute.
 const LIMIT: Duration = Duration::from_secs(20);
 
+/// The sources of aliases for an agent that starts during an outage.
+#[derive(Debug, Args)]
+pub struct AliasArgs {
+    /// Keep aliases and unusable keys in this directory across restarts. Give each agent its own.
+    #[arg(long, value_name = "DIR", env = "MERIDIAN_AGENT_STATE_DIR")]
+    pub state_dir: Option<PathBuf>,
+    /// The key of an alias, until its Region shows otherwise. The ARN gives the alias's Region and
+    /// account. May be repeated.
+    #[arg(
+        long = "alias",
+        value_name = "ALIAS=KEY_ARN",
+        env = "MERIDIAN_AGENT_ALIASES",
+        value_delimiter = ','
+    )]
+    pub pins: Vec<PinnedAlias>,
+    /// Let a fallback Region resolve an unknown alias for every operation, if it names a
+    /// multi-Region key that the unavailable Region has too. Callers need kms:DescribeKey.
+    #[arg(
+        long,
+        env = "MERIDIAN_AGENT_TRUST_FALLBACK_ALIASES",
+        value_parser = clap::builder::BoolishValueParser::new()
+    )]
+    pub trust_fallback_aliases: bool,
+}
+
 /// The Regions in the order in which they stand in for each other.
-pub(crate) struct Regions {
-    upstreams: Vec<(Arc<Upstream>, Arc<Failover>)>,
-    aliases: Arc<Aliases>,
+#[derive(Clone)]
+pub struct Regions {
+    memories: Vec<Arc<RegionMemory>>,
+    trusts_aliases: bool,
 }
 
 /// A call that nobody has answered.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoAnswer {
+pub enum NoAnswer {
     /// The Region of its signature is none of the agent's.
     #[error("the request is signed for `{0}`, but the agent is configured for {1}")]
     NotKnown(Region, String),
@@ -35,61 +66,86 @@ pub(crate) enum NoAnswer {
 }
 
 impl Regions {
-    pub(crate) fn new(upstreams: Vec<Upstream>) -> Self {
-        let with_failover = |upstream: Upstream| {
-            let failover = Failover::new(upstream.region.as_str());
-            (Arc::new(upstream), failover)
+    /// Starts with the pinned aliases, and with what an earlier run has saved.
+    pub fn open(regions: &[Region], args: &AliasArgs) -> Result<Self, Error> {
+        for pin in &args.pins {
+            if !regions.iter().any(|region| region.as_str() == pin.region) {
+                return Err(Error::PinnedElsewhere(pin.key.clone()));
+            }
+        }
+        let open = |region: &Region| {
+            RegionMemory::open(region.clone(), &args.pins, args.state_dir.as_deref()).map(Arc::new)
         };
-        Self {
-            upstreams: upstreams.into_iter().map(with_failover).collect(),
-            aliases: Arc::default(),
+        Ok(Self {
+            memories: regions.iter().map(open).collect::<Result<_, _>>()?,
+            trusts_aliases: args.trust_fallback_aliases,
+        })
+    }
+
+    /// Writes the state directory, if there is one.
+    pub fn save(&self) -> Result<(), Error> {
+        let saved = self.memories.iter().try_for_each(|memory| memory.save());
+        saved.map_err(Error::SaveState)
+    }
+
+    pub(crate) fn save_in_background(&self) {
+        for memory in &self.memories {
+            tokio::spawn(memory.clone().keep_saving());
         }
     }
 
-    /// The response, with the names that the call has used.
-    pub(crate) async fn answer(
+    /// Returns the response, with the names that the call has used.
+    pub async fn answer(
         &self,
         call: Call,
-        outgoing: Outgoing,
+        transport: impl Transport,
     ) -> Result<Response, NoAnswer> {
-        let call = Arc::new(call);
-        let outgoing = Arc::new(outgoing);
-        let upstreams = || self.upstreams.iter().map(|(upstream, _)| upstream);
-        let own = self
-            .upstreams
+        let regions = self.memories.iter().map(|memory| &memory.region);
+        let Some(memory) = self
+            .memories
             .iter()
-            .find(|(upstream, _)| upstream.region == call.region);
-        let Some((own, failover)) = own else {
-            let known: Vec<&str> = upstreams()
-                .map(|upstream| upstream.region.as_str())
-                .collect();
-            return Err(NoAnswer::NotKnown(call.region.clone(), known.join(", ")));
+            .find(|memory| memory.region == call.region)
+        else {
+            let known: Vec<&str> = regions.map(Region::as_str).collect();
+            return Err(NoAnswer::NotKnown(call.region, known.join(", ")));
         };
-        let intended = ask_intended(
-            own.clone(),
-            call.clone(),
-            outgoing.clone(),
-            self.aliases.clone(),
-        );
-        let Some(usage) = call.key_usage(&self.aliases) else {
+        let usage = call.key_usage(&memory.aliases());
+        let request = Arc::new(PendingRequest {
+            call,
+            usage,
+            transport,
+        });
+        let intended = request.clone().send_to_intended(memory.clone());
+        let PendingRequest {
+            call,
+            usage,
+            transport,
+        } = &*request;
+        let Some(usage) = usage else {
             let response = timeout(LIMIT, intended).await;
             let response = response.unwrap_or_else(|late| Err(late.into()));
             return response.map_err(|error| NoAnswer::Unreachable(call.region.clone(), error));
         };
-        let call = &*call;
-        let outgoing = &*outgoing;
-        let usage = &usage;
-        let fallbacks = upstreams()
-            .filter(|upstream| usage.may_fail_over && upstream.region != call.region)
-            .map(|upstream| {
-                let request = async move {
-                    upstream
-                        .send(outgoing, usage.body_for(&upstream.region))
-                        .await
+        let fallbacks = regions
+            .filter(|region| usage.may_fail_over() && **region != call.region)
+            .map(|region| {
+                let fallback = Fallback {
+                    region,
+                    intended: memory,
+                    trusts_aliases: self.trusts_aliases,
+                    call,
+                    transport,
                 };
-                (upstream.region.as_str(), request)
+                // Boxed when first polled, because most requests never need this large future.
+                let served = async {
+                    Box::pin(fallback.serve(usage))
+                        .await
+                        .map_err(io::Error::other)
+                };
+                (region.as_str(), served)
             });
-        let mut response = failover
+        let mut response = memory
+            .failover
             .call(usage.scope(call), LIMIT, intended, fallbacks.collect())
             .await?;
         if response.region != call.region.as_str() {
@@ -99,14 +155,33 @@ impl Regions {
     }
 }
 
-/// Owns its arguments, because the request may outlive the call that a fallback has served.
-async fn ask_intended(
-    upstream: Arc<Upstream>,
-    call: Arc<Call>,
-    outgoing: Arc<Outgoing>,
-    aliases: Arc<Aliases>,
-) -> io::Result<Response> {
-    let response = upstream.send(&outgoing, call.body.clone()).await?;
-    call.learn(&response, &aliases);
-    Ok(response)
+/// Shared, because the request to the intended Region may outlive a call that a fallback served.
+struct PendingRequest<T> {
+    call: Call,
+    usage: Option<KeyUsage>,
+    transport: T,
+}
+
+impl<T: Transport> PendingRequest<T> {
+    async fn send_to_intended(self: Arc<Self>, memory: Arc<RegionMemory>) -> io::Result<Response> {
+        let Self {
+            call,
+            usage,
+            transport,
+        } = &*self;
+        let sent = memory.aliases().tick();
+        let response = transport
+            .send(&call.region, call.operation, call.body.clone())
+            .await?;
+        if let Some(key) = call.disabled_key().filter(|_| response.status.is_success()) {
+            memory.failover.note_disabled(&key);
+        }
+        let aliases = &mut memory.aliases();
+        match usage {
+            Some(usage) => learn_from_usage(aliases, &call.caller, usage, sent, &response),
+            None if response.status.is_success() => learn_from_change(aliases, call),
+            None => {}
+        }
+        Ok(response)
+    }
 }

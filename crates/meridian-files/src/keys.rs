@@ -7,7 +7,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha384};
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 use tokio::time::{Instant, error::Elapsed, sleep, timeout};
@@ -22,6 +22,11 @@ use crate::{
 /// How long one key's Region may take before the next key is tried as well.
 const NEXT_KEY_DELAY: Duration = Duration::from_secs(1);
 const INVALID_CIPHERTEXT: &str = "InvalidCiphertextException";
+const REFUSALS: [&str; 3] = [
+    "AccessDeniedException",
+    "DisabledException",
+    "KMSInvalidStateException",
+];
 
 pub(crate) type DataKey = Zeroizing<Vec<u8>>;
 
@@ -113,28 +118,46 @@ impl Keys {
         }
         let mut context = header.context.clone();
         context.extend(required.clone());
-        let mut untried: VecDeque<&String> = match allowed {
-            Some(keys) => keys.iter().collect(),
-            None => of_kms(header).map(|wrapped| &wrapped.info).collect(),
+        let (mut untried, mut replicas): (VecDeque<String>, _) = match allowed {
+            Some(keys) => (keys.iter().cloned().collect(), VecDeque::new()),
+            None => {
+                let listed = of_kms(header).map(|wrapped| wrapped.info.clone());
+                (listed.collect(), self.replicas(header)?)
+            }
         };
+        let context = &context;
         let mut attempts = FuturesUnordered::new();
         let mut failures = Vec::new();
         let mut mismatch = None;
+        let named = untried.clone();
+        let mut refused: Vec<String> = Vec::new();
         loop {
-            attempts.extend(
-                untried
-                    .pop_front()
-                    .map(|key| self.open_with(header, &context, key)),
-            );
-            match timeout(NEXT_KEY_DELAY, attempts.next()).await {
-                Ok(Some(Ok(Some(data_key)))) => return Ok(data_key),
-                Ok(Some(Err(Error::Call(
-                    error @ (CallError::Refused { .. } | CallError::Unreachable { .. }),
-                )))) => failures.push(error),
-                Ok(Some(Err(error @ Error::ContextMismatch(_)))) => mismatch = Some(error),
-                Ok(Some(Err(error))) => return Err(error),
-                Ok(Some(Ok(None))) | Err(Elapsed { .. }) => {}
+            if let Some(key) = untried.pop_front().or_else(|| replicas.pop_front()) {
+                attempts.push(async move { (self.open_with(header, context, &key).await, key) });
+            }
+            let (result, key) = match timeout(NEXT_KEY_DELAY, attempts.next()).await {
+                Ok(Some(finished)) => finished,
                 Ok(None) => break,
+                Err(Elapsed { .. }) => continue,
+            };
+            match result {
+                // Its request was already under way when the refusal arrived.
+                Ok(_)
+                    if !named.contains(&key) && refused.iter().any(|it| is_same_key(it, &key)) => {}
+                Ok(Some(data_key)) => return Ok(data_key),
+                Ok(None) => {}
+                Err(Error::Call(
+                    error @ (CallError::Refused { .. } | CallError::Unreachable { .. }),
+                )) => {
+                    // A replica that nobody has named must not override a refusal.
+                    if REFUSALS.iter().any(|code| has_code(&error, code)) {
+                        replicas.retain(|replica| !is_same_key(replica, &key));
+                        refused.push(key);
+                    }
+                    failures.push(error);
+                }
+                Err(error @ Error::ContextMismatch(_)) => mismatch = Some(error),
+                Err(error) => return Err(error),
             }
         }
         Err(match mismatch {
@@ -142,6 +165,21 @@ impl Keys {
             None if failures.is_empty() => other_keys(),
             None => Error::NotOpened(failures),
         })
+    }
+
+    /// Returns the other ARNs of the message's multi-Region keys: in the configured Region, and in
+    /// each Region that has its own endpoint.
+    fn replicas(&self, header: &Header) -> Result<VecDeque<String>, Error> {
+        let mut seen: BTreeSet<_> = of_kms(header).map(|key| key.info.clone()).collect();
+        let mut replicas = VecDeque::new();
+        let configured = self.environment.region()?;
+        for region in configured.iter().chain(self.endpoints.keys().flatten()) {
+            for key in of_kms(header).filter(|key| key.info.contains(":key/mrk-")) {
+                let replica = region_of(&key.info).map(|own| key.info.replacen(own, region, 1));
+                replicas.extend(replica.filter(|arn| seen.insert(arn.clone())));
+            }
+        }
+        Ok(replicas)
     }
 
     /// Returns `None` if the message has no data key under `key`.

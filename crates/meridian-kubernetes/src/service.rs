@@ -281,3 +281,6 @@ impl KeyManagementService for Plugin {
         Ok(Response::new(DecryptResponse { plaintext }))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,94 +1,185 @@
 //! The refusals of an intended Region that block failover.
 
-use serde::Deserialize;
-use serde_json::Value;
-use std::{
-    collections::{BTreeMap, HashMap},
-    hash::{BuildHasher, Hash, RandomState},
-    sync::LazyLock,
-};
+use serde::{Deserialize, Serialize};
+use std::{collections::HashMap, hash::Hash, sync::Arc};
+use tokio::sync::Notify;
 
-use crate::Response;
+use super::scope::{Scope, key_id};
+use crate::{KeyRestriction, Response};
 
 /// The capacity of each table. Beyond it, the refusal that was repeated least recently is dropped.
 pub(super) const MAX_REFUSALS: usize = 10_000;
-const KEY_MEMBERS: [&str; 3] = ["KeyId", "SourceKeyId", "DestinationKeyId"];
-const CONTEXT_MEMBERS: [&str; 3] = [
-    "EncryptionContext",
-    "SourceEncryptionContext",
-    "DestinationEncryptionContext",
+
+/// A multi-Region key that its intended Region last showed to be unusable.
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct UnusableKey {
+    key_id: String,
+    shown_by: OperationKind,
+}
+
+/// Operations that succeed in the same states of a key. A stopped key, for example, still returns
+/// its public key and is described as enabled.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum OperationKind {
+    Cryptography,
+    GetPublicKey,
+    DescribeKey,
+}
+
+const ALL_KINDS: [OperationKind; 3] = [
+    OperationKind::Cryptography,
+    OperationKind::GetPublicKey,
+    OperationKind::DescribeKey,
 ];
 
-/// The parts of a request by which its refusal is remembered.
-pub struct Scope {
-    /// The ids of the request's keys, as far as they are known.
-    key_ids: Vec<String>,
-    pub(super) has_unknown_key: bool,
-    /// Digests of caller, operation and encryption context: one with the keys as the request names
-    /// them and one with their ids, because an alias may be resolved only after a refusal.
-    digests: Vec<u64>,
-    is_describe_key: bool,
-}
-
-impl Scope {
-    /// `keys` has the id or ARN of each key that `request` uses, or `None` where it is not known.
-    pub fn new(caller: &str, operation: &str, request: &Value, keys: &[Option<String>]) -> Self {
-        let ids = keys
-            .iter()
-            .flatten()
-            .filter_map(|key| key.rsplit('/').next());
-        let ids: Vec<&str> = ids.collect();
-        let names = KEY_MEMBERS
-            .iter()
-            .filter_map(|member| request.get(member)?.as_str());
-        let contexts = CONTEXT_MEMBERS.map(|member| {
-            let pairs = request
-                .get(member)
-                .and_then(Value::as_object)
-                .into_iter()
-                .flatten();
-            pairs
-                .map(|(key, value)| (key, value.as_str()))
-                .collect::<BTreeMap<_, _>>()
-        });
-        let mut forms = vec![ids.clone(), names.collect()];
-        forms.retain(|keys| !keys.is_empty());
-        if forms.is_empty() {
-            forms.push(Vec::new());
-        }
-        // Requests on single-Region keys never fail over, and must not displace other refusals.
-        if !ids.iter().all(|id| is_multi_region(id)) {
-            forms.clear();
-        }
-        let digests = forms
-            .iter()
-            .map(|keys| digest((caller, operation, &contexts, keys)));
-        Self {
-            digests: digests.collect(),
-            key_ids: ids.into_iter().map(str::to_owned).collect(),
-            has_unknown_key: keys.iter().any(Option::is_none),
-            is_describe_key: operation == "DescribeKey",
-        }
-    }
-
-    /// Digests of the multi-Region keys of the request and of those that a response names.
-    fn key_digests(&self, body: &SuccessBody) -> Vec<u64> {
-        let described = body.key_metadata.as_ref().map(|key| &key.key_id);
-        let shown = [body.key_id.as_ref(), body.source_key_id.as_ref(), described];
-        let keys = self.key_ids.iter().chain(shown.into_iter().flatten());
-        keys.flat_map(|key| multi_region_ids(key))
-            .map(digest)
-            .collect()
-    }
-}
-
 /// Two tables, so that a caller who is denied with many contexts cannot displace a key's state.
-#[derive(Default)]
 pub(super) struct Refusals {
     /// Counts refusals, to order them against the start of other requests.
     sequence: u64,
-    key_states: Table,
-    denials: Table,
+    key_states: Table<UnusableKey>,
+    key_states_changed: Arc<Notify>,
+    denials: Table<u64>,
+}
+
+impl Refusals {
+    pub(super) fn new(unusable: Vec<UnusableKey>, key_states_changed: Arc<Notify>) -> Self {
+        let key_states = Table(unusable.into_iter().zip(0..).collect());
+        Self {
+            sequence: key_states.0.values().max().copied().unwrap_or_default(),
+            key_states,
+            key_states_changed,
+            denials: Table(HashMap::new()),
+        }
+    }
+
+    pub(super) fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
+    pub(super) fn unusable_keys(&self) -> Vec<UnusableKey> {
+        self.key_states.0.keys().cloned().collect()
+    }
+
+    /// Returns why the request must not fail over. A fallback's response may show which key an
+    /// alias or an opaque ciphertext stands for.
+    pub(super) fn find(&self, scope: &Scope, fallback: Option<&Response>) -> Option<&'static str> {
+        if self.len() == 0 {
+            return None;
+        }
+        let body = fallback.map(SuccessBody::of).unwrap_or_default();
+        let keys = body.key_ids(scope);
+        if self.denials.contains_any(&denial_digests(scope, &keys)) {
+            return Some("because the Region refused this request the last time");
+        }
+        let is_unusable = self.key_states.contains_any(&states(&keys, &ALL_KINDS));
+        is_unusable.then_some("because the key was last seen disabled or unusable in the Region")
+    }
+
+    /// Records a response of the intended Region to a request that was sent at sequence `sent`.
+    pub(super) fn learn(&mut self, scope: &Scope, sent: u64, response: &Response) {
+        let Some(error) = response.error() else {
+            return self.learn_success(scope, sent, response);
+        };
+        match error.code.as_str() {
+            "DisabledException" | "KMSInvalidStateException" => {
+                // The message names the key, also behind an alias or a ciphertext.
+                match error.arn().filter(|arn| arn.contains(":key/")) {
+                    Some(arn) => self.mark_unusable(&[key_id(arn)], scope.kind),
+                    None if scope.has_unknown_key => self.deny(vec![scope.exact_digest]),
+                    None => self.mark_unusable(&scope.key_ids, scope.kind),
+                }
+            }
+            "UnrecognizedClientException" => self.deny(vec![scope.caller_digest]),
+            // NotFound depends on the caller too: a key id is looked up in the caller's account.
+            // Requests on single-Region keys never fail over, and must not displace other refusals.
+            "AccessDeniedException" | "NotFoundException"
+                if scope.has_alias || scope.key_ids.iter().all(|id| is_multi_region(id)) =>
+            {
+                let mut digests = vec![scope.exact_digest];
+                // An alias that is missing or unknown says nothing about any key.
+                let is_keyless = scope.has_unknown_key || error.code == "NotFoundException";
+                if !(scope.has_alias && is_keyless) {
+                    digests.push(scope.similar_digest(&scope.key_ids));
+                } else if let Some(arn) =
+                    error.message.split(' ').find(|it| it.contains(":key/mrk-"))
+                {
+                    digests.push(scope.similar_digest(&[key_id(arn)]));
+                }
+                self.deny(digests);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.key_states.0.len() + self.denials.0.len()
+    }
+
+    fn learn_success(&mut self, scope: &Scope, sent: u64, response: &Response) {
+        if self.len() == 0 && scope.kind != OperationKind::DescribeKey {
+            return;
+        }
+        let body = SuccessBody::of(response);
+        let keys = body.key_ids(scope);
+        self.denials.remove(&denial_digests(scope, &keys), sent);
+        // An expired lease is no refusal: it is what the other Regions are for.
+        if body.meridian_restriction.is_stopped() {
+            return self.mark_unusable(&keys, scope.kind);
+        }
+        let state = body.key_metadata.map(|key| key.key_state);
+        let disproved: &[_] = match (scope.kind, state.as_deref()) {
+            // A key that can be used is in a state that allows the other operations too.
+            (OperationKind::Cryptography, _) => &ALL_KINDS,
+            (OperationKind::GetPublicKey, _) | (_, Some("Enabled" | "Updating")) => &[scope.kind],
+            (OperationKind::DescribeKey, None) => &[],
+            (OperationKind::DescribeKey, Some(_)) => return self.mark_unusable(&keys, scope.kind),
+        };
+        if self.key_states.remove(&states(&keys, disproved), sent) {
+            self.key_states_changed.notify_one();
+        }
+    }
+
+    fn deny(&mut self, digests: Vec<u64>) {
+        self.sequence += 1;
+        self.denials.insert(digests, self.sequence);
+    }
+
+    pub(super) fn mark_unusable(&mut self, key_ids: &[String], kind: OperationKind) {
+        self.sequence += 1;
+        if self
+            .key_states
+            .insert(states(key_ids, &[kind]), self.sequence)
+        {
+            self.key_states_changed.notify_one();
+        }
+    }
+}
+
+/// Returns the denials that apply to a request whose keys turned out to be `key_ids`.
+fn denial_digests(scope: &Scope, key_ids: &[String]) -> Vec<u64> {
+    let mut digests = vec![scope.caller_digest, scope.exact_digest];
+    if !scope.has_alias {
+        digests.push(scope.similar_digest(&scope.key_ids));
+    }
+    if !scope.has_unknown_key || key_ids != scope.key_ids {
+        digests.push(scope.similar_digest(key_ids));
+    }
+    digests
+}
+
+fn states(key_ids: &[String], kinds: &[OperationKind]) -> Vec<UnusableKey> {
+    let ids = key_ids.iter().filter(|id| is_multi_region(id));
+    ids.flat_map(|id| {
+        kinds.iter().map(|&shown_by| UnusableKey {
+            key_id: id.clone(),
+            shown_by,
+        })
+    })
+    .collect()
+}
+
+fn is_multi_region(id: &str) -> bool {
+    id.starts_with("mrk-")
 }
 
 /// The members of a successful response that name keys.
@@ -98,6 +189,8 @@ struct SuccessBody {
     key_id: Option<String>,
     source_key_id: Option<String>,
     key_metadata: Option<KeyMetadata>,
+    #[serde(default)]
+    meridian_restriction: KeyRestriction,
 }
 
 #[derive(Deserialize)]
@@ -112,114 +205,47 @@ impl SuccessBody {
     fn of(response: &Response) -> Self {
         serde_json::from_slice(&response.body).unwrap_or_default()
     }
-}
 
-impl Refusals {
-    pub(super) fn sequence(&self) -> u64 {
-        self.sequence
-    }
-
-    /// Returns why the request must not fail over. A fallback's response may show which key an
-    /// opaque ciphertext belongs to.
-    pub(super) fn find(&self, scope: &Scope, fallback: Option<&Response>) -> Option<&'static str> {
-        if self.denials.contains_any(&scope.digests) {
-            return Some("because the Region refused this request the last time");
+    /// Prefers the keys that were used to those that were expected: an alias may have moved.
+    fn key_ids(&self, scope: &Scope) -> Vec<String> {
+        let described = self.key_metadata.as_ref().map(|key| &key.key_id);
+        match [self.source_key_id.as_ref(), self.key_id.as_ref(), described] {
+            [None, None, None] => scope.key_ids.clone(),
+            used => used.into_iter().flatten().map(|key| key_id(key)).collect(),
         }
-        if self.key_states.0.is_empty() {
-            return None;
-        }
-        let keys = scope.key_digests(&fallback.map(SuccessBody::of).unwrap_or_default());
-        let is_unusable = self.key_states.contains_any(&keys);
-        is_unusable.then_some("because the key was last seen disabled or unusable in the Region")
-    }
-
-    /// Records a response of the intended Region to a request that was sent at sequence `sent`.
-    pub(super) fn learn(&mut self, scope: &Scope, sent: u64, response: &Response) {
-        let Some(error) = response.error() else {
-            return self.learn_success(scope, sent, response);
-        };
-        self.sequence += 1;
-        match error.code.as_str() {
-            "DisabledException" | "KMSInvalidStateException" => {
-                // The message names the key, also behind an alias or a ciphertext.
-                let mut keys: Vec<u64> = multi_region_ids(&error.message).map(digest).collect();
-                if keys.is_empty() {
-                    keys = scope.key_digests(&SuccessBody::default());
-                }
-                self.key_states.insert(&keys, self.sequence);
-            }
-            // NotFound depends on the caller too: a key id is looked up in the caller's account.
-            "AccessDeniedException" | "NotFoundException" | "UnrecognizedClientException" => {
-                self.denials.insert(&scope.digests, self.sequence);
-            }
-            _ => {}
-        }
-    }
-
-    fn learn_success(&mut self, scope: &Scope, sent: u64, response: &Response) {
-        self.denials.remove(&scope.digests, sent);
-        if self.key_states.0.is_empty() && !scope.is_describe_key {
-            return;
-        }
-        let body = SuccessBody::of(response);
-        let keys = scope.key_digests(&body);
-        // DescribeKey succeeds in every state, so its success alone says nothing.
-        match body.key_metadata.map(|key| key.key_state).as_deref() {
-            None if scope.is_describe_key => {}
-            None | Some("Enabled" | "Updating") => self.key_states.remove(&keys, sent),
-            Some(_) => {
-                self.sequence += 1;
-                self.key_states.insert(&keys, self.sequence);
-            }
-        }
-    }
-
-    #[cfg(test)]
-    pub(super) fn len(&self) -> usize {
-        self.key_states.0.len() + self.denials.0.len()
     }
 }
 
-/// Maps a digest to the sequence number of its latest refusal.
-#[derive(Default)]
-struct Table(HashMap<u64, u64>);
+/// Maps each entry to the sequence number of its latest refusal.
+struct Table<T>(HashMap<T, u64>);
 
-impl Table {
-    fn contains_any(&self, digests: &[u64]) -> bool {
-        digests.iter().any(|digest| self.0.contains_key(digest))
+impl<T: Eq + Hash> Table<T> {
+    fn contains_any(&self, entries: &[T]) -> bool {
+        entries.iter().any(|entry| self.0.contains_key(entry))
     }
 
-    fn insert(&mut self, digests: &[u64], sequence: u64) {
+    /// Returns whether an entry is new.
+    fn insert(&mut self, entries: Vec<T>, sequence: u64) -> bool {
+        let before = self.0.len();
         self.0
-            .extend(digests.iter().map(|digest| (*digest, sequence)));
+            .extend(entries.into_iter().map(|entry| (entry, sequence)));
+        let has_grown = self.0.len() > before;
         while self.0.len() > MAX_REFUSALS {
             let oldest = self.0.values().min().copied();
             self.0.retain(|_, sequence| Some(*sequence) != oldest);
         }
+        has_grown
     }
 
     /// Keeps a refusal that arrived after `sent`: the success may have been decided before it.
-    fn remove(&mut self, digests: &[u64], sent: u64) {
-        for digest in digests {
-            if self.0.get(digest).is_some_and(|refused| *refused <= sent) {
-                self.0.remove(digest);
+    /// Returns whether an entry was removed.
+    fn remove(&mut self, entries: &[T], sent: u64) -> bool {
+        let before = self.0.len();
+        for entry in entries {
+            if self.0.get(entry).is_some_and(|refused| *refused <= sent) {
+                self.0.remove(entry);
             }
         }
+        self.0.len() < before
     }
-}
-
-/// A hash with a random key, so that entries have a fixed size and callers cannot aim collisions.
-fn digest(value: impl Hash) -> u64 {
-    static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-    KEY.hash_one(value)
-}
-
-fn is_multi_region(id: &str) -> bool {
-    id.starts_with("mrk-")
-}
-
-/// The ids of multi-Region keys in an id, an ARN or an error message.
-fn multi_region_ids(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-')
-        .filter(|word| is_multi_region(word))
 }

@@ -24,6 +24,13 @@ fn response(region: &str, what: &str) -> Response {
             200,
             json!({"KeyMetadata": {"KeyId": "mrk-1", "KeyState": what}}),
         ),
+        "Stopped" | "LeaseExpired" => (
+            200,
+            json!({
+                "KeyMetadata": {"KeyId": "mrk-1", "KeyState": "Enabled"},
+                "MeridianRestriction": what,
+            }),
+        ),
         "KMSInternalException" => (500, json!({"__type": what})),
         _ => (
             400,
@@ -120,7 +127,12 @@ async fn a_key_state_blocks_failover_for_everybody_until_the_key_is_usable() {
     }
     assert_eq!(call(&f, encrypt(), (5_000, "ok"), &[OK]).await, "home ok");
     assert_eq!(call(&f, opaque(), DOWN, &[OK]).await, "second ok");
-    for (state, expected) in [("Disabled", "503"), ("Enabled", "second ok")] {
+    for (state, expected) in [
+        ("Disabled", "503"),
+        ("Enabled", "second ok"),
+        ("Stopped", "503"),
+        ("LeaseExpired", "second ok"),
+    ] {
         call(&f, describe(), (0, state), &[OK]).await;
         assert_eq!(call(&f, encrypt(), DOWN, &[OK]).await, expected);
     }
