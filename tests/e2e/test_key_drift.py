@@ -8,8 +8,9 @@ import subprocess
 import pytest
 
 from harness import identities, settings
-from harness.clients import gateway, key_state, multi_region_key
-from harness.cluster import meridian
+from harness.clients import gateway, key_state, multi_region_key, refused
+from harness.cluster import Cluster, meridian
+from harness.fixtures import serve
 
 HOME, OTHER, THIRD = settings.REGIONS
 ROOT = f"arn:aws:iam::{settings.ACCOUNT}:root"
@@ -24,6 +25,11 @@ def env(cluster):
 @pytest.fixture
 def key(cluster):
     return multi_region_key(cluster, HOME, OTHER)
+
+
+@pytest.fixture
+def own_cluster(binary, tmp_path):
+    yield from serve(Cluster(tmp_path / "data", regions=(HOME, OTHER), nodes=1))
 
 
 def run(env, *words, code=0):
@@ -75,10 +81,63 @@ def test_sync_copies_settings_with_the_region_substituted(cluster, env, key):
     assert [change["status"] for change in sync(env, alias)["changes"]] == ["applied"] * 5
     assert json.loads(other.get_key_policy(KeyId=key)["Policy"])["Statement"] == [ADMIN, via_s3(OTHER)]
     [grant] = other.list_grants(KeyId=key)["Grants"]
-    assert (grant["Name"], grant["Constraints"]) == ("jobs", queue(OTHER))
+    assert grant["Name"].startswith(f"jobs:meridian-sync:{HOME}:") and grant["Constraints"] == queue(HOME)
     other.put_key_policy(KeyId=key, Policy=identities.document([via_s3(OTHER), {**ADMIN, "Sid": "Admin"}]))
     run(env, "diff", other.describe_key(KeyId=alias)["KeyMetadata"]["Arn"])
     assert sync(env, alias)["changes"] == []
+
+
+def test_a_deny_on_an_encryption_context_holds_in_the_replica(cluster, env, key):
+    home, other = gateway(cluster, HOME), gateway(cluster, OTHER)
+    context = {"table": f"arn:aws:dynamodb:{HOME}:{settings.ACCOUNT}:table/salaries"}
+    when = {"kms:EncryptionContext:table": context["table"]}
+    deny = {**ADMIN, "Effect": "Deny", "Principal": "*", "Action": "kms:Decrypt", "Condition": {"StringEquals": when}}
+    policy = identities.document([ADMIN, deny])
+    home.put_key_policy(KeyId=key, Policy=policy)
+    blob = home.encrypt(KeyId=key, Plaintext=b"a", EncryptionContext=context)["CiphertextBlob"]
+    [change] = sync(env, key)["changes"]
+    refused(lambda: other.decrypt(CiphertextBlob=blob, EncryptionContext=context), "AccessDeniedException")
+    loss = {"principal": f"account {settings.ACCOUNT}", "actions": ["kms:Decrypt"], "when": when, "needs_iam": True}
+    assert change["access"] == {"widens": "no", "narrows": "yes", "gains": [], "losses": [loss]}
+    for region in (HOME, OTHER):
+        run(env, "diff", key, "--from", region)
+    other.put_key_policy(KeyId=key, Policy=policy.replace(HOME, OTHER))
+    for region in (HOME, OTHER):
+        run(env, "diff", key, "--from", region, code=1)
+    assert f"gains: account {settings.ACCOUNT}: kms:Decrypt" in run(env, "sync", key, "--from", OTHER, "--plan")
+
+
+def test_the_copy_of_a_revoked_grant_is_withdrawn_even_if_another_copy_fails(cluster, env, key):
+    home, other = gateway(cluster, HOME), gateway(cluster, OTHER)
+    grant = home.create_grant(KeyId=key, Name="n" * 256, GranteePrincipal=ROOT, Operations=["Decrypt"])["GrantId"]
+    own = other.create_grant(KeyId=key, GranteePrincipal=ROOT, Operations=["Encrypt"])["GrantId"]
+    sync(env, key)
+    home.revoke_grant(KeyId=key, GrantId=grant)
+    home.create_grant(KeyId=key, GranteePrincipal=ROOT, Operations=["DescribeKey"])
+    other.disable_key(KeyId=key)
+    sync(env, key, code=1)
+    assert [found["GrantId"] for found in other.list_grants(KeyId=key)["Grants"]] == [own]
+
+
+def test_sync_of_all_keys_widens_access_only_with_the_flag(own_cluster):
+    env = own_cluster.env() | {"AWS_EC2_METADATA_DISABLED": "true"}
+    home, other = gateway(own_cluster, HOME), gateway(own_cluster, OTHER)
+    first, second = (multi_region_key(own_cluster, HOME, OTHER) for _ in range(2))
+    grant = home.create_grant(KeyId=first, GranteePrincipal=ROOT, Operations=["Decrypt"])["GrantId"]
+    for name, here, there in (("alias/a", first, second), ("alias/b", second, first)):
+        home.create_alias(AliasName=name, TargetKeyId=here)
+        other.create_alias(AliasName=name, TargetKeyId=there)
+    every = ["sync", "--all", "--from", HOME]
+    assert "--confirm all" in run(env, *every, code=1)
+    assert "check --to" in run(env, *every, "--plan", "--allow-widening", "--to", f"{OTHER},{THIRD}", code=1)
+    every += ["--confirm", "all"]
+    assert run(env, *every, "--json", code=1)["withheld"] == 1
+    assert other.list_grants(KeyId=first)["Grants"] == []
+    run(env, *every, "--allow-widening", "--prune")
+    run(env, "diff", "--all")
+    home.revoke_grant(KeyId=first, GrantId=grant)
+    assert "a copy of a revoked grant" in run(env, *every)
+    assert other.list_grants(KeyId=first)["Grants"] == []
 
 
 def test_only_prune_removes_anything_and_the_state_never_changes(cluster, env, key):

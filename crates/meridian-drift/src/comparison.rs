@@ -1,21 +1,32 @@
 //! Compares each Region of a key with a reference Region.
 
 use futures::future::join_all;
+use kms_os::{say, table::escape_text};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Error,
-    difference::{Difference, differences},
-    settings::{MultiRegionKey, SettingsReader},
+    difference::{Difference, differences, region_dependent_statements},
+    grant_copy::{OriginalGrants, origin},
+    settings::{MultiRegionKey, SettingsByRegion, SettingsReader},
 };
 
+/// How the Regions of a key differ from one of them.
 #[derive(Serialize)]
-pub(crate) struct KeyComparison {
+pub struct KeyComparison {
     pub(crate) key: String,
     pub(crate) from: String,
+    /// The effective state in that Region.
+    pub(crate) state: String,
     pub(crate) regions: BTreeMap<String, RegionVerdict>,
+    pub(crate) region_dependent: RegionDependentStatements,
 }
+
+/// For each Region, the policy statements that may decide differently there even after a sync.
+#[derive(Default, PartialEq, Serialize)]
+pub(crate) struct RegionDependentStatements(BTreeMap<String, Vec<Value>>);
 
 #[derive(Serialize)]
 #[serde(tag = "verdict", rename_all = "snake_case")]
@@ -25,44 +36,92 @@ pub(crate) enum RegionVerdict {
     Unknown { reason: String },
 }
 
-/// Without `from`, the reference is the primary Region, or else the first one that can be read.
+impl KeyComparison {
+    /// Compares the settings of the key with the id `key`.
+    pub fn new(key: &str, from: &str, settings: &SettingsByRegion) -> Result<Self, Error> {
+        let source = settings
+            .get(from)
+            .ok_or_else(|| Error::NotInRegion(from.to_owned()))?;
+        let source = source.as_ref().map_err(|reason| Error::Unreadable {
+            region: from.to_owned(),
+            reason: reason.clone(),
+        })?;
+        let originals = OriginalGrants::new(settings);
+        let mut regions = BTreeMap::new();
+        let mut statements = BTreeMap::new();
+        for (region, target) in settings.iter().filter(|(region, _)| *region != from) {
+            let verdict = match target
+                .as_ref()
+                .map(|it| differences(key, source, it, &originals))
+            {
+                Ok(differences) if differences.is_empty() => RegionVerdict::Same,
+                Ok(differences) => RegionVerdict::Different { differences },
+                Err(reason) => RegionVerdict::Unknown {
+                    reason: reason.clone(),
+                },
+            };
+            regions.insert(region.clone(), verdict);
+            statements.insert(region.clone(), region_dependent_statements(source, region));
+        }
+        statements.retain(|_, statements| !statements.is_empty());
+        Ok(Self {
+            key: key.to_owned(),
+            from: from.to_owned(),
+            state: source.state.clone(),
+            regions,
+            region_dependent: RegionDependentStatements(statements),
+        })
+    }
+}
+
+impl RegionDependentStatements {
+    pub(crate) fn print(&self) {
+        for (region, statements) in &self.0 {
+            for statement in statements {
+                let statement = escape_text(&statement.to_string());
+                say!("  {region}: may decide differently, even after a sync: {statement}");
+            }
+        }
+    }
+}
+
+/// Compares the Regions in `to`, or all if it is empty. Without `from`, the reference is the
+/// primary Region, or else the first one that can be read.
 pub(crate) async fn compare(
     reader: &SettingsReader<'_>,
     key: &MultiRegionKey,
     from: Option<&str>,
+    to: &[String],
 ) -> Result<KeyComparison, Error> {
-    let results = join_all(key.members.iter().map(|member| reader.read(member))).await;
-    let by_region = || {
-        key.members
+    let regions = || key.members.iter().map(|member| &member.region);
+    let read = async |is_wanted: &dyn Fn(&String) -> bool| {
+        let members = key
+            .members
             .iter()
-            .map(|member| &member.region)
-            .zip(&results)
+            .filter(|member| is_wanted(&member.region));
+        join_all(members.map(async |member| (member.region.clone(), reader.read(member).await)))
+            .await
     };
-    let (from, source) = by_region()
-        .filter(|(region, _)| from.is_none_or(|from| from == *region))
-        .min_by_key(|(_, result)| result.is_err())
-        .ok_or_else(|| Error::NotInRegion(from.unwrap_or_default().to_owned()))?;
-    let source = source.as_ref().map_err(|reason| Error::Unreadable {
-        region: from.clone(),
-        reason: reason.clone(),
-    })?;
-    let mut regions = BTreeMap::new();
-    for (region, result) in by_region().filter(|(region, _)| *region != from) {
-        let verdict = match result
-            .as_ref()
-            .map(|target| differences(&key.id, source, target))
-        {
-            Ok(differences) if differences.is_empty() => RegionVerdict::Same,
-            Ok(differences) => RegionVerdict::Different { differences },
-            Err(reason) => RegionVerdict::Unknown {
-                reason: reason.clone(),
-            },
-        };
-        regions.insert(region.clone(), verdict);
+    let is_selected =
+        |region: &String| to.is_empty() || to.contains(region) || from == Some(region);
+    let mut settings = SettingsByRegion::from_iter(read(&is_selected).await);
+    // Another Region may be down, so it is read only if it has the original of a copied grant.
+    let mut origins = BTreeSet::new();
+    for own in settings.values().flatten() {
+        let of_grants = own
+            .grants
+            .iter()
+            .filter_map(|grant| origin(grant, &own.key.region));
+        origins.extend(of_grants.map(str::to_owned));
     }
-    Ok(KeyComparison {
-        key: key.id.clone(),
-        from: from.clone(),
-        regions,
-    })
+    settings.extend(read(&|region| !is_selected(region) && origins.contains(region)).await);
+    let readable = regions().min_by_key(|region| !matches!(settings.get(*region), Some(Ok(_))));
+    let reference = from.or(readable.map(String::as_str)).unwrap_or_default();
+    let mut comparison = KeyComparison::new(&key.id, reference, &settings)?;
+    comparison.regions.retain(|region, _| is_selected(region));
+    comparison
+        .region_dependent
+        .0
+        .retain(|region, _| is_selected(region));
+    Ok(comparison)
 }

@@ -61,7 +61,7 @@ pub async fn diff(args: &DiffArgs, environment: AwsEnvironment) -> Result<(), Er
             let reader = SettingsReader::new(&api);
             let key = reader.find(name, from).await?;
             DiffReport {
-                keys: vec![compare(&reader, &key, from).await?],
+                keys: vec![compare(&reader, &key, from, &[]).await?],
                 ..DiffReport::default()
             }
         }
@@ -110,7 +110,7 @@ async fn compare_all(api: &KmsApi, from: Option<&str>) -> Result<DiffReport, Err
             let compared = async {
                 let key = reader.find(id, Some(&region)).await?;
                 pending.extend(key.members.iter().map(|member| member.region.clone()));
-                compare(&reader, &key, from).await
+                compare(&reader, &key, from, &[]).await
             };
             match compared.await {
                 Ok(comparison) => report.keys.push(comparison),
@@ -126,10 +126,20 @@ async fn compare_all(api: &KmsApi, from: Option<&str>) -> Result<DiffReport, Err
 
 impl DiffReport {
     fn print(&self) {
-        for KeyComparison { key, from, regions } in &self.keys {
+        for KeyComparison {
+            key,
+            from,
+            state,
+            regions,
+            region_dependent,
+        } in &self.keys
+        {
             match regions.is_empty() {
                 true => say!("{key} is only in {from}; it has no replicas."),
                 false => say!("{key}, compared with {from}:"),
+            }
+            if state != "Enabled" {
+                say!("  {from}: state is {}", escape_text(state));
             }
             for (region, verdict) in regions {
                 match verdict {
@@ -145,6 +155,7 @@ impl DiffReport {
                     }
                 }
             }
+            region_dependent.print();
         }
         for (subject, reason) in &self.unchecked {
             say!("{subject}: could not check: {}", escape_text(reason));

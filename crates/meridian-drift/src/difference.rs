@@ -2,13 +2,14 @@
 
 use kms_os::table::escape_text;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{collections::BTreeSet, fmt};
 
 use crate::{
-    policy,
-    settings::{Grant, KeySettings},
-    substitution::RegionSubstitution,
+    grant_copy::{OriginalGrant, OriginalGrants},
+    policy::{elements, uncovered},
+    settings::{Grant, KeySettings, RegionalKey},
+    substitution::{CanonicalForm, CanonicalSet, depends_on_region, translate, translate_policy},
 };
 
 /// How a Region differs from the reference Region. Expected values have their Region substituted.
@@ -41,15 +42,26 @@ pub(crate) enum Difference {
     MissingGrant {
         name: String,
         terms: Value,
+        /// Set if the reference Region's grant is itself a copy.
+        original: Option<OriginalGrant>,
+        /// `None` if the grant names this Region, so that a copy would mean something else.
+        #[serde(skip)]
+        name_of_copy: Option<String>,
     },
     ExtraGrant {
         id: String,
         terms: Value,
+        /// Set if the grant is a copy.
+        original: Option<OriginalGrant>,
     },
     Policy {
         expected: Value,
         missing: Vec<Value>,
         extra: Vec<Value>,
+        #[serde(skip)]
+        actual: Value,
+        #[serde(skip)]
+        key: RegionalKey,
     },
 }
 
@@ -59,6 +71,7 @@ pub(crate) fn differences(
     key_id: &str,
     source: &KeySettings,
     target: &KeySettings,
+    originals: &OriginalGrants<'_>,
 ) -> Vec<Difference> {
     let state = (source.state != target.state).then(|| Difference::State {
         expected: source.state.clone(),
@@ -68,14 +81,25 @@ pub(crate) fn differences(
         .into_iter()
         .chain(tags(source, target))
         .chain(aliases(key_id, source, target))
-        .chain(grants(source, target))
+        .chain(grants(source, target, originals))
         .chain(key_policy(source, target))
         .collect()
 }
 
+/// Returns the statements that may decide differently in the Region `to`, even after a sync.
+pub(crate) fn region_dependent_statements(source: &KeySettings, to: &str) -> Vec<Value> {
+    let from = source.key.region.as_str();
+    let translated = translate_policy(&source.policy, from, to);
+    let mut found = [elements(&source.policy), elements(&translated)].concat();
+    found.retain(|statement| depends_on_region(statement, [from, to]));
+    found.extend(uncovered((&source.policy, from), (&translated, to)));
+    found.extend(uncovered((&translated, to), (&source.policy, from)));
+    found.sort_by_cached_key(Value::to_string);
+    found.dedup();
+    found
+}
+
 fn tags(source: &KeySettings, target: &KeySettings) -> Vec<Difference> {
-    let document = json!(source.tags);
-    let substitution = RegionSubstitution::new(&source.key.region, &target.key.region, &document);
     let mut found = Vec::new();
     // Removals come first, to make room under the limit for tags.
     for (name, actual) in target.tags.clone() {
@@ -83,8 +107,7 @@ fn tags(source: &KeySettings, target: &KeySettings) -> Vec<Difference> {
             found.push(Difference::ExtraTag { name, actual });
         }
     }
-    for (name, value) in source.tags.clone() {
-        let expected = substitution.apply_to_text(&value);
+    for (name, expected) in source.tags.clone() {
         let actual = target.tags.get(&name).cloned();
         if actual.as_ref() != Some(&expected) {
             found.push(Difference::Tag {
@@ -117,54 +140,108 @@ fn aliases(key_id: &str, source: &KeySettings, target: &KeySettings) -> Vec<Diff
     missing.chain(extra).collect()
 }
 
-fn grants(source: &KeySettings, target: &KeySettings) -> Vec<Difference> {
-    let document = source.grants.iter().map(Grant::terms).collect();
-    let substitution = RegionSubstitution::new(&source.key.region, &target.key.region, &document);
-    let actual: BTreeSet<_> = target
+fn grants(
+    source: &KeySettings,
+    target: &KeySettings,
+    originals: &OriginalGrants<'_>,
+) -> Vec<Difference> {
+    let from = &source.key.region;
+    let to = &target.key.region;
+    // The copy of a revoked grant matches nothing, not even another such copy.
+    let [expected, actual] = [source, target].map(|settings| {
+        let region = &settings.key.region;
+        let live = settings
+            .grants
+            .iter()
+            .filter(|it| originals.of(it, region) != Some(OriginalGrant::Revoked));
+        CanonicalSet::new(live.map(Grant::terms), region)
+    });
+    let mut grants: Vec<_> = source
         .grants
         .iter()
-        .map(|grant| grant.terms().to_string())
+        .map(|it| (originals.of(it, from), it))
         .collect();
-    let mut expected = BTreeSet::new();
+    // Of several grants with the same terms, an original is copied.
+    grants.sort_by_key(|(original, _)| *original);
+    let mut seen = BTreeSet::new();
     let mut found = Vec::new();
-    for grant in &source.grants {
-        let terms = substitution.apply(&grant.terms());
-        if expected.insert(terms.to_string()) && !actual.contains(&terms.to_string()) {
+    for (original, grant) in grants {
+        let form = CanonicalForm::new(&grant.terms(), from);
+        let terms = translate(&grant.terms(), from, to);
+        let is_equivalent = CanonicalForm::new(&terms, to) == form;
+        // The copy of the grant that this one repeats will stand for both.
+        if !is_equivalent
+            && expected.is_repeated_by(&form)
+            && original != Some(OriginalGrant::Revoked)
+        {
+            continue;
+        }
+        if !is_matched(&form, original, &expected, &actual) && seen.insert(form) {
             found.push(Difference::MissingGrant {
                 name: grant.name.clone(),
                 terms,
+                original,
+                name_of_copy: is_equivalent.then(|| originals.name_of_copy(grant, from)),
             });
         }
     }
     for grant in &target.grants {
         let terms = grant.terms();
-        if !expected.contains(&terms.to_string()) {
+        let original = originals.of(grant, to);
+        if !is_matched(
+            &CanonicalForm::new(&terms, to),
+            original,
+            &actual,
+            &expected,
+        ) {
             found.push(Difference::ExtraGrant {
                 id: grant.grant_id.clone(),
                 terms,
+                original,
             });
         }
     }
     found
 }
 
+/// The copy of a revoked grant is a difference even if it only repeats a grant for another Region.
+fn is_matched(
+    form: &CanonicalForm,
+    original: Option<OriginalGrant>,
+    own: &CanonicalSet,
+    other: &CanonicalSet,
+) -> bool {
+    match original {
+        Some(OriginalGrant::Revoked) => other.contains(form),
+        _ => other.covers(form, own),
+    }
+}
+
 fn key_policy(source: &KeySettings, target: &KeySettings) -> Option<Difference> {
-    let expected = RegionSubstitution::new(&source.key.region, &target.key.region, &source.policy)
-        .apply(&source.policy);
-    let only_in = |one, other| {
-        let other = policy::elements(other);
-        let mut elements = policy::elements(one);
-        elements.retain(|element| !other.contains(element));
-        elements
-    };
-    let missing = only_in(&expected, &target.policy);
-    let extra = only_in(&target.policy, &expected);
+    let from = &source.key.region;
+    let to = &target.key.region;
+    let missing = uncovered((&source.policy, from), (&target.policy, to));
+    let extra = uncovered((&target.policy, to), (&source.policy, from));
     let differs = !missing.is_empty() || !extra.is_empty();
-    differs.then_some(Difference::Policy {
-        expected,
-        missing,
+    differs.then(|| Difference::Policy {
+        expected: translate_policy(&source.policy, from, to),
+        missing: missing.iter().map(|it| translate(it, from, to)).collect(),
         extra,
+        actual: target.policy.clone(),
+        key: target.key.clone(),
     })
+}
+
+impl Difference {
+    pub(crate) fn is_copy_of_revoked_grant(&self) -> bool {
+        matches!(
+            self,
+            Self::ExtraGrant {
+                original: Some(OriginalGrant::Revoked),
+                ..
+            }
+        )
+    }
 }
 
 impl fmt::Display for Difference {
@@ -184,7 +261,10 @@ impl fmt::Display for Difference {
             Self::AliasTarget { name, actual } => format!("{name} points to another key, {actual}"),
             Self::ExtraAlias { name } => format!("extra {name}"),
             Self::MissingGrant { terms, .. } => format!("missing grant {terms}"),
-            Self::ExtraGrant { id, terms } => format!("extra grant {id} {terms}"),
+            Self::ExtraGrant { id, terms, .. } if self.is_copy_of_revoked_grant() => {
+                format!("extra grant {id}, a copy of a revoked grant: {terms}")
+            }
+            Self::ExtraGrant { id, terms, .. } => format!("extra grant {id} {terms}"),
             Self::Policy { .. } => "policy differs".to_owned(),
         };
         f.write_str(&escape_text(&summary))?;

@@ -19,6 +19,8 @@ pub enum Error {
     Different,
     #[error("some keys or Regions could not be checked")]
     Unchecked,
+    #[error("a grant that should be withdrawn still works; see the skipped differences")]
+    GrantLeft,
     #[error("the key changed after the plan was shown, so nothing was applied; try again")]
     PlanOutdated,
     #[error("nothing was changed; to apply the plan, repeat the command with --confirm {0}")]
@@ -27,6 +29,11 @@ pub enum Error {
     GrantNotReplaced,
     #[error("{0} of the changes failed; correct the cause and repeat the command")]
     ChangesFailed(usize),
+    #[error(
+        "{0} of the changes may widen access and were skipped; review them with `meridian key sync \
+         KEY --from REGION`, or pass --allow-widening"
+    )]
+    Withheld(usize),
     #[error("{0} returned too many pages")]
     TooManyPages(&'static str),
     #[error("KMS returned an invalid response")]

@@ -6,24 +6,45 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 use crate::{
-    comparison::{KeyComparison, RegionVerdict},
+    access::{AccessEffect, AccessVerdict},
+    comparison::{KeyComparison, RegionDependentStatements, RegionVerdict},
     difference::Difference,
+    grant_copy::OriginalGrant,
+    policy::uncovered,
 };
 
+const MAY_WIDEN: &str = "may widen access; needs --allow-widening";
+const ORIGINAL_REVOKED: &str =
+    "its original is revoked; sync from the original's Region to withdraw it";
+const NOT_REPLACED: &str = "a grant that may replace this one is skipped";
+const ORIGINAL_UNKNOWN: &str = "could not check whether its original is revoked";
+
+/// The changes that a plan may include.
+#[derive(Debug, Clone, Copy)]
+pub struct PlanOptions {
+    /// Remove what only the other Regions have.
+    pub prune: bool,
+    /// Include changes that may widen access.
+    pub may_widen: bool,
+}
+
+/// The requests that align the Regions of a key, and the differences that they leave.
 #[derive(Default, PartialEq, Serialize)]
-pub(crate) struct SyncPlan {
+pub struct SyncPlan {
     key: String,
     from: String,
     pub(crate) changes: Vec<PlannedChange>,
     pub(crate) skipped: Vec<SkippedDifference>,
     /// The reason for each Region that could not be read.
     pub(crate) unchecked: BTreeMap<String, String>,
+    region_dependent: RegionDependentStatements,
 }
 
 #[derive(PartialEq, Serialize)]
 pub(crate) struct PlannedChange {
     pub(crate) region: String,
-    difference: Difference,
+    pub(crate) difference: Difference,
+    access: AccessEffect,
     pub(crate) operation: &'static str,
     pub(crate) input: Value,
     #[serde(flatten)]
@@ -43,14 +64,25 @@ pub(crate) struct SkippedDifference {
     region: String,
     difference: Difference,
     reason: &'static str,
+    /// Set for a change that is skipped because of this effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access: Option<AccessEffect>,
 }
 
 impl SyncPlan {
-    pub(crate) fn new(comparison: KeyComparison, prune: bool) -> Self {
-        let KeyComparison { key, from, regions } = comparison;
+    /// Plans a request for each difference that `options` allow it to remove.
+    pub fn new(comparison: KeyComparison, options: PlanOptions) -> Self {
+        let KeyComparison {
+            key,
+            from,
+            regions,
+            region_dependent,
+            ..
+        } = comparison;
         let mut plan = Self {
             key,
             from,
+            region_dependent,
             ..Self::default()
         };
         for (region, verdict) in regions {
@@ -58,8 +90,12 @@ impl SyncPlan {
                 RegionVerdict::Same => {}
                 RegionVerdict::Unknown { reason } => _ = plan.unchecked.insert(region, reason),
                 RegionVerdict::Different { differences } => {
-                    for difference in differences {
-                        plan.add(region.clone(), difference, prune);
+                    let effects: Vec<_> = differences
+                        .iter()
+                        .map(|it| AccessEffect::of(it, &differences))
+                        .collect();
+                    for (difference, access) in differences.into_iter().zip(effects) {
+                        plan.add(region.clone(), difference, access, options);
                     }
                 }
             }
@@ -71,43 +107,101 @@ impl SyncPlan {
         say!("Plan for {}, from {}:", self.key, self.from);
         for change in &self.changes {
             say!(
-                "  {}: {}: {}",
+                "  {}: {}: {}{}",
                 change.region,
                 change.operation,
-                change.difference
+                change.difference,
+                change.access
             );
         }
         for skipped in &self.skipped {
             say!(
-                "  {}: skipped ({}): {}",
+                "  {}: skipped ({}): {}{}",
                 skipped.region,
                 skipped.reason,
-                skipped.difference
+                skipped.difference,
+                skipped
+                    .access
+                    .as_ref()
+                    .map(ToString::to_string)
+                    .unwrap_or_default()
             );
         }
         for (region, reason) in &self.unchecked {
             say!("  {region}: could not check: {}", escape_text(reason));
         }
+        self.region_dependent.print();
         if self.changes.is_empty() {
             say!("  No changes to apply.");
         }
     }
 
-    fn add(&mut self, region: String, difference: Difference, prune: bool) {
-        match request(&self.key, &difference, prune) {
-            Ok((operation, input)) => self.changes.push(PlannedChange {
-                region,
-                difference,
-                operation,
-                input,
-                status: ChangeStatus::Planned,
-            }),
-            Err(reason) => self.skipped.push(SkippedDifference {
-                region,
-                difference,
-                reason,
-            }),
-        }
+    /// Counts the changes that are skipped because they may widen access.
+    pub(crate) fn withheld(&self) -> usize {
+        self.skipped
+            .iter()
+            .filter(|it| it.reason == MAY_WIDEN)
+            .count()
+    }
+
+    /// Returns whether a grant stays that should have been withdrawn.
+    pub(crate) fn leaves_grant(&self) -> bool {
+        self.skipped
+            .iter()
+            .any(|it| [ORIGINAL_REVOKED, NOT_REPLACED].contains(&it.reason))
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.unchecked.is_empty() && self.skipped.iter().all(|it| it.reason != ORIGINAL_UNKNOWN)
+    }
+
+    fn add(
+        &mut self,
+        region: String,
+        difference: Difference,
+        access: AccessEffect,
+        options: PlanOptions,
+    ) {
+        let (reason, access) = match request(&self.key, &difference, options.prune) {
+            Err(reason) => (reason, None),
+            Ok(("RevokeGrant", _))
+                if !difference.is_copy_of_revoked_grant()
+                    && self.withholds_replacement(&region, &difference) =>
+            {
+                (NOT_REPLACED, None)
+            }
+            Ok((operation, input)) => {
+                if options.may_widen || access.widens == AccessVerdict::No {
+                    let status = ChangeStatus::Planned;
+                    return self.changes.push(PlannedChange {
+                        region,
+                        difference,
+                        access,
+                        operation,
+                        input,
+                        status,
+                    });
+                }
+                (MAY_WIDEN, Some(access))
+            }
+        };
+        self.skipped.push(SkippedDifference {
+            region,
+            difference,
+            reason,
+            access,
+        });
+    }
+
+    fn withholds_replacement(&self, region: &str, extra: &Difference) -> bool {
+        self.skipped.iter().any(|it| match (&it.difference, extra) {
+            (Difference::MissingGrant { terms: new, .. }, Difference::ExtraGrant { terms, .. }) => {
+                it.region == region
+                    && it.reason != ORIGINAL_REVOKED
+                    && new.get("GranteePrincipal") == terms.get("GranteePrincipal")
+            }
+            _ => false,
+        })
     }
 }
 
@@ -120,7 +214,16 @@ fn request(
     use Difference::*;
     Ok(match difference {
         State { .. } => return Err("sync never changes a key's state"),
-        ExtraTag { .. } | ExtraAlias { .. } | AliasTarget { .. } | ExtraGrant { .. } if !prune => {
+        ExtraGrant { id, .. } if prune || difference.is_copy_of_revoked_grant() => {
+            ("RevokeGrant", json!({"KeyId": key, "GrantId": id}))
+        }
+        ExtraGrant { original, .. } | MissingGrant { original, .. }
+            if *original == Some(OriginalGrant::Unknown) =>
+        {
+            return Err(ORIGINAL_UNKNOWN);
+        }
+        ExtraGrant { .. } => return Err("needs --prune"),
+        ExtraTag { .. } | ExtraAlias { .. } | AliasTarget { .. } if !prune => {
             return Err("needs --prune");
         }
         Tag { name, expected, .. } => {
@@ -137,15 +240,35 @@ fn request(
             json!({"AliasName": name, "TargetKeyId": key}),
         ),
         ExtraAlias { name } => ("DeleteAlias", json!({ "AliasName": name })),
-        MissingGrant { name, terms } => {
+        MissingGrant {
+            original: Some(OriginalGrant::Revoked),
+            ..
+        } => {
+            return Err(ORIGINAL_REVOKED);
+        }
+        MissingGrant {
+            name_of_copy,
+            terms,
+            ..
+        } => {
+            let name = name_of_copy
+                .as_deref()
+                .ok_or("the grant names this Region")?;
             let mut input = terms.as_object().cloned().unwrap_or_default();
             input.insert("KeyId".to_owned(), key.into());
-            if !name.is_empty() {
-                input.insert("Name".to_owned(), name.as_str().into());
-            }
+            input.insert("Name".to_owned(), name.into());
             ("CreateGrant", input.into())
         }
-        ExtraGrant { id, .. } => ("RevokeGrant", json!({"KeyId": key, "GrantId": id})),
+        Policy {
+            expected,
+            actual,
+            key,
+            ..
+        } if uncovered((expected, &key.region), (actual, &key.region)).is_empty()
+            && uncovered((actual, &key.region), (expected, &key.region)).is_empty() =>
+        {
+            return Err("the policy itself treats the Regions differently");
+        }
         Policy { expected, .. } => (
             "PutKeyPolicy",
             json!({"KeyId": key, "PolicyName": "default", "Policy": expected.to_string()}),

@@ -1,7 +1,9 @@
-//! Normalizes key policies, so that only differences with an effect remain.
+//! Normalizes and compares key policies, so that only differences with an effect remain.
 
 use serde_json::{Value, json};
 use std::slice;
+
+use crate::substitution::{CanonicalForm, CanonicalSet};
 
 /// Returns the normalized statements, followed by the version of the policy language.
 pub(crate) fn elements(policy: &Value) -> Vec<Value> {
@@ -14,7 +16,85 @@ pub(crate) fn elements(policy: &Value) -> Vec<Value> {
         .collect()
 }
 
-fn as_list(value: &Value) -> &[Value] {
+/// Returns the elements of a policy that have no counterpart in another. Each has its Region.
+pub(crate) fn uncovered((policy, region): (&Value, &str), other: (&Value, &str)) -> Vec<Value> {
+    let other = CanonicalSet::new(elements(other.0), other.1);
+    let own = CanonicalSet::new(elements(policy), region);
+    let mut elements = elements(policy);
+    elements.retain(|element| !other.covers(&CanonicalForm::new(element, region), &own));
+    elements
+}
+
+/// Returns each condition key of a statement with its values.
+pub(crate) fn conditions(statement: &Value) -> impl Iterator<Item = (&String, &[Value])> {
+    let operators = statement.get("Condition").and_then(Value::as_object);
+    let keys = operators
+        .into_iter()
+        .flatten()
+        .filter_map(|(_, keys)| keys.as_object());
+    keys.flatten().map(|(key, values)| (key, as_list(values)))
+}
+
+pub(crate) fn is_negated(element_or_operator: &str) -> bool {
+    element_or_operator.to_lowercase().contains("not")
+}
+
+/// Returns `true` only if `new` allows no request that `old` denies, whatever IAM policies, tags
+/// and grants exist.
+pub(crate) fn is_at_most(new: &Value, old: &Value) -> bool {
+    let new = elements(new);
+    let old = elements(old);
+    let all_within = |inner: &[Value], outer: &[Value], except: &str| {
+        let mut inner = inner
+            .iter()
+            .filter(|it| it.get("Effect").is_none_or(|it| it != except));
+        inner.all(|inner| outer.iter().any(|outer| applies_within(inner, outer)))
+    };
+    all_within(&new, &old, "Deny") && all_within(&old, &new, "Allow")
+}
+
+/// Returns `true` only if the statement `outer` applies wherever `inner` does, with its effect.
+fn applies_within(inner: &Value, outer: &Value) -> bool {
+    let members = |value: &Value| value.as_object().cloned().unwrap_or_default();
+    let list_within = |name: &str, inner: Option<&Value>, outer: &Value| {
+        inner.is_some_and(|inner| match is_negated(name) {
+            true => is_subset(outer, inner),
+            false => is_subset(inner, outer) || outer == "*" && name == "Resource",
+        })
+    };
+    // A statement without Action or Resource applies nowhere.
+    members(inner)
+        .keys()
+        .all(|name| name == "Condition" || outer.get(name).is_some())
+        && members(outer)
+            .iter()
+            .all(|(name, outer)| match name.as_str() {
+                "Condition" => members(outer).iter().all(|(operator, keys)| {
+                    let own = |key: &str| inner.get(name)?.get(operator)?.get(key);
+                    members(keys)
+                        .iter()
+                        .all(|(key, values)| list_within(operator, own(key), values))
+                }),
+                "Action" if outer == "*" || outer == "kms:*" => inner.get(name).is_some(),
+                _ => list_within(name, inner.get(name), outer),
+            })
+}
+
+/// Compares lists, or the lists in two Principal elements.
+fn is_subset(inner: &Value, outer: &Value) -> bool {
+    match inner {
+        Value::Object(lists) => lists
+            .iter()
+            .all(|(kind, list)| outer.get(kind).is_some_and(|outer| is_subset(list, outer))),
+        // A variable that cannot be evaluated makes its whole list count against the caller.
+        _ if outer.to_string().contains("${") => inner == outer,
+        _ => as_list(inner)
+            .iter()
+            .all(|value| as_list(outer).contains(value)),
+    }
+}
+
+pub(crate) fn as_list(value: &Value) -> &[Value] {
     value
         .as_array()
         .map_or(slice::from_ref(value), Vec::as_slice)

@@ -1,5 +1,6 @@
 //! Reads the settings that a key has in each of its Regions.
 
+use kms_client::KeyRestriction;
 use kms_os::error::explain;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -23,7 +24,7 @@ pub(crate) struct MultiRegionKey {
     pub(crate) members: Vec<RegionalKey>,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RegionalKey {
     pub(crate) arn: String,
@@ -33,7 +34,12 @@ pub(crate) struct RegionalKey {
 /// The id of the key that each alias of a Region points to.
 type AliasTargets = Rc<BTreeMap<String, String>>;
 
-pub(crate) struct KeySettings {
+/// The settings in each Region of a key, or the reason why they were not read.
+pub type SettingsByRegion = BTreeMap<String, Result<KeySettings, String>>;
+
+/// The settings of a key in one Region.
+#[derive(Deserialize)]
+pub struct KeySettings {
     pub(crate) key: RegionalKey,
     pub(crate) state: String,
     pub(crate) policy: Value,
@@ -136,10 +142,20 @@ impl<'a> SettingsReader<'a> {
         })
     }
 
+    /// Reads a Region's aliases again for the next key.
+    pub(crate) fn forget_aliases(&self, region: &str) {
+        self.aliases.borrow_mut().remove(region);
+    }
+
     async fn describe(&self, region: &str, key: &str) -> Result<KeyMetadata, Error> {
         let input = json!({ "KeyId": key });
         let response: DescribeResponse = self.api.read(region, "DescribeKey", &input).await?;
-        Ok(response.key_metadata)
+        let mut metadata = response.key_metadata;
+        metadata.key_state = response
+            .meridian_restriction
+            .effective_state(&metadata.key_state)
+            .to_owned();
+        Ok(metadata)
     }
 
     async fn aliases(&self, region: &str) -> Result<AliasTargets, String> {
@@ -162,6 +178,8 @@ impl<'a> SettingsReader<'a> {
 #[serde(rename_all = "PascalCase")]
 struct DescribeResponse {
     key_metadata: KeyMetadata,
+    #[serde(default)]
+    meridian_restriction: KeyRestriction,
 }
 
 #[derive(Deserialize)]

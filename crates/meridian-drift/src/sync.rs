@@ -4,13 +4,14 @@ use clap::Args;
 use kms_admin::confirm::{ConfirmArgs, Cost};
 use kms_client::AwsEnvironment;
 use kms_os::{error::explain, say, table::escape_text};
-use std::collections::BTreeSet;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
     Error,
     api::{ApiArgs, KmsApi, parse_region},
     comparison::compare,
-    plan::{ChangeStatus, SyncPlan},
+    plan::{ChangeStatus, PlanOptions, SyncPlan},
     settings::SettingsReader,
 };
 
@@ -19,6 +20,7 @@ pub const SYNC_EXAMPLES: &str = "Examples:
   meridian key sync alias/payments --from us-east-1              show the plan and ask
   meridian key sync alias/payments --from us-east-1 --to eu-west-1 --prune --plan
   meridian key sync alias/payments --from us-east-1 --confirm alias/payments
+  meridian key sync --all --from us-east-1 --confirm all         for a timer; never widens access
 Finds credentials and endpoints as the AWS CLI does. Never changes a key's state, and never
 bypasses the policy lockout check.";
 
@@ -26,7 +28,15 @@ bypasses the policy lockout check.";
 #[derive(Debug, Args)]
 pub struct SyncArgs {
     /// The id, ARN or alias of a multi-Region key.
-    key: String,
+    #[arg(required_unless_present = "all")]
+    key: Option<String>,
+    /// Align all multi-Region keys in the --from Region, but skip changes that may widen access,
+    /// and then exit with 1. Never asks, so it needs --plan or `--confirm all`.
+    #[arg(long, conflicts_with = "key")]
+    all: bool,
+    /// With --all, also apply changes that may widen access.
+    #[arg(long, conflicts_with = "key")]
+    allow_widening: bool,
     /// The Region to copy from.
     #[arg(long, value_name = "REGION", value_parser = parse_region)]
     from: String,
@@ -52,50 +62,139 @@ pub struct SyncArgs {
 /// Runs `key sync`.
 pub async fn sync(args: &SyncArgs, environment: AwsEnvironment) -> Result<(), Error> {
     let api = KmsApi::new(&args.api, environment);
-    let mut plan = make_plan(&api, args).await?;
+    if args.to.contains(&args.from) {
+        return Err(Error::SameRegion);
+    }
+    match &args.key {
+        Some(name) => sync_one(&api, args, name).await,
+        None => sync_all(&api, args).await,
+    }
+}
+
+async fn sync_one(api: &KmsApi, args: &SyncArgs, name: &str) -> Result<(), Error> {
+    let mut plan = make_plan(api, args, name).await?;
     if !args.json {
         plan.print();
     }
     let result = match args.plan || plan.changes.is_empty() {
         true => Ok(()),
-        false => apply(&api, args, &mut plan).await,
+        false => match confirm(api, args, name, &plan).await {
+            Ok(()) => check_failures(apply(api, &mut plan).await),
+            unconfirmed => unconfirmed,
+        },
     };
     say::answer(args.json, &plan, || {
         if !plan.skipped.is_empty() {
             say!("Differences that this plan leaves: {}.", plan.skipped.len());
         }
     });
-    match plan.unchecked.is_empty() {
+    match plan.is_complete() {
+        true if plan.leaves_grant() => result.and(Err(Error::GrantLeft)),
         true => result,
         false => result.and(Err(Error::Unchecked)),
     }
 }
 
-async fn make_plan(api: &KmsApi, args: &SyncArgs) -> Result<SyncPlan, Error> {
-    if args.to.contains(&args.from) {
-        return Err(Error::SameRegion);
+async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
+    if !args.plan && args.confirm.as_deref() != Some("all") {
+        return Err(Error::Unconfirmed("all".to_owned()));
     }
+    let options = PlanOptions {
+        prune: args.prune,
+        may_widen: args.allow_widening,
+    };
     let reader = SettingsReader::new(api);
-    let mut key = reader.find(&args.key, Some(&args.from)).await?;
+    let mut plans = Vec::new();
+    let mut unchecked = BTreeMap::new();
+    let mut unused: BTreeSet<_> = args.to.iter().cloned().collect();
+    let mut failures = 0;
+    let mut ids = VecDeque::from_iter(reader.multi_region_key_ids(&args.from).await?);
+    let mut postponed = BTreeSet::new();
+    // Each plan is applied at once, because KMS has no conditional writes.
+    while let Some(id) = ids.pop_front() {
+        let compared = async {
+            let key = reader.find(&id, Some(&args.from)).await?;
+            unused.retain(|region| key.members.iter().all(|member| member.region != *region));
+            compare(&reader, &key, Some(&args.from), &args.to).await
+        };
+        let mut plan = match compared.await {
+            Ok(comparison) => SyncPlan::new(comparison, options),
+            Err(error) => {
+                unchecked.insert(id, explain(&error));
+                continue;
+            }
+        };
+        // A later key may repoint the alias, which must not be missing in between.
+        if plan.changes.iter().any(|it| it.operation == "DeleteAlias")
+            && postponed.insert(id.clone())
+        {
+            ids.push_back(id);
+            continue;
+        }
+        if !args.json {
+            plan.print();
+        }
+        if !args.plan {
+            print_targets(api, &plan)?;
+            failures += apply(api, &mut plan).await;
+            // Otherwise the next key would delete an alias that has just moved to this one.
+            for change in plan
+                .changes
+                .iter()
+                .filter(|it| it.operation.ends_with("Alias"))
+            {
+                reader.forget_aliases(&change.region);
+            }
+        }
+        plans.push(plan);
+    }
+    unchecked.extend(
+        unused
+            .into_iter()
+            .map(|region| (region, "no key is there; check --to".to_owned())),
+    );
+    let withheld = plans.iter().map(SyncPlan::withheld).sum();
+    let output = json!({"keys": plans, "unchecked": unchecked, "withheld": withheld});
+    say::answer(args.json, &output, || {
+        for (subject, reason) in &unchecked {
+            say!("{subject}: could not check: {}", escape_text(reason));
+        }
+        say!("Multi-Region keys compared: {}.", plans.len());
+    });
+    check_failures(failures)?;
+    match withheld {
+        _ if !unchecked.is_empty() || !plans.iter().all(SyncPlan::is_complete) => {
+            Err(Error::Unchecked)
+        }
+        0 if plans.iter().any(SyncPlan::leaves_grant) => Err(Error::GrantLeft),
+        0 => Ok(()),
+        _ => Err(Error::Withheld(withheld)),
+    }
+}
+
+async fn make_plan(api: &KmsApi, args: &SyncArgs, name: &str) -> Result<SyncPlan, Error> {
+    let reader = SettingsReader::new(api);
+    let key = reader.find(name, Some(&args.from)).await?;
     for region in &args.to {
         if !key.members.iter().any(|member| member.region == *region) {
             return Err(Error::NotInRegion(region.clone()));
         }
     }
-    if !args.to.is_empty() {
-        key.members
-            .retain(|member| member.region == args.from || args.to.contains(&member.region));
-    }
+    let comparison = compare(&reader, &key, Some(&args.from), &args.to).await?;
     Ok(SyncPlan::new(
-        compare(&reader, &key, Some(&args.from)).await?,
-        args.prune,
+        comparison,
+        PlanOptions {
+            prune: args.prune,
+            may_widen: true,
+        },
     ))
 }
 
-async fn confirm(api: &KmsApi, args: &SyncArgs, plan: &SyncPlan) -> Result<(), Error> {
+async fn confirm(api: &KmsApi, args: &SyncArgs, name: &str, plan: &SyncPlan) -> Result<(), Error> {
+    print_targets(api, plan)?;
     // With `--json` the plan has not been shown yet.
     if args.json && args.confirm.is_none() {
-        return Err(Error::Unconfirmed(args.key.clone()));
+        return Err(Error::Unconfirmed(name.to_owned()));
     }
     let confirmation = args
         .confirm
@@ -104,21 +203,25 @@ async fn confirm(api: &KmsApi, args: &SyncArgs, plan: &SyncPlan) -> Result<(), E
         .unwrap_or_default();
     confirmation.of(&Cost {
         losses: vec!["This plan can change who may use the key".to_owned()],
-        name: args.key.clone(),
+        name: name.to_owned(),
     })?;
     // The prompt may have been open for a long time, and KMS has no conditional writes.
-    match args.confirm.is_none() && make_plan(api, args).await?.changes != plan.changes {
+    match args.confirm.is_none() && make_plan(api, args, name).await?.changes != plan.changes {
         true => Err(Error::PlanOutdated),
         false => Ok(()),
     }
 }
 
-async fn apply(api: &KmsApi, args: &SyncArgs, plan: &mut SyncPlan) -> Result<(), Error> {
+fn print_targets(api: &KmsApi, plan: &SyncPlan) -> Result<(), Error> {
     let regions: BTreeSet<_> = plan.changes.iter().map(|change| &change.region).collect();
     for region in regions {
         eprintln!("meridian: target: {region} at {}", api.endpoint(region)?);
     }
-    confirm(api, args, plan).await?;
+    Ok(())
+}
+
+/// Returns the number of changes that failed.
+async fn apply(api: &KmsApi, plan: &mut SyncPlan) -> usize {
     let mut failures = 0;
     let mut lacks_grant_in = None;
     for change in &mut plan.changes {
@@ -126,7 +229,12 @@ async fn apply(api: &KmsApi, args: &SyncArgs, plan: &mut SyncPlan) -> Result<(),
         let operation = change.operation;
         let result = match operation {
             // The extra grant may be the only one that its grantee has.
-            "RevokeGrant" if lacks_grant_in == Some(region) => Err(Error::GrantNotReplaced),
+            "RevokeGrant"
+                if lacks_grant_in == Some(region)
+                    && !change.difference.is_copy_of_revoked_grant() =>
+            {
+                Err(Error::GrantNotReplaced)
+            }
             _ => api.write(region, operation, &change.input).await,
         };
         change.status = match result.map_err(|error| explain(&error)) {
@@ -144,6 +252,10 @@ async fn apply(api: &KmsApi, args: &SyncArgs, plan: &mut SyncPlan) -> Result<(),
             }
         };
     }
+    failures
+}
+
+fn check_failures(failures: usize) -> Result<(), Error> {
     match failures {
         0 => Ok(()),
         _ => Err(Error::ChangesFailed(failures)),

@@ -1,0 +1,152 @@
+//! Finds who gains or loses access through a change.
+
+use kms_os::table::escape_text;
+use serde::Serialize;
+use serde_json::Value;
+use std::{collections::BTreeMap, fmt};
+
+use crate::{
+    difference::Difference,
+    policy::{as_list, is_at_most},
+    probes::newly_allowed,
+};
+
+#[derive(PartialEq, Serialize)]
+pub(crate) struct AccessEffect {
+    pub(crate) widens: AccessVerdict,
+    narrows: AccessVerdict,
+    gains: Vec<AffectedCaller>,
+    losses: Vec<AffectedCaller>,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AccessVerdict {
+    /// There is an example.
+    Yes,
+    /// There is a proof.
+    No,
+    Unknown,
+}
+
+#[derive(PartialEq, Serialize)]
+pub(crate) struct AffectedCaller {
+    pub(crate) principal: String,
+    pub(crate) actions: Vec<String>,
+    /// The condition keys of an example request, or the constraints of a grant.
+    pub(crate) when: BTreeMap<String, Value>,
+    /// The example holds if the caller's IAM policies allow the actions.
+    pub(crate) needs_iam: bool,
+}
+
+impl AccessEffect {
+    /// Returns the effect of removing one of a Region's differences.
+    pub(crate) fn of(difference: &Difference, all: &[Difference]) -> Self {
+        // `None` means that there is provably nobody.
+        let (gains, losses) = match difference {
+            Difference::MissingGrant { terms, .. } if all.iter().any(|it| narrows(terms, it)) => {
+                (None, None)
+            }
+            Difference::MissingGrant { terms, .. } => (Some(vec![grantee(terms)]), None),
+            Difference::ExtraGrant { terms, .. } => (None, Some(vec![grantee(terms)])),
+            Difference::Policy {
+                expected,
+                actual,
+                key,
+                ..
+            } => {
+                let examples = |new, old| {
+                    (!is_at_most(new, old))
+                        .then(|| newly_allowed(key, new, old).unwrap_or_default())
+                };
+                (examples(expected, actual), examples(actual, expected))
+            }
+            // IAM policies can test tags and aliases, and the KMS API does not show them.
+            _ => (Some(Vec::new()), Some(Vec::new())),
+        };
+        let verdict = |examples: &Option<Vec<_>>| match examples.as_deref() {
+            None => AccessVerdict::No,
+            Some([]) => AccessVerdict::Unknown,
+            Some(_) => AccessVerdict::Yes,
+        };
+        Self {
+            widens: verdict(&gains),
+            narrows: verdict(&losses),
+            gains: gains.unwrap_or_default(),
+            losses: losses.unwrap_or_default(),
+        }
+    }
+}
+
+/// Returns whether a new grant only has fewer operations than one that the Region has.
+fn narrows(new: &Value, other: &Difference) -> bool {
+    let Difference::ExtraGrant { terms: old, .. } = other else {
+        return false;
+    };
+    let [(new_operations, new), (old_operations, old)] = [new, old].map(|terms| {
+        let mut rest = terms.as_object().cloned().unwrap_or_default();
+        (rest.remove("Operations").unwrap_or_default(), rest)
+    });
+    new == old
+        && as_list(&new_operations)
+            .iter()
+            .all(|it| as_list(&old_operations).contains(it))
+}
+
+fn grantee(terms: &Value) -> AffectedCaller {
+    let principal = terms
+        .get("GranteePrincipal")
+        .or(terms.get("GranteeServicePrincipal"));
+    let operations = terms.get("Operations").map(as_list).unwrap_or_default();
+    let constraints = terms.get("Constraints").and_then(Value::as_object);
+    AffectedCaller {
+        principal: principal
+            .and_then(Value::as_str)
+            .unwrap_or_default()
+            .to_owned(),
+        actions: operations
+            .iter()
+            .filter_map(Value::as_str)
+            .map(|name| format!("kms:{name}"))
+            .collect(),
+        when: constraints.cloned().into_iter().flatten().collect(),
+        needs_iam: false,
+    }
+}
+
+/// Continues the line of a change.
+impl fmt::Display for AccessEffect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if [self.widens, self.narrows] == [AccessVerdict::Unknown; 2] {
+            return f.write_str("\n      gains and loses: unknown");
+        }
+        for (verb, verdict, callers) in [
+            ("gains", self.widens, &self.gains),
+            ("loses", self.narrows, &self.losses),
+        ] {
+            match verdict {
+                AccessVerdict::No => write!(f, "\n      {verb}: nobody")?,
+                AccessVerdict::Unknown => write!(f, "\n      {verb}: unknown")?,
+                AccessVerdict::Yes => {}
+            }
+            for caller in callers {
+                write!(f, "\n      {verb}: {}", escape_text(&caller.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for AffectedCaller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.principal, self.actions.join(", "))?;
+        for (key, value) in &self.when {
+            write!(f, ", with {key}={value}")?;
+        }
+        f.write_str(if self.needs_iam {
+            ", if IAM allows it"
+        } else {
+            ""
+        })
+    }
+}

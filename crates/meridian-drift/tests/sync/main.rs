@@ -1,0 +1,297 @@
+//! Properties of `key diff` and `key sync`, over generated policies, grants and requests.
+//!
+//! `PROPTEST_RNG_SEED` repeats a run, and `PROPTEST_CASES` lengthens it.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test"
+)]
+
+mod generate;
+mod judge;
+
+use meridian_drift::{KeyComparison, PlanOptions, SettingsByRegion, SyncPlan};
+use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
+use serde_json::{Value, json};
+use std::{cell::RefCell, collections::BTreeMap};
+
+use crate::judge::{KEY, REGIONS, ROLES, Replica, Request, SERVICE, all_requests};
+
+const DEFAULT: PlanOptions = PlanOptions {
+    prune: false,
+    may_widen: true,
+};
+
+#[test]
+fn after_a_sync_both_regions_decide_alike_or_the_plan_named_the_difference() {
+    check(
+        5,
+        (generate::replicas(), any::<bool>()),
+        |(mut replicas, prune), count| {
+            let options = PlanOptions { prune, ..DEFAULT };
+            let plan = sync(&mut replicas, 0, options);
+            let source = &replicas[0];
+            for target in &replicas[1..] {
+                for request in all_requests() {
+                    count(match (source.allows(&request), target.allows(&request)) {
+                        (true, true) => "allowed in both",
+                        (false, false) => "denied in both",
+                        _ => named_cause(&plan, [source, target], &request)
+                            .unwrap_or_else(|| panic!("{request:?} differs in {target:?}: {plan}")),
+                    });
+                }
+            }
+            assert_eq!(sync(&mut replicas, 0, options)["changes"], json!([]));
+            if plan["changes"] != json!([])
+                && plan["skipped"] == json!([])
+                && plan["region_dependent"] == json!({})
+            {
+                assert!(
+                    (1..replicas.len()).all(|to| is_same(&replicas, 0, to)),
+                    "not aligned by {plan}"
+                );
+                count("aligned");
+            }
+        },
+    );
+}
+
+#[test]
+fn the_verdict_of_diff_does_not_depend_on_the_reference_region() {
+    check(
+        2,
+        (generate::replicas(), any::<bool>()),
+        |(mut replicas, is_synced), count| {
+            if is_synced {
+                sync(&mut replicas, 0, DEFAULT);
+            }
+            assert_eq!(is_same(&replicas, 0, 1), is_same(&replicas, 1, 0));
+            let all = || 0..replicas.len();
+            let verdict = |from| all().all(|to| to == from || is_same(&replicas, from, to));
+            assert!(all().all(|from| verdict(from) == verdict(0)));
+            count(if verdict(0) { "same" } else { "different" });
+        },
+    );
+}
+
+#[test]
+fn a_sync_for_a_timer_never_widens_access() {
+    check(
+        1,
+        (generate::replicas(), any::<bool>()),
+        |(before, prune), count| {
+            let mut after = before.clone();
+            sync(
+                &mut after,
+                0,
+                PlanOptions {
+                    prune,
+                    may_widen: false,
+                },
+            );
+            for (before, after) in before.iter().zip(&after) {
+                for request in all_requests().filter(|it| before.allows(it) != after.allows(it)) {
+                    assert!(
+                        before.allows(&request),
+                        "{request:?} is now allowed in {after:?}"
+                    );
+                    count("narrowed");
+                }
+            }
+        },
+    );
+}
+
+#[test]
+fn a_revoked_grant_is_withdrawn_and_never_comes_back() {
+    let syncs = || vec(0..3_usize, 0..4);
+    check(
+        1,
+        (vec(generate::grant(), 1..3), syncs(), syncs()),
+        |(grants, earlier, later), count| {
+            let mut replicas = empty_replicas();
+            grants
+                .iter()
+                .for_each(|grant| replicas[0].apply("CreateGrant", grant));
+            let unrelated = json!({"GranteePrincipal": ROLES[0], "Operations": ["Sign"]});
+            replicas[1].apply("CreateGrant", &unrelated);
+            let is_granted =
+                |replica: &Replica| all_requests().any(|request| replica.allows(&request));
+            // The third Region gets only copies of copies, unless a later sync is from the first.
+            sync(&mut replicas[..2], 0, DEFAULT);
+            earlier
+                .iter()
+                .for_each(|from| _ = sync(&mut replicas, *from, DEFAULT));
+            replicas[0].grants.clear();
+            for from in later {
+                sync(&mut replicas, from, DEFAULT);
+                assert!(!is_granted(&replicas[0]));
+                assert!((0..3).all(|to| to == from || !is_granted(&replicas[to])));
+            }
+            if is_granted(&replicas[2]) {
+                count("withdrawn");
+            }
+            sync(
+                &mut replicas,
+                0,
+                PlanOptions {
+                    may_widen: false,
+                    ..DEFAULT
+                },
+            );
+            assert!(!replicas.iter().any(is_granted));
+            assert_eq!(replicas[1].grants[0]["Operations"], unrelated["Operations"]);
+        },
+    );
+}
+
+#[test]
+fn a_sync_for_a_timer_copies_a_narrowed_grant() {
+    let mut replicas = empty_replicas();
+    for (operations, may_widen) in [
+        (json!(["Decrypt", "Encrypt"]), true),
+        (json!(["Encrypt"]), false),
+    ] {
+        replicas[0].grants.clear();
+        replicas[0].apply(
+            "CreateGrant",
+            &json!({"GranteePrincipal": ROLES[0], "Operations": operations}),
+        );
+        sync(
+            &mut replicas,
+            0,
+            PlanOptions {
+                may_widen,
+                ..DEFAULT
+            },
+        );
+        assert!(is_same(&replicas, 0, 1));
+    }
+}
+
+#[test]
+fn a_stored_copy_is_withdrawn_only_with_proof() {
+    let mut replicas = empty_replicas();
+    for operation in ["Decrypt", "Encrypt"] {
+        let grant = json!({
+            "Name": "jobs:meridian-sync:us-east-1:be193938ed97e5c7",
+            "GranteePrincipal": SERVICE.replace('@', REGIONS[1]),
+            "Operations": [operation],
+        });
+        replicas[1].apply("CreateGrant", &grant);
+    }
+    let mut unreadable = settings(&replicas);
+    unreadable.insert(REGIONS[0].to_owned(), Err("down".to_owned()));
+    let comparison = KeyComparison::new("mrk-1", REGIONS[2], &unreadable).unwrap();
+    assert_eq!(
+        json!(SyncPlan::new(comparison, DEFAULT))["changes"],
+        json!([])
+    );
+    // The digest is that of the first grant.
+    let second = replicas[1].grants[1].clone();
+    sync(&mut replicas, 2, DEFAULT);
+    assert_eq!(replicas[1].grants, [second]);
+}
+
+/// Runs a property, which must meet `outcomes` different outcomes.
+fn check<S: Strategy>(
+    outcomes: usize,
+    cases: S,
+    property: impl Fn(S::Value, &dyn Fn(&'static str)),
+) {
+    let counts = RefCell::new(BTreeMap::<_, usize>::new());
+    let config = ProptestConfig {
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    };
+    let result = TestRunner::new(config).run(&cases, |case| {
+        property(case, &|outcome| {
+            *counts.borrow_mut().entry(outcome).or_default() += 1
+        });
+        Ok(())
+    });
+    result.unwrap();
+    println!("{counts:?}");
+    assert_eq!(counts.borrow().len(), outcomes, "an outcome never occurred");
+}
+
+/// Looks for an entry of the plan that concerns this very request.
+fn named_cause(plan: &Value, pair: [&Replica; 2], request: &Request) -> Option<&'static str> {
+    let [source, target] = pair;
+    let applies = |statement| pair.iter().any(|it| it.applies(statement, request));
+    let mut statements = plan["region_dependent"][target.region]
+        .as_array()
+        .into_iter()
+        .flatten();
+    if statements.any(applies) {
+        return Some("named statement");
+    }
+    let mut skipped = plan["skipped"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|it| it["region"] == target.region);
+    let is_named = skipped.any(|it| match it["difference"]["kind"].as_str().unwrap() {
+        "extra_grant" => target.grants(&it["difference"]["terms"], request),
+        "extra_tag" => {
+            Replica {
+                tag: None,
+                ..target.clone()
+            }
+            .allows(request)
+                != target.allows(request)
+                && source.tag.is_none()
+        }
+        _ => false,
+    });
+    is_named.then_some("named grant or tag")
+}
+
+fn empty_replicas() -> [Replica; 3] {
+    REGIONS.map(|region| Replica {
+        region,
+        statements: Vec::new(),
+        grants: Vec::new(),
+        tag: None,
+    })
+}
+
+fn settings(replicas: &[Replica]) -> SettingsByRegion {
+    let read = |replica: &Replica| {
+        let settings = json!({
+            "key": {"Arn": KEY.replace('@', replica.region), "Region": replica.region},
+            "state": "Enabled",
+            "policy": {"Version": "2012-10-17", "Statement": replica.statements},
+            "tags": BTreeMap::from_iter(replica.tag.iter().map(|value| ("table", value))),
+            "grants": replica.grants,
+            "aliases": {},
+        });
+        (
+            replica.region.to_owned(),
+            Ok(serde_json::from_value(settings).unwrap()),
+        )
+    };
+    replicas.iter().map(read).collect()
+}
+
+fn compare(replicas: &[Replica], from: usize) -> KeyComparison {
+    KeyComparison::new("mrk-1", REGIONS[from], &settings(replicas)).unwrap()
+}
+
+fn is_same(replicas: &[Replica], from: usize, to: usize) -> bool {
+    json!(compare(replicas, from))["regions"][REGIONS[to]]["verdict"] == "same"
+}
+
+/// Applies a plan, and returns it as `--json` prints it.
+fn sync(replicas: &mut [Replica], from: usize, options: PlanOptions) -> Value {
+    let plan = json!(SyncPlan::new(compare(replicas, from), options));
+    for change in plan["changes"].as_array().unwrap() {
+        let replica = replicas
+            .iter_mut()
+            .find(|it| change["region"] == it.region)
+            .unwrap();
+        replica.apply(change["operation"].as_str().unwrap(), &change["input"]);
+    }
+    plan
+}
