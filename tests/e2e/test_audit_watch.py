@@ -125,7 +125,7 @@ def test_the_rules_in_the_manual_are_valid(binary, tmp_path):
     example = re.search(r"```json\n(.*?)```", (settings.ROOT / "docs/access/alerts.md").read_text(), re.DOTALL)
     (tmp_path / "rules.json").write_text(example[1])
     result = meridian("audit", "watch", "--rules", tmp_path / "rules.json", "--check", "--json")
-    assert json.loads(result.stdout) == {"rules": ["bulk-decrypt"]}
+    assert json.loads(result.stdout) == {"rules": ["bulk-decrypt"], "warnings": []}
 
 
 def test_a_restart_resumes_from_the_checkpoint(cluster, tmp_path):

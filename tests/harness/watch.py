@@ -60,6 +60,8 @@ class Webhook(http.server.ThreadingHTTPServer):
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.url = f"{'https://localhost' if tls else 'http://127.0.0.1'}:{self.server_port}/hook?token=secret"
         self.status: int | None = 200
+        # The status, headers and body of the next responses.
+        self.script: list[tuple[int, dict[str, str], str]] = []
         self.alerts: list[dict] = []
         self.requests: list[tuple[str, str | None]] = []
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
@@ -80,11 +82,13 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         alert = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        status = self.server.status
+        status, headers, body = self.server.script.pop(0) if self.server.script else (self.server.status, {}, "")
         self.server.requests.append((self.path, self.headers["Authorization"]))
         if status == 200:
             self.server.alerts.append(alert)
         if status:
             self.send_response_only(status)
-            self.send_header("Content-Length", "0")
+            for name, value in {"Content-Length": str(len(body)), **headers}.items():
+                self.send_header(name, value)
             self.end_headers()
+            self.wfile.write(body.encode())

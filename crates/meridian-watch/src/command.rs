@@ -10,7 +10,7 @@ use tokio::{sync::mpsc, time::sleep};
 use crate::{
     Discovery, Error,
     checkpoint::{Checkpoint, CheckpointFile},
-    rules::{self, Rule},
+    rules::{self, Rule, RuleSet},
     sink::{Sink, SinkArgs},
     watcher::Watcher,
 };
@@ -24,6 +24,7 @@ pub const EXAMPLES: &str = "Examples:
   meridian audit watch --print-rules > rules.json        start your own rules from those
   meridian audit watch --rules rules.json --check        validate the file
   meridian audit watch --rules rules.json --webhook https://alerts.example.com/kms
+  meridian audit watch --webhook http://localhost:9093/api/v2/alerts --webhook-format alertmanager
 Runs until interrupted. Alerts are delivered at least once, and in order for each node.";
 
 /// The flags of `audit watch`.
@@ -90,12 +91,19 @@ pub async fn run(
         say!("{}", rules::BUILT_IN.trim_end());
         return Ok(());
     }
-    let rules = rules::load(args.rules.as_deref())?;
+    let RuleSet { rules, warnings } = rules::load(args.rules.as_deref())?;
+    for warning in &warnings {
+        eprintln!("warning: {}", escape_text(warning));
+    }
     if args.check {
         let names: Vec<&str> = rules.iter().map(|rule| rule.name.as_str()).collect();
-        say::answer(args.json, &json!({ "rules": names }), || {
-            say!("The rules are valid: {}.", escape_text(&names.join(", ")));
-        });
+        say::answer(
+            args.json,
+            &json!({ "rules": names, "warnings": warnings }),
+            || {
+                say!("The rules are valid: {}.", escape_text(&names.join(", ")));
+            },
+        );
         return Ok(());
     }
     let mut regions: Vec<_> = args
@@ -108,7 +116,7 @@ pub async fn run(
     }
     let options = WatchOptions {
         rules,
-        sink: Sink::open(&args.sink, environment)?,
+        sink: Sink::open(&args.sink, &args.checkpoint, environment)?,
         regions,
         unreadable_after: Duration::from_millis(args.unreadable_after.as_ms()),
     };

@@ -25,6 +25,10 @@ pub enum Error {
     InvalidHeader { path: PathBuf, line: usize },
     #[error("cannot load the webhook's certificate authorities; check --webhook-ca")]
     WebhookTls(#[source] ClientError),
+    #[error("--webhook-format pagerduty and --routing-key-file must be given together")]
+    RoutingKeyFlag,
+    #[error("`{}` must hold only PagerDuty's integration key, of 32 characters", .0.display())]
+    InvalidRoutingKey(PathBuf),
     #[error("cannot reach the deployment: {0}")]
     Unreachable(String),
     #[error("the deployment has no Region `{0}`; `meridian region status` lists its Regions")]

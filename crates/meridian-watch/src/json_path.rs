@@ -1,12 +1,20 @@
 //! Tracks where a value is in a JSON document, so that an error can give its line and column.
 
+use kms_config::ContentError;
 use serde_json::{Deserializer, Value};
+use std::{iter, rc::Rc};
 
 /// A value, and the member names and array indexes that lead to it.
 #[derive(Clone)]
 pub(crate) struct JsonNode<'a> {
     pub(crate) value: &'a Value,
-    path: Vec<String>,
+    path: Option<Rc<PathStep>>,
+}
+
+/// Siblings share the steps to their parent, so a long name is not copied for each value below it.
+struct PathStep {
+    name: String,
+    parent: Option<Rc<PathStep>>,
 }
 
 /// A value that is valid JSON, but not allowed where it is.
@@ -18,10 +26,7 @@ pub(crate) struct InvalidValue {
 
 impl<'a> JsonNode<'a> {
     pub(crate) fn root(value: &'a Value) -> Self {
-        Self {
-            value,
-            path: Vec::new(),
-        }
+        Self { value, path: None }
     }
 
     /// Returns another value at the same path, such as the document that a string contains.
@@ -33,8 +38,11 @@ impl<'a> JsonNode<'a> {
     }
 
     pub(crate) fn invalid(&self, reason: impl Into<String>) -> InvalidValue {
+        let steps = iter::successors(self.path.as_deref(), |step| step.parent.as_deref());
+        let mut path: Vec<_> = steps.map(|step| step.name.clone()).collect();
+        path.reverse();
         InvalidValue {
-            path: self.path.clone(),
+            path,
             reason: reason.into(),
         }
     }
@@ -89,24 +97,29 @@ impl<'a> JsonNode<'a> {
         }
     }
 
-    fn child(&self, step: String, value: &'a Value) -> Self {
-        let mut child = self.with_value(value);
-        child.path.push(step);
-        child
+    fn child(&self, name: String, value: &'a Value) -> Self {
+        let parent = self.path.clone();
+        Self {
+            value,
+            path: Some(Rc::new(PathStep { name, parent })),
+        }
     }
 }
 
 impl InvalidValue {
-    /// Returns the line and the column of the value in `document`, counted from 1. For a path that
-    /// leads into a string, that is the position of the string.
-    pub(crate) fn position(&self, document: &str) -> (usize, usize) {
+    /// Finds the value in `document`. A path that leads into a string has that string's position.
+    pub(crate) fn locate(&self, document: &str) -> ContentError {
         let mut rest = document.trim_start();
         for step in &self.path {
             rest = find_child(rest, step).unwrap_or(rest);
         }
-        let before = document.strip_suffix(rest).unwrap_or_default();
-        let column = before.chars().rev().take_while(|c| *c != '\n').count();
-        (before.matches('\n').count() + 1, column + 1)
+        let path = format!("/{}", self.path.join("/"));
+        ContentError::new(
+            document,
+            document.len() - rest.len(),
+            Some(&path),
+            &self.reason,
+        )
     }
 }
 

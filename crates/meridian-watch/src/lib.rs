@@ -3,9 +3,12 @@
 
 mod checkpoint;
 mod command;
+mod dead_letters;
 mod envelope;
 mod error;
+mod format;
 mod json_path;
+mod lint;
 mod pattern;
 mod reader;
 mod rules;
@@ -13,6 +16,7 @@ mod sink;
 mod threshold;
 mod topology;
 mod watcher;
+mod webhook;
 
 pub use command::{EXAMPLES, WatchArgs, run};
 pub use error::Error;

@@ -12,15 +12,17 @@ use matcher::Matcher;
 const MAX_COMBINATIONS: usize = 1000;
 /// The limit for the fields of one combination.
 const MAX_FIELDS: usize = 100;
+/// Each condition holds its whole path.
+const MAX_PATH_BYTES: usize = 512;
 
 /// A pattern with every `$or` expanded. It matches if all conditions of one combination hold.
 pub(crate) struct Pattern(Vec<Combination>);
 
-type Combination = Vec<Rc<Condition>>;
+pub(crate) type Combination = Vec<Rc<Condition>>;
 
-struct Condition {
+pub(crate) struct Condition {
     /// Member names joined by dots.
-    field: String,
+    pub(crate) field: String,
     any_of: Vec<Matcher>,
 }
 
@@ -30,6 +32,10 @@ type ArrayTrail<'a> = Vec<(&'a Value, usize)>;
 impl Pattern {
     pub(crate) fn parse(node: &JsonNode<'_>) -> Result<Self, InvalidValue> {
         expand(node, "").map(Self)
+    }
+
+    pub(crate) fn combinations(&self) -> &[Combination] {
+        &self.0
     }
 
     pub(crate) fn matches(&self, event: &Value) -> bool {
@@ -56,6 +62,11 @@ fn expand(object: &JsonNode<'_>, prefix: &str) -> Result<Vec<Combination>, Inval
     let mut combinations = vec![Combination::new()];
     for (name, node) in object.members()? {
         let field = format!("{prefix}{name}");
+        if field.len() > MAX_PATH_BYTES {
+            return Err(node.invalid(format!(
+                "a field's path has more than {MAX_PATH_BYTES} bytes"
+            )));
+        }
         let choices = match node.value {
             _ if name == "$or" => expand_or(&node, prefix)?,
             Value::Object(_) => expand(&node, &format!("{field}."))?,
@@ -108,9 +119,13 @@ fn check_combinations(node: &JsonNode<'_>, count: usize) -> Result<(), InvalidVa
 }
 
 impl Condition {
+    /// Tests a leaf of an event; `None` stands for a field that is absent.
+    pub(crate) fn accepts(&self, value: Option<&Value>) -> bool {
+        self.any_of.iter().any(|matcher| matcher.matches(value))
+    }
+
     /// Returns where the condition holds, or `None` if it holds nowhere.
     fn find_matches<'a>(&self, event: &'a Value) -> Option<Vec<ArrayTrail<'a>>> {
-        let holds = |value| self.any_of.iter().any(|matcher| matcher.matches(value));
         let mut trails = Vec::new();
         let mut is_present = false;
         visit_leaves(
@@ -119,12 +134,12 @@ impl Condition {
             &mut Vec::new(),
             &mut |value, trail| {
                 is_present = true;
-                if holds(Some(value)) {
+                if self.accepts(Some(value)) {
                     trails.push(trail.clone());
                 }
             },
         );
-        if !is_present && holds(None) {
+        if !is_present && self.accepts(None) {
             trails.push(ArrayTrail::new());
         }
         (!trails.is_empty()).then_some(trails)

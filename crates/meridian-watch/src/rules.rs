@@ -1,6 +1,7 @@
 //! The rules file: one event pattern, or a list in the format of `aws events list-rules`.
 
-use kms_os::{error::io_error, file::read_text_file, table::escape_text};
+use kms_config::{ContentError, parse_json};
+use kms_os::{error::io_error, file::read_text_file};
 use serde_json::Value;
 use std::{collections::BTreeSet, path::Path};
 
@@ -8,14 +9,17 @@ use crate::{
     Error,
     envelope::check_field,
     json_path::{InvalidValue, JsonNode},
+    lint,
     pattern::Pattern,
     threshold::Threshold,
 };
 
 pub(crate) const BUILT_IN: &str = include_str!("../rules.json");
 const MAX_RULES: usize = 300;
+/// The limit for the fields of all rules, with each `$or` expanded.
+const MAX_TOTAL_FIELDS: usize = 200_000;
 /// The fields from `Description` on have no effect. They are accepted because AWS exports them.
-const RULE_FIELDS: [&str; 10] = [
+const RULE_FIELDS: [&str; 11] = [
     "Name",
     "EventPattern",
     "Threshold",
@@ -26,6 +30,7 @@ const RULE_FIELDS: [&str; 10] = [
     "RoleArn",
     "ManagedBy",
     "CreatedBy",
+    "ScheduleExpression",
 ];
 
 pub(crate) struct Rule {
@@ -34,34 +39,45 @@ pub(crate) struct Rule {
     pub(crate) threshold: Option<Threshold>,
 }
 
+#[derive(Default)]
+pub(crate) struct RuleSet {
+    pub(crate) rules: Vec<Rule>,
+    /// About rules that are valid, but will not do what their author expects.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl RuleSet {
+    fn add(&mut self, rule: Rule) {
+        self.warnings.extend(lint::warnings(&rule));
+        self.rules.push(rule);
+    }
+}
+
 /// Returns the enabled rules of a file, or the built-in rules.
-pub(crate) fn load(path: Option<&Path>) -> Result<Vec<Rule>, Error> {
+pub(crate) fn load(path: Option<&Path>) -> Result<RuleSet, Error> {
     match path {
         Some(path) => parse(path, &read_text_file(path).map_err(io_error("read", path))?),
         None => parse(Path::new("rules.json"), BUILT_IN),
     }
 }
 
-fn parse(path: &Path, text: &str) -> Result<Vec<Rule>, Error> {
-    let error = |(line, column), message: String| Error::InvalidRules {
+fn parse(path: &Path, text: &str) -> Result<RuleSet, Error> {
+    let in_file = |error: ContentError| Error::InvalidRules {
         path: path.to_owned(),
-        line,
-        column,
-        message: escape_text(&message),
+        line: error.line,
+        column: error.column,
+        message: match error.setting {
+            Some(setting) => format!("{setting}: {}", error.reason),
+            None => error.reason,
+        },
     };
-    let document: Value = serde_json::from_str(text).map_err(|cause| {
-        error(
-            (cause.line(), cause.column()),
-            format!("invalid JSON: {cause}"),
-        )
-    })?;
-    parse_document(&JsonNode::root(&document), path).map_err(|invalid| {
-        let message = format!("/{}: {}", invalid.path.join("/"), invalid.reason);
-        error(invalid.position(text), message)
-    })
+    let document: Value = parse_json(text).map_err(in_file)?;
+    parse_document(&JsonNode::root(&document), path)
+        .map_err(|invalid| in_file(invalid.locate(text)))
 }
 
-fn parse_document(root: &JsonNode<'_>, path: &Path) -> Result<Vec<Rule>, InvalidValue> {
+fn parse_document(root: &JsonNode<'_>, path: &Path) -> Result<RuleSet, InvalidValue> {
+    let mut set = RuleSet::default();
     let nodes = if let Some(list) = root.get("Rules") {
         root.check_members(&["Rules"])?;
         list.items()?
@@ -70,7 +86,7 @@ fn parse_document(root: &JsonNode<'_>, path: &Path) -> Result<Vec<Rule>, Invalid
     } else if root.get("EventPattern").is_some() {
         vec![root.clone()]
     } else {
-        return Ok(vec![Rule {
+        set.add(Rule {
             name: path
                 .file_stem()
                 .unwrap_or_default()
@@ -78,18 +94,26 @@ fn parse_document(root: &JsonNode<'_>, path: &Path) -> Result<Vec<Rule>, Invalid
                 .into_owned(),
             pattern: parse_pattern(root)?,
             threshold: None,
-        }]);
+        });
+        return Ok(set);
     };
     if let Some(excess) = nodes.get(MAX_RULES) {
         return Err(excess.invalid(format!("a file can have at most {MAX_RULES} rules")));
     }
     let mut names = BTreeSet::new();
-    let mut rules = Vec::new();
+    let mut fields = 0;
     for node in &nodes {
         node.check_members(&RULE_FIELDS)?;
         let name = node.require("Name")?;
         if !names.insert(name.text()?) {
             return Err(name.invalid("another rule has this name"));
+        }
+        if node.get("ScheduleExpression").is_some() {
+            set.warnings
+                .push(format!("rule `{}`: its schedule is ignored", name.text()?));
+            if node.get("EventPattern").is_none() {
+                continue;
+            }
         }
         let rule = Rule {
             name: name.text()?.to_owned(),
@@ -100,13 +124,24 @@ fn parse_document(root: &JsonNode<'_>, path: &Path) -> Result<Vec<Rule>, Invalid
                 .map(Threshold::parse)
                 .transpose()?,
         };
+        fields += rule
+            .pattern
+            .combinations()
+            .iter()
+            .map(Vec::len)
+            .sum::<usize>();
+        if fields > MAX_TOTAL_FIELDS {
+            return Err(node.invalid(format!(
+                "the rules expand to more than {MAX_TOTAL_FIELDS} fields; use fewer `$or`"
+            )));
+        }
         if node.get("State").as_ref().map_or(Ok(true), is_enabled)? {
-            rules.push(rule);
+            set.add(rule);
         }
     }
-    match rules.is_empty() {
-        true => Err(root.invalid("every rule is disabled")),
-        false => Ok(rules),
+    match set.rules.is_empty() {
+        true => Err(root.invalid("every rule is disabled or has only a schedule")),
+        false => Ok(set),
     }
 }
 
@@ -121,8 +156,8 @@ fn is_enabled(state: &JsonNode<'_>) -> Result<bool, InvalidValue> {
 fn parse_pattern(node: &JsonNode<'_>) -> Result<Pattern, InvalidValue> {
     // The EventBridge API returns a pattern as a string that contains JSON.
     if let Value::String(text) = node.value {
-        let pattern = serde_json::from_str(text)
-            .map_err(|error| node.invalid(format!("invalid JSON in this string: {error}")))?;
+        let pattern =
+            parse_json(text).map_err(|error| node.invalid(format!("in this string, {error}")))?;
         return parse_pattern(&node.with_value(&pattern));
     }
     check_top_level(node)?;
@@ -194,12 +229,58 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_that_cannot_match_gets_a_warning() {
+        let warnings = |text| parse(Path::new("f"), text).unwrap().warnings.join("; ");
+        for (text, expected) in [
+            (
+                r#"{"meridian": {"calller": ["a"]}}"#,
+                "the field `meridian.calller`",
+            ),
+            (r#"{"meridian.rules": ["a"]}"#, "it cannot match"),
+            (
+                r#"{"detail.errorcode": [{"exists": false}]}"#,
+                "no event has the field",
+            ),
+            (r#"{"source": ["aws.ec2"]}"#, "value in `source`"),
+            (
+                r#"{"detail-type": ["KMS Key Rotation"]}"#,
+                "value in `detail-type`",
+            ),
+            (
+                r#"{"source": ["aws.kms"], "detail.eventName": ["decrypt"]}"#,
+                "eventName",
+            ),
+            (
+                r#"{"detail-type": ["KMS CMK Deletion"], "detail.eventName": ["a"]}"#,
+                "eventName",
+            ),
+            (
+                r#"{"$or": [{"id": ["a"]}, {"source": ["kms"]}]}"#,
+                "a branch",
+            ),
+        ] {
+            assert!(
+                warnings(text).contains(expected),
+                "{text}: {}",
+                warnings(text)
+            );
+        }
+        assert_eq!(warnings(BUILT_IN), "");
+        assert_eq!(
+            warnings(r#"{"detail-type": [{"prefix": "KMS"}], "resources": ["a"]}"#),
+            ""
+        );
+    }
+
+    #[test]
     fn an_export_from_aws_loads_without_its_disabled_rules() {
         let text = r#"{"Rules": [
             {"Name": "a", "Arn": "x", "State": "DISABLED", "EventPattern": "{\"id\": [1]}"},
+            {"Name": "nightly", "State": "ENABLED", "ScheduleExpression": "rate(1 day)"},
             {"Name": "b", "Arn": "y", "State": "ENABLED", "EventPattern": "{\"id\": [2]}"}
         ]}"#;
-        let rules = parse(Path::new("f"), text).unwrap();
+        let RuleSet { rules, warnings } = parse(Path::new("f"), text).unwrap();
+        assert_eq!(warnings, ["rule `nightly`: its schedule is ignored"]);
         assert_eq!(rules.len(), 1);
         assert!(rules[0].pattern.matches(&serde_json::json!({"id": 2})));
     }

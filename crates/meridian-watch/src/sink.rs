@@ -1,27 +1,19 @@
 //! Delivers alerts to standard output or to a webhook.
 
-use bytes::Bytes;
-use clap::Args;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, header};
-use http_body_util::Full;
-use kms_audit::escape_json;
-use kms_client::{AwsEnvironment, Endpoint, read_text};
-use kms_os::{file::read_secret, span::Span};
+use clap::{Args, ValueEnum};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use kms_client::{AwsEnvironment, Endpoint};
+use kms_os::{file::read_secret, span::Span, system::now};
 use serde_json::Value;
 use std::{
-    io,
     path::{Path, PathBuf},
     time::Duration,
 };
-use tokio::{
-    io::AsyncWriteExt,
-    time::{sleep, timeout},
-};
+use tokio::io::AsyncWriteExt;
 
-use crate::Error;
+use crate::{Error, dead_letters, format::AlertFormat, webhook::Webhook};
 
-const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(200);
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(10);
+const ROUTING_KEY_BYTES: usize = 32;
 const PROXY_VARIABLES: [&str; 6] = [
     "http_proxy",
     "https_proxy",
@@ -50,6 +42,31 @@ pub(crate) struct SinkArgs {
     /// Send an alert again if the webhook has not responded within this time.
     #[arg(long, value_name = "SPAN", default_value = "30s", requires = "webhook")]
     webhook_timeout: Span,
+    /// The kind of receiver behind the webhook.
+    #[arg(
+        long,
+        value_name = "FORMAT",
+        default_value = "eventbridge",
+        ignore_case = true,
+        requires = "webhook"
+    )]
+    webhook_format: FormatName,
+    /// A private file with the integration key for --webhook-format pagerduty.
+    #[arg(long, value_name = "FILE", requires = "webhook")]
+    routing_key_file: Option<PathBuf>,
+    /// Append alerts that the webhook refuses for good to this file [default: the checkpoint's
+    /// name, followed by .dead-letters].
+    #[arg(long, value_name = "FILE", requires = "webhook")]
+    dead_letters: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+#[value(rename_all = "lower")]
+enum FormatName {
+    EventBridge,
+    Alertmanager,
+    Slack,
+    PagerDuty,
 }
 
 pub(crate) enum Sink {
@@ -57,14 +74,12 @@ pub(crate) enum Sink {
     Webhook(Box<Webhook>),
 }
 
-pub(crate) struct Webhook {
-    endpoint: Endpoint,
-    headers: HeaderMap,
-    timeout: Duration,
-}
-
 impl Sink {
-    pub(crate) fn open(args: &SinkArgs, environment: &AwsEnvironment) -> Result<Self, Error> {
+    pub(crate) fn open(
+        args: &SinkArgs,
+        checkpoint: &Path,
+        environment: &AwsEnvironment,
+    ) -> Result<Self, Error> {
         let Some(url) = &args.webhook else {
             return Ok(Self::Stdout);
         };
@@ -86,7 +101,16 @@ impl Sink {
             .as_deref()
             .map(read_headers)
             .transpose()?;
+        // A wrong path is reported now, and not with the first refusal.
+        args.dead_letters
+            .as_deref()
+            .map(dead_letters::open)
+            .transpose()?;
+        let beside_checkpoint = checkpoint.with_added_extension("dead-letters");
         Ok(Self::Webhook(Box::new(Webhook {
+            unannounced: 0.into(),
+            format: alert_format(args)?,
+            dead_letters: args.dead_letters.clone().unwrap_or(beside_checkpoint),
             endpoint: Endpoint::parse(url, &environment).map_err(Error::WebhookTls)?,
             headers: headers.unwrap_or_default(),
             timeout: Duration::from_millis(args.webhook_timeout.as_ms()),
@@ -95,9 +119,9 @@ impl Sink {
 
     /// Returns when the alert has been written or accepted, however long that takes.
     pub(crate) async fn deliver(&self, alert: &Value) -> Result<(), Error> {
-        let line = escape_json(&format!("{alert}\n"));
         match self {
             Self::Stdout => {
+                let line = AlertFormat::EventBridge.body(alert, now());
                 let mut out = tokio::io::stdout();
                 out.write_all(line.as_bytes())
                     .await
@@ -105,43 +129,25 @@ impl Sink {
                 out.flush().await.map_err(Error::Output)
             }
             Self::Webhook(webhook) => {
-                webhook.post_until_accepted(line.into()).await;
+                webhook.deliver(alert).await;
                 Ok(())
             }
         }
     }
 }
 
-impl Webhook {
-    async fn post_until_accepted(&self, body: Bytes) {
-        // This shows the scheme and the host, but not the path.
-        let host = &self.endpoint;
-        let mut pause = FIRST_RETRY_PAUSE;
-        while let Err(error) = self.post(body.clone()).await {
-            eprintln!("The webhook at {host} failed: {error}. Retrying in {pause:?}.");
-            sleep(pause).await;
-            pause = (pause * 2).min(MAX_RETRY_PAUSE);
-        }
-        if pause > FIRST_RETRY_PAUSE {
-            eprintln!("The webhook at {host} accepts alerts again.");
-        }
-    }
-
-    async fn post(&self, body: Bytes) -> io::Result<()> {
-        let mut request = Request::post(self.endpoint.path())
-            .header(header::CONTENT_TYPE, "application/json")
-            .header(header::USER_AGENT, "meridian-audit-watch")
-            .body(Full::new(body))
-            .map_err(io::Error::other)?;
-        request.headers_mut().extend(self.headers.clone());
-        let response = timeout(self.timeout, self.endpoint.exchange(request)).await??;
-        let status = response.status();
-        // Only the status counts. The body is read so that the connection can be reused.
-        let _ = timeout(self.timeout, read_text(response)).await;
-        match status.is_success() {
-            true => Ok(()),
-            false => Err(io::Error::other(format!("HTTP {status}"))),
-        }
+fn alert_format(args: &SinkArgs) -> Result<AlertFormat, Error> {
+    match (args.webhook_format, &args.routing_key_file) {
+        (FormatName::EventBridge, None) => Ok(AlertFormat::EventBridge),
+        (FormatName::Alertmanager, None) => Ok(AlertFormat::Alertmanager),
+        (FormatName::Slack, None) => Ok(AlertFormat::Slack),
+        (FormatName::PagerDuty, Some(path)) => match read_secret(path)?.trim() {
+            key if key.len() == ROUTING_KEY_BYTES => Ok(AlertFormat::PagerDuty {
+                routing_key: key.to_owned(),
+            }),
+            _ => Err(Error::InvalidRoutingKey(path.clone())),
+        },
+        (FormatName::PagerDuty, None) | (_, Some(_)) => Err(Error::RoutingKeyFlag),
     }
 }
 

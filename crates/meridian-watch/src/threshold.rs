@@ -22,7 +22,7 @@ const EXTRA_MATCHES: usize = 100;
 pub(crate) struct Threshold {
     count: usize,
     within_s: u64,
-    group_by: Vec<String>,
+    pub(crate) group_by: Vec<String>,
 }
 
 /// The recent matches of one group of one rule.

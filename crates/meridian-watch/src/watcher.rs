@@ -21,7 +21,7 @@ use crate::{
     Discovery, Error,
     checkpoint::{Checkpoint, CheckpointFile},
     command::WatchOptions,
-    envelope::{StatusAlert, add_rule_names, record_event},
+    envelope::{StatusAlert, add_rule_names, kms_event, record_event},
     reader::{LogReader, LogSource, ReadFailure},
 };
 
@@ -288,21 +288,26 @@ impl Watcher {
     }
 
     async fn apply_rules(&mut self, source: &LogSource, entry: &FeedEntry) -> Result<(), Error> {
-        let Ok(mut event) = record_event(entry, source.writer()) else {
+        let Ok(event) = record_event(entry, source.writer()) else {
             let gap = StatusAlert::Gap(FeedGap::DamagedRecords);
             return self.alert(&source.region, Some(source.writer()), gap).await;
         };
-        let mut names = Vec::new();
+        let of_kms = kms_event(&event);
+        let mut events: Vec<_> = [event]
+            .into_iter()
+            .chain(of_kms)
+            .map(|it| (it, Vec::new()))
+            .collect();
         let mut counters = Vec::new();
-        for rule in self
-            .options
-            .rules
-            .iter()
-            .filter(|rule| rule.pattern.matches(&event))
-        {
+        for rule in &self.options.rules {
+            // A rule alerts once for a record, even if it also matches the event of KMS.
+            let Some((event, names)) = events.iter_mut().find(|(it, _)| rule.pattern.matches(it))
+            else {
+                continue;
+            };
             let mut alerts = true;
             if let Some(threshold) = &rule.threshold {
-                let id = threshold.counter_id(&rule.name, &event);
+                let id = threshold.counter_id(&rule.name, event);
                 let mut counter = self.checkpoint.counters.get(&id);
                 alerts = threshold.count(&mut counter, entry.cursor.time_s);
                 counters.push((id, counter));
@@ -311,7 +316,7 @@ impl Watcher {
                 names.push(rule.name.as_str());
             }
         }
-        if !names.is_empty() {
+        for (mut event, names) in events.into_iter().filter(|(_, names)| !names.is_empty()) {
             add_rule_names(&mut event, &names);
             self.options.sink.deliver(&event).await?;
         }
