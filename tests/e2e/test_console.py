@@ -16,6 +16,7 @@ from harness.clients import gateway, multi_region_key, refused, wait_primary
 from harness.cluster import Cluster, wait_until
 from harness.fixtures import serve
 from harness.identities import iam, keys_of, kms, policy
+from harness.key_stop import confirmed
 
 FIRST, SECOND, THIRD = settings.REGIONS
 MOST_BYTES = 100_000
@@ -76,6 +77,14 @@ def test_idle_connections_do_not_block_the_console(own, sent):
                 # The connection is idle only once its request has been served.
                 assert connection.recv(4096).startswith(b"HTTP/1.1 404")
         assert ask(console, "/", Cookie=known)[0] == 200
+
+
+def test_a_stopped_key_is_not_shown_as_enabled(own):
+    console, key = own.status()["console"], kms(own).create_key()["KeyMetadata"]["KeyId"]
+    confirmed(own, "stop", key)
+    for path in (f"/keys/{key}", "/keys"):
+        wait_until(lambda at=path: b">stopped<" in ask(console, at, Cookie=cookie(console))[2], f"a stop in {path}")
+    confirmed(own, "resume", key)
 
 
 def test_what_the_console_may_not_read_is_not_shown_as_absent(own):

@@ -1,8 +1,12 @@
 """`meridian key stop`, `resume`, `bound` and `status`."""
 
+import concurrent.futures
+import json
 import pathlib
 import time
+import urllib.request
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -67,6 +71,52 @@ def test_a_stop_overlays_the_state_in_every_region_and_is_audited(regions: Clust
     wait_until(lambda: recorded() >= {(region, name) for region in (HOME, FAR) for name in names}, "audit records")
 
 
+def shown_by_tools(cluster: Cluster, region: str, key: str) -> str:
+    """Returns the key's effective state, after checking that the tools agree on it."""
+
+    def output(*words: object) -> Any:
+        return json.loads(meridian(*words, "--json", env=cluster.env(), check=False).stdout)
+
+    access = ("--in", region, "--data-dir", cluster.data_dir)
+    state: str = {it["key_id"]: it["effective_state"] for it in output("key", "list", *access)["keys"]}[key]
+    assert output("key", "diff", key, "--from", region)["keys"][0]["state"] == state
+    stopped = [it["key_id"] for it in output("key", "list", "--stopped", *access)["keys"]]
+    status = output("status", *access)["regions"][region]
+    assert (key in stopped) == (key in str(status["warnings"])) == (state == "Stopped")
+    assert status["stopped_keys"] == len(stopped)
+    with urllib.request.urlopen(f"{cluster.api(region, 1)}/metrics", timeout=30) as response:
+        metrics = response.read().decode().splitlines()
+    assert f"meridian_keys_stopped {len(stopped)}" in metrics
+    if state == "LeaseExpired":
+        assert "lack of a lease" in str(status["alarms"]) and "meridian_keys_lease_expired 1" in metrics
+    return state
+
+
+def test_every_tool_shows_a_stop_and_a_repeated_command_says_so(regions: Cluster) -> None:
+    key = multi_region_key(regions, HOME, FAR)
+    for command, state, remark in (("stop", "Stopped", "already stopped"), ("resume", "Enabled", "was not stopped")):
+        assert [confirmed(regions, command, key)["changed"] for _ in range(2)] == [True, False]
+        assert remark in meridian("key", command, key, "--data-dir", regions.data_dir).stdout
+        assert shown_by_tools(regions, FAR, key) == state
+
+
+def test_an_alias_of_another_key_in_a_late_region_is_not_confirmed(regions: Cluster) -> None:
+    keys = {region: gateway(regions, region).create_key()["KeyMetadata"]["KeyId"] for region in (HOME, FAR)}
+    for region, key in keys.items():
+        gateway(regions, region).create_alias(AliasName="alias/late", TargetKeyId=key)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        regions.local("pause", FAR)
+        try:
+            stop = pool.submit(key_command, "stop", "alias/late", "--data-dir", regions.data_dir, "--timeout", "60s")
+            wait_response(regions, HOME, keys[HOME], DISABLED)
+        finally:
+            regions.local("resume", FAR)
+    assert not stop.result()["confirmed"] and keys[FAR] in stop.result()["regions"][FAR]["error"]
+    only_home = regions.operator_access(admin_addresses(regions, HOME)[0])
+    assert "nothing was changed" in meridian("key", "resume", "alias/late", *only_home, check=False).stderr
+    assert [try_key(gateway(regions, region), "alias/late") for region in keys] == [DISABLED, SERVED]
+
+
 def test_one_address_is_enough_and_a_new_replica_is_stopped(regions: Cluster) -> None:
     home, far = gateway(regions, HOME), gateway(regions, FAR)
     key = home.create_key(MultiRegion=True, KeyUsage="SIGN_VERIFY", KeySpec="ECC_NIST_P256")["KeyMetadata"]["KeyId"]
@@ -92,6 +142,7 @@ def test_a_partitioned_region_stops_by_its_bound_or_on_contact(regions: Cluster,
         deadline_ms = wait_until(lambda: key_command("stop", bounded, *access)["deadline_ms"], "a majority confirms")
         time.sleep(max(0, deadline_ms / 1000 - time.time()))
         assert (try_key(far, bounded), try_key(far, long)) == (UNAVAILABLE, SERVED)
+        assert shown_by_tools(regions, FAR, bounded) == "LeaseExpired"
         report = key_command("stop", plain, *access)
         assert (report["regions"][FAR]["status"], report["deadline_ms"]) == ("not confirmed", None)
         regions.kill(FAR)

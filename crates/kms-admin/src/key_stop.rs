@@ -2,6 +2,7 @@
 //!
 //! Orders are signed here and sent to all Regions at once. One Region is enough to pass them on.
 
+mod alias;
 mod region;
 mod report;
 
@@ -50,6 +51,9 @@ pub enum KeyStopError {
     /// Aliases are regional.
     #[error("the alias points to different keys in different Regions ({}): name one by its id", list(.0))]
     Ambiguous(Vec<KeyId>),
+    /// Some Regions have the alias for another key, or in several accounts.
+    #[error("the alias is ambiguous or unchecked, so nothing was changed ({}): use the key's id", list(.0))]
+    AmbiguousIn(Vec<String>),
     /// The operator's key supports none of the signature schemes.
     #[error("the key of the operator's certificate cannot sign")]
     CannotSign,
@@ -80,6 +84,8 @@ pub struct KeyControl {
     operator: Operator,
     /// The status from the Region that resolved the key.
     resolved: StopStatus,
+    /// The name of the key, if it is an alias.
+    alias: Option<String>,
     regions: BTreeMap<Region, Vec<String>>,
     timeout: Duration,
 }
@@ -96,14 +102,16 @@ impl KeyControl {
         let mut regions = voters_of(&response);
         for RegionContact { region, nodes } in contacts {
             let region = region.as_ref().unwrap_or(&response.status.region);
-            // The operator's addresses take precedence: links between Regions may be private.
+            // Both are tried: links between Regions may be private, and the operator's list old.
             let known = regions.entry(region.clone()).or_default();
-            known.retain(|node| *region == response.status.region && !nodes.contains(node));
+            // An empty list says that the operator does not reach the Region.
+            known.retain(|node| !nodes.is_empty() && !nodes.contains(node));
             known.extend(nodes.iter().cloned());
         }
         let control = Self {
             operator: operator.clone(),
             resolved: response.status,
+            alias: name.contains("alias/").then(|| name.to_owned()),
             regions,
             timeout,
         };
@@ -116,6 +124,17 @@ impl KeyControl {
     /// Reads the key's restrictions in every Region.
     pub async fn status(&self) -> StopReport {
         self.deliver(&[], &|_| Ok(())).await
+    }
+
+    /// Only a stop is too urgent to wait until every Region has resolved the alias.
+    async fn unambiguous_status(&self) -> Result<StopReport, KeyStopError> {
+        let report = self.status().await;
+        let is_unchecked =
+            |result: &Result<_, _>| result.as_ref().is_err_and(alias::means_unchecked);
+        match report.is_ambiguous || report.regions.values().any(is_unchecked) {
+            true => Err(KeyStopError::AmbiguousIn(report.failures())),
+            false => Ok(report),
+        }
     }
 
     /// Stops the key.
@@ -134,12 +153,19 @@ impl KeyControl {
             |confirmed: &Confirmation| (confirmed.at.as_millis(), confirmed.status.clone());
         let reports: Vec<_> = report.confirmations().map(received).collect();
         report.deadline = stop_deadline_ms(&Sound, &stop, &reports).map(Timestamp::from_millis);
-        Ok(report)
+        let is_earlier = |other: &Restriction| other.is_stop() && *other != stop;
+        let is_first = reports
+            .iter()
+            .any(|(_, status)| !status.restrictions.keys().any(is_earlier));
+        Ok(report.with_change(is_first))
     }
 
     /// Lifts every stop that a reachable Region knows.
     pub async fn resume(&self) -> Result<StopReport, KeyStopError> {
-        let stops = self.status().await.restrictions(Restriction::is_stop);
+        let stops = self
+            .unambiguous_status()
+            .await?
+            .restrictions(Restriction::is_stop);
         let orders = self.sign(stops, RestrictionStage::Lifted)?;
         let is_resumed = |status: &StopStatus| {
             require(
@@ -147,19 +173,19 @@ impl KeyControl {
                 "another stop has arrived meanwhile",
             )
         };
-        Ok(self.deliver(&orders, &is_resumed).await)
+        Ok(self
+            .deliver(&orders, &is_resumed)
+            .await
+            .with_change(!orders.is_empty()))
     }
 
     /// Replaces the key's bound, or removes it.
     pub async fn set_bound(&self, bound: Option<Duration>) -> Result<StopReport, KeyStopError> {
         let bound = bound.map(checked_bound_ms).transpose()?;
-        let before = self.status().await;
+        let before = self.unambiguous_status().await?;
         let mut orders = Vec::new();
         if let Some(bound_ms) = bound {
-            let failures = before.regions.iter().filter_map(|(region, result)| {
-                Some(format!("{region}: {}", result.as_ref().err()?))
-            });
-            let failures: Vec<_> = failures.collect();
+            let failures = before.failures();
             if !failures.is_empty() {
                 return Err(KeyStopError::NeedsAllRegions(failures));
             }
@@ -271,11 +297,17 @@ impl KeyControl {
         }
         // The operator's files may still list a Region that was removed.
         regions.retain(|region, _| voters.contains(region));
-        StopReport {
+        let mut report = StopReport {
             key,
             regions,
             deadline: None,
+            has_changed: None,
+            is_ambiguous: false,
+        };
+        if let Some(alias) = &self.alias {
+            alias::check(&mut report, alias, self.timeout).await;
         }
+        report
     }
 }
 
@@ -329,6 +361,11 @@ async fn resolve(
                     wait_until = wait_until.min(Instant::now() + ALIAS_GRACE);
                 }
                 responses.push(response);
+            }
+            Err(error) if id.is_none() && alias::means_ambiguous(&error) => {
+                return Err(KeyStopError::AmbiguousIn(vec![describe_failure(
+                    contact, &error,
+                )]));
             }
             Err(error) => failures.push(describe_failure(contact, &error)),
         }

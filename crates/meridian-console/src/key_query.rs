@@ -67,7 +67,7 @@ impl<'a> KeyQuery<'a> {
         match self.sort {
             SortColumn::Name => {}
             SortColumn::Status => {
-                found.sort_by_cached_key(|key| metadata(key).map(|it| &it.key_state))
+                found.sort_by_cached_key(|key| metadata(key).map(|it| it.effective_state()))
             }
             SortColumn::Spec => {
                 found.sort_by_cached_key(|key| metadata(key).map(|it| &it.key_spec))

@@ -2,6 +2,7 @@
 //! was last seen with.
 
 use futures::{StreamExt, future::join_all, stream};
+use kms_client::KeyRestriction;
 use kms_types::Region;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -55,6 +56,14 @@ pub(crate) struct Place {
     /// The key has been listed but not yet described, so only its id and ARN are known.
     #[serde(skip)]
     pub(crate) is_loading: bool,
+    #[serde(skip)]
+    pub(crate) restriction: KeyRestriction,
+}
+
+impl Place {
+    pub(crate) fn effective_state(&self) -> &str {
+        self.restriction.effective_state(&self.key_state)
+    }
 }
 
 /// Where a multi-Region key is.
@@ -380,7 +389,10 @@ async fn describe(caller: &Caller, region: &Region, listed: Place) -> Place {
 /// The `KeyMetadata` of an answer.
 pub(crate) fn read_place(answer: &Value) -> Place {
     let metadata = answer.get("KeyMetadata").cloned().unwrap_or_default();
-    serde_json::from_value(metadata).unwrap_or_default()
+    Place {
+        restriction: KeyRestriction::of(answer),
+        ..serde_json::from_value(metadata).unwrap_or_default()
+    }
 }
 
 /// Lists the grants or rotations of a key.

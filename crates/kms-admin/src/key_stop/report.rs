@@ -20,6 +20,11 @@ pub struct StopReport {
     pub regions: BTreeMap<Region, Result<Confirmation, AdminError>>,
     /// After a stop of a bounded key: when even the unconfirmed Regions have stopped.
     pub deadline: Option<Timestamp>,
+    /// Whether a stop or a resume made a difference. `None` after other commands, or if only an
+    /// unconfirmed Region could tell.
+    pub has_changed: Option<bool>,
+    /// The key was named by an alias that stands for another key in some Region.
+    pub is_ambiguous: bool,
 }
 
 /// A Region's confirmation of a command.
@@ -65,6 +70,17 @@ impl StopReport {
     pub(super) fn is_key_unknown(&self) -> bool {
         let lacks_key = |c: &Confirmation| !c.status.has_key && c.status.restrictions.is_empty();
         self.unconfirmed().is_empty() && self.confirmations().all(lacks_key)
+    }
+
+    pub(super) fn with_change(mut self, is_seen: bool) -> Self {
+        self.has_changed = (is_seen || self.unconfirmed().is_empty()).then_some(is_seen);
+        self
+    }
+
+    pub(super) fn failures(&self) -> Vec<String> {
+        let all = self.regions.iter();
+        all.filter_map(|(region, result)| Some(format!("{region}: {}", result.as_ref().err()?)))
+            .collect()
     }
 
     pub(super) fn confirmations(&self) -> impl Iterator<Item = &Confirmation> {

@@ -1,6 +1,9 @@
 //! [KMS:DescribeKey]
 
-use kms_ops::describe_key::{Request, Response};
+use kms_ops::{
+    KeyAccess,
+    describe_key::{Request, Response},
+};
 
 use super::{
     Input,
@@ -17,7 +20,14 @@ pub(super) fn parse(members: &mut Members<'_>) -> Input<Request> {
 }
 
 pub(super) fn render(response: &Response) -> Json {
+    // Absent for other keys, whose response is exactly that of AWS.
+    let restriction = match response.access {
+        KeyAccess::Allowed => None,
+        KeyAccess::Stopped => Some("Stopped"),
+        KeyAccess::LeaseExpired => Some("LeaseExpired"),
+    };
     Answer::default()
         .with("KeyMetadata", key_metadata(&response.key_metadata))
+        .with_some("MeridianRestriction", restriction)
         .done()
 }

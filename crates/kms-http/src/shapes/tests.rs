@@ -816,6 +816,7 @@ fn responses() -> Vec<(&'static str, Response)> {
         (
             "describe_key of an imported key",
             describe_key::Response {
+                access: kms_ops::KeyAccess::Allowed,
                 key_metadata: KeyMetadata {
                     origin: KeyOrigin::External,
                     expiration_model: Some(ExpirationModel::KeyMaterialExpires),

@@ -3,7 +3,7 @@
 //! of an AWS managed key that does not exist yet, it makes that key: `keys/aws_managed.rs`.
 
 use crate::{
-    AuditFacts, Decision, Env, Error, KeyMetadata,
+    AuditFacts, Decision, Env, Error, KeyAccess, KeyMetadata,
     authorization::{authorize::authorize, permission},
     decision::DecisionContext,
     keys::metadata,
@@ -24,6 +24,8 @@ pub struct Request {
 pub struct Response {
     /// The key.
     pub key_metadata: KeyMetadata,
+    /// The effect of stops and bounds, which the key's state does not show.
+    pub access: KeyAccess,
 }
 
 /// Every key state allows it.
@@ -38,6 +40,7 @@ pub(crate) fn decide(
     let key = key.check_state()?;
     let response = Response {
         key_metadata: metadata::of(context.view, key.key(), context.region),
+        access: context.view.key_access(key.key().id),
     };
     Ok(Decision::Answer(response.into()))
 }

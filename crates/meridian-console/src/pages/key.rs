@@ -162,6 +162,7 @@ fn regions(now: &Now, key: &Key) -> Markup {
                                 .places
                                 .get(name)
                                 .map_or("", |place| place.key_state.as_str());
+                            @let shown = key.places.get(name).map_or("", Place::effective_state);
                             @let leads = is_shared && primary == Some(name);
                             tr id={ "in-" (name) } {
                                 td {
@@ -175,7 +176,7 @@ fn regions(now: &Now, key: &Key) -> Markup {
                                 td  .({
                                     if is_lost {
                                         "bad"
-                                    } else if here == "Enabled" {
+                                    } else if shown == "Enabled" {
                                         "ok"
                                     } else {
                                         "warn"
@@ -184,7 +185,7 @@ fn regions(now: &Now, key: &Key) -> Markup {
                                 {
                                     @if is_lost { "unavailable" } @else if here.is_empty() {
                                         "unknown"
-                                    } @else { (state(here)) }
+                                    } @else { (state(shown)) }
                                 }
                                 td.do {
                                     @if here == "Enabled" && !is_lost {

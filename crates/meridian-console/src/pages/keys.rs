@@ -222,7 +222,7 @@ pub(crate) fn dots(key: &Key, now: &Now) -> Markup {
 }
 
 fn is_off(place: Option<&Place>) -> bool {
-    place.is_some_and(|place| !place.is_loading && place.key_state != "Enabled")
+    place.is_some_and(|place| !place.is_loading && place.effective_state() != "Enabled")
 }
 
 /// What it does now, in a few words, and whether somebody should look: `ok`, `warn`, `bad`.
@@ -234,10 +234,10 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
         let region = now.view.region(name.as_str());
         region.is_some_and(|region| Condition::of(region).is_lost())
     };
-    let other = key
+    let others = key
         .places
         .iter()
-        .find(|(_, place)| !["Enabled", ""].contains(&place.key_state.as_str()));
+        .filter(|(_, place)| !["Enabled", ""].contains(&place.effective_state()));
     match (place.key_state.as_str(), &key.primary) {
         _ if !key.members.is_empty() && key.members.iter().all(is_lost) => {
             let names: Vec<&str> = key.members.iter().map(|region| region.as_str()).collect();
@@ -248,16 +248,21 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
             (format!("pending deletion on {date}"), "warn")
         }
         ("PendingReplicaDeletion", _) => ("pending replica deletion".into(), "warn"),
+        _ if key.places.values().all(|it| it.restriction.is_stopped()) => {
+            ("stopped".into(), "warn")
+        }
         _ if place.is_loading => ("loading".into(), "ok"),
         ("", _) => ("details unavailable".into(), "warn"),
         (_, Some(primary)) if is_lost(primary) => {
             (format!("primary Region {primary} is unavailable"), "warn")
         }
-        _ => match other {
-            Some((region, place)) if key.members.len() > 1 => {
-                (format!("{} in {region}", state(&place.key_state)), "warn")
+        _ => match others.clone().next() {
+            Some(_) if key.members.len() > 1 => {
+                let all = others
+                    .map(|(region, it)| format!("{} in {region}", state(it.effective_state())));
+                (all.collect::<Vec<_>>().join(", "), "warn")
             }
-            Some((_, place)) => (state(&place.key_state), "warn"),
+            Some((_, place)) => (state(place.effective_state()), "warn"),
             None => ("enabled".into(), "ok"),
         },
     }
@@ -269,6 +274,7 @@ pub(crate) fn state(state: &str) -> String {
         "PendingDeletion" => "pending deletion".into(),
         "PendingReplicaDeletion" => "pending replica deletion".into(),
         "PendingImport" => "pending import".into(),
+        "LeaseExpired" => "lease expired".into(),
         other => other.to_lowercase(),
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use futures::{StreamExt, future::join_all, stream};
 use kms_audit::{Filter, Term, TermKind};
-use kms_client::{AwsEnvironment, CallError, Client, Credentials, service::KMS};
+use kms_client::{AwsEnvironment, CallError, Client, Credentials, KeyRestriction, service::KMS};
 use kms_os::{
     error::explain,
     say,
@@ -46,6 +46,9 @@ pub struct ListArgs {
     /// The Regions to list [default: all of a local cluster, or else your default AWS Region].
     #[arg(long = "in", value_name = "REGION,...", value_delimiter = ',')]
     regions: Vec<Region>,
+    /// List only the keys that are stopped, and those that could not be read.
+    #[arg(long)]
+    stopped: bool,
     /// The KMS endpoint. Overrides --data-dir, --operator and --admin.
     #[arg(long, value_name = "URL")]
     endpoint_url: Option<String>,
@@ -70,6 +73,8 @@ struct ListedKey {
     aliases: Vec<String>,
     /// `KeyMetadata` of DescribeKey, or null if that failed.
     metadata: Value,
+    effective_state: Option<String>,
+    stopped: Option<bool>,
     error: Option<String>,
 }
 
@@ -102,6 +107,7 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
             Err(error) => errors.push(format!("{}: {}", client.region(), explain(&error))),
         }
     }
+    keys.retain(|key| !args.stopped || key.stopped != Some(false));
     let is_complete = errors.is_empty() && keys.iter().all(|key| key.error.is_none());
     let answer = json!({ "keys": keys, "errors": errors, "complete": is_complete });
     say::answer(args.json, &answer, || print(&keys, &errors));
@@ -197,7 +203,13 @@ async fn list_region(client: &Client) -> Result<Vec<ListedKey>, CallError> {
             .call::<Value>("DescribeKey", &json!({ "KeyId": id }))
             .await;
         let metadata = response.as_ref().ok().and_then(|it| it.get("KeyMetadata"));
+        let restriction = response.as_ref().ok().map(KeyRestriction::of);
+        let state = restriction
+            .as_ref()
+            .zip(metadata.map(|it| text(it, "/KeyState")));
         ListedKey {
+            effective_state: state.map(|(it, state)| it.effective_state(state).to_owned()),
+            stopped: restriction.map(|it| it.is_stopped()),
             region: client.region().to_owned(),
             key_id: id.to_owned(),
             aliases: aliases.get(id).cloned().unwrap_or_default(),
@@ -244,7 +256,7 @@ fn print(keys: &[ListedKey], errors: &[String]) {
         table.row([
             key.region.as_str(),
             &key.key_id,
-            text(&key.metadata, "/KeyState"),
+            key.effective_state.as_deref().unwrap_or("-"),
             text(&key.metadata, "/KeySpec"),
             text(
                 &key.metadata,

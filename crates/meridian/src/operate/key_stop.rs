@@ -127,9 +127,26 @@ pub(super) async fn run(command: &KeyStopCommand) -> Result<(), Failure> {
             to_table(&report, &last_uses).to_string().trim_end()
         ),
     }
+    match (command, report.has_changed) {
+        _ if args.json => {}
+        (Stop(_), Some(false)) => say!("The key was already stopped."),
+        (Resume(_), Some(false)) => say!("The key was not stopped, so nothing was changed."),
+        _ => {}
+    }
     let regions: Vec<Region> = report.unconfirmed().into_iter().cloned().collect();
     let advice = match command {
         _ if regions.is_empty() => return Ok(()),
+        _ if report.is_ambiguous => {
+            "The alias is ambiguous, and the command applied only to the key shown; \
+             name any other by its id"
+        }
+        Resume(_) if report.has_changed.is_none() => {
+            "No reachable Region has a stop, so nothing was changed; repeat the command later"
+        }
+        Stop(_) if args.key.contains("alias/") && regions.len() < report.regions.len() => {
+            "The other Regions pass the order on as soon as they can, but the alias may name \
+             another key there; check with `meridian key status`"
+        }
         Stop(_) | Resume(_) if regions.len() < report.regions.len() => {
             "The other Regions pass the order on as soon as they can; check with `meridian key status`"
         }
@@ -192,6 +209,7 @@ fn to_json(report: &StopReport, last_uses: &LastUses) -> Value {
     json!({
         "key": report.key.to_string(),
         "confirmed": report.unconfirmed().is_empty(),
+        "changed": report.has_changed,
         "deadline_ms": report.deadline.map(Timestamp::as_millis),
         "regions": regions.collect::<Vec<_>>(),
     })
