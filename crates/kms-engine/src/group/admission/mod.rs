@@ -274,14 +274,49 @@ impl Admission {
     }
 
     async fn round(&self) -> Verdict {
+        let verdict = self.ask_nodes(self.others()).await;
+        let mut callers = self.group.history_watch.callers().clone();
+        callers.retain(|_, address| !address.is_empty());
+        let is_undecided = matches!(
+            verdict,
+            Verdict::AllEmpty | Verdict::Waits(Wait::Silent(_) | Wait::Answers { .. })
+        );
+        let is_empty = self.group.core.positions.own().last.is_none();
+        if !is_undecided
+            || !is_empty
+            || callers
+                .keys()
+                .all(|node| self.configured.contains_key(node))
+        {
+            return verdict;
+        }
+        // The members have changed since this node's configuration was written.
+        let callers = callers.into_iter().map(|(node, cluster)| {
+            (
+                node,
+                Peer {
+                    cluster,
+                    ..Peer::default()
+                },
+            )
+        });
+        match self.ask_nodes(callers.chain(self.others()).collect()).await {
+            Verdict::AllEmpty => Verdict::Waits(Wait::Invitation),
+            verdict => verdict,
+        }
+    }
+
+    async fn ask_nodes(&self, others: BTreeMap<NodeId, Peer>) -> Verdict {
         let core = &self.group.core;
         let position = core.positions.own();
-        let others = self.others();
         if core.positions.history_mark().divergence().is_some() {
             return Verdict::Refused(Refusal::Diverged);
         }
-        // An empty node that lists no others either founds a Region or is added to one.
-        let has_region = position.last.is_some() || self.group.history_watch.was_called_by_leader();
+        // An empty node that lists no others either founds a Region or is added to one. It
+        // cannot ask the nodes of an earlier release, which do not send their addresses.
+        let watch = &self.group.history_watch;
+        let has_region = position.last.is_some()
+            || watch.was_called_by_leader() && watch.callers().values().any(String::is_empty);
         if has_region && rules::may_start_unasked(&others) {
             return Verdict::Admitted(NodeIncarnation::default());
         }
@@ -394,7 +429,11 @@ impl Admission {
         let core = &self.group.core;
         let mut members = core.members();
         // Nobody keeps the position of a node that is no member.
-        let incarnation = members.remove(&core.node)?.incarnation;
+        let Peer {
+            incarnation,
+            cluster,
+            ..
+        } = members.remove(&core.node)?;
         let position = core.positions.own().remembered_in(incarnation);
         let fresh = |node: &NodeId| {
             announced
@@ -412,6 +451,7 @@ impl Admission {
                     *node,
                     peer,
                     position,
+                    &cluster,
                     core.elections.extend(ANNOUNCE_TIMEOUT),
                 )
                 .await;
