@@ -120,7 +120,7 @@ pub enum Step {
 struct NoOperators;
 
 impl OrderAuthority for NoOperators {
-    fn read(&self, _: &SignedOrder) -> Option<Order> {
+    fn read(&self, _: &SignedOrder, _: Option<&kms_state::TrustRoot>) -> Option<Order> {
         None
     }
 

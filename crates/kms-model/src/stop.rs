@@ -4,6 +4,7 @@
 //! wait. Polls arrive at once or never, because a late poll only gets a newer reply for an older
 //! lease. To limit the states, only exchanges between the first two are explored.
 
+pub mod deployment;
 pub mod seeded;
 mod site;
 

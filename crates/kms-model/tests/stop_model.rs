@@ -2,7 +2,7 @@
 
 use kms_crypto::Commitment;
 use kms_model::stop::{
-    StopScenario, StopSite, explore, restriction, seeded::Bug, settle, signed_order,
+    StopScenario, StopSite, deployment, explore, restriction, seeded::Bug, settle, signed_order,
 };
 use kms_region::{
     Message, Offer, Order, Want,
@@ -58,10 +58,22 @@ fn every_scenario_keeps_the_invariants() {
 }
 
 #[test]
+fn rule_17_valid_orders_reach_every_region_and_no_others_count() {
+    let max_polls = 1 + usize::from(std::env::var_os("MERIDIAN_TEST_FULL").is_some());
+    let states = deployment::explore(max_polls, None).unwrap();
+    println!("{states} states");
+    assert!(states > 1_000);
+}
+
+#[test]
 fn every_seeded_bug_is_found() {
     for bug in Bug::ALL {
         let (scenario, invariant) = match bug {
             Bug::AcceptUnsignedOrder => (StopScenario::Replay, "K8"),
+            Bug::OperatorReplacesKit => {
+                assert_eq!(deployment::explore(0, Some(*bug)), Err("K8"));
+                continue;
+            }
             Bug::LastOrderWins => (StopScenario::Replay, "B6"),
             Bug::StopLeaseBeforeOrders => (StopScenario::Bound, "rule 15"),
             Bug::StopLeaseFromMinority | Bug::StopLeaseFromReply | Bug::ReleaseBoundAlone => {

@@ -69,6 +69,17 @@ impl Applied {
         }
     }
 
+    /// Like [`Self::alone`], for several voters that all start from this state. Returns `None` if
+    /// there are none.
+    pub fn together(members: BTreeMap<NodeId, Peer>, index: u64, state: State) -> Option<Self> {
+        let (node, peer) = members.first_key_value()?;
+        let mut applied = Self::alone(*node, peer.clone(), index, state);
+        let voters = vec![members.keys().copied().collect()];
+        let membership = Membership::new(voters, members).ok()?;
+        applied.membership = StoredMembership::new(applied.log_id, membership);
+        Some(applied)
+    }
+
     pub(crate) fn apply(&mut self, entry: Entry) -> Outcome {
         self.log_id = Some(entry.log_id);
         self.index = entry.log_id.index;

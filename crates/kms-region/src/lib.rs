@@ -27,6 +27,7 @@ mod config;
 mod context;
 mod cursor;
 mod delete;
+pub mod deployment_orders;
 mod directory;
 mod displaced;
 mod evict;

@@ -107,7 +107,7 @@ pub enum Unproven {
         generation: u64,
     },
     /// An invalid order about a stop or bound.
-    #[error("an order to stop, resume or bound a key: {0}")]
+    #[error("an order about a key stop or the deployment: {0}")]
     StopOrder(OrderError),
 }
 
@@ -117,6 +117,9 @@ pub enum OrderError {
     /// The signature is not an operator's.
     #[error("the command does not carry the signature of an operator of this deployment")]
     Unsigned,
+    /// The signature is not that of an offline key.
+    #[error("the command is signed by neither the registered recovery kit nor a current authority")]
+    NotOffline,
     /// Something else was signed.
     #[error("the operator's signature is for a different command")]
     Other,
@@ -278,7 +281,7 @@ impl Notary {
         if let Some((_, order)) = self.orders.iter().find(|(known, _)| known == signed) {
             return Some(order.clone());
         }
-        let order = self.authority.read(signed)?;
+        let order = self.authority.read(signed, state.trust_root())?;
         // One authority may have signed the certificates of several deployments.
         if Some(order.deployment) != state.deployment() {
             return None;

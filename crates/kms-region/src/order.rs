@@ -6,10 +6,10 @@
 //! from it (invariant K1).
 
 use kms_state::{
-    ControlRecord, Directory, DirectoryChange, OperatorKey, Restriction, RestrictionStage,
-    SignedOrder, State, decode, encode,
+    ControlRecord, DeploymentFact, Directory, DirectoryChange, OperatorKey, Restriction,
+    RestrictionStage, SignedOrder, State, TrustRoot, decode, encode,
 };
-use kms_types::{DeploymentId, KeyId, Region, Timestamp};
+use kms_types::{DeploymentId, Incarnation, KeyId, Region, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{EvictScope, Force, Losses, PromoteScope};
@@ -68,12 +68,33 @@ pub enum OrderedAction {
         /// Its new stage.
         stage: RestrictionStage,
     },
+    /// States a fact about the deployment, in every Region and under any directory.
+    Deployment(DeploymentFact),
+    /// Gives a key the default policy. Applying it changes the revision, so it works only once.
+    RescueKey {
+        /// The key.
+        key: KeyId,
+        /// The incarnation of the commanded Region, because a restore repeats revisions.
+        incarnation: Incarnation,
+        /// The key's revision.
+        revision: u64,
+    },
+    /// Gives the identity home the secrets of access keys that another home kept.
+    RestoreSecrets {
+        /// The SHA-256 of the encoded secrets.
+        digest: [u8; 32],
+    },
 }
 
 /// Tells operators' signatures from others; nothing in here knows certificates.
 pub trait OrderAuthority: std::fmt::Debug + Send + Sync {
     /// What an operator of this deployment has signed; none if it was somebody else.
-    fn read(&self, signed: &SignedOrder) -> Option<Order>;
+    fn read(&self, signed: &SignedOrder, root: Option<&TrustRoot>) -> Option<Order>;
+
+    /// Returns `true` if an authority that is not retired has signed with its own key.
+    fn is_signed_by_authority(&self, _: &SignedOrder, _: Option<&TrustRoot>) -> bool {
+        false
+    }
     /// The key that it is signed with, as revocations name it; none if the certificate has none.
     fn signer(&self, signed: &SignedOrder) -> Option<OperatorKey>;
 }
@@ -97,7 +118,7 @@ impl Order {
     }
 
     /// True for a command that may still be shown for the first time.
-    pub(crate) fn is_current(&self, state: &State) -> bool {
+    pub fn is_current(&self, state: &State) -> bool {
         let now = state.outside_time();
         self.issued_at <= now.plus_millis(AHEAD_MS) && now.millis_since(self.issued_at) <= VALID_MS
     }
@@ -143,7 +164,11 @@ impl Order {
             OrderedAction::Evict { region, .. } => {
                 !record.members.contains_key(region) && self.evicts(region, &record.key)
             }
-            OrderedAction::ChangeDirectory { .. } | OrderedAction::Restrict { .. } => false,
+            OrderedAction::ChangeDirectory { .. }
+            | OrderedAction::Restrict { .. }
+            | OrderedAction::Deployment(_)
+            | OrderedAction::RescueKey { .. }
+            | OrderedAction::RestoreSecrets { .. } => false,
         }
     }
 

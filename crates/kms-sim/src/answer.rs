@@ -94,7 +94,7 @@ pub(crate) async fn answer(node: SimulatedNode, from: Address, request: Request)
             Reply::Opinion(NodeHandler::introduced(group, from.node, position).await)
         }
         Request::Announce(seen) => {
-            let opinion = NodeHandler::announced(group, from.node, seen).await;
+            let opinion = NodeHandler::announced(group, from.node, seen, String::new()).await;
             Reply::Opinion(opinion.ok_or_else(|| stopped("the log is closed"))?)
         }
         Request::StopLease => Reply::StopLease(NodeHandler::stop_lease(group)),

@@ -377,6 +377,7 @@ impl NodeCalls for Exit {
         node: NodeId,
         _: &Peer,
         position: PeerNodePosition,
+        _: &str,
         timeout: Duration,
     ) -> Result<Opinion, CallError> {
         match self

@@ -597,6 +597,18 @@ pub enum Command {
         /// The bounds.
         bounds: Vec<Restriction>,
     },
+    /// Applies orders about the deployment (rule 17). Needs [`Level::DEPLOYMENT_ORDERS`].
+    ApplyDeploymentOrders {
+        /// The verified orders.
+        orders: Vec<crate::DeploymentOrder>,
+        /// The revocations in the Region's invitation, which may predate signed ones.
+        revoked: BTreeMap<OperatorKey, Timestamp>,
+    },
+    /// Records the leader's settings and accounts. Needs [`Level::PROFILE`].
+    RecordProfile {
+        /// The profile, which contains no secret.
+        text: String,
+    },
 }
 
 thread_local! {
@@ -616,6 +628,22 @@ fn read_inner<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<Command>
 }
 
 impl Command {
+    /// Returns a command without effect that every release knows, to carry peers' positions.
+    pub fn nothing() -> Self {
+        Self::CommitRecords {
+            records: Vec::new(),
+        }
+    }
+
+    /// Returns `true` unless applying the command depends on an up-to-date Region time.
+    pub fn is_undated(&self) -> bool {
+        match self {
+            Self::Tick { .. } | Self::ShowClocks { .. } => true,
+            Self::FromPeers { command, .. } => **command == Self::nothing(),
+            _ => false,
+        }
+    }
+
     /// The oldest domain key that something is under which the change brings.
     pub(crate) fn oldest_domain_version(&self) -> Option<u32> {
         let version = |material: &NewMaterial| material.wrapped.domain_version;
@@ -697,6 +725,8 @@ impl Command {
             Self::AcknowledgeAuditRecords { .. } => "AcknowledgeAuditRecords",
             Self::ApplyStopOrders { .. } => "ApplyStopOrders",
             Self::ReleaseBounds { .. } => "ReleaseBounds",
+            Self::ApplyDeploymentOrders { .. } => "ApplyDeploymentOrders",
+            Self::RecordProfile { .. } => "RecordProfile",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

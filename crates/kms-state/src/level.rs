@@ -34,6 +34,12 @@ impl Level {
     pub const KEY_STOPS: Self = Self(5);
     /// The messages by which UpdatePrimaryRegion has the successor evaluate its key policy.
     pub const SUCCESSOR_POLICY: Self = Self(6);
+    /// Signed orders about authorities, operator revocations and node addresses.
+    pub const DEPLOYMENT_ORDERS: Self = Self(6);
+    /// The Region's settings and accounts are in its state, and so in its backups.
+    pub const PROFILE: Self = Self(6);
+    /// A Region remembers the IAM changes that a new identity home has undone.
+    pub const UNDONE_IDENTITIES: Self = Self(6);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

@@ -8,6 +8,7 @@ mod apply;
 mod codec;
 mod command;
 mod compiled;
+mod deployment;
 mod directory;
 mod evidence;
 mod grant;
@@ -40,6 +41,7 @@ pub use command::{
     Command, CreateGrant, CreateKey, Expectation, ImportMaterial, InstallMaterial, NewMaterial,
     Origin, Proposal, RewrappedKey,
 };
+pub use deployment::{DeploymentFact, DeploymentOrder, NodeAddresses, TrustRoot};
 pub use directory::{Directory, DirectoryChange, DirectoryError, RegionRole, RemovedVoter, Voter};
 pub use evidence::{
     Endorsement, Endorsements, Evidence, Proof, ProvenDirectory, SignedOrder, SignedPosition,

@@ -7,6 +7,7 @@
 
 mod aliases;
 mod audit_outbox;
+mod deployment_orders;
 mod domain_keys;
 mod evidence;
 mod grants;
@@ -16,6 +17,7 @@ mod key_stores;
 mod keys;
 mod meta;
 mod positions;
+mod profile;
 mod proposals;
 mod registers;
 mod restoration;
@@ -109,6 +111,9 @@ table::tables! {
         successions: domain_keys::Successions,
         histories: histories::Histories,
         stop_orders: stop_orders::StopOrders,
+        deployment_orders: deployment_orders::DeploymentOrders,
+        profiles: profile::Profiles,
+        undone_identities: iam::UndoneIdentities,
     }
 }
 

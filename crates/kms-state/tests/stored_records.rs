@@ -507,20 +507,7 @@ fn the_commands_and_tables_of_level_5_are_golden() {
             command: Box::new(Command::ForgetServiceEvents { events: Vec::new() }),
         },
     ];
-    let mut text = String::new();
-    for (index, command) in (200..).zip(commands) {
-        writeln!(text, "{}", hex::encode(encode(&command))).unwrap();
-        let proposal = Proposal {
-            id: ProposalId::from_random([index; 16]),
-            origin: Origin::Service { node: 1 },
-            expect: None,
-            command,
-        };
-        assert_eq!(state.apply(index.into(), &proposal), Outcome::Applied);
-    }
-    for (key, value) in state.records().filter(|(key, _)| b"XZ".contains(&key[0])) {
-        writeln!(text, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
-    }
+    let text = stored_forms(&mut state, commands, b"XZ");
     insta::assert_snapshot!(text);
     let restored = State::restore(state.records()).unwrap();
     assert_eq!(restored.own_history(), Some(history));
@@ -561,6 +548,74 @@ fn stops_and_bounds_are_golden() {
         Command::ApplyStopOrders { orders },
         Command::ReleaseBounds { bounds },
     ];
+    let text = stored_forms(&mut state, commands, b"Vs");
+    insta::assert_snapshot!(text);
+    let restored = earlier.with_changes(state.changes_since(&earlier)).unwrap();
+    assert_eq!(restored.key_access(key), KeyAccess::Stopped);
+    assert_eq!(restored.shortest_bound_ms(), Some(4_000));
+    assert_eq!(restored.last_restriction_number(key), 3);
+}
+
+#[test]
+fn deployment_orders_and_profiles_are_golden() {
+    use kms_state::{DeploymentFact, DeploymentOrder, NodeAddresses, OperatorKey, TrustRoot};
+    let earlier = every_table();
+    let mut state = earlier.clone();
+    let key = kms_crypto::RecoveryKey::from_seed(&[1; 32].into()).unwrap();
+    let issued_at = kms_types::Timestamp::from_millis(5);
+    let root = TrustRoot {
+        version: 2,
+        kit: kms_crypto::VerifyingKey([3; 32]),
+        recipient: key.public().clone(),
+        replaced_recipients: [key.public().id()].into(),
+        authorities: vec!["new".into()],
+        retired: vec![("old".into(), issued_at)],
+    };
+    let facts = [
+        DeploymentFact::Trust(Box::new(root.clone())),
+        DeploymentFact::Revocation(OperatorKey([4; 32])),
+        DeploymentFact::Addresses(NodeAddresses {
+            incarnation: state.incarnation().unwrap(),
+            version: 1,
+            nodes: vec!["a:1".into()],
+            former: ["b:1".into()].into(),
+        }),
+    ];
+    let orders = facts.map(|fact| DeploymentOrder {
+        fact,
+        issued_at,
+        signed: kms_state::SignedOrder {
+            order: vec![1],
+            certificate: vec![2],
+            signature: vec![3],
+        },
+    });
+    let commands = [
+        Command::RaiseLevel {
+            to: Level::DEPLOYMENT_ORDERS,
+        },
+        Command::ApplyDeploymentOrders {
+            orders: orders.into(),
+            revoked: [(OperatorKey([6; 32]), issued_at)].into(),
+        },
+        Command::RecordProfile { text: "{}".into() },
+    ];
+    let text = stored_forms(&mut state, commands, b"tu");
+    insta::assert_snapshot!(text.replace(&hex::encode(key.public().bytes()), "RECIPIENT"));
+    let restored = earlier.with_changes(state.changes_since(&earlier)).unwrap();
+    assert_eq!(
+        (restored.trust_root(), restored.profile()),
+        (Some(&root), Some("{}"))
+    );
+}
+
+/// Applies commands, and returns their encodings and the rows of `tables`.
+#[cfg(test)]
+fn stored_forms(
+    state: &mut State,
+    commands: impl IntoIterator<Item = Command>,
+    tables: &[u8],
+) -> String {
     let mut text = String::new();
     for (index, command) in (200..).zip(commands) {
         writeln!(text, "{}", hex::encode(encode(&command))).unwrap();
@@ -572,12 +627,8 @@ fn stops_and_bounds_are_golden() {
         };
         assert_eq!(state.apply(index.into(), &proposal), Outcome::Applied);
     }
-    for (key, value) in state.records().filter(|(key, _)| b"Vs".contains(&key[0])) {
+    for (key, value) in state.records().filter(|(key, _)| tables.contains(&key[0])) {
         writeln!(text, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
     }
-    insta::assert_snapshot!(text);
-    let restored = earlier.with_changes(state.changes_since(&earlier)).unwrap();
-    assert_eq!(restored.key_access(key), KeyAccess::Stopped);
-    assert_eq!(restored.shortest_bound_ms(), Some(4_000));
-    assert_eq!(restored.last_restriction_number(key), 3);
+    text
 }

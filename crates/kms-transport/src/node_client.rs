@@ -117,6 +117,7 @@ pub trait NodeCalls: Send + Sync + 'static {
         node: NodeId,
         peer: &Peer,
         position: PeerNodePosition,
+        own_address: &str,
         timeout: Duration,
     ) -> Result<Opinion, CallError>;
 
@@ -401,9 +402,11 @@ impl NodeCalls for NodeClient {
         node: NodeId,
         peer: &Peer,
         position: PeerNodePosition,
+        own_address: &str,
         timeout: Duration,
     ) -> Result<Opinion, CallError> {
         let message = pb::AnnounceRequest {
+            address: own_address.to_owned(),
             position: encode(&position),
         };
         let call = async |channel| rpc(channel).announce(message).await;

@@ -205,7 +205,12 @@ pub trait NodeHandler: Send + Sync + 'static {
     /// What this node says of another that starts.
     async fn introduced(&self, node: NodeId, position: NodePosition) -> Opinion;
     /// Remembers the position of another node; none when that cannot be stored.
-    async fn announced(&self, node: NodeId, position: PeerNodePosition) -> Option<Opinion>;
+    async fn announced(
+        &self,
+        node: NodeId,
+        position: PeerNodePosition,
+        address: String,
+    ) -> Option<Opinion>;
     /// Responds to a probe. The error says which test has failed.
     async fn probe(&self, from: NodeId, kind: pb::ProbeKind) -> Result<pb::ProbeReply, String>;
     /// This node's start.
@@ -379,7 +384,10 @@ impl Node for NodeService {
     ) -> Result<Response<pb::IntroduceReply>, Status> {
         let node = sender(&request)?;
         let position = decode(&request.get_ref().position)?;
-        let opinion = self.handler.announced(node, position).await;
+        let opinion = self
+            .handler
+            .announced(node, position, request.into_inner().address)
+            .await;
         // No answer if it is not on the disk: what is answered is remembered for ever (A5).
         let opinion =
             opinion.ok_or_else(|| Status::internal("the announcement could not be stored"))?;

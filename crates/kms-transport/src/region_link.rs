@@ -15,7 +15,10 @@ use crate::{
     proto::region::{self as pb, region_client::RegionClient},
 };
 use bytes::Bytes;
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures::{
+    StreamExt,
+    stream::{BoxStream, FuturesUnordered},
+};
 use kms_pki::tls_peer::region_name;
 use kms_types::{Incarnation, NodeId, Region};
 use std::{
@@ -170,18 +173,31 @@ impl TonicRegionLink {
 
     /// Asks every node of a Region about its history and about that of this Region's incarnation.
     /// Nodes that do not answer are left out.
-    pub async fn histories(&self, to: &Region, own: Incarnation) -> Vec<pb::HistoryReply> {
-        let Ok(peer) = self.peer(to) else {
-            return Vec::new();
-        };
-        let asked = peer.nodes.iter().map(|node| {
-            let request = pb::HistoryRequest {
-                incarnation: own.to_string(),
-            };
-            let call = async |channel| RegionClient::new(channel).history(request).await;
-            node.call(DELIVER_TIMEOUT, call)
-        });
-        join_all(asked).await.into_iter().flatten().collect()
+    pub fn histories(
+        &self,
+        to: &Region,
+        own: Incarnation,
+        leader_nonce: u64,
+    ) -> BoxStream<'static, pb::HistoryReply> {
+        let asked = FuturesUnordered::new();
+        if let Ok(peer) = self.peer(to) {
+            for position in 0..peer.nodes.len() {
+                let peer = peer.clone();
+                let request = pb::HistoryRequest {
+                    incarnation: own.to_string(),
+                    leader_nonce,
+                };
+                asked.push(async move {
+                    let call = async |channel| RegionClient::new(channel).history(request).await;
+                    peer.nodes
+                        .get(position)?
+                        .call(DELIVER_TIMEOUT, call)
+                        .await
+                        .ok()
+                });
+            }
+        }
+        asked.filter_map(std::future::ready).boxed()
     }
 
     /// Has a Region remember records of this node's audit log. Always the same of its nodes, so

@@ -32,7 +32,12 @@ pub trait RegionHandler: Send + Sync + 'static {
     async fn remember(&self, from: &TlsPeer, growth: pb::RememberRequest) -> pb::RememberReply;
 
     /// Returns this Region's history, and what it knows about one incarnation of the caller's.
-    fn histories(&self, from: &Region, incarnation: Incarnation) -> pb::HistoryReply;
+    fn histories(
+        &self,
+        from: &Region,
+        incarnation: Incarnation,
+        leader_nonce: u64,
+    ) -> pb::HistoryReply;
 }
 
 pub(crate) struct RegionService(pub(crate) Arc<dyn RegionHandler>);
@@ -53,7 +58,11 @@ impl RegionRpc for RegionService {
         let incarnation = request.get_ref().incarnation.parse::<Incarnation>();
         let incarnation =
             incarnation.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(self.0.histories(region, incarnation)))
+        Ok(Response::new(self.0.histories(
+            region,
+            incarnation,
+            request.get_ref().leader_nonce,
+        )))
     }
 
     async fn remember(

@@ -54,6 +54,23 @@ fn fits(pin: &Option<KeyPin>, key: &KeyPin) -> bool {
 }
 
 impl Group {
+    /// Returns `true` while this node's membership is from before its leader became a voter. A node
+    /// that was emptied and added again may find itself as the only voter there.
+    pub(super) fn has_outdated_membership(&self) -> bool {
+        let metrics = self.core.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let leader = metrics.vote.leader_id;
+        let newest = &metrics.membership_config;
+        let mut voters = newest
+            .voter_ids()
+            .chain(metrics.committed_membership_config.voter_ids());
+        metrics.vote.committed
+            && newest
+                .log_id()
+                .is_some_and(|set_by| set_by.leader_id.term < leader.term)
+            && voters.all(|voter| voter != leader.node_id)
+    }
+
     /// Whether a node may call; the refusal says which list this node goes by.
     pub(super) fn judge_caller(
         &self,
@@ -74,7 +91,10 @@ impl Group {
         let is_member = pins.iter().flatten().any(|pin| fits(pin, key));
         // The Region is being created, or this node waits to be added: it holds nothing, and takes
         // part only once a majority of the nodes that it was configured with agrees.
-        let is_blank = newest.nodes().next().is_none() && self.reported.lists().is_empty();
+        let is_replaying =
+            || newest.voter_ids().eq([self.node()]) && self.has_outdated_membership();
+        let is_blank =
+            (newest.nodes().next().is_none() || is_replaying()) && self.reported.lists().is_empty();
         if is_member || is_blank || self.reported.vouch_for(node, key, *newest.log_id()) {
             return Ok(());
         }

@@ -116,7 +116,15 @@ impl NodeHandler for Group {
         self.core.opinion_with_address(node, position.boot).await
     }
 
-    async fn announced(&self, node: NodeId, position: PeerNodePosition) -> Option<Opinion> {
+    async fn announced(
+        &self,
+        node: NodeId,
+        position: PeerNodePosition,
+        address: String,
+    ) -> Option<Opinion> {
+        if !self.is_admitted() {
+            self.history_watch.callers().insert(node, address);
+        }
         self.core.note_announcement(node, position).await
     }
 
@@ -135,7 +143,7 @@ impl NodeHandler for Group {
 
 #[async_trait]
 impl RegionHandler for Group {
-    fn histories(&self, from: &Region, incarnation: Incarnation) -> HistoryReply {
+    fn histories(&self, from: &Region, incarnation: Incarnation, _: u64) -> HistoryReply {
         self.histories_for(from, incarnation)
     }
 

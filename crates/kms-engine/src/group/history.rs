@@ -37,11 +37,18 @@ pub(super) type ForeignNodes = BTreeMap<NodeId, Option<Participation>>;
 pub(super) struct HistoryWatch {
     foreign: Mutex<BTreeSet<NodeId>>,
     called_by_leader: AtomicBool,
+    callers: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl HistoryWatch {
     fn foreign(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
         self.foreign.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The nodes that announced themselves before this one was admitted, with their addresses.
+    /// Releases before 0.2.0 send an empty one.
+    pub(super) fn callers(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
+        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns `true` once a Raft call has reached this node while it was empty and not admitted.
@@ -128,6 +135,15 @@ impl Group {
             caller_history: text_of(recorded.map(|history| history.id)),
             incarnation: text_of(state.incarnation()),
             history: text_of(own.map(NodeHistory::Known)),
+            caller_position: state
+                .signed_position(from)
+                .map(kms_state::encode)
+                .unwrap_or_default()
+                .into(),
+            caller_is_replaced: directory.is_some_and(|it| {
+                it.removed.contains_key(&incarnation) && it.voters.contains_key(from)
+            }),
+            digests: Default::default(),
         }
     }
 

@@ -358,6 +358,7 @@ impl Group {
         if to == Some(self.node()) {
             return Ok(self.node());
         }
+        let is_named = to.is_some();
         let to = to
             .or_else(|| self.most_advanced_voter())
             .ok_or(ChangeError::NoSuccessor)?;
@@ -366,7 +367,16 @@ impl Group {
         }
         // This node stops serving as the transfer begins. A new leader has not heard anybody yet.
         let asked_at = Instant::now();
-        while self.silent_members().contains(&to) {
+        let is_heard = |member: &Member| {
+            // A node that an operator names may have died a moment ago.
+            let within = if is_named {
+                asked_at.elapsed()
+            } else {
+                SILENT_AFTER
+            };
+            member.node == to && self.is_heard(member, within)
+        };
+        while self.is_leader() && !self.status().members.iter().any(is_heard) {
             if asked_at.elapsed() >= SILENT_AFTER {
                 return Err(refused(format!("node {to} does not respond to the leader")));
             }

@@ -150,11 +150,7 @@ impl GroupParts {
     /// Writes as the leader. Gives up waiting, not the entry, when this node loses its leadership.
     pub(super) async fn write_here(&self, proposal: Proposal, limit: Duration) -> ForwardAnswer {
         // Applying dates a change by the last tick before it.
-        let is_tick = matches!(
-            proposal.command,
-            Command::Tick { .. } | Command::ShowClocks { .. }
-        );
-        if !is_tick && !self.wake().await {
+        if !proposal.command.is_undated() && !self.wake().await {
             return ForwardAnswer::NotLeader(self.leader_id());
         }
         // Without a quorum, a certain refusal is better than an entry with an unknown outcome.

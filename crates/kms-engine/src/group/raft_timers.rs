@@ -53,7 +53,10 @@ async fn campaign_when_due(group: &Group) {
     let elections = group.elections();
     let mut role = group.raft().server_metrics();
     let mut timer = ElectionTimer::new(role.borrow_watched().vote);
-    if group.raft().voter_ids().eq([group.node()]) {
+    let is_only_voter = || group.raft().voter_ids().eq([group.node()]);
+    // No other voter would refuse its outdated log, and the Region would have two leaders.
+    let is_replaying = || is_only_voter() && group.has_outdated_membership();
+    if is_only_voter() && !is_replaying() {
         let _ = elections.campaign(timer.vote).await;
     }
     loop {
@@ -74,7 +77,9 @@ async fn campaign_when_due(group: &Group) {
         match elections.current_vote().await {
             Ok(vote) if vote > timer.vote => timer.observe(vote),
             // A node that cannot campaign says why in its readiness.
-            Ok(vote) if group.is_admitted() => _ = elections.campaign(vote).await,
+            Ok(vote) if group.is_admitted() && !is_replaying() => {
+                _ = elections.campaign(vote).await
+            }
             _ => {}
         }
         timer.restart();

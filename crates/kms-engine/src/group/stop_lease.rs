@@ -35,7 +35,7 @@ pub async fn run_stop_lease(group: Group) {
 
 impl Group {
     /// Returns `view`, or a newer state, marked with the age of this node's lease.
-    pub(crate) fn with_stop_lease(&self, view: State) -> State {
+    pub fn with_stop_lease(&self, view: State) -> State {
         if view.shortest_bound_ms().is_none() {
             return view;
         }

@@ -78,6 +78,8 @@ pub(super) enum DriverCommand {
         region: Region,
         reply: Reply<Holdings>,
     },
+    /// Stores the newest positions that peers have sent.
+    StorePositions,
     /// A thief speaks with the keys of this Region.
     #[cfg(feature = "simulation")]
     Lie {
@@ -92,7 +94,7 @@ impl DriverCommand {
         Some(match self {
             #[cfg(feature = "simulation")]
             Self::Lie { .. } => return None,
-            Self::AskHoldings { .. } => return None,
+            Self::AskHoldings { .. } | Self::StorePositions => return None,
             Self::Promote {
                 scope,
                 force,
@@ -135,6 +137,7 @@ impl DriverCommand {
         match self {
             Self::Promote { reply, .. } | Self::Evict { reply, .. } => drop(reply.send(Err(error))),
             Self::ChangeDirectory { reply, .. } => drop(reply.send(Err(error))),
+            Self::StorePositions => {}
             Self::AskHoldings { reply, .. } => drop(reply.send(Err(error))),
             #[cfg(feature = "simulation")]
             Self::Lie { .. } => {}
@@ -216,6 +219,12 @@ impl RegionHandle {
             }
         }
         Ok(None)
+    }
+
+    /// Has the leader store its peers' newest positions, which bounds the rollback that goes
+    /// unnoticed (invariant A5). A busy driver stores them with its next proposal instead.
+    pub fn store_positions(&self) {
+        drop(self.commands.try_send(DriverCommand::StorePositions));
     }
 
     /// A thief who has every key of this Region says something to another one.

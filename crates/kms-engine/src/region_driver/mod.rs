@@ -36,6 +36,7 @@ pub use handle::{DriverError, KeyResults, RegionHandle};
 pub use lie::forge;
 pub use outbox::RegionLink;
 pub use peer_status::{LinkStatus, PeerStatus};
+pub use signed_message::is_own_position;
 #[cfg(any(test, feature = "simulation"))]
 pub use unsigned_orders::{UnsignedOrders, order};
 

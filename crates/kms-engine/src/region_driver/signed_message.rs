@@ -284,16 +284,15 @@ impl Reader {
             },
             &message,
         )?;
-        // Only an accepted sender moves its own window: anybody else could shut it out.
-        if !self
-            .windows
-            .entry((body.from.clone(), incarnation))
-            .or_default()
-            .take(body.number)
-        {
+        // Only an accepted leader moves its own window. A copy of the Region that has elected
+        // itself in a higher term would otherwise shut out the original.
+        let sender = (body.from.clone(), incarnation);
+        let mut window = self.windows.get(&sender).cloned().unwrap_or_default();
+        if !window.take(body.number) {
             return Err(ReadError::Replayed(body.from));
         }
         self.check_histories(view, &body)?;
+        self.windows.insert(sender, window);
         Ok(Read {
             from: body.from,
             message,
@@ -414,7 +413,7 @@ fn position_statement(
 }
 
 /// True when this Region has signed that it was at the position.
-fn is_own_position(
+pub fn is_own_position(
     state: &State,
     position: &RegionPosition,
     signature: Option<&Signature>,

@@ -13,7 +13,7 @@ impl OrderAuthority for UnsignedOrders {
         None
     }
 
-    fn read(&self, signed: &SignedOrder) -> Option<Order> {
+    fn read(&self, signed: &SignedOrder, _: Option<&kms_state::TrustRoot>) -> Option<Order> {
         Order::decode(&signed.order)
     }
 }

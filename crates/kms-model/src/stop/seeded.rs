@@ -6,7 +6,7 @@ use kms_types::{KeyId, Region};
 use crate::seeded::Bent;
 
 kms_state::seeded_bugs! {
-    /// A violation of rule 15 or rule 16.
+    /// A violation of rule 15, 16 or 17.
     pub enum Bug {
         /// An order is applied without an operator's signature.
         AcceptUnsignedOrder,
@@ -22,12 +22,19 @@ kms_state::seeded_bugs! {
         ReleaseBoundAlone,
         /// A deadline is reported for a bound that some Region may not know.
         TrustUnconfirmedBound,
+        /// An operator's signature is enough to replace the recovery kit.
+        OperatorReplacesKit,
     }
 }
 
 impl StopRules for Bent {
     fn accepts_order(&self, is_signed_by_operator: bool) -> bool {
         is(Bug::AcceptUnsignedOrder) || Sound.accepts_order(is_signed_by_operator)
+    }
+
+    fn accepts_trust_root(&self, is_signed_offline: bool, is_signed_by_operator: bool) -> bool {
+        is(Bug::OperatorReplacesKit) && is_signed_by_operator
+            || Sound.accepts_trust_root(is_signed_offline, is_signed_by_operator)
     }
 
     fn is_stopped(&self, state: &State, key: KeyId) -> bool {

@@ -1,7 +1,7 @@
 //! One Region in the model of stops: the real state and exchange, with stand-ins for signatures.
 
 use kms_region::{
-    Order, OrderAuthority, OrderedAction,
+    Order, OrderAuthority, OrderedAction, deployment_orders,
     stop::{StopExchange, StopPoll, StopReply, verify_orders},
 };
 use kms_state::{
@@ -17,6 +17,7 @@ use crate::{
     seeded::Bent,
 };
 
+pub(super) const AUTHORITY_SIGNATURE: &[u8] = b"authority";
 const OPERATOR_SIGNATURE: &[u8] = b"operator";
 
 /// A Region and its leader.
@@ -46,16 +47,26 @@ pub fn restriction(number: u64, kind: RestrictionKind) -> Restriction {
 
 /// Returns an operator's order.
 pub fn signed_order(restriction: Restriction, stage: RestrictionStage) -> SignedOrder {
-    let order = Order {
+    signed_by(
+        0,
+        &order_at(0, OrderedAction::Restrict { restriction, stage }),
+    )
+}
+
+pub(super) fn order_at(time_ms: u64, action: OrderedAction) -> Order {
+    Order {
         deployment: deployment(),
         region: region("a"),
         generation: 1,
-        issued_at: Timestamp::default(),
-        action: OrderedAction::Restrict { restriction, stage },
-    };
+        issued_at: Timestamp::from_millis(time_ms),
+        action,
+    }
+}
+
+pub(super) fn signed_by(operator: u8, order: &Order) -> SignedOrder {
     SignedOrder {
         order: order.encode(),
-        certificate: Vec::new(),
+        certificate: vec![operator],
         signature: OPERATOR_SIGNATURE.to_vec(),
     }
 }
@@ -109,6 +120,13 @@ impl StopSite {
 
     /// Applies an order if it is valid.
     pub fn submit(&mut self, order: SignedOrder) {
+        if deployment_orders::claimed_fact(&order).is_some() {
+            let orders = deployment_orders::verify(&self.state, &Operators, &[order]).orders;
+            return self.apply(Command::ApplyDeploymentOrders {
+                orders,
+                revoked: Default::default(),
+            });
+        }
         let orders = verify_orders(&self.state, &Operators, vec![order]);
         let orders = orders.into_iter().flatten().collect();
         self.apply(Command::ApplyStopOrders { orders });
@@ -154,18 +172,30 @@ impl Hash for StopSite {
         for (sequence, order) in self.state.stop_orders_after(0) {
             (sequence, order.restriction, order.stage).hash(hasher);
         }
+        for (sequence, order) in self.state.deployment_orders() {
+            (sequence, &order.signed.order).hash(hasher);
+        }
         self.state.lifted_bounds().count().hash(hasher);
         format!("{:?}", self.exchange).hash(hasher);
     }
 }
 
 impl OrderAuthority for Operators {
-    fn read(&self, signed: &SignedOrder) -> Option<Order> {
+    fn read(&self, signed: &SignedOrder, _: Option<&kms_state::TrustRoot>) -> Option<Order> {
         Order::decode(&signed.order).filter(|_| signed.signature == OPERATOR_SIGNATURE)
     }
 
-    fn signer(&self, _: &SignedOrder) -> Option<OperatorKey> {
-        Some(OperatorKey([0; 32]))
+    fn signer(&self, signed: &SignedOrder) -> Option<OperatorKey> {
+        Some(OperatorKey([*signed.certificate.first()?; 32]))
+    }
+
+    /// The first trust root retires the model's authority.
+    fn is_signed_by_authority(
+        &self,
+        signed: &SignedOrder,
+        root: Option<&kms_state::TrustRoot>,
+    ) -> bool {
+        root.is_none() && signed.signature == AUTHORITY_SIGNATURE
     }
 }
 

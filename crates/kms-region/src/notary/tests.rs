@@ -53,7 +53,7 @@ fn voter(name: &str) -> Voter {
 struct Operators;
 
 impl OrderAuthority for Operators {
-    fn read(&self, signed: &SignedOrder) -> Option<Order> {
+    fn read(&self, signed: &SignedOrder, _: Option<&kms_state::TrustRoot>) -> Option<Order> {
         let is_genuine = signed.signature == b"operator";
         is_genuine.then(|| Order::decode(&signed.order))?
     }

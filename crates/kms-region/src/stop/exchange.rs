@@ -1,18 +1,26 @@
 //! A leader's side of the exchange of stop orders (rule 15), and the lease that follows from it
 //! (rule 16).
 
-use kms_state::{Command, LeadershipId, Level, State, StopOrder};
+use kms_state::{
+    Command, DeploymentOrder, LeadershipId, Level, Restriction, RestrictionStage, SignedOrder,
+    State, StopOrder,
+};
 use kms_types::Region;
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use super::{MAX_STOP_ORDERS, PollId, StopPoll, StopProgress, StopReply, verify_orders};
-use crate::{Message, OrderAuthority, OrderError};
+use crate::{Message, Order, OrderAuthority, OrderError, OrderedAction, deployment_orders};
 
 /// The poll interval while one of two Regions lacks orders of the other.
 const RETRY_MS: u64 = 500;
 
 /// The shortest and the longest interval between renewals of the lease.
 const RENEWAL_MS: (u64, u64) = (250, 2_000);
+/// With this many unverifiable restrictions, none of a peer's material is accepted.
+const MAX_UNVERIFIED: usize = 4_096;
 
 /// Exchanges stop orders with the other Regions during one leadership.
 ///
@@ -22,6 +30,8 @@ const RENEWAL_MS: (u64, u64) = (250, 2_000);
 pub struct StopExchange {
     leadership: LeadershipId,
     generation: u64,
+    /// The feature level and the version of the trust root, which decide what can be verified.
+    verifier: (Level, u64),
     peers: BTreeMap<Region, Peer>,
 }
 
@@ -37,11 +47,20 @@ struct Peer {
     grant: Option<Grant>,
     /// When the last poll was sent, and what it said.
     last_poll: Option<(u64, StopProgress)>,
+    /// The peer's leader, to which `reported.applied` belongs.
+    leader: Option<LeadershipId>,
+    /// Restrictions that the peer enforces, and whose orders could not be verified here.
+    unverified: BTreeSet<Restriction>,
+    /// No poll has been sent at or after this time.
+    unused_from_ms: u64,
+    /// Replies to earlier polls are ignored, because the peer is being read again from the start.
+    reread_from_ms: u64,
 }
 
 #[derive(Debug, Clone)]
 struct Page {
     orders: Vec<StopOrder>,
+    deployment_orders: Vec<DeploymentOrder>,
     end: u64,
     grant: Option<Grant>,
 }
@@ -59,6 +78,7 @@ impl StopExchange {
         Self {
             leadership,
             generation: 0,
+            verifier: Default::default(),
             peers: BTreeMap::new(),
         }
     }
@@ -77,9 +97,42 @@ impl StopExchange {
                 .filter(|r| Some(*r) != state.region());
             self.peers = others.map(|r| (r.clone(), Peer::default())).collect();
         }
+        let version = state.trust_root().map_or(0, |root| root.version);
+        let verifier = (state.level(), version);
+        let is_changed = std::mem::replace(&mut self.verifier, verifier) != verifier;
         for peer in self.peers.values_mut() {
+            // Orders that were skipped may be valid now.
+            if is_changed {
+                peer.applied = 0;
+                peer.pending = None;
+                peer.reread_from_ms = peer.unused_from_ms;
+            }
             peer.finish_page(state);
         }
+    }
+
+    /// Takes note of the leader that sent a message. A new one must read this Region's orders
+    /// again, because it does not know which of them its predecessor could not verify.
+    pub fn observe_leader(&mut self, from: &Region, leader: LeadershipId) {
+        if let Some(peer) = self.peers.get_mut(from)
+            && peer.leader.replace(leader) != Some(leader)
+        {
+            peer.reported.applied = 0;
+        }
+    }
+
+    /// Removes from a delivery the material of keys whose restrictions could not be verified. The
+    /// sender could withhold that material anyway, so a forged order gains it nothing.
+    pub fn drop_unprotected_material(&self, state: &State, from: &Region, message: &mut Message) {
+        let (Message::Material(delivery), Some(peer)) = (message, self.peers.get(from)) else {
+            return;
+        };
+        let is_missing = |it: &&Restriction| !state.has_stop_order(it, RestrictionStage::Imposed);
+        let missing = peer.unverified.iter().filter(is_missing);
+        let keys: BTreeSet<_> = missing.map(|restriction| restriction.key).collect();
+        let is_complete = peer.unverified.len() < MAX_UNVERIFIED;
+        let materials = &mut delivery.materials;
+        materials.retain(|material| is_complete && !keys.contains(&material.want.key));
     }
 
     /// Returns the polls to send now.
@@ -93,6 +146,7 @@ impl StopExchange {
         for (region, poll) in &polls {
             if let Some(peer) = self.peers.get_mut(region) {
                 peer.last_poll = Some((now_ms, poll.progress));
+                peer.unused_from_ms = now_ms + 1;
             }
         }
         polls
@@ -148,16 +202,23 @@ impl StopExchange {
         let is_own = (id.leadership, id.generation) == (self.leadership, self.generation)
             && id.sent_ms <= now_ms;
         let peer = self.peers.get_mut(from);
+        let peer = peer.filter(|peer| id.sent_ms >= peer.reread_from_ms);
         let Some(peer) = peer.filter(|peer| is_own && peer.pending.is_none()) else {
             return Vec::new();
         };
         peer.note_progress(reply.progress);
+        let verified = deployment_orders::verify(state, authority, &reply.orders);
+        let mut errors = verified.errors;
         let mut orders = Vec::new();
-        let mut errors = Vec::new();
-        for verified in verify_orders(state, authority, reply.orders) {
-            match verified {
-                Ok(order) => orders.push(order),
-                Err(error) => errors.push(error),
+        let is_stop = |signed: &_| deployment_orders::claimed_fact(signed).is_none();
+        for signed in reply.orders.into_iter().filter(is_stop) {
+            match verify_orders(&verified.state, authority, vec![signed.clone()]).pop() {
+                None => {}
+                Some(Ok(order)) => orders.push(order),
+                Some(Err(error)) => {
+                    peer.note_unverified(&signed);
+                    errors.push(error);
+                }
             }
         }
         // A stop may be on a later page.
@@ -168,6 +229,7 @@ impl StopExchange {
         });
         peer.pending = Some(Page {
             orders,
+            deployment_orders: verified.orders,
             end: reply.end,
             grant,
         });
@@ -181,6 +243,12 @@ impl StopExchange {
             return None;
         }
         if let Some(page) = self.peers.values().find_map(|peer| peer.pending.as_ref()) {
+            if page.lacks_deployment_orders(state) {
+                return Some(Command::ApplyDeploymentOrders {
+                    orders: page.deployment_orders.clone(),
+                    revoked: BTreeMap::new(),
+                });
+            }
             return Some(Command::ApplyStopOrders {
                 orders: page.orders.clone(),
             });
@@ -243,7 +311,26 @@ impl StopExchange {
     }
 }
 
+impl Page {
+    fn lacks_deployment_orders(&self, state: &State) -> bool {
+        let mut orders = self.deployment_orders.iter();
+        orders.any(|order| !state.has_deployment_order(order))
+    }
+}
+
 impl Peer {
+    fn note_unverified(&mut self, signed: &SignedOrder) {
+        let action = Order::decode(&signed.order).map(|order| order.action);
+        if let Some(OrderedAction::Restrict { restriction, stage }) = action
+            && self.unverified.len() < MAX_UNVERIFIED
+        {
+            match stage {
+                RestrictionStage::Lifted => self.unverified.remove(&restriction),
+                _ => self.unverified.insert(restriction),
+            };
+        }
+    }
+
     fn progress(&self, state: &State) -> StopProgress {
         StopProgress {
             applied: self.applied,
@@ -263,9 +350,9 @@ impl Peer {
     fn finish_page(&mut self, state: &State) {
         let is_applied = |order: &StopOrder| state.has_stop_order(&order.restriction, order.stage);
         let counts = |page: &mut Page| {
-            state
-                .rules()
-                .counts_reply(page.orders.iter().all(is_applied))
+            state.rules().counts_reply(
+                page.orders.iter().all(is_applied) && !page.lacks_deployment_orders(state),
+            )
         };
         if let Some(page) = self.pending.take_if(counts) {
             self.applied = self.applied.max(page.end);

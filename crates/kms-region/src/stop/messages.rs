@@ -60,13 +60,18 @@ impl StopPoll {
     /// `applied` is the result of [`super::StopExchange::on_poll`].
     pub fn reply(&self, state: &State, applied: u64) -> StopReply {
         let newest = state.stop_sequence();
-        let later = state.stop_orders_after(self.progress.applied);
-        let page: Vec<_> = later.take(MAX_STOP_ORDERS).collect();
+        let after = self.progress.applied;
+        let stops = state.stop_orders_after(after).take(MAX_STOP_ORDERS);
+        let others = state.deployment_orders().filter(|(at, _)| *at > after);
+        let mut page: Vec<_> = stops.map(|(at, order)| (at, &order.signed)).collect();
+        page.extend(others.map(|(at, order)| (at, &order.signed)));
+        page.sort_by_key(|(sequence, _)| *sequence);
+        page.truncate(MAX_STOP_ORDERS);
         StopReply {
             id: self.id,
             progress: StopProgress { applied, newest },
             end: page.last().map_or(newest, |(sequence, _)| *sequence),
-            orders: page.iter().map(|(_, order)| order.signed.clone()).collect(),
+            orders: page.iter().map(|(_, signed)| (*signed).clone()).collect(),
             grants_lease: !state.is_survey_open(),
         }
     }
@@ -92,7 +97,19 @@ pub fn verify_orders(
         {
             return Err(OrderError::TooLarge(MAX_ORDER_BYTES));
         }
-        let is_signed = authority.read(&signed).is_some()
+        // Whatever its date, an order is no older than the one that it follows.
+        let earlier = state
+            .stop_order(&restriction)
+            .and_then(|it| Order::decode(&it.signed.order));
+        let issued_at = earlier.map_or(order.issued_at, |it| it.issued_at.max(order.issued_at));
+        let order = Order { issued_at, ..order };
+        let mut root = state.trust_root().cloned();
+        for (_, until) in root.iter_mut().flat_map(|root| &mut root.retired) {
+            if *until <= issued_at {
+                *until = Default::default();
+            }
+        }
+        let is_signed = authority.read(&signed, root.as_ref()).is_some()
             && Some(order.deployment) == state.deployment()
             && !order.is_revoked(state, authority.signer(&signed));
         match state.rules().accepts_order(is_signed) {

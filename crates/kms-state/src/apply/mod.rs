@@ -239,6 +239,14 @@ impl State {
                 bounds.iter().for_each(|bound| self.release_bound(bound));
                 Ok(Outcome::Applied)
             }
+            Command::ApplyDeploymentOrders { orders, revoked } => {
+                self.apply_deployment_orders(orders, revoked);
+                Ok(Outcome::Applied)
+            }
+            Command::RecordProfile { text } => {
+                self.record_profile(text);
+                Ok(Outcome::Applied)
+            }
             Command::RaiseLevel { to } => level::raise(self, *to),
             Command::RecordHistory {
                 region,

@@ -98,6 +98,11 @@ impl State {
             .identity()
             .access_key(id)
             .filter(|key| key.status == AccessKeyStatus::Active)?;
+        // It was deleted or deactivated here, and the new home never learned that (invariant B8).
+        let mut undone = self.undone_identities();
+        if undone.any(|key| matches!(key, super::IdentityKey::AccessKey(undone) if undone == id)) {
+            return None;
+        }
         match &key.owner {
             AccessKeyOwner::Root => Some(Principal::Root {
                 account: key.account,

@@ -30,6 +30,21 @@ pub enum IdentityKey {
     OidcProvider(AccountId, String),
 }
 
+impl std::fmt::Display for IdentityKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (kind, account, name) = match self {
+            Self::User(account, name) => ("user", account, name),
+            Self::Group(account, name) => ("group", account, name),
+            Self::Role(account, name) => ("role", account, name),
+            Self::Policy(account, name) => ("policy", account, name),
+            Self::OidcProvider(account, url) => ("OIDC provider", account, url),
+            Self::AccessKey(id) | Self::AccessKeySecret(id) => return write!(f, "access key {id}"),
+            Self::RecoveryKey => return f.write_str("the recovery key"),
+        };
+        write!(f, "{kind} {} of {account}", name.escape_debug())
+    }
+}
+
 impl IdentityKey {
     /// The key of a user.
     pub fn user(account: AccountId, name: &str) -> Self {

@@ -153,6 +153,17 @@ impl Identity {
         }
     }
 
+    /// Returns the secrets of all access keys, including those of the configuration.
+    pub fn access_key_secrets(&self) -> impl Iterator<Item = &AccessKeySecret> {
+        let all = self
+            .records
+            .range(IdentityKey::AccessKeySecret(String::new())..);
+        all.map_while(|(_, stored)| match &stored.record {
+            IdentityRecord::AccessKeySecret(secret) => Some(&**secret),
+            _ => None,
+        })
+    }
+
     /// The key that opens the secrets of access keys when their home is lost; none before an
     /// operator has made one.
     pub fn recovery_key(&self) -> Option<&RecoveryPublic> {
@@ -202,6 +213,37 @@ impl Identity {
         self.incoming
             .last()
             .map(|copy| (copy.position.clone(), copy.part.saturating_add(1)))
+    }
+
+    /// Returns the records that were changed or deleted here after the two histories forked, and
+    /// that `other` has in another version.
+    pub fn changes_missing_in(&self, other: &Self) -> Vec<IdentityKey> {
+        let keys = |entry: &IdentityEntry| {
+            let puts = entry.puts.iter().map(IdentityRecord::key);
+            Vec::from_iter(puts.chain(entry.deletes.iter().cloned()))
+        };
+        // A copy has no entries, so the fork shows only in the sequence numbers of its records.
+        let replaced = other.all().filter(|stored| {
+            let own = self.tail.get(&stored.changed);
+            own.is_some_and(|own| !own.puts.contains(&stored.record))
+        });
+        let unseen = self.tail.iter().filter(|(sequence, entry)| {
+            let is_older =
+                |key: &IdentityKey| other.stored(key).is_some_and(|it| it.changed < **sequence);
+            keys(entry).iter().any(is_older)
+        });
+        let forks = replaced
+            .map(|stored| stored.changed)
+            .chain(unseen.map(|(sequence, _)| *sequence));
+        let lost = self.tail.range(forks.min().unwrap_or(u64::MAX)..);
+        let missing = lost.flat_map(|(_, entry)| keys(entry)).filter(|key| {
+            // The home encrypts secrets again by itself.
+            !matches!(key, IdentityKey::AccessKeySecret(_))
+                && other
+                    .record(key)
+                    .is_some_and(|it| Some(it) != self.record(key))
+        });
+        missing.collect()
     }
 
     /// Every record with its place, for a whole copy.

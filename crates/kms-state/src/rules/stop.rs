@@ -4,11 +4,16 @@ use kms_types::{KeyId, Region};
 
 use crate::{Directory, RestrictionStage, State};
 
-/// Rules 15 and 16.
+/// Rules 15 to 17.
 pub trait StopRules {
     /// Rule 15: only an operator's signature makes an order valid.
     fn accepts_order(&self, is_signed_by_operator: bool) -> bool {
         is_signed_by_operator
+    }
+
+    /// Rule 17: an operator's signature does not change the authorities or the recovery kit.
+    fn accepts_trust_root(&self, is_signed_offline: bool, _is_signed_by_operator: bool) -> bool {
+        is_signed_offline
     }
 
     /// Rule 15: a key is stopped until each of its stops has been lifted.

@@ -2,7 +2,7 @@
 
 use kms_crypto::sigv4::day;
 use kms_types::{Epoch, Region};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::State;
 use crate::{
@@ -10,7 +10,19 @@ use crate::{
     Refusal, iam::identity_key_id,
 };
 
+/// Records whose last change here a new home never received, with the sequence number of the
+/// home's version. A row ends when the home changes the record.
+pub(super) type UndoneIdentities = super::table::Table<b'v', (), BTreeMap<IdentityKey, u64>>;
+
 impl State {
+    /// Returns the records whose last change here was undone by a change of the identity home.
+    pub fn undone_identities(&self) -> impl Iterator<Item = &IdentityKey> {
+        let rows = self.tables.undone_identities.values().flatten();
+        rows.filter_map(|(key, changed)| {
+            (self.identity().stored(key)?.changed == *changed).then_some(key)
+        })
+    }
+
     /// The users, roles, policies and access keys of the deployment, as this Region knows them.
     pub fn identity(&self) -> &Identity {
         &self.tables.identity
@@ -72,7 +84,17 @@ impl State {
     }
 
     pub(crate) fn replace_identity(&mut self, copy: &IdentityCopy) -> Result<(), Refusal> {
+        let before = self.identity().clone();
+        let mut undone: Vec<_> = self.undone_identities().cloned().collect();
         self.tables.identity.replace(copy)?;
+        let now = self.identity();
+        undone.retain(|key| now.stored(key) == before.stored(key));
+        undone.extend(before.changes_missing_in(now));
+        if self.level() >= crate::Level::UNDONE_IDENTITIES && !undone.is_empty() {
+            let row = |key| Some((IdentityKey::clone(key), now.stored(key)?.changed));
+            let rows = undone.iter().filter_map(row).collect();
+            self.tables.undone_identities.put((), rows);
+        }
         // Uses are this Region's own, so that the copy says nothing about them.
         let used = self.tables.access_key_usage.keys();
         let gone: Vec<IdentityKey> = used

@@ -51,6 +51,12 @@ impl State {
         *start <= position.index && next.is_none_or(|(next, _)| position.index < *next)
     }
 
+    /// Returns the log index at which a leadership began.
+    pub fn leadership_start(&self, id: LeadershipId) -> Option<u64> {
+        let mut newest_first = self.tables.leaderships.iter().rev();
+        newest_first.find_map(|(index, known)| (*known == id).then_some(*index))
+    }
+
     /// The last position that a peer sent, if the peer still has the incarnation that sent it.
     pub fn peer_position(&self, peer: &Region) -> Option<&RegionPosition> {
         self.peer_memory(peer).map(|known| &known.position)

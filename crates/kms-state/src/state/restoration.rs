@@ -90,6 +90,29 @@ impl State {
         }))
     }
 
+    /// Adds or replaces a key, in a state that is being recovered from several sources.
+    pub fn recover_key(&mut self, key: Key) {
+        self.put_key(key);
+    }
+
+    /// Adopts the identity records of another source, if they are newer.
+    pub fn recover_identity(&mut self, newest: &crate::Identity) {
+        let copy = crate::IdentityCopy {
+            position: newest.position().clone(),
+            part: 0,
+            parts: 1,
+            records: newest.all().map(|stored| (**stored).clone()).collect(),
+        };
+        // An older copy is refused, and changes nothing.
+        let _ = self.replace_identity(&copy);
+    }
+
+    /// Removes all registers and their proofs, before merged ones take their place.
+    pub fn clear_registers(&mut self) {
+        self.tables.registers = Default::default();
+        self.tables.record_evidence = Default::default();
+    }
+
     /// Positions and proofs are those of an incarnation that has ended.
     fn forget_history(&mut self) {
         self.tables.histories = Default::default();

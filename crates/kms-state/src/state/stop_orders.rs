@@ -81,16 +81,22 @@ impl State {
         all.next_back().map_or(0, |(last, _)| last.number)
     }
 
+    /// Returns the newest order for a restriction.
+    pub fn stop_order(&self, restriction: &Restriction) -> Option<&StopOrder> {
+        Some(&self.tables.stop_orders.find(restriction)?.1.order)
+    }
+
     /// Returns `true` if a restriction has reached or passed a stage in this Region.
     pub fn has_stop_order(&self, restriction: &Restriction, stage: RestrictionStage) -> bool {
         let row = self.tables.stop_orders.find(restriction);
         row.is_some_and(|(_, row)| row.order.stage >= stage)
     }
 
-    /// Returns the sequence number of the newest order, or 0.
+    /// Returns the sequence number of the newest order, including those of rule 17, or 0.
     pub fn stop_sequence(&self) -> u64 {
-        let newest = self.tables.stop_orders.rows.get_max();
-        newest.map_or(0, |(sequence, _)| *sequence)
+        let stop = self.tables.stop_orders.rows.get_max().map(|row| row.0);
+        let other = self.tables.deployment_orders.get_max().map(|row| row.0);
+        stop.max(other).unwrap_or(0)
     }
 
     /// Returns the orders that follow a sequence number, with their own.

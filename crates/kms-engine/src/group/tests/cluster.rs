@@ -492,6 +492,30 @@ fn changed(
 
 #[async_trait]
 impl AdminHandler for TestAdmin {
+    async fn deployment(
+        &self,
+        _: admin::DeploymentRequest,
+    ) -> Result<admin::DeploymentReply, AdminError> {
+        Err(no_regions())
+    }
+    async fn rescue_key(
+        &self,
+        _: admin::RescueKeyRequest,
+    ) -> Result<admin::RescueKeyReply, AdminError> {
+        Err(no_regions())
+    }
+    async fn restore_secrets(
+        &self,
+        _: admin::RestoreSecretsRequest,
+    ) -> Result<admin::ChangeReply, AdminError> {
+        Err(no_regions())
+    }
+    async fn check_recovery(
+        &self,
+        _: admin::CheckRecoveryRequest,
+    ) -> Result<admin::CheckRecoveryReply, AdminError> {
+        Err(no_regions())
+    }
     async fn restrict_key(
         &self,
         _: admin::RestrictKeyRequest,

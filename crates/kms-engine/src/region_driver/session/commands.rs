@@ -1,6 +1,7 @@
 //! Passes operators' commands to the protocol machine, and publishes its status.
 
 use kms_region::{Attachments, Input, Message};
+use kms_state::Command;
 use tokio::time::Instant;
 
 use super::{
@@ -25,6 +26,15 @@ impl Session {
                 let attached =
                     crate::region_driver::lie::vouch(attached, &view.state, &signing, &message);
                 self.outbox.send(&view, &to, &message, &attached);
+            }
+            DriverCommand::StorePositions => {
+                let command = self.with_proofs(Command::nothing());
+                if command != Command::nothing() {
+                    let proposal = self.proposal(command);
+                    let own = self.own.clone();
+                    self.tasks
+                        .spawn(async move { own.propose(proposal).await.and(None) });
+                }
             }
             DriverCommand::AskHoldings { region, reply } => {
                 let view = self.view();

@@ -53,12 +53,13 @@ impl Session {
         match self.reader.read(&view, bytes) {
             Ok(Read {
                 from,
-                message,
+                mut message,
                 attached,
                 clocks,
                 level,
                 position,
             }) => {
+                let leader = position.position.position.leadership;
                 self.counters.taken.fetch_add(1, Ordering::Relaxed);
                 // Before the machine has the message: whatever it proposes because of it carries
                 // the position.
@@ -68,10 +69,13 @@ impl Session {
                     self.own.confirm_time(time);
                 }
                 self.answer_memory(&view, &from);
-                self.stops.exchange.observe(&view.state);
-                if self.stops.exchange.must_wait(&view.state, &from, &message) {
+                let exchange = &mut self.stops.exchange;
+                exchange.observe(&view.state);
+                exchange.observe_leader(&from, leader);
+                if exchange.must_wait(&view.state, &from, &message) {
                     return;
                 }
+                exchange.drop_unprotected_material(&view.state, &from, &mut message);
                 match message {
                     Message::StopPoll(poll) => return self.take_stop_poll(from, poll),
                     Message::StopReply(reply) => return self.take_stop_reply(&view, &from, reply),

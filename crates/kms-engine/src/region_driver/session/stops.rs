@@ -3,6 +3,7 @@
 
 use kms_region::{
     Attachments, Message, OrderAuthority, Unproven,
+    deployment_orders::claimed_fact,
     stop::{StopExchange, StopPoll, StopReply},
 };
 use kms_state::{LeadershipId, Level};
@@ -91,10 +92,16 @@ impl Session {
         };
         let own = self.own.clone();
         let outbox = self.outbox.clone();
+        let knows_all = self.levels.get(&from) >= Some(&Level::DEPLOYMENT_ORDERS);
         self.tasks.spawn(async move {
             // A deposed leader could otherwise grant a lease after its successor confirmed a stop.
             let view = own.linearizable_view().await?;
-            let reply = Message::StopReply(poll.reply(&view.state, applied));
+            let mut reply = poll.reply(&view.state, applied);
+            // The peer reads all orders again when its level is raised.
+            reply
+                .orders
+                .retain(|order| knows_all || claimed_fact(order).is_none());
+            let reply = Message::StopReply(reply);
             outbox.send(&view, &from, &reply, &Attachments::default());
             drop(permit);
             None
