@@ -123,6 +123,13 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: Nodes of one Region have different states. Keep their data directories.}
+      - alert: MeridianKeyLeaseExpired
+        expr: |
+          meridian_keys_lease_expired > 0
+            or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianKeyLeaseExpired"}) and on (job, instance) up == 0)
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: Keys with a bound are refused because no majority of Regions is reachable.}
       - alert: MeridianBackupForeignFiles
         expr: |
           meridian_backup_foreign_files > 0

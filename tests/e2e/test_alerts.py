@@ -43,6 +43,7 @@ WELL = {
     "meridian_node_differing_members": "0+0",
     "meridian_backup_foreign_files": "0+0",
     "meridian_backup_unreadable_files": "0+0",
+    "meridian_keys_lease_expired": "0+0",
     "meridian_root_keys": "1+0",
     "meridian_root_key_tokens_failing": "0+0",
 }
@@ -70,6 +71,7 @@ ILL = {
     "MeridianStatesDiffer": {"meridian_node_differing_members": "1+0"},
     "MeridianBackupForeignFiles": {"meridian_backup_foreign_files": "1+0"},
     "MeridianBackupUnreadableFiles": {"meridian_backup_unreadable_files": "1+0"},
+    "MeridianKeyLeaseExpired": {"meridian_keys_lease_expired": "1+0"},
     "MeridianRootKeysOpen": {"meridian_root_keys": "2+0"},
 }
 

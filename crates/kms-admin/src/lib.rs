@@ -28,7 +28,7 @@ pub mod admin_messages {
 }
 
 pub use error::{ConfirmError, OperatorError};
-pub use order::{OperatorOrders, operator_key, operator_of};
+pub use order::{OperatorOrders, is_retired, operator_key, operator_of, sign_as_authority};
 pub use order_action::OrderedRequest;
 pub use service::{AdminClient, AdminError, AdminHandler, AdminService, BackupParts};
 pub use tls::{client_tls, connector};

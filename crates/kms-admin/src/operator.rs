@@ -51,6 +51,10 @@ pub struct NodeView {
     pub keys: u64,
     /// Multi-Region keys among them.
     pub multi_region_keys: u64,
+    /// Stopped keys among them; `None` if the node's release does not report it.
+    pub stopped_keys: Option<u64>,
+    /// The ids of the first 100 of those.
+    pub stopped_key_ids: Vec<String>,
     /// The other Regions; only a leader hears from them.
     pub peers: Vec<PeerView>,
     /// Which Regions vote, as this one knows it; none before it is bootstrapped.
@@ -235,6 +239,12 @@ impl NodeView {
     }
 }
 
+impl From<TlsIdentity> for Operator {
+    fn from(identity: TlsIdentity) -> Self {
+        Self(identity)
+    }
+}
+
 impl Operator {
     /// From PEM files.
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Self, OperatorError> {
@@ -321,6 +331,8 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
         region_time_ms: status.region_time_ms,
         keys: status.key_count,
         multi_region_keys: status.multi_region_key_count,
+        stopped_keys: status.stopped_key_count,
+        stopped_key_ids: status.stopped_key_ids,
         peers: status.peer_regions.into_iter().map(peer).collect(),
         directory: status.directory.map(directory),
         unsettled_keys: status.unsettled_keys,

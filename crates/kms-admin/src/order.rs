@@ -3,16 +3,19 @@
 //! deployment's authority.
 
 use kms_crypto::KeyPin;
-use kms_pki::{TlsError, TlsIdentity, TlsPeer, tls_peer::key_pin};
+use kms_pki::{TlsError, TlsIdentity, TlsPeer, authority::Issued, tls_peer::key_pin};
 use kms_region::{Order, OrderAuthority};
-use kms_state::{OperatorKey, SignedOrder};
+use kms_state::{OperatorKey, SignedOrder, TrustRoot};
 use rustls::{
     SignatureScheme,
     crypto::aws_lc_rs,
-    pki_types::{CertificateDer, TrustAnchor, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
     sign::SigningKey,
 };
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, PoisonError, RwLock},
+    time::Duration,
+};
 
 /// In front of what is signed, so that the signature means nothing in a TLS handshake.
 const CONTEXT: &[u8] = b"meridian/v1/operator-order\0";
@@ -52,23 +55,62 @@ impl OrderSigner {
     }
 }
 
-/// Trusts the operators whom a deployment's authority has certified.
-pub struct OperatorOrders(TrustAnchor<'static>);
+/// Signs an order with an authority's own key. Returns `None` if the key is not usable.
+pub fn sign_as_authority(authority: &Issued, order: &Order) -> Option<SignedOrder> {
+    let key = PrivateKeyDer::from_pem_slice(authority.key_pem.as_bytes()).ok()?;
+    let signer = OrderSigner {
+        certificate: kms_pki::certificate_from_pem(authority.certificate_pem.as_bytes())?,
+        key: aws_lc_rs::sign::any_supported_type(&key).ok()?,
+    };
+    signer.sign(order)
+}
 
-impl fmt::Debug for OperatorOrders {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("OperatorOrders(..)")
-    }
+/// Trusts the operators whom a deployment's authorities have certified.
+#[derive(Debug)]
+pub struct OperatorOrders {
+    /// The content of `ca.pem`.
+    configured: RwLock<String>,
 }
 
 impl OperatorOrders {
-    /// By the authority's certificate, PEM.
-    pub fn from_pem(authority: &[u8]) -> Result<Self, TlsError> {
+    /// Trusts every certificate in a PEM text.
+    pub fn from_pem(authorities: &[u8]) -> Result<Self, TlsError> {
         let wrong = || TlsError::Pem("authority certificate");
-        let certificate = CertificateDer::from_pem_slice(authority).map_err(|_| wrong())?;
-        let anchor = webpki::anchor_from_trusted_cert(&certificate).map_err(|_| wrong())?;
-        Ok(Self(anchor.to_owned()))
+        let certificate = CertificateDer::from_pem_slice(authorities).map_err(|_| wrong())?;
+        webpki::anchor_from_trusted_cert(&certificate).map_err(|_| wrong())?;
+        let configured = RwLock::new(String::from_utf8_lossy(authorities).into_owned());
+        Ok(Self { configured })
     }
+
+    /// Replaces the configured authorities.
+    pub fn reload(&self, authorities: &str) {
+        *self
+            .configured
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = authorities.to_owned();
+    }
+
+    /// Returns the configured and the ordered authorities that are not retired, in PEM.
+    pub fn current_authorities(&self, root: Option<&TrustRoot>) -> String {
+        let configured = self
+            .configured
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Some(root) = root else {
+            return configured.clone();
+        };
+        let all = configured.split_inclusive("-----END CERTIFICATE-----");
+        let all = all.chain(root.authorities.iter().map(String::as_str));
+        let current = all.filter(|pem| !is_retired(root, pem));
+        current.map(|pem| format!("{}\n", pem.trim())).collect()
+    }
+}
+
+/// Returns `true` if the key of an authority's certificate is retired.
+pub fn is_retired(root: &TrustRoot, authority_pem: &str) -> bool {
+    let key_of = |pem: &str| key_pin(certificates(pem).first()?).ok();
+    let mut retired = root.retired.iter();
+    retired.any(|(retired, _)| key_of(retired) == key_of(authority_pem))
 }
 
 impl OrderAuthority for OperatorOrders {
@@ -77,8 +119,18 @@ impl OrderAuthority for OperatorOrders {
         key_pin(&certificate).ok().map(operator_key)
     }
 
-    fn read(&self, signed: &SignedOrder) -> Option<Order> {
+    fn read(&self, signed: &SignedOrder, root: Option<&TrustRoot>) -> Option<Order> {
         let order = Order::decode(&signed.order)?;
+        let mut authorities = certificates(&self.current_authorities(root));
+        for (pem, until) in root.iter().flat_map(|root| &root.retired) {
+            if order.issued_at < *until {
+                authorities.extend(certificates(pem));
+            }
+        }
+        let anchors = authorities
+            .iter()
+            .flat_map(webpki::anchor_from_trusted_cert);
+        let anchors: Vec<_> = anchors.collect();
         let certificate = CertificateDer::from(signed.certificate.as_slice());
         let parsed = webpki::EndEntityCert::try_from(&certificate).ok()?;
         let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
@@ -86,19 +138,39 @@ impl OrderAuthority for OperatorOrders {
         let at = Duration::from_millis(order.issued_at.as_millis());
         let at = UnixTime::since_unix_epoch(at);
         let usage = webpki::KeyUsage::client_auth();
-        let anchors = std::slice::from_ref(&self.0);
         parsed
-            .verify_for_usage(algorithms.all, anchors, &[], at, usage, None, None)
+            .verify_for_usage(algorithms.all, &anchors, &[], at, usage, None, None)
             .ok()?;
         // Nodes have certificates of the same authority.
         let is_operator = TlsPeer::from_certificate(&certificate) == Ok(TlsPeer::Operator);
-        let message = [CONTEXT, &signed.order].concat();
-        let verifies = |algorithm: &&dyn rustls::pki_types::SignatureVerificationAlgorithm| {
-            let verified = parsed.verify_signature(*algorithm, &message, &signed.signature);
-            verified.is_ok()
-        };
-        (is_operator && algorithms.all.iter().any(verifies)).then_some(order)
+        (is_operator && has_signed(&certificate, signed)).then_some(order)
     }
+
+    fn is_signed_by_authority(&self, signed: &SignedOrder, root: Option<&TrustRoot>) -> bool {
+        let authorities = certificates(&self.current_authorities(root));
+        authorities
+            .iter()
+            .any(|authority| has_signed(authority, signed))
+    }
+}
+
+fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem.as_bytes())
+        .flatten()
+        .collect()
+}
+
+fn has_signed(certificate: &CertificateDer<'_>, signed: &SignedOrder) -> bool {
+    let message = [CONTEXT, &signed.order].concat();
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+    webpki::EndEntityCert::try_from(certificate).is_ok_and(|parsed| {
+        let mut algorithms = algorithms.all.iter();
+        algorithms.any(|it| {
+            parsed
+                .verify_signature(*it, &message, &signed.signature)
+                .is_ok()
+        })
+    })
 }
 
 /// How revocations name the operator whose certificate is the first of a PEM text; none for anybody
@@ -150,19 +222,19 @@ mod tests {
         let trusted = OperatorOrders::from_pem(authority.certificate_pem().as_bytes()).unwrap();
         let operator = authority.issue_operator(NOW).unwrap();
         let signed = sign(&authority, &operator);
-        assert!(trusted.read(&signed).is_some());
+        assert!(trusted.read(&signed, None).is_some());
 
         let node = authority.issue_node(&"us-east-1".parse().unwrap(), 1, NOW);
-        assert_eq!(trusted.read(&sign(&authority, &node.unwrap())), None);
+        assert_eq!(trusted.read(&sign(&authority, &node.unwrap()), None), None);
         let other = Authority::generate(NOW).unwrap();
         let stranger = other.issue_operator(NOW).unwrap();
-        assert_eq!(trusted.read(&sign(&other, &stranger)), None);
+        assert_eq!(trusted.read(&sign(&other, &stranger), None), None);
         let mut altered = signed.clone();
         let last = altered.order.len() - 1;
         altered.order[last] ^= 1;
-        assert_eq!(trusted.read(&altered), None);
+        assert_eq!(trusted.read(&altered, None), None);
         let mut swapped = signed;
         swapped.certificate = sign(&authority, &authority.issue_operator(NOW).unwrap()).certificate;
-        assert_eq!(trusted.read(&swapped), None);
+        assert_eq!(trusted.read(&swapped, None), None);
     }
 }

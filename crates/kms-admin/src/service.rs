@@ -140,6 +140,17 @@ pub trait AdminHandler: Send + Sync + 'static {
     async fn unlock_root_key(&self, request: pb::UnlockRootKeyRequest) -> Reply<pb::ChangeReply>;
     /// What the audit log of this node has.
     async fn search_audit(&self, request: pb::SearchAuditRequest) -> Reply<pb::SearchAuditReply>;
+    /// Applies an order about the deployment, and reports what the node knows of it.
+    async fn deployment(&self, request: pb::DeploymentRequest) -> Reply<pb::DeploymentReply>;
+    /// Gives a key the default policy.
+    async fn rescue_key(&self, request: pb::RescueKeyRequest) -> Reply<pb::RescueKeyReply>;
+    /// Gives the identity home the secrets of access keys.
+    async fn restore_secrets(&self, request: pb::RestoreSecretsRequest) -> Reply<pb::ChangeReply>;
+    /// Checks that the node can decrypt and authenticate.
+    async fn check_recovery(
+        &self,
+        request: pb::CheckRecoveryRequest,
+    ) -> Reply<pb::CheckRecoveryReply>;
     /// Takes a backup.
     async fn backup(&self, request: pb::BackupRequest) -> Reply<BackupParts>;
 }
@@ -306,6 +317,13 @@ impl AdminClient {
         Ok(parts.map_err(AdminError::from).boxed())
     }
 
+    /// Signs an order as the operator.
+    pub fn sign_order(&self, order: &Order) -> Result<pb::Order, AdminError> {
+        self.orders.sign(order).map(Into::into).ok_or_else(|| {
+            AdminError::Invalid("the key of the operator's certificate cannot sign".into())
+        })
+    }
+
     /// Signs a command that other Regions have to believe, for the Region that this node is of and
     /// the directory that it goes by.
     async fn sign(&mut self, request: &mut impl OrderedRequest) -> Result<(), AdminError> {
@@ -319,10 +337,7 @@ impl AdminClient {
             issued_at: now(),
             action,
         };
-        let signed = self.orders.sign(&order).ok_or_else(|| {
-            AdminError::Invalid("the key of the operator's certificate cannot sign".into())
-        })?;
-        request.set_order(signed.into());
+        request.set_order(self.sign_order(&order)?);
         Ok(())
     }
 }
@@ -387,6 +402,14 @@ calls! {
         restrict_key(RestrictKeyRequest) -> RestrictKeyReply;
         /// Finds the last successful use of a key in the Region.
         key_last_use(KeyLastUseRequest) -> KeyLastUseReply;
+        /// Applies an order about the deployment, and reports what the node knows of it.
+        deployment(DeploymentRequest) -> DeploymentReply;
+        /// Gives a key the default policy.
+        rescue_key(RescueKeyRequest) -> RescueKeyReply;
+        /// Gives the identity home the secrets of access keys.
+        restore_secrets(RestoreSecretsRequest) -> ChangeReply;
+        /// Checks that the node can decrypt and authenticate.
+        check_recovery(CheckRecoveryRequest) -> CheckRecoveryReply;
     }
     signed {
         /// Makes the node's Region primary of keys.

@@ -5,6 +5,7 @@ mod audited;
 mod backup;
 mod clock;
 mod cost;
+mod deployment;
 mod domain_keys;
 mod explain;
 pub(crate) mod invitation;
@@ -12,6 +13,7 @@ mod key_stop;
 mod last_use;
 mod promotion;
 mod records;
+mod recovery;
 mod regions;
 mod status;
 mod upgrade;
@@ -53,6 +55,7 @@ pub(crate) struct Admin {
     pub(crate) group: Group,
     pub(crate) founding: Arc<Founding>,
     pub(crate) peer_histories: Arc<PeerHistories>,
+    pub(crate) startup_records: Arc<crate::node::startup_records::StartupRecords>,
     pub(crate) region: RegionHandle,
     pub(crate) operators: Arc<OperatorOrders>,
     pub(crate) audit: AuditLog,
@@ -449,6 +452,31 @@ impl AdminHandler for Admin {
 
     async fn restrict_key(&self, request: pb::RestrictKeyRequest) -> Reply<pb::RestrictKeyReply> {
         self.restrict(request).await
+    }
+
+    async fn deployment(&self, request: pb::DeploymentRequest) -> Reply<pb::DeploymentReply> {
+        self.take_order(request.order.map(Into::into)).await
+    }
+
+    async fn rescue_key(&self, request: pb::RescueKeyRequest) -> Reply<pb::RescueKeyReply> {
+        self.rescue(request).await
+    }
+
+    async fn restore_secrets(&self, request: pb::RestoreSecretsRequest) -> Reply<pb::ChangeReply> {
+        self.audited(
+            "RestoreAccessKeySecrets",
+            json!({}),
+            self.take_secrets(request),
+        )
+        .await
+    }
+
+    async fn check_recovery(
+        &self,
+        request: pb::CheckRecoveryRequest,
+    ) -> Reply<pb::CheckRecoveryReply> {
+        let problems = self.recovery_problems(request.ciphertexts).await?;
+        Ok(pb::CheckRecoveryReply { problems })
     }
 
     async fn key_last_use(&self, request: pb::KeyLastUseRequest) -> Reply<pb::KeyLastUseReply> {

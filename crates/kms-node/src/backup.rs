@@ -12,9 +12,12 @@ pub(crate) mod evidence;
 mod find;
 mod histories;
 pub mod manual;
+pub mod merge;
+pub mod rebuild;
 pub mod restore;
 mod retention;
 mod scheduled;
+pub(crate) mod test_ciphertext;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -36,7 +39,7 @@ use std::{
 
 pub use catalog::{BackupFile, Catalog, FileError, FileHeader};
 pub use find::{BackupSource, Selection};
-pub use histories::{HistorySummary, LeftOut};
+pub use histories::{History, HistorySummary, LeftOut};
 pub use kms_archive::{
     Archive, ArchiveError, AwsEnvironment, BackupName, BoxError, BucketOptions, Content, Kept,
     Location, Retention, Stored,
@@ -128,6 +131,16 @@ pub(crate) fn about(
         ..Provenance::default()
     };
     Some(about.with_provenance(provenance.with_state(state)))
+}
+
+/// Returns the configured recipients, with the current kit in the place of replaced ones.
+pub(crate) fn recipients(configured: &[RecoveryPublic], state: &State) -> Vec<RecoveryPublic> {
+    let current = |key| {
+        state
+            .trust_root()
+            .map_or(key, |root| root.recipient_for(key))
+    };
+    configured.iter().map(current).cloned().collect()
 }
 
 /// Why a state is not backed up.

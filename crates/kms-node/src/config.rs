@@ -63,6 +63,12 @@ pub struct NodeConfig {
     /// Where `meridian init` has left the ticket of this configuration.
     #[serde(skip)]
     pub founding_ticket: Option<FoundingTicket>,
+    /// The signed public part of the recovery kit, from `kit.pub` beside the configuration.
+    #[serde(skip)]
+    pub kit_registration: Option<kms_state::SignedOrder>,
+    /// The settings and accounts that backups carry for `meridian recover`.
+    #[serde(skip)]
+    pub profile: Option<String>,
     /// The log level, or levels per module. Reloaded on SIGHUP.
     #[serde(default)]
     pub log: Option<String>,

@@ -14,6 +14,7 @@ pub mod keys;
 mod node;
 mod telemetry;
 
+pub use admin::invitation::Hex;
 pub use config::{ConfigError, NodeConfig};
 pub use host::founding_ticket::FoundingTicket;
 pub use kms_raft::is_opening_state;

@@ -2,12 +2,16 @@
 //!
 //! What is opened, and in which order, is in `node/open.rs`; which tasks run is in `node/tasks.rs`.
 
+mod clone_watch;
 pub(crate) mod founding;
 mod mode;
 mod open;
 pub(crate) mod peer_histories;
 pub(crate) mod readiness;
 pub(crate) mod regions;
+pub(crate) mod rollback_check;
+mod shared_digests;
+pub(crate) mod startup_records;
 mod state_watch;
 mod tasks;
 
@@ -237,6 +241,7 @@ struct Node {
     group: Group,
     founding: Arc<Founding>,
     peer_histories: Arc<PeerHistories>,
+    startup_records: Arc<startup_records::StartupRecords>,
     keyring: Arc<RegionKeyRing>,
     key_files: Arc<KeyFiles>,
     root_tokens: Arc<RootTokens>,

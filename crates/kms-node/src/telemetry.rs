@@ -2,5 +2,6 @@
 
 pub(crate) mod calls;
 pub(crate) mod metrics;
+pub(crate) mod restricted_keys;
 pub(crate) mod task_alarms;
 pub(crate) mod traces;

@@ -41,7 +41,7 @@ mod write;
 
 pub use access_secrets::{
     ConfiguredSecret, DAYS_AHEAD, access_key_day, access_key_renewals, access_key_signer,
-    set_recovery_key, unmoved_access_keys, unrecovered_access_keys,
+    lacks_secret, set_recovery_key, unmoved_access_keys, unrecovered_access_keys,
 };
 pub use action::Action;
 pub use call::{Answer, IamCall, IamDecision, IamPending, prepare};

@@ -34,7 +34,7 @@ pub use answers::{
     },
     response_elements::key_metadata_elements,
 };
-pub use authorization::{explain, key_states::StateName, successor};
+pub use authorization::{explain, key_policy::default_policy, key_states::StateName, successor};
 pub use cryptography::{
     algorithm::Algorithms,
     identity_key::{create_identity_key, identity_replication},
@@ -48,7 +48,7 @@ pub use env::{Env, KeyRing};
 pub use error::{AliasRule, Denial, Error, ImportFault, Quota, TagFault};
 pub use kms_policy::{MalformedPolicy, PolicySource};
 pub use kms_state::{
-    Backend, CredentialRef, KeyStore, KeyStoreConflict, LastUsage, Session, XksProxy,
+    Backend, CredentialRef, KeyAccess, KeyStore, KeyStoreConflict, LastUsage, Session, XksProxy,
 };
 pub use operations::{create_grant::GrantConstraintMembers, *};
 pub use rewrap::{RewrapBatch, rewrap_batch};

@@ -86,6 +86,19 @@ impl fmt::Debug for Issued {
 }
 
 impl Issued {
+    /// Reads the files of [`Issued::write`], and checks that they belong together.
+    pub fn load(dir: &Path, name: &str) -> Result<Self, PkiError> {
+        let key = dir.join(format!("{name}.key"));
+        let files = Self {
+            certificate_pem: read(&dir.join(format!("{name}.pem")))?,
+            key_pem: read(&key)?,
+        };
+        match certifies(&files.certificate_pem, &KeyPair::from_pem(&files.key_pem)?) {
+            true => Ok(files),
+            false => Err(PkiError::KeyMismatch(key)),
+        }
+    }
+
     /// Writes `<name>.pem` and `<name>.key` into `dir`; never over an existing file, readable by
     /// the owner only. Can be repeated after an interruption.
     pub fn write(&self, dir: &Path, name: &str) -> Result<(), PkiError> {
@@ -140,27 +153,39 @@ impl Authority {
 
     /// An authority from the files that [`Authority::write`] made.
     pub fn load(dir: &Path) -> Result<Self, PkiError> {
-        let certificate_pem = read(&dir.join("ca.pem"))?;
-        let key = KeyPair::from_pem(&read(&dir.join("ca.key"))?)?;
-        if !certifies(&certificate_pem, &key) {
-            return Err(PkiError::KeyMismatch(dir.join("ca.key")));
-        }
+        Self::from_pem(&Issued::load(dir, "ca")?)
+    }
+
+    /// An authority from the result of [`Authority::to_pem`].
+    pub fn from_pem(files: &Issued) -> Result<Self, PkiError> {
         // Signing needs the authority's name, key and key identifier, which are fixed by
         // `authority_params` and the key, so the stored certificate does not have to be parsed.
         Ok(Self {
-            issuer: Issuer::new(authority_params(), key),
-            certificate_pem,
+            issuer: Issuer::new(authority_params(), KeyPair::from_pem(&files.key_pem)?),
+            certificate_pem: files.certificate_pem.clone(),
         })
+    }
+
+    /// Returns the certificate and the private key.
+    pub fn to_pem(&self) -> Issued {
+        Issued {
+            certificate_pem: self.certificate_pem.clone(),
+            key_pem: self.issuer.key().serialize_pem(),
+        }
     }
 
     /// Writes `ca.pem` and `ca.key`. The key belongs on the operator's machine, never on a node.
     pub fn write(&self, dir: &Path) -> Result<(), PkiError> {
-        let key_pem = self.issuer.key().serialize_pem();
-        Issued {
-            certificate_pem: self.certificate_pem.clone(),
-            key_pem,
-        }
-        .write(dir, "ca")
+        self.to_pem().write(dir, "ca")
+    }
+
+    /// Certifies the P-256 key in another authority's certificate as `peer`, and returns the PEM.
+    pub fn recertify(&self, peer: &TlsPeer, pem: &str, now: Timestamp) -> Result<String, PkiError> {
+        let key = crate::validity::public_key_of(pem).filter(|point| point.len() == 65);
+        let key = P256Point(key.ok_or(rcgen::Error::UnsupportedSignatureAlgorithm)?);
+        let mut params = leaf_params(peer)?;
+        set_validity(&mut params, now, LEAF_DAYS)?;
+        Ok(params.signed_by(&key, &self.issuer)?.pem())
     }
 
     /// The certificate that every party trusts.
@@ -210,6 +235,19 @@ impl Authority {
             certificate_pem,
             key_pem: key.serialize_pem(),
         })
+    }
+}
+
+/// An uncompressed public key, whose private half is on a node.
+struct P256Point(Vec<u8>);
+
+impl rcgen::PublicKeyData for P256Point {
+    fn der_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
+        &rcgen::PKCS_ECDSA_P256_SHA256
     }
 }
 

@@ -23,6 +23,13 @@ pub fn certificate_owner(pem: &[u8]) -> Option<TlsPeer> {
     TlsPeer::from_certificate(&certificate).ok()
 }
 
+pub(crate) fn public_key_of(pem: &str) -> Option<Vec<u8>> {
+    let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let certificate = CertificateInner::<Raw>::from_der(&der).ok()?;
+    let info = certificate.tbs_certificate().subject_public_key_info();
+    info.subject_public_key.as_bytes().map(<[u8]>::to_vec)
+}
+
 pub(crate) fn end_of(certificate: &[u8]) -> Option<Timestamp> {
     validity(certificate).map(|(_, end)| end)
 }

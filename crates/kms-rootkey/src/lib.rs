@@ -1,6 +1,7 @@
 //! Where a Region's root key lives. Does not wrap or unwrap anything with it: that is
 //! `kms-crypto`'s part.
 
+pub mod envelope;
 mod error;
 mod file;
 mod file_format;

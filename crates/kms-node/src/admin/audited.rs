@@ -45,6 +45,8 @@ impl Admin {
         work: impl Future<Output = Reply<T>>,
     ) -> Reply<T> {
         self.group.refresh_time().await;
+        let applied = self.startup_records.apply_orders().await;
+        applied.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         self.record(command, parameters.clone(), None).await?;
         let reply = work.await;
         // An answer may hold a refusal as well: two of ten keys, for instance, were not promoted.

@@ -25,6 +25,7 @@ impl Admin {
     pub(super) async fn take_backup(&self, request: pb::BackupRequest) -> Reply<BackupParts> {
         let recipients = self.recipients(request.recipients)?;
         let unconfirmed = |error| AdminError::Unavailable(format!("cannot take a backup: {error}"));
+        self.access_keys.wait_for_configured_secrets().await;
         // Whatever was acknowledged before the command is in it.
         self.group.read_view().await.map_err(unconfirmed)?;
         let applied = self.group.applied();
@@ -55,13 +56,13 @@ impl Admin {
         Ok(parts.boxed())
     }
 
-    /// Only whom the configuration names: an operator's certificate opens no key material, and
+    /// Only configured keys and the kit: an operator's certificate opens no key material, and
     /// would if it could choose who can open a backup.
     fn recipients(&self, requested: Vec<Vec<u8>>) -> Reply<Vec<RecoveryPublic>> {
         let recovery = self.access_keys.recovery.as_deref();
         let own = recovery.map(|key| key.public().id());
         let scheduled = self.backups.iter().flat_map(|plan| plan.recipients.iter());
-        let named: BTreeSet<_> = self
+        let mut named: BTreeSet<_> = self
             .config
             .backup_recipients
             .iter()
@@ -69,6 +70,10 @@ impl Admin {
             .chain(own)
             .chain(scheduled.map(RecoveryPublic::id))
             .collect();
+        if let Some(root) = self.group.applied().state.trust_root() {
+            named = &named - &root.replaced_recipients;
+            named.insert(root.recipient.id());
+        }
         let keys = requested.into_iter().map(|bytes| {
             let key = RecoveryPublic::try_from(bytes);
             let key = key.map_err(|error| AdminError::Invalid(error.to_string()))?;

@@ -2,9 +2,12 @@
 //! the others are.
 
 use kms_crypto::VerifyingKey;
-use kms_state::{Directory, StopOrder, Voter, decode, encode};
-use kms_types::{DeploymentId, Region};
-use serde::{Deserialize, Serialize};
+use kms_state::{Directory, OperatorKey, SignedOrder, StopOrder, Voter, decode, encode};
+use kms_types::{DeploymentId, Region, Timestamp};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{DeserializeOwned, Error},
+};
 use std::{
     collections::BTreeMap,
     io,
@@ -26,25 +29,29 @@ pub(crate) struct Invitation {
     pub nodes: BTreeMap<Region, Vec<String>>,
     /// The stops and bounds in force, which a restored Region applies before it serves (rule 15).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub stop_orders: Vec<HexOrder>,
+    pub stop_orders: Vec<Hex<StopOrder>>,
+    /// The orders about the deployment, which the Region verifies (rule 17).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deployment_orders: Vec<Hex<SignedOrder>>,
+    /// All revoked operators. Revocations from before feature level 6 have no signed order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked_operators: Vec<Hex<(OperatorKey, Timestamp)>>,
 }
 
-/// An order that is written as one hexadecimal string.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-pub(crate) struct HexOrder(pub StopOrder);
+/// A value that is written as one hexadecimal string.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hex<T>(pub T);
 
-impl From<HexOrder> for String {
-    fn from(order: HexOrder) -> Self {
-        hex::encode(encode(&order.0))
+impl<T: Serialize> Serialize for Hex<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        hex::encode(encode(&self.0)).serialize(serializer)
     }
 }
 
-impl TryFrom<String> for HexOrder {
-    type Error = Box<dyn std::error::Error>;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        Ok(Self(decode(&hex::decode(text)?)?))
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Hex<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let bytes = hex::decode(String::deserialize(deserializer)?).map_err(D::Error::custom)?;
+        decode(&bytes).map(Self).map_err(D::Error::custom)
     }
 }
 
@@ -75,6 +82,17 @@ pub enum InvitationError {
 }
 
 impl Invitation {
+    pub(crate) fn signed_orders(&self) -> Vec<SignedOrder> {
+        self.deployment_orders
+            .iter()
+            .map(|order| order.0.clone())
+            .collect()
+    }
+
+    pub(crate) fn revoked(&self) -> BTreeMap<OperatorKey, Timestamp> {
+        self.revoked_operators.iter().map(|pair| pair.0).collect()
+    }
+
     /// Reads the file.
     pub(crate) fn read(path: &Path) -> Result<Self, InvitationError> {
         let io = |source| InvitationError::Io {

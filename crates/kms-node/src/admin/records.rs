@@ -28,13 +28,19 @@ pub(super) async fn search(
         let key = find_key(state, &request.key)?;
         narrow(question.filter_mut(), &key.to_string());
         reply = pb::SearchAuditReply {
-            answer: Vec::new(),
             key: key.to_string(),
             is_there: state.key(&key).is_some(),
             last_used_ms: state.last_usage(&key).map(|last| last.at.as_millis()),
             aliases: state.aliases_of_key(key).map(ToString::to_string).collect(),
             grants: u64::try_from(state.grant_count(&key)).unwrap_or(u64::MAX),
+            ..reply
         };
+    }
+    let state = group.applied().state.clone();
+    if let Some((directory, own)) = state.directory().zip(state.region()) {
+        let mut earlier = directory.removed.values();
+        reply.is_restored = directory.is_data(own) && earlier.any(|it| it.region == *own);
+        reply.running_since_ms = state.running_since().map(|at| at.as_millis());
     }
     let answer = match request.copies_of {
         None => search_own(group, &question)

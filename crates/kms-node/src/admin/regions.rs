@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use super::{Admin, Reply, done, driver, other_action, parse, promotion::is_promoted};
 use crate::{
-    admin::invitation::{HexOrder, Invitation},
+    admin::invitation::{Hex, Invitation},
     node::regions::addresses,
 };
 
@@ -121,15 +121,17 @@ impl Admin {
         nodes.retain(|region, _| directory.voters.contains_key(region));
         // `addresses` is about the other Regions only.
         nodes.insert(self.config.region.clone(), self.own_addresses());
+        // An earlier release refuses an invitation with these fields.
+        let has_level = state.level() >= Level::DEPLOYMENT_ORDERS;
+        let revoked = state.revoked_operators().into_iter().filter(|_| has_level);
+        let orders = state.deployment_orders().map(|(_, it)| it.signed.clone());
         let invitation = Invitation {
+            deployment_orders: orders.map(Hex).collect(),
+            revoked_operators: revoked.map(Hex).collect(),
             deployment,
             directory,
             nodes,
-            stop_orders: state
-                .stop_orders_in_force()
-                .cloned()
-                .map(HexOrder)
-                .collect(),
+            stop_orders: state.stop_orders_in_force().cloned().map(Hex).collect(),
         };
         serde_json::to_string_pretty(&invitation)
             .map_err(|error| AdminError::Internal(error.to_string()))

@@ -10,13 +10,14 @@ use super::{Admin, Reply, clock, domain_keys, hash, millis, regions};
 use crate::{
     config::Role,
     keys::access_keys::{self},
-    telemetry::task_alarms,
+    telemetry::{restricted_keys::RestrictedKeys, task_alarms},
 };
 
 impl Admin {
     pub(super) async fn node_status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus> {
         let state = self.group.applied().state.clone();
         let (key_count, multi_region_key_count) = state.key_counts();
+        let restricted = RestrictedKeys::of(&self.group);
         let state_hash = match request.with_state_hash {
             true => Some(hash(state.clone()).await?),
             false => None,
@@ -39,6 +40,8 @@ impl Admin {
             },
             key_count,
             multi_region_key_count,
+            stopped_key_count: Some(restricted.stopped.len() as u64),
+            stopped_key_ids: restricted.first_stopped_ids(),
             state_hash,
             peer_regions: regions::peers(&state, &peers),
             directory: regions::directory_status(&state),
@@ -47,6 +50,7 @@ impl Admin {
                 .alarms()
                 .into_iter()
                 .chain(access_keys::alarm(&state))
+                .chain(self.access_keys.alarms(&state))
                 .chain(self.root_tokens.alarms())
                 .chain(self.key_files.alarm(&state, &self.config))
                 .chain(signing_keys::alarm(
@@ -54,6 +58,7 @@ impl Admin {
                     self.access_keys.keyring.signing(),
                 ))
                 .chain(clock::alarm(&state))
+                .chain(restricted.alarm())
                 .collect(),
             identity_home: state
                 .identity_home()

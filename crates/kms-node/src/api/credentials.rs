@@ -94,6 +94,10 @@ impl ConfiguredCredentials {
         })
     }
 
+    pub(crate) fn contains(&self, id: &str) -> bool {
+        self.named.contains_key(id)
+    }
+
     /// The secrets that this node was given, for the Regions that were not.
     pub(crate) fn secrets(&self) -> Vec<ConfiguredSecret<'_>> {
         let mut secrets = Vec::new();
@@ -104,6 +108,31 @@ impl ConfiguredCredentials {
         }
         secrets
     }
+}
+
+/// Returns `true` if another Region is the identity home, and has another secret for a configured
+/// access key. A former home would otherwise keep accepting a secret that has been changed.
+pub(crate) fn is_superseded(
+    view: &State,
+    id: &str,
+    configured: &SigningSecret,
+    from_home: impl FnOnce() -> Option<SigningSecret>,
+) -> bool {
+    let compare = || {
+        let own = view
+            .region()
+            .filter(|_| !crate::keys::access_keys::is_home(view))?;
+        let last_day = view
+            .identity()
+            .access_key_secret(id)?
+            .regions
+            .get(own)?
+            .last_day;
+        let at = kms_crypto::sigv4::beginning(last_day);
+        let sample = |it: &SigningSecret| Some(it.request_key(at, own.as_str(), "kms")?.sign(id));
+        Some(sample(&from_home()?)? != sample(configured)?)
+    };
+    compare().unwrap_or(false)
 }
 
 /// What this node has opened lately to check signatures with.
@@ -124,7 +153,11 @@ pub(crate) struct StateCredentials {
 
 impl StateCredentials {
     fn of_configuration(&self, id: &str, configured: &Configured) -> Option<Credential> {
-        let secret = configured.secret.clone();
+        let secret = configured.secret.clone().filter(|secret| {
+            self.settings.is_local
+                || self.view.level() < kms_state::Level::UNDONE_IDENTITIES
+                || !is_superseded(&self.view, id, secret, || self.signer(id))
+        });
         Some(Credential {
             access_key_id: id.to_owned(),
             secret: secret.or_else(|| self.signer(id))?,

@@ -98,6 +98,10 @@ impl Service {
         if !self.decider.group.takes_part().await {
             return Err(Error::Unavailable(NOT_ADMITTED));
         }
+        // Boxed: every request would carry room for it.
+        if !self.readiness.rollback.is_done() && !Box::pin(self.readiness.until_checked()).await {
+            return Err(Error::Unavailable(NOT_ADMITTED));
+        }
         // Credentials are looked up in this view as well: one that was taken away before the call
         // began is refused (B1).
         let view = self.decider.view().await?;

@@ -37,6 +37,8 @@ pub struct FileHeader {
     pub base: Option<Base>,
     /// The state that the file holds.
     pub about: About,
+    /// The keys that decrypt it.
+    pub recipients: Vec<kms_crypto::RecipientId>,
 }
 
 /// Why a backup file could not be read.
@@ -136,6 +138,7 @@ impl BackupFile {
             let sealed = SealedBackup::read(input)?;
             Ok(FileHeader {
                 id: sealed.id(),
+                recipients: sealed.header().keys.iter().map(|it| it.recipient).collect(),
                 base: sealed.base().copied(),
                 about: sealed.header().about.clone(),
             })

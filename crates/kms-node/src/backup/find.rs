@@ -1,9 +1,11 @@
 //! Chooses the state that is restored or verified: the highest log position within one history.
 
 use kms_archive::{Archive, BackupName};
+use kms_backup::SealedBackup;
 use kms_crypto::RecoveryKey;
+use kms_raft::Applied;
 use kms_types::Region;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     BackupFile, Catalog, FileError,
@@ -46,42 +48,84 @@ impl Recovered {
         key: &Arc<RecoveryKey>,
         progress: &dyn Fn(&str),
     ) -> Result<Self, RestoreError> {
-        let mut catalogs: Vec<_> = selection
-            .sources
-            .iter()
-            .map(|source| (source, Catalog::new(source.archive.clone())))
-            .collect();
+        selection.choose(
+            selection
+                .histories(std::slice::from_ref(key), progress)
+                .await?,
+        )
+    }
+
+    /// Reads one full backup.
+    pub fn from_bytes(bytes: &[u8], keys: &[Arc<RecoveryKey>]) -> Result<Self, RestoreError> {
+        let mut reader = histories::open_with_any(SealedBackup::read(bytes)?, keys)?;
+        let domain_keys = reader.domain_keys()?.into_iter();
+        Ok(Self {
+            about: reader.header().about.clone(),
+            applied: Applied::read_from(&mut reader)?,
+            domain_keys: domain_keys.map(|key| (key.version(), key)).collect(),
+            left_out: Vec::new(),
+            other_incarnations: BTreeSet::new(),
+        })
+    }
+}
+
+impl Selection {
+    /// Reads the newest state of every history, as [`Recovered::from_backups`] reads one.
+    pub async fn histories(
+        &self,
+        keys: &[Arc<RecoveryKey>],
+        progress: &dyn Fn(&str),
+    ) -> Result<Vec<History>, RestoreError> {
+        let catalog = |source: &BackupSource| Catalog::new(source.archive.clone());
+        let mut catalogs: Vec<_> = self.sources.iter().map(catalog).collect();
         let mut attempts = 0;
         loop {
             attempts += 1;
             let mut files = Vec::new();
-            for (source, catalog) in &mut catalogs {
-                files.extend(source.files(catalog, selection.region.as_ref()).await?);
+            for (source, catalog) in self.sources.iter().zip(&mut catalogs) {
+                files.extend(source.files(catalog, self.region.as_ref()).await?);
             }
-            let found = match histories::group(&files, key, progress).await {
+            let mut found = match histories::group(&files, keys, progress).await {
                 Err(RestoreError::Unavailable {
                     why: FileError::Removed,
                     ..
                 }) if attempts < MAX_ATTEMPTS => continue,
                 found => found?,
             };
-            let mut recovered = selection.choose(found)?;
-            let headers = files.iter().filter_map(|file| file.header.as_ref().ok());
-            // After a rollback, the newest backup has no mode, but earlier ones of its history do.
-            let abouts = headers.clone().map(|header| &header.about);
-            let mut related = abouts.filter(|about| about.may_share_history(&recovered.about));
-            let mut provenance = recovered.about.provenance();
-            provenance.mode = provenance
-                .mode
-                .or_else(|| related.find_map(|about| about.provenance().mode));
-            recovered.about = recovered.about.with_provenance(provenance);
-            recovered.other_incarnations = headers.map(|header| header.about.incarnation).collect();
-            return Ok(recovered);
+            let abouts = files
+                .iter()
+                .filter_map(|file| Some(&file.header.as_ref().ok()?.about));
+            for state in found.iter_mut().flat_map(|history| &mut history.newest) {
+                // After a rollback, the newest backup has no mode, but earlier ones do.
+                let mut related = abouts
+                    .clone()
+                    .filter(|it| it.may_share_history(&state.about));
+                let mut provenance = state.about.provenance();
+                provenance.mode = provenance
+                    .mode
+                    .or_else(|| related.find_map(|it| it.provenance().mode));
+                state.about = state.about.clone().with_provenance(provenance);
+                state.other_incarnations = abouts.clone().map(|it| it.incarnation).collect();
+            }
+            return Ok(found);
         }
     }
-}
 
-impl Selection {
+    /// Returns the Regions of which the sources have backups.
+    pub async fn regions(&self) -> Result<BTreeSet<Region>, RestoreError> {
+        let mut regions = BTreeSet::new();
+        for source in &self.sources {
+            for file in source
+                .files(&mut Catalog::new(source.archive.clone()), None)
+                .await?
+            {
+                regions.extend(file.parsed_name().map(|name| name.region().clone()));
+                regions.extend(file.header.map(|header| header.about.region));
+            }
+        }
+        Ok(regions)
+    }
+
     fn choose(&self, mut found: Vec<History>) -> Result<Recovered, RestoreError> {
         let summaries = || found.iter().map(|one| one.summary.clone()).collect();
         let at = match &self.history {

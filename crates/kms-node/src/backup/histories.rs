@@ -4,7 +4,7 @@
 //! history's newest state provably continues it; otherwise it is the newest state of a new one. For
 //! most files the header decides this. Files of earlier releases have to be decrypted.
 
-use kms_backup::{About, BackupId, Lineage, SealedBackup};
+use kms_backup::{About, BackupError, BackupId, BackupReader, Lineage, SealedBackup};
 use kms_crypto::{DomainKey, RecoveryKey};
 use kms_os::error::explain;
 use kms_raft::{Applied, AppliedChanges, SnapshotError};
@@ -62,20 +62,22 @@ impl fmt::Display for HistorySummary {
 
 /// One history among the files.
 #[derive(Debug)]
-pub(super) struct History {
-    pub(super) summary: HistorySummary,
-    pub(super) newest: Result<Recovered, RestoreError>,
+pub struct History {
+    /// Its name and newest position.
+    pub summary: HistorySummary,
+    /// Its newest state, or why none can be read.
+    pub newest: Result<Recovered, RestoreError>,
 }
 
 /// Groups `files` into histories. Fails if a file is not delivered, or if no file is usable.
 pub(super) async fn group(
     files: &[BackupFile],
-    key: &Arc<RecoveryKey>,
+    keys: &[Arc<RecoveryKey>],
     progress: &dyn Fn(&str),
 ) -> Result<Vec<History>, RestoreError> {
     let mut newest_first: Vec<&BackupFile> = files.iter().collect();
     newest_first.sort_by_key(|file| Reverse(claimed_index(file)));
-    let mut reader = ChainReader::new(files, key, progress);
+    let mut reader = ChainReader::new(files, keys, progress);
     let mut heads: Vec<(BackupId, Recovered)> = Vec::new();
     let mut failures = Vec::new();
     for file in newest_first {
@@ -182,6 +184,18 @@ fn summarize(heads: Vec<(BackupId, Recovered)>, failures: &[Failure<'_>]) -> Vec
     histories.collect()
 }
 
+/// Opens a backup with whichever of `keys` is one of its recipients.
+pub(super) fn open_with_any<R: Read>(
+    sealed: SealedBackup<R>,
+    keys: &[Arc<RecoveryKey>],
+) -> Result<BackupReader<R>, BackupError> {
+    let recipients: Vec<_> = sealed.header().keys.iter().map(|it| it.recipient).collect();
+    let key = keys
+        .iter()
+        .find(|key| recipients.contains(&key.public().id()));
+    sealed.open(key.or(keys.first()).ok_or(BackupError::NoRecipient)?)
+}
+
 fn short_name(about: &About) -> String {
     let history = about.provenance().history;
     history.map_or_else(|| about.incarnation.to_string(), |id| id.to_string())
@@ -213,7 +227,7 @@ type ReadError<'a> = (&'a BackupFile, FileError);
 /// Reads the state of a file by following its chain back to the whole backup.
 struct ChainReader<'a> {
     by_id: BTreeMap<BackupId, &'a BackupFile>,
-    key: &'a Arc<RecoveryKey>,
+    keys: &'a [Arc<RecoveryKey>],
     progress: &'a dyn Fn(&str),
     /// The whole backups of the chains from which a state has been read.
     chains_read: BTreeSet<BackupId>,
@@ -222,13 +236,17 @@ struct ChainReader<'a> {
 }
 
 impl<'a> ChainReader<'a> {
-    fn new(files: &'a [BackupFile], key: &'a Arc<RecoveryKey>, progress: &'a dyn Fn(&str)) -> Self {
+    fn new(
+        files: &'a [BackupFile],
+        keys: &'a [Arc<RecoveryKey>],
+        progress: &'a dyn Fn(&str),
+    ) -> Self {
         let by_id = files
             .iter()
             .filter_map(|file| Some((file.header.as_ref().ok()?.id, file)));
         Self {
             by_id: by_id.collect(),
-            key,
+            keys,
             progress,
             chains_read: BTreeSet::new(),
             unusable: BTreeMap::new(),
@@ -297,11 +315,11 @@ impl<'a> ChainReader<'a> {
         if let Some(why) = self.unusable.get(&file.path()) {
             return Err((file, why.clone()));
         }
-        let key = self.key.clone();
+        let keys = self.keys.to_vec();
         let decrypted = file.read(move |input| {
             let sealed = SealedBackup::read(input)?;
             let id = sealed.id();
-            let mut reader = sealed.open(&key)?;
+            let mut reader = open_with_any(sealed, &keys)?;
             Ok((id, read(&mut reader)?, reader.domain_keys()?))
         });
         match decrypted.await {

@@ -12,7 +12,8 @@ use kms_engine::entropy::OsEntropy;
 use kms_raft::{Applied, SnapshotError, StorageError};
 use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{
-    DirectoryError, RegionClock, RegionRole, Restoration, RestoredPlace, State, StopOrder, Voter,
+    Command, DirectoryError, Level, RegionClock, RegionRole, Restoration, RestoredPlace, State,
+    Voter,
 };
 use kms_types::{
     DeploymentId, Entropy, HistoryId, Incarnation, KeyId, ModeMismatch, Region, Timestamp,
@@ -175,7 +176,11 @@ pub enum RestoreError {
     #[error("`{}` contains no Region data", .0.display())]
     NoRegion(PathBuf),
     /// A domain key is under another root key.
-    #[error("root key `{}` cannot unwrap domain key {version}", path.display())]
+    #[error(
+        "root key `{}` cannot unwrap domain key {version}: a disk needs the root key that its node \
+         last ran with",
+        path.display()
+    )]
     OtherRootKey {
         /// The file with the root key.
         path: PathBuf,
@@ -194,7 +199,8 @@ pub enum RestoreError {
     /// The configuration is for another Region.
     #[error(
         "the data belongs to `{found}` of deployment {found_deployment}, but the configuration is \
-         for `{region}` of {deployment}"
+         for `{region}` of {deployment}. If its node directories are lost, do not run `meridian \
+         init`: `meridian recover` writes them from the backups"
     )]
     OtherRegion {
         /// What was found.
@@ -269,14 +275,15 @@ pub struct Restored {
 }
 
 impl Recovered {
-    /// Reads the data directory of a node that does not run.
-    pub fn from_disk(dir: &Path, root_key: &FileProvider) -> Result<Self, RestoreError> {
+    /// Reads the data directory of a node that does not run. A witness has no root key.
+    pub fn from_disk(dir: &Path, root_key: Option<&FileProvider>) -> Result<Self, RestoreError> {
         let (node, mode) = data_dir::node_of(dir)?;
         let applied = kms_raft::read_stopped(dir, node)?;
         let none = || RestoreError::NoRegion(dir.to_owned());
         let about = backup::about(&applied, None, mode).ok_or_else(none)?;
-        let roots = root_key.root_keys()?;
-        let domain_keys = open_domain_keys(&applied.state, &roots, root_key.path())?;
+        let open =
+            |file: &FileProvider| open_domain_keys(&applied.state, &file.root_keys()?, file.path());
+        let domain_keys = root_key.map(open).transpose()?.unwrap_or_default();
         Ok(Self {
             about,
             applied,
@@ -401,6 +408,7 @@ impl Recovered {
         config: &NodeConfig,
         keys: RestoredKeys,
         clocks: Timestamp,
+        unsealed: Option<RootKeys>,
     ) -> Result<Restored, RestoreError> {
         self.check(config)?;
         let mut members = config.initial_members();
@@ -408,11 +416,13 @@ impl Recovered {
             .remove(&config.node)
             .ok_or(RestoreError::NotAMember)?;
         let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let roots = root_keys(config, entropy, &mut target)?;
+        let roots = unsealed.map_or_else(|| root_keys(config, entropy, &mut target), Ok)?;
         let root = roots.newest();
         let signing = signing_key(config, entropy, &mut target)?;
         let wrapped = self.domain_keys.values();
-        let (place, stop_orders) = place(config, signing.verifying())?;
+        let mut state = self.applied.state.clone();
+        let mut index = self.applied.index;
+        let place = place(config, signing.verifying(), &mut state, &mut index)?;
         let with = Restoration {
             history: HistoryId::from_random(entropy.array()),
             voter: Voter {
@@ -427,52 +437,43 @@ impl Recovered {
             clocks,
             keys,
         };
-        let restored = self
-            .applied
-            .state
-            .with_stop_orders(&stop_orders)
-            .restored(&with);
+        let restored = state.restored(&with);
         let state = restored.ok_or_else(|| RestoreError::NoRegion(config.data_dir.clone()))??;
         let scheduled = state
             .keys()
             .filter(|key| key.lifecycle.is_scheduled())
             .count();
-        let applied = Applied::alone(config.node, own, self.applied.index, state);
-        target.remove_earlier_attempt()?;
-        data_dir::make_private(&config.data_dir)?;
-        kms_raft::found(&config.data_dir, &applied)?;
-        data_dir::claim_during_restore(config)?;
-        data_dir::record_mode(config)?;
-        self.read_back(config, &applied, &roots)?;
+        let root_key = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
+        open_domain_keys(&state, &roots, &root_key.file)?;
+        let applied = Applied::alone(config.node, own, index, state);
         Ok(Restored {
-            made: target.finish()?,
+            made: write_data_dir(target, config, &applied)?,
             scheduled: u64::try_from(scheduled).unwrap_or(u64::MAX),
         })
     }
+}
 
-    /// Reads the snapshot from which the node will start, and compares it with what was written.
-    fn read_back(
-        &self,
-        config: &NodeConfig,
-        written: &Applied,
-        roots: &RootKeys,
-    ) -> Result<(), RestoreError> {
-        let root_key = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
-        let differs = || RestoreError::ReadBackDiffers(config.data_dir.clone());
-        let snapshots = config.data_dir.join("snapshots");
-        let mut entries = fs::read_dir(&snapshots).map_err(io_error(&snapshots))?;
-        let entry = entries.next().ok_or_else(differs)?;
-        let path = entry.map_err(io_error(&snapshots))?.path();
-        let file = File::open(&path).map_err(io_error(&path))?;
-        let found = Applied::read_from(BufReader::new(file)).map_err(|_| differs())?;
-        let domain_keys = open_domain_keys(&found.state, roots, &root_key.file)?;
-        let is_same = found.index == written.index
-            && found.state.hash() == written.state.hash()
-            && domain_keys.keys().eq(self.domain_keys.keys());
-        match is_same {
-            true => Ok(()),
-            false => Err(differs()),
-        }
+/// Writes the snapshot from which a node starts, and reads it back. Returns the created key files.
+pub(super) fn write_data_dir(
+    target: UnfinishedRestore,
+    config: &NodeConfig,
+    applied: &Applied,
+) -> Result<Vec<PathBuf>, RestoreError> {
+    target.remove_earlier_attempt()?;
+    data_dir::make_private(&config.data_dir)?;
+    kms_raft::found(&config.data_dir, applied)?;
+    data_dir::claim_during_restore(config)?;
+    data_dir::record_mode(config)?;
+    let differs = || RestoreError::ReadBackDiffers(config.data_dir.clone());
+    let snapshots = config.data_dir.join("snapshots");
+    let mut entries = fs::read_dir(&snapshots).map_err(io_error(&snapshots))?;
+    let entry = entries.next().ok_or_else(differs)?;
+    let path = entry.map_err(io_error(&snapshots))?.path();
+    let file = File::open(&path).map_err(io_error(&path))?;
+    let found = Applied::read_from(BufReader::new(file)).map_err(|_| differs())?;
+    match found.index == applied.index && found.state.hash() == applied.state.hash() {
+        true => target.finish(),
+        false => Err(differs()),
     }
 }
 
@@ -497,21 +498,27 @@ fn open_domain_keys(
     }
 }
 
-/// Among the Regions that have invited it, with their stops and bounds, or alone.
+/// Among the Regions that have invited it, or alone. Adds their stops and revocations to `state`.
 fn place(
     config: &NodeConfig,
     signing: VerifyingKey,
-) -> Result<(RestoredPlace, Vec<StopOrder>), RestoreError> {
+    state: &mut State,
+    index: &mut u64,
+) -> Result<RestoredPlace, RestoreError> {
     let Some(path) = &config.invitation else {
-        return Ok((RestoredPlace::Alone, Vec::new()));
+        return Ok(RestoredPlace::Alone);
     };
     let invitation = Invitation::read(path)?;
     invitation.check(config, signing)?;
-    let orders = invitation.stop_orders.into_iter().map(|order| order.0);
-    Ok((
-        RestoredPlace::Among(Box::new(invitation.directory)),
-        orders.collect(),
-    ))
+    // The node verifies and applies these when it starts.
+    if !invitation.deployment_orders.is_empty() {
+        let to = Level::DEPLOYMENT_ORDERS;
+        backup::merge::apply(state, index, Command::RaiseLevel { to });
+    }
+    state.apply_deployment_orders(&[], &invitation.revoked());
+    let orders: Vec<_> = invitation.stop_orders.into_iter().map(|it| it.0).collect();
+    *state = state.with_stop_orders(&orders);
+    Ok(RestoredPlace::Among(Box::new(invitation.directory)))
 }
 
 /// The Region's root key. One that was lost with the Region is made anew: nothing lies under it.

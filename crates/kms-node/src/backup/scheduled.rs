@@ -111,11 +111,11 @@ enum Due {
 }
 
 impl Series {
-    fn begin(plan: &BackupPlan, now: Instant) -> Self {
+    fn begin(plan: &BackupPlan, recipients: &[RecoveryPublic], now: Instant) -> Self {
         Self {
             writer: ChainWriter::new(
                 plan.archive.clone(),
-                plan.recipients.clone(),
+                recipients.into(),
                 plan.retention,
                 plan.mode,
             ),
@@ -165,10 +165,13 @@ impl ScheduledBackups {
                 }
                 continue;
             }
+            // A new kit needs a full backup of its own.
+            let recipients = super::recipients(&self.plan.recipients, &self.group.applied().state);
+            series.take_if(|series: &mut Series| *series.writer.recipients != *recipients);
             let series = series.get_or_insert_with(|| {
                 let now = Instant::now();
                 self.plan.watch.begin(now);
-                Series::begin(&self.plan, now)
+                Series::begin(&self.plan, &recipients, now)
             });
             self.work(series).await;
             if Instant::now() >= series.inspect_at {

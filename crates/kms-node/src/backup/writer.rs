@@ -32,7 +32,7 @@ pub(super) enum WriteError {
 #[derive(Debug)]
 pub(super) struct ChainWriter {
     catalog: Catalog,
-    recipients: Arc<[RecoveryPublic]>,
+    pub(super) recipients: Arc<[RecoveryPublic]>,
     retention: Retention,
     mode: RegionMode,
     chain: Option<Chain>,
@@ -81,7 +81,19 @@ impl ChainWriter {
             return Ok(());
         }
         let has_been_at = |position: &_| applied.state.has_been_at(position);
-        let expired = retention::expired(&self.catalog, &name, &about, has_been_at, self.retention);
+        let mut expired =
+            retention::expired(&self.catalog, &name, &about, has_been_at, self.retention);
+        // The new kit may have no offline copy yet.
+        if let Some(root) = applied.state.trust_root() {
+            let of_old_kit = self.catalog.files().filter(|file| {
+                let mut recipients = file.header.iter().flat_map(|it| &it.recipients);
+                recipients.any(|it| root.replaced_recipients.contains(it))
+            });
+            let kept: std::collections::BTreeSet<_> = of_old_kit
+                .filter_map(|file| Some(file.parsed_name()?.of_whole()))
+                .collect();
+            expired.retain(|name| !kept.contains(&name.of_whole()));
+        }
         self.remove(expired).await;
         Ok(())
     }
@@ -137,6 +149,11 @@ impl ChainWriter {
                     applied.state.has_been_at(position)
                 })
             });
+            // `meridian recover` knows that this incarnation has replaced the earlier ones.
+            let known = file.header.as_ref().ok().zip(applied.state.directory());
+            if known.is_some_and(|(it, known)| known.removed.contains_key(&it.about.incarnation)) {
+                continue;
+            }
             match lineage {
                 Ok(Lineage::Continues | Lineage::Unknown) | Err(FileError::Removed) => {}
                 Ok(Lineage::Diverges) => report.foreign.push(file.name.clone()),

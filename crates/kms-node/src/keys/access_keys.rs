@@ -2,13 +2,21 @@
 //! them anew before their days run out, for Regions that come in, and once for what was written
 //! before. What has to be sealed is found by `kms-ops/src/iam/access_secrets.rs`.
 
-use kms_crypto::{RecoveryKey, RecoveryPublic, sigv4::beginning, sigv4::day};
+use kms_crypto::{
+    RecoveryKey, RecoveryPublic,
+    sigv4::{SigningSecret, beginning, day},
+};
 use kms_engine::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing};
 use kms_ops::{Env, KeyRing, Settings, iam};
 use kms_state::{Outcome, Position, Proposal, State};
 use std::{sync::Arc, time::Duration};
 
-use crate::api::credentials::ConfiguredCredentials;
+use zeroize::Zeroizing;
+
+use crate::api::credentials::{ConfiguredCredentials, is_superseded};
+
+/// An access key id and its secret.
+type RestoredSecret = (String, Zeroizing<String>);
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// So many are sealed before other work has its turn; one takes about a millisecond.
@@ -48,6 +56,7 @@ struct Situation {
     today: u32,
     is_home: bool,
     domain_key: Option<u32>,
+    trust_root: Option<u64>,
 }
 
 impl Situation {
@@ -57,6 +66,7 @@ impl Situation {
             generation: state.directory().map(|directory| directory.generation),
             today: iam::access_key_day(state),
             is_home: is_home(state),
+            trust_root: state.trust_root().map(|root| root.version),
             domain_key: state.domain_versions().last().copied(),
         }
     }
@@ -95,21 +105,104 @@ impl AccessKeys {
             if self.keyring.current_domain_key().is_none() {
                 continue;
             }
-            self.name_recovery_key(&state).await;
-            if self.renew(self.recovery.as_deref()).await == Renewal::Complete {
+            let is_named = self.name_recovery_key(&state).await;
+            if self.renew(self.recovery.as_deref(), &[]).await == Renewal::Complete && is_named {
                 settled = Some(situation);
             }
         }
     }
 
-    /// A local cluster has its recovery key from the beginning, so that its drills need no
-    /// operator.
-    async fn name_recovery_key(&self, state: &State) {
-        if let Some(key) = &self.recovery
-            && state.identity().recovery_key().is_none()
-        {
-            let _ = self.set_recovery_key(key.public().clone()).await;
+    /// Without a recovery key from an operator, that of the local cluster or of the kit is used.
+    async fn name_recovery_key(&self, state: &State) -> bool {
+        let present = state.identity().recovery_key();
+        let wanted = match (present, &self.recovery, state.trust_root()) {
+            (None, Some(key), _) => key.public(),
+            (None, None, Some(root)) => &root.recipient,
+            (Some(present), _, Some(root)) => root.recipient_for(present),
+            _ => return true,
+        };
+        present == Some(wanted) || self.set_recovery_key(wanted.clone()).await.is_ok()
+    }
+
+    /// A home stores its configured secrets in its first seconds, and a backup must not lack them.
+    pub(crate) async fn wait_for_configured_secrets(&self) {
+        for _ in 0..ATTEMPTS {
+            let state = self.group.applied().state.clone();
+            let is_stored = |it: &iam::ConfiguredSecret<'_>| {
+                state.identity().access_key_secret(it.id).is_some()
+            };
+            let is_replica = state.identity_home().is_some() && !is_home(&state);
+            if is_replica || self.configured.secrets().iter().all(is_stored) {
+                return;
+            }
+            tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// Takes over access keys that another home kept.
+    pub(crate) async fn restore_secrets(
+        &self,
+        secrets: &[RestoredSecret],
+    ) -> Result<String, &'static str> {
+        let state = self.group.applied().state.clone();
+        if !is_home(&state) {
+            return Err("this Region is not the identity home yet");
+        }
+        self.keyring.follow(&state);
+        match self.renew(None, secrets).await {
+            Renewal::Complete => Ok(self.after_promotion(None).await),
+            Renewal::Broken => Err("not all access keys were renewed: repeat the command"),
+        }
+    }
+
+    /// Returns the access keys that the home has not encrypted for this Region's signing key.
+    pub(crate) fn unverifiable(&self, state: &State) -> Vec<String> {
+        let signing = self.keyring.signing_keys();
+        let configured = self.configured.secrets();
+        let unusable = state.identity().access_key_secrets().filter(|secret| {
+            let own = state.region().and_then(|region| secret.regions.get(region));
+            let is_in_use = self.configured.contains(&secret.id)
+                || state.identity().access_key(&secret.id).is_some();
+            is_in_use
+                && !own.is_some_and(|own| signing.iter().any(|key| key.verifying() == own.receiver))
+                && configured.iter().all(|known| known.id != secret.id)
+                && self
+                    .with_env(|env| iam::access_key_signer(state, env, &secret.id))
+                    .is_none()
+        });
+        unusable.map(|secret| secret.id.clone()).collect()
+    }
+
+    /// Returns the alarms that a change of the identity home can cause.
+    pub(crate) fn alarms(&self, state: &State) -> Vec<String> {
+        let mut alarms = Vec::new();
+        let undone: Vec<_> = state.undone_identities().map(ToString::to_string).collect();
+        if !undone.is_empty() {
+            alarms.push(format!(
+                "the new identity home never received the last changes of {}: repeat them there",
+                undone.join(", ")
+            ));
+        }
+        if let [example, others @ ..] = &self.unverifiable(state)[..] {
+            alarms.push(format!(
+                "this Region cannot verify access key {example} and {} others. If this lasts, repeat \
+                 `meridian region promote` with --kit, or replace them",
+                others.len()
+            ));
+        }
+        for known in self.configured.secrets() {
+            let whole = SigningSecret::whole(Zeroizing::new(known.secret.to_owned()));
+            let signer = || self.with_env(|env| iam::access_key_signer(state, env, known.id));
+            if !self.settings.is_local && is_superseded(state, known.id, &whole, signer) {
+                alarms.push(format!(
+                    "the identity home has another secret for access key {}. From feature level \
+                     6, the one in this node's configuration is ignored: remove it, and change \
+                     secrets in the home",
+                    known.id
+                ));
+            }
+        }
+        alarms
     }
 
     /// From now on secrets are sealed for this key, and for no earlier one.
@@ -125,7 +218,7 @@ impl AccessKeys {
     }
 
     /// Seals anew what has to be.
-    async fn renew(&self, recovery: Option<&RecoveryKey>) -> Renewal {
+    async fn renew(&self, recovery: Option<&RecoveryKey>, restored: &[RestoredSecret]) -> Renewal {
         let before = self.group.applied().state.clone();
         let old = iam::unmoved_access_keys(&before);
         // Every round seals at least one, or finds it changed by somebody else.
@@ -133,7 +226,7 @@ impl AccessKeys {
         let mut renewed = 0;
         for _ in 0..=most_rounds {
             let state = self.group.applied().state.clone();
-            let due = self.renewals(&state, recovery);
+            let due = self.renewals(&state, recovery, restored);
             if due.is_empty() {
                 if renewed > 0 {
                     tracing::info!(renewed, "renewed access keys for every Region");
@@ -160,9 +253,18 @@ impl AccessKeys {
         Renewal::Broken
     }
 
-    fn renewals(&self, state: &State, recovery: Option<&RecoveryKey>) -> Vec<Proposal> {
-        let configured = self.configured.secrets();
+    fn renewals(
+        &self,
+        state: &State,
+        recovery: Option<&RecoveryKey>,
+        restored: &[RestoredSecret],
+    ) -> Vec<Proposal> {
+        let mut configured = self.configured.secrets();
         self.with_env(|env| {
+            let needed = restored
+                .iter()
+                .filter(|(id, _)| iam::lacks_secret(state, env, id));
+            configured.extend(needed.map(|(id, secret)| iam::ConfiguredSecret { id, secret }));
             let node = self.group.node();
             iam::access_key_renewals(state, env, node, &configured, recovery, BATCH)
         })
@@ -186,13 +288,13 @@ impl AccessKeys {
             tokio::time::sleep(PAUSE).await;
         }
         self.keyring.follow(&self.group.applied().state);
-        self.renew(recovery.or(self.recovery.as_deref())).await;
+        self.renew(recovery.or(self.recovery.as_deref()), &[]).await;
         let state = self.group.applied().state.clone();
         match iam::unrecovered_access_keys(&state) {
             0 => "access keys are renewed here from now on".into(),
             left => format!(
-                "{left} access keys work until {}: promote again with --recovery-key FILE before \
-                 then",
+                "{left} access keys work until {}: promote again with --recovery-key FILE or \
+                 --kit FILE before then",
                 last_day(&state)
             ),
         }

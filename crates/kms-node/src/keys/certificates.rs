@@ -4,6 +4,7 @@
 //! A node whose certificate has ended runs on, and nobody takes its calls: that it says so is all
 //! that an operator sees of the reason.
 
+use kms_admin::OperatorOrders;
 use kms_engine::{clock::Clock, rounds::next_round};
 use kms_pki::{
     TlsError, TlsIdentity,
@@ -12,6 +13,7 @@ use kms_pki::{
     end_of_certificate,
 };
 use kms_raft::blocking;
+use kms_state::{State, TrustRoot};
 use kms_transport::{CurrentTls, Renewed};
 use kms_types::{Region, Timestamp};
 use std::{
@@ -81,6 +83,9 @@ enum RenewalError {
 pub(crate) struct Certificates {
     region: Region,
     tls: CurrentTls,
+    operators: Arc<OperatorOrders>,
+    /// Locked while `tls` is replaced.
+    trust_root: Mutex<Option<TrustRoot>>,
     files: TlsFiles,
     data_dir: PathBuf,
     api: Option<PathBuf>,
@@ -92,10 +97,17 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    pub(crate) fn new(config: &NodeConfig, tls: CurrentTls, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(
+        config: &NodeConfig,
+        tls: CurrentTls,
+        operators: Arc<OperatorOrders>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         let certificates = Self {
             region: config.region.clone(),
             tls,
+            operators,
+            trust_root: Mutex::default(),
             files: config.tls.clone(),
             data_dir: config.data_dir.clone(),
             api: config.api_tls.as_ref().map(|files| files.cert.clone()),
@@ -193,12 +205,44 @@ impl Certificates {
     fn renew(&self) -> Result<Renewed, RenewalError> {
         let renewed = renew_own(&self.region, &self.files, &self.data_dir, self.clock.now());
         self.read_ends();
-        let taken = self
-            .tls
-            .renew(load_identity(&self.files, &self.data_dir)?)?;
+        let loaded = load_identity(&self.files, &self.data_dir)?;
+        let root = self
+            .trust_root
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.operators.reload(loaded.to_pem().0);
+        let taken = self.install(&loaded, root.as_ref())?;
         // Last: an operator may have renewed it where the node cannot.
         renewed?;
         Ok(taken)
+    }
+
+    /// Makes new connections trust the authorities that are in force in `state` (rule 17).
+    pub(crate) fn trust(&self, state: &State) {
+        let mut root = self
+            .trust_root
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if root.as_ref() != state.trust_root() {
+            *root = state.trust_root().cloned();
+            if let Err(error) = self.install(&self.tls.now(), root.as_ref()) {
+                self.unusable.note(Some(format!(
+                    "cannot use the deployment's authorities: {error}"
+                )));
+            }
+        }
+    }
+
+    /// Returns the certificate chain that this node presents, in PEM.
+    pub(crate) fn presented(&self) -> String {
+        self.tls.now().to_pem().1.to_owned()
+    }
+
+    fn install(&self, own: &TlsIdentity, root: Option<&TrustRoot>) -> Result<Renewed, TlsError> {
+        let (_, certificate, key) = own.to_pem();
+        let authorities = self.operators.current_authorities(root);
+        self.tls
+            .renew(TlsIdentity::from_pem(&authorities, certificate, key)?)
     }
 
     fn read_ends(&self) {

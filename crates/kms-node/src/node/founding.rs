@@ -197,7 +197,8 @@ impl Founding {
     /// Silent peers are no obstacle: at a first founding they have not started yet.
     async fn ask_peers(&self) -> Option<String> {
         let asked = self.link.regions().into_iter().map(async |peer| {
-            let replies = self.link.histories(&peer, self.config.incarnation).await;
+            let replies = self.link.histories(&peer, self.config.incarnation, 0);
+            let replies: Vec<_> = futures::StreamExt::collect(replies).await;
             replies
                 .iter()
                 .any(|reply| reply.caller_has_history)

@@ -32,7 +32,9 @@ use tokio::{
 };
 use zeroize::Zeroizing;
 
-use super::{Inlets, Node, NodeError, mode};
+use super::{
+    Inlets, Node, NodeError, mode, rollback_check::RollbackCheck, startup_records::StartupRecords,
+};
 use crate::{
     admin::invitation::Invitation,
     api::xks_proxy::Tenant,
@@ -84,7 +86,7 @@ impl Node {
         }
         let tls = load_identity(&config.tls, &config.data_dir)?;
         let tls = CurrentTls::from(tls);
-        let operators = read_operators(&config.tls.ca)?;
+        let operators = Arc::new(read_operators(&config.tls.ca)?);
         let api_tls = match &config.api_tls {
             Some(files) => Some(Arc::new(ApiTls::load(files.clone()).await?)),
             None => None,
@@ -146,7 +148,16 @@ impl Node {
         // After both checks, so that a refused start records nothing.
         data_dir::record_mode(&config)?;
         let invitation = read_invitation(&config, &state, &signing.newest())?;
-        let certificates = Certificates::new(&config, tls.clone(), clock.clone());
+        let certificates =
+            Certificates::new(&config, tls.clone(), operators.clone(), clock.clone());
+        certificates.trust(&state);
+        let rollback = Arc::new(RollbackCheck::new(group.clone()));
+        let startup_records = StartupRecords::new(
+            group.clone(),
+            operators.clone(),
+            &config,
+            invitation.as_ref(),
+        );
         let inlets = Inlets {
             api,
             api_tls,
@@ -172,10 +183,17 @@ impl Node {
             refused_here: config.data_dir.join("refused-pins"),
         });
         let key_stores = CustomKeyStores::open(&config, keyring.clone(), logins.clone());
-        let readiness = Readiness::new(group.clone(), space.clone(), keyring.clone(), ready);
+        let readiness = Readiness::new(
+            group.clone(),
+            space.clone(),
+            keyring.clone(),
+            rollback.clone(),
+            ready,
+        );
         let node = Self {
             founding: Arc::new(Founding::new(config.clone(), group.clone(), link.clone())),
-            peer_histories: Arc::new(PeerHistories::new(group.clone(), link.clone())),
+            peer_histories: Arc::new(PeerHistories::new(group.clone(), link.clone(), rollback)),
+            startup_records: Arc::new(startup_records),
             settings: Arc::new(settings),
             keyring,
             root_tokens: Arc::new(RootTokens::new(key_files.clone(), logins)),
@@ -198,7 +216,7 @@ impl Node {
             clock,
             disturbances,
             signing,
-            operators: Arc::new(operators),
+            operators,
             certificates: Arc::new(certificates),
             backups: backups.map(Arc::new),
             recovery,

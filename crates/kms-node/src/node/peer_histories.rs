@@ -4,77 +4,203 @@
 //! The record is the evidence that blocks a second founding of that peer. A peer's answer is not
 //! signed, so it never stops this Region; signed positions exclude a Region that has gone back.
 
-use futures::future::join_all;
-use kms_engine::group::Group;
-use kms_raft::NodeHistory;
+use bytes::Bytes;
+use futures::{StreamExt, future::join_all};
+use kms_engine::{entropy::OsEntropy, group::Group, region_driver::RegionHandle};
+use kms_pki::TlsPeer;
+use kms_raft::{NodeHistory, blocking};
 use kms_state::{Level, State};
-use kms_transport::{TonicRegionLink, region_messages::HistoryReply};
-use kms_types::{Incarnation, Region};
+use kms_transport::{
+    RegionHandler, RegionRefusal, TonicRegionLink, async_trait,
+    region_messages::{HistoryReply, RememberReply, RememberRequest},
+};
+use kms_types::{Entropy, Incarnation, Region};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    clone_watch::CloneWatch,
+    rollback_check::RollbackCheck,
+    shared_digests::{self, Differences, Digests},
+};
 
 /// A new leader asks often at first, so that Regions founded together know each other at once.
 const FIRST_INTERVAL: Duration = Duration::from_millis(200);
-const MAX_INTERVAL: Duration = Duration::from_secs(15);
+/// Also the interval at which peers' positions are stored, which the manual states.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Digests take at most a hundredth of the time.
+const DIGEST_PAUSE_FACTOR: u32 = 100;
 
-/// The leader's comparison of histories with other Regions.
+/// The leader's comparison of histories and shared data with other Regions.
 pub(crate) struct PeerHistories {
     group: Group,
     link: Arc<TonicRegionLink>,
+    rollback: Arc<RollbackCheck>,
     alarms: Mutex<BTreeMap<Region, String>>,
+    /// With the interval at which they are computed.
+    digests: Mutex<(Digests, Duration)>,
+    differences: Mutex<BTreeMap<Region, Differences>>,
+    clones: Mutex<BTreeMap<Region, CloneWatch>>,
+}
+
+#[async_trait]
+impl RegionHandler for PeerHistories {
+    async fn deliver(&self, from: &TlsPeer, message: Bytes) -> Result<(), RegionRefusal> {
+        RegionHandler::deliver(&self.group, from, message).await
+    }
+
+    async fn remember(&self, from: &TlsPeer, growth: RememberRequest) -> RememberReply {
+        self.group.remember(from, growth).await
+    }
+
+    fn histories(
+        &self,
+        from: &Region,
+        incarnation: Incarnation,
+        leader_nonce: u64,
+    ) -> HistoryReply {
+        if leader_nonce != 0 {
+            let mut clones = lock(&self.clones);
+            clones
+                .entry(from.clone())
+                .or_default()
+                .note_call(leader_nonce, Instant::now());
+        }
+        HistoryReply {
+            digests: lock(&self.digests).0.clone().into_iter().collect(),
+            ..self.group.histories(from, incarnation, leader_nonce)
+        }
+    }
 }
 
 impl PeerHistories {
-    pub(crate) fn new(group: Group, link: Arc<TonicRegionLink>) -> Self {
+    pub(crate) fn new(
+        group: Group,
+        link: Arc<TonicRegionLink>,
+        rollback: Arc<RollbackCheck>,
+    ) -> Self {
         Self {
             group,
             link,
+            rollback,
             alarms: Mutex::default(),
+            digests: Mutex::default(),
+            differences: Mutex::default(),
+            clones: Mutex::default(),
         }
     }
 
-    /// Returns one alarm for each peer that disagrees about a history.
+    /// Returns an alarm for each peer that disagrees about a history or shared data, or runs twice.
     pub(crate) fn alarms(&self) -> Vec<String> {
-        self.lock_alarms().values().cloned().collect()
+        let mut alarms: Vec<_> = lock(&self.alarms).values().cloned().collect();
+        for (peer, differences) in lock(&self.differences).iter() {
+            alarms.extend(differences.alarms(peer));
+        }
+        for (peer, watch) in lock(&self.clones).iter() {
+            alarms.extend(watch.has_clone(Instant::now()).then(|| {
+                format!("two copies of Region `{peer}` are running: stop the clone or the old one")
+            }));
+        }
+        alarms
     }
 
     /// Runs until it is dropped.
-    pub(crate) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>, driver: RegionHandle) {
+        self.rollback.run_at_startup(&self.link).await;
         loop {
             self.group.until_leader().await;
-            let mut interval = FIRST_INTERVAL;
-            while self.group.is_leader() {
-                self.compare_all().await;
-                sleep(interval).await;
-                interval = (interval * 3 / 2).min(MAX_INTERVAL);
+            // Separate loops, so that a silent peer does not delay the others' positions.
+            let store_positions = async {
+                loop {
+                    sleep(INTERVAL).await;
+                    driver.store_positions();
+                }
+            };
+            tokio::select! {
+                () = self.group.until_not_leader() => {}
+                () = store_positions => {}
+                () = self.compute_digests() => {}
+                () = self.ask_peers() => {}
             }
-            self.lock_alarms().clear();
+            lock(&self.alarms).clear();
+            lock(&self.differences).clear();
+            lock(&self.digests).0.clear();
         }
     }
 
-    async fn compare_all(&self) {
+    async fn compute_digests(&self) {
+        let mut digested = State::new();
+        loop {
+            let pause = lock(&self.digests).1;
+            sleep(INTERVAL.max(pause)).await;
+            let state = self.group.applied().state.clone();
+            let earlier = std::mem::replace(&mut digested, state.clone());
+            if state.is_excluded() {
+                lock(&self.digests).0.clear();
+            } else if !shared_digests::is_unchanged(&earlier, &state) {
+                let computed = blocking(move || {
+                    let began = Instant::now();
+                    let digests = shared_digests::compute(&state);
+                    (digests, INTERVAL.max(began.elapsed() * DIGEST_PAUSE_FACTOR))
+                });
+                let computed = computed.await.unwrap_or_default();
+                *lock(&self.digests) = computed;
+            }
+        }
+    }
+
+    async fn ask_peers(&self) {
+        let nonce = u64::from_be_bytes((&mut OsEntropy as &mut dyn Entropy).array());
+        let mut interval = FIRST_INTERVAL;
+        loop {
+            if self.group.hears_its_region() {
+                self.compare_all(nonce).await;
+            }
+            sleep(interval).await;
+            interval = (interval * 3 / 2).min(INTERVAL);
+        }
+    }
+
+    async fn compare_all(&self, nonce: u64) {
         let state = self.group.applied().state.clone();
         let (Some(directory), Some(own)) = (state.directory(), state.incarnation()) else {
             return;
         };
-        self.lock_alarms()
-            .retain(|peer, _| directory.voters.contains_key(peer));
-        if state.level() < Level::HISTORY_ID || state.is_excluded() {
+        lock(&self.alarms).retain(|peer, _| directory.voters.contains_key(peer));
+        lock(&self.differences).retain(|peer, _| directory.voters.contains_key(peer));
+        if !state.is_in_directory() {
             return;
         }
         let peers = directory.voters.iter();
         let peers =
             peers.filter(|(peer, _)| state.region() != Some(peer) && !state.is_isolated_from(peer));
         let compared = peers.map(async |(peer, voter)| {
-            let replies = self.link.histories(peer, own).await;
-            self.compare(&state, peer, voter.incarnation, &replies)
-                .await;
+            // A rolled-back Region keeps calling, so that its peers notice if it is a clone.
+            let replies: Vec<_> = self.link.histories(peer, own, nonce).collect().await;
+            for reply in &replies {
+                self.rollback.judge(peer, reply).await;
+            }
+            self.compare_digests(peer, &replies);
+            if state.level() >= Level::HISTORY_ID && !state.is_excluded() {
+                self.compare(&state, peer, voter.incarnation, &replies)
+                    .await;
+            }
         });
         join_all(compared).await;
+    }
+
+    fn compare_digests(&self, peer: &Region, replies: &[HistoryReply]) {
+        if let Some(reply) = replies.iter().find(|reply| !reply.digests.is_empty()) {
+            let theirs = reply.digests.clone().into_iter().collect();
+            let (own, interval) = lock(&self.digests).clone();
+            let mut differences = lock(&self.differences);
+            let of_peer = differences.entry(peer.clone()).or_default();
+            of_peer.compare(&own, &theirs, Instant::now(), interval * 4);
+        }
     }
 
     async fn compare(
@@ -117,12 +243,12 @@ impl PeerHistories {
                 "Region `{peer}` knows this Region by history {other}: this Region was founded or \
                  restored twice. Stop the nodes of the wrong history"
             ),
-            (None, None) => return drop(self.lock_alarms().remove(peer)),
+            (None, None) => return drop(lock(&self.alarms).remove(peer)),
         };
-        self.lock_alarms().insert(peer.clone(), alarm);
+        lock(&self.alarms).insert(peer.clone(), alarm);
     }
+}
 
-    fn lock_alarms(&self) -> MutexGuard<'_, BTreeMap<Region, String>> {
-        self.alarms.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,5 @@
-//! Whether a node may be sent requests. It never depends on other Regions, backups or the archive.
+//! Whether a node may be sent requests. It never depends on backups or the archive, and waits for
+//! other Regions only briefly at startup.
 
 use kms_engine::{
     group::{Group, READ_DEADLINE, StorageFault},
@@ -17,6 +18,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
+use super::rollback_check::RollbackCheck;
 use crate::host::space::Space;
 
 /// A call waits for all that is committed. So many entries are a fraction of a second of the most
@@ -47,6 +49,8 @@ pub(crate) enum NotReady {
     /// It could not check the date of a signature.
     #[error("Region time has not advanced since it started")]
     Starting,
+    #[error("it is asking the other Regions whether it was rolled back")]
+    Unchecked,
     #[error("its root key is sealed, or does not unlock the Region")]
     Sealed,
     #[error("it cannot confirm a read: {0}")]
@@ -58,6 +62,7 @@ pub(crate) struct Readiness {
     group: Group,
     space: Arc<Space>,
     keyring: Arc<RegionKeyRing>,
+    pub(crate) rollback: Arc<RollbackCheck>,
     started_at: Timestamp,
     refusing: AtomicBool,
     ready_at: Mutex<Instant>,
@@ -70,6 +75,7 @@ impl Readiness {
         group: Group,
         space: Arc<Space>,
         keyring: Arc<RegionKeyRing>,
+        rollback: Arc<RollbackCheck>,
         published: watch::Sender<bool>,
     ) -> Self {
         let started_at = group.applied().state.calendar_time();
@@ -77,6 +83,7 @@ impl Readiness {
             group,
             space,
             keyring,
+            rollback,
             started_at,
             ready_at: Mutex::new(Instant::now()),
             published,
@@ -101,6 +108,13 @@ impl Readiness {
         let moved = applied.wait_for(|applied| self.has_moved(&applied.state));
         // If it stands still, the call is judged by the time that there is.
         let _ = timeout(READ_DEADLINE, moved).await;
+    }
+
+    /// Returns `false` if the check for a rollback does not end within a request's deadline.
+    pub(crate) async fn until_checked(&self) -> bool {
+        timeout(READ_DEADLINE, self.rollback.until_done())
+            .await
+            .is_ok()
     }
 
     /// True when the state's time is one of this node's own days.
@@ -164,6 +178,7 @@ impl Readiness {
     fn evaluate(&self) -> Result<(), NotReady> {
         let require = |holds: bool, otherwise| holds.then_some(()).ok_or(otherwise);
         let group = &self.group;
+        let is_checked = self.rollback.is_done();
         let state = &group.applied().state;
         if let Some(fault) = group.storage_fault() {
             return Err(NotReady::Storage(fault));
@@ -178,6 +193,7 @@ impl Readiness {
         )?;
         require(!state.is_excluded(), NotReady::Excluded)?;
         require(self.has_moved(state), NotReady::Starting)?;
+        require(is_checked, NotReady::Unchecked)?;
         let is_unlocked = self.keyring.opens(state);
         group.set_sealed(!is_unlocked);
         require(is_unlocked, NotReady::Sealed)?;

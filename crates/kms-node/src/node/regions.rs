@@ -16,6 +16,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct DirectoryWatch {
     pub(crate) group: Group,
     pub(crate) link: Arc<TonicRegionLink>,
+    pub(crate) certificates: Arc<crate::keys::certificates::Certificates>,
     /// Of the configuration and of the invitation: used for Regions that the directory gives no
     /// addresses for.
     pub(crate) configured: BTreeMap<Region, Vec<String>>,
@@ -38,9 +39,9 @@ impl DirectoryWatch {
         stop.run_until_cancelled(rounds).await;
     }
 
-    fn follow_changes(&self, followed: &mut Option<Vec<Directory>>) {
+    fn follow_changes(&self, followed: &mut Option<(Vec<Directory>, u64)>) {
         let state = &self.group.applied().state;
-        let now = Some(directories(state).cloned().collect());
+        let now = Some((directories(state).cloned().collect(), state.stop_sequence()));
         if *followed != now {
             self.follow(state);
             *followed = now;
@@ -48,7 +49,17 @@ impl DirectoryWatch {
     }
 
     pub(crate) fn follow(&self, state: &State) {
-        self.link.set_peers(addresses(state, &self.configured));
+        self.certificates.trust(state);
+        let mut peers = addresses(state, &self.configured);
+        // No announcement overrides `region link`, which can thus repair a false one.
+        for (region, linked) in directories(state).flat_map(|directory| &directory.links) {
+            if let Some(nodes) = peers.get_mut(region)
+                && !linked.iter().any(|address| nodes.contains(address))
+            {
+                nodes.extend(linked.iter().cloned());
+            }
+        }
+        self.link.set_peers(peers);
         self.admitted.send_replace(known(state, &self.configured));
     }
 }
@@ -71,6 +82,11 @@ pub(crate) fn addresses(
     let mut addresses = configured.clone();
     for directory in directories(state) {
         addresses.extend(directory.links.clone());
+    }
+    for region in state.directory().iter().flat_map(|it| it.voters.keys()) {
+        if let Some(announced) = state.announced_addresses(region) {
+            announced.update(addresses.entry(region.clone()).or_default());
+        }
     }
     addresses.retain(|region, nodes| state.region() != Some(region) && !nodes.is_empty());
     addresses

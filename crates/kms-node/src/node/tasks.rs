@@ -135,6 +135,7 @@ impl Node {
         let directory_watch = DirectoryWatch {
             group: self.group.clone(),
             link: self.link.clone(),
+            certificates: self.certificates.clone(),
             configured: configured.clone(),
             admitted,
         };
@@ -155,7 +156,7 @@ impl Node {
             snapshots,
             node: Arc::new(self.group.clone()),
             tokens: Some(self.key_stores.clusters.clone()),
-            region: Arc::new(self.group.clone()),
+            region: self.peer_histories.clone(),
             admin: Arc::new(self.admin(region.handle.clone(), configured, access_keys.clone())),
         };
         let end = ending.clone().cancelled_owned();
@@ -174,6 +175,7 @@ impl Node {
         // (docs/adr/0021-admission.md).
         self.start_group_tasks(&mut tasks);
         tasks.add(region.task);
+        tasks.add_endless(self.peer_histories.clone().run(region.handle.clone()));
         self.start_leader_tasks(&mut tasks);
 
         tasks.add_endless(
@@ -308,7 +310,7 @@ impl Node {
             settings: self.settings.clone(),
         };
         tasks.add_endless(rewrapping.run());
-        tasks.add_endless(self.peer_histories.clone().run());
+        tasks.add_endless(self.startup_records.clone().run());
         tasks.add_endless(self.key_stores.clone().upkeep());
         let audit_writer = AuditWriter {
             group: self.group.clone(),
@@ -323,7 +325,12 @@ impl Node {
                 keyring: self.keyring.clone(),
                 plan: plan.clone(),
             };
-            tasks.add_endless(backups.run());
+            let rollback = self.readiness.rollback.clone();
+            tasks.add_endless(async move {
+                // A rolled-back Region would start a second history in the backup location.
+                rollback.until_done().await;
+                backups.run().await;
+            });
         }
         let interval = Duration::from_secs(self.config.usage_interval_s);
         tasks.add(usage::run(
@@ -367,6 +374,7 @@ impl Node {
             operators: self.operators.clone(),
             founding: self.founding.clone(),
             peer_histories: self.peer_histories.clone(),
+            startup_records: self.startup_records.clone(),
             access_keys,
             key_files: self.key_files.clone(),
             root_tokens: self.root_tokens.clone(),

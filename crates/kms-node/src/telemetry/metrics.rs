@@ -19,6 +19,7 @@ use crate::{
     node::readiness::Readiness,
     telemetry::{
         calls::{BOUNDS_S, Calls, Figures},
+        restricted_keys::RestrictedKeys,
         traces::Traces,
     },
 };
@@ -46,6 +47,17 @@ impl Metrics {
         let state = self.group.applied().state.clone();
         self.node(&mut page, &state);
         node_info(&mut page, &state);
+        let restricted = RestrictedKeys::of(&self.group);
+        page.gauge(
+            "meridian_keys_stopped",
+            "Keys of this Region that an operator has stopped.",
+            whole(restricted.stopped.len() as u64),
+        );
+        page.gauge(
+            "meridian_keys_lease_expired",
+            "Enabled keys with a bound that this node refuses, because it has no recent lease.",
+            whole(restricted.lease_expired.len() as u64),
+        );
         calls(&mut page, &self.calls.figures());
         unidentified(&mut page, &self.unidentified.tallies());
         if let Some(traces) = &self.traces {

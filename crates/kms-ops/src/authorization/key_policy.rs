@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The policy of a key that is created without one, byte for byte as section 9.6 has it.
-pub(crate) fn default_policy(account: AccountId) -> String {
+pub fn default_policy(account: AccountId) -> String {
     format!(
         r#"{{"Version":"2012-10-17","Id":"key-default-1","Statement":[{{"Sid":"Enable IAM User Permissions","Effect":"Allow","Principal":{{"AWS":"{}"}},"Action":"kms:*","Resource":"*"}}]}}"#,
         account.root_arn()

@@ -140,7 +140,13 @@ pub fn access_key_signer(view: &State, env: &Env<'_>, id: &str) -> Option<Signin
     let own = secret.regions.get(region)?;
     let mut keys = env.keyring.signing_keys().into_iter();
     // The home seals anew when this Region has another key, and not in the same moment.
-    let signing = keys.find(|key| key.verifying() == own.receiver)?;
+    let Some(signing) = keys.find(|key| key.verifying() == own.receiver) else {
+        // A restored former home has a new signing key, but still has the secret.
+        let whole = kept(env, secret).filter(|_| secret.keeper == *region)?;
+        let days = access_key_day(view).saturating_sub(DAYS_BACK)..=own.last_day;
+        let keys = DerivedKeys::derive(&whole, region, IamRequests::Taken, days);
+        return Some(SigningSecret::Derived(Arc::new(keys)));
+    };
     let receiver = RegionReceiver {
         deployment: view.deployment()?,
         region,
@@ -339,6 +345,12 @@ impl Held<'_> {
 fn kept(env: &Env<'_>, sealed: &AccessKeySecret) -> Option<Zeroizing<String>> {
     let domain = env.keyring.domain_key(sealed.kept.domain_version)?;
     domain.open_access_secret(&sealed.id, &sealed.kept)
+}
+
+/// Returns `true` if the access key exists, and this Region cannot read its secret.
+pub fn lacks_secret(view: &State, env: &Env<'_>, id: &str) -> bool {
+    let sealed = view.identity().access_key_secret(id);
+    sealed.is_some_and(|it| Some(&it.keeper) != view.region() || kept(env, it).is_none())
 }
 
 /// How many access keys another home has kept and this one cannot renew: they need the recovery

@@ -15,13 +15,20 @@ use x509_cert::{
     ext::pkix::{SubjectAltName, name::GeneralName},
 };
 
-use super::{
-    AUTHORITY_DAYS, Issued, LEAF_DAYS, PkiError, certifies, file_error, read, set_validity,
-};
+use super::{AUTHORITY_DAYS, Issued, LEAF_DAYS, PkiError, file_error, set_validity};
 use crate::validity::begin_of;
 
 const AUTHORITY_NAME: &str = "Meridian API authority";
 const LEAF_NAME: &str = "Meridian API";
+/// No public service has these addresses, so a stolen key cannot impersonate one.
+const PRIVATE_NETWORKS: [&str; 6] = [
+    "10.0.0.0/8",
+    "100.64.0.0/10",
+    "127.0.0.0/8",
+    "172.16.0.0/12",
+    "192.168.0.0/16",
+    "fc00::/7",
+];
 
 /// Issues and renews the certificates of API ports.
 pub struct HostAuthority {
@@ -38,15 +45,34 @@ impl fmt::Debug for HostAuthority {
 impl HostAuthority {
     /// For these hosts, names or addresses.
     pub fn generate(hosts: &[String], now: Timestamp) -> Result<Self, PkiError> {
+        Self::limited_to(hosts, Vec::new(), KeyPair::generate()?, now)
+    }
+
+    /// Returns an authority with the same key that can also certify future nodes: these hosts,
+    /// their siblings in DNS, and private addresses. It also verifies earlier certificates.
+    pub fn widened(&self, hosts: &[String], now: Timestamp) -> Result<Self, PkiError> {
+        let names = hosts.iter().filter(|host| host.parse::<IpAddr>().is_err());
+        let parents = names.filter_map(|name| Some(without_root(name).split_once('.')?.1));
+        let parents = parents.filter(|parent| parent.contains('.')).map(subtree);
+        let networks = PRIVATE_NETWORKS.iter().flat_map(|network| network.parse());
+        let more = networks
+            .map(GeneralSubtree::IpAddress)
+            .chain(parents)
+            .collect();
+        Self::limited_to(hosts, more, KeyPair::from_pem(&self.to_pem().key_pem)?, now)
+    }
+
+    fn limited_to(
+        hosts: &[String],
+        mut subtrees: Vec<GeneralSubtree>,
+        key: KeyPair,
+        now: Timestamp,
+    ) -> Result<Self, PkiError> {
         // A type of name without a constraint is unrestricted [RFC5280 §4.2.1.10], so each type
         // gets one that matches no host.
-        let subtrees = hosts
-            .iter()
-            .map(|host| without_root(host))
-            .chain(["invalid", "0.0.0.0"])
-            .map(subtree);
-        let key = KeyPair::generate()?;
-        let mut params = authority_params(AUTHORITY_NAME, subtrees.collect());
+        let hosts = hosts.iter().map(|host| without_root(host));
+        subtrees.extend(hosts.chain(["invalid", "0.0.0.0"]).map(subtree));
+        let mut params = authority_params(AUTHORITY_NAME, subtrees);
         set_validity(&mut params, now, AUTHORITY_DAYS)?;
         Ok(Self {
             certificate_pem: params.self_signed(&key)?.pem(),
@@ -60,25 +86,30 @@ impl HostAuthority {
         if !key_file.try_exists().map_err(file_error(&key_file))? {
             return Err(PkiError::NoApiAuthority(dir.to_owned()));
         }
-        let certificate_pem = read(&dir.join("api-ca.pem"))?;
-        let key = KeyPair::from_pem(&read(&key_file)?)?;
-        if !certifies(&certificate_pem, &key) {
-            return Err(PkiError::KeyMismatch(key_file));
-        }
+        Self::from_pem(&Issued::load(dir, "api-ca")?)
+    }
+
+    /// An authority from the result of [`HostAuthority::to_pem`].
+    pub fn from_pem(files: &Issued) -> Result<Self, PkiError> {
+        let key = KeyPair::from_pem(&files.key_pem)?;
         // Signing uses the authority's name and key, but not its constraints.
         Ok(Self {
             issuer: Issuer::new(authority_params(AUTHORITY_NAME, Vec::new()), key),
-            certificate_pem,
+            certificate_pem: files.certificate_pem.clone(),
         })
+    }
+
+    /// Returns the certificate and the private key.
+    pub fn to_pem(&self) -> Issued {
+        Issued {
+            certificate_pem: self.certificate_pem.clone(),
+            key_pem: self.issuer.key().serialize_pem(),
+        }
     }
 
     /// Writes `api-ca.pem` and `api-ca.key`. The key belongs on no node.
     pub fn write(&self, dir: &Path) -> Result<(), PkiError> {
-        let files = Issued {
-            certificate_pem: self.certificate_pem.clone(),
-            key_pem: self.issuer.key().serialize_pem(),
-        };
-        files.write(dir, "api-ca")
+        self.to_pem().write(dir, "api-ca")
     }
 
     /// What clients trust.
@@ -136,7 +167,7 @@ fn parse(pem: &str) -> Result<CertificateDer<'static>, webpki::Error> {
 }
 
 /// Returns the subject alternative names, if all are DNS names or IP addresses.
-fn hosts_of(der: &[u8]) -> Option<Vec<String>> {
+pub fn hosts_of(der: &[u8]) -> Option<Vec<String>> {
     let certificate = Certificate::from_der(der).ok()?;
     let (_, SubjectAltName(names)) = certificate.tbs_certificate().get_extension().ok()??;
     let host = |name: &GeneralName| match name {

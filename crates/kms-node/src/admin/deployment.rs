@@ -1,0 +1,116 @@
+//! Takes orders about the deployment from an operator, and reports what the node knows (rule 17).
+
+use kms_admin::{AdminError, admin_messages as pb};
+use kms_region::{Order, OrderError, deployment_orders};
+use kms_state::{Command, DeploymentFact, Level, SignedOrder, State, encode};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+use super::{Admin, Reply, audited::Answer};
+use crate::{backup, node::regions::addresses};
+
+const MAX_SKEW_MS: u64 = 15 * 60_000;
+
+impl Answer for pb::DeploymentReply {}
+
+impl Admin {
+    /// A request without an order only reads, and is not audited.
+    pub(super) async fn take_order(
+        &self,
+        order: Option<SignedOrder>,
+    ) -> Reply<pb::DeploymentReply> {
+        let Some(order) = order else {
+            return self.describe_deployment();
+        };
+        let (name, parameters) = match deployment_orders::claimed_fact(&order) {
+            Some(DeploymentFact::Trust(root)) => (
+                "SetTrustRoot",
+                json!({ "version": root.version, "kit": hex::encode(root.kit.0) }),
+            ),
+            Some(DeploymentFact::Revocation(key)) => {
+                ("RevokeOperator", json!({ "key": key.to_string() }))
+            }
+            Some(DeploymentFact::Addresses(it)) => ("AnnounceNodes", json!({ "nodes": it.nodes })),
+            None => return Err(refused(OrderError::Other)),
+        };
+        self.audited(name, parameters, self.apply_order(order))
+            .await
+    }
+
+    pub(super) async fn linearizable_state(&self) -> Reply<State> {
+        let view = self.group.read_view().await;
+        Ok(view
+            .map_err(|error| AdminError::Unavailable(error.to_string()))?
+            .state)
+    }
+
+    async fn apply_order(&self, signed: SignedOrder) -> Reply<pb::DeploymentReply> {
+        let state = self.linearizable_state().await?;
+        if state.level() < Level::DEPLOYMENT_ORDERS {
+            return Err(AdminError::Refused(format!(
+                "`{}` is at feature level {}, and this needs level {}: run `meridian region upgrade`",
+                self.config.region,
+                state.level(),
+                Level::DEPLOYMENT_ORDERS
+            )));
+        }
+        // A revocation with a wrong date would void earlier orders, or allow later ones.
+        let now_ms = kms_os::system::now().as_millis();
+        let skew_ms =
+            Order::decode(&signed.order).map(|it| it.issued_at.as_millis().abs_diff(now_ms));
+        if skew_ms.is_none_or(|skew_ms| skew_ms > MAX_SKEW_MS) {
+            let why = "the operator's clock and the node's differ by more than 15 minutes";
+            return Err(AdminError::Refused(why.into()));
+        }
+        let verified = deployment_orders::verify(&state, &*self.operators, &[signed]);
+        if let Some(error) = verified.errors.first() {
+            return Err(refused(*error));
+        }
+        let orders = verified.orders;
+        self.change(Command::ApplyDeploymentOrders {
+            orders,
+            revoked: BTreeMap::new(),
+        })
+        .await?;
+        self.linearizable_state().await?;
+        self.describe_deployment()
+    }
+
+    fn describe_deployment(&self) -> Reply<pb::DeploymentReply> {
+        let state = &self.group.applied().state;
+        let own = &self.config.region;
+        let unknown = || AdminError::Unavailable("the node does not know its Region yet".into());
+        let mut regions = addresses(state, &self.addresses);
+        regions.insert(own.clone(), self.own_addresses());
+        let regions = regions.into_iter();
+        let mut orders = state.deployment_orders().rev();
+        let trust_root = orders.find(|(_, order)| matches!(order.fact, DeploymentFact::Trust(_)));
+        let recipients = self.backups.iter();
+        let recipients = recipients.flat_map(|plan| backup::recipients(&plan.recipients, state));
+        let recovery_key = state.identity().recovery_key();
+        Ok(pb::DeploymentReply {
+            deployment: self.config.deployment.to_string(),
+            region: own.to_string(),
+            incarnation: self.config.incarnation.to_string(),
+            level: state.level().number(),
+            directory: encode(state.directory().ok_or_else(unknown)?),
+            regions: regions
+                .map(|(name, nodes)| (name.to_string(), pb::NodeAddresses { nodes }))
+                .collect(),
+            trust_root: trust_root.map(|(_, order)| order.signed.clone().into()),
+            announced: state
+                .announced_addresses(own)
+                .map(encode)
+                .unwrap_or_default(),
+            certificate: self.certificates.presented(),
+            backup_recipients: recipients.map(|key| key.id().to_string()).collect(),
+            recovery_key: recovery_key
+                .map(|key| key.id().to_string())
+                .unwrap_or_default(),
+        })
+    }
+}
+
+pub(super) fn refused(error: OrderError) -> AdminError {
+    AdminError::Refused(error.to_string())
+}

@@ -1,0 +1,254 @@
+//! Combines the newest state of a Region with what other sources know (docs/adr/0035-backups.md).
+//!
+//! Sources are taken at different times. Whatever Regions share is the newest in any of them, and
+//! whatever is regional comes from the Region's own.
+
+use kms_backup::Lineage;
+use kms_crypto::{KeyMaterial, RecoveryKey, material_id};
+use kms_engine::entropy::OsEntropy;
+use kms_region::{OrderAuthority, deployment_orders, stop::verify_orders};
+use kms_state::{
+    Command, ControlRecord, Key, Level, Lifecycle, MaterialStatus, Origin, Proposal, Register,
+    RestrictionStage, State,
+};
+use kms_types::{AccountId, Entropy, KeyId, MaterialId, NodeId, ProposalId};
+use std::{collections::BTreeMap, sync::Arc};
+use zeroize::Zeroizing;
+
+use super::restore::Recovered;
+use crate::keys::access_keys::is_home;
+
+/// Peers pull the records of one log index in one message.
+pub(super) const RECORDS_PER_ENTRY: usize = 32;
+
+/// States of the Regions of one deployment.
+#[derive(Debug, Clone)]
+pub struct Sources<'a>(pub Vec<&'a Recovered>);
+
+impl Recovered {
+    /// Returns the state.
+    pub fn state(&self) -> &State {
+        &self.applied.state
+    }
+
+    /// Returns the number, cluster address and API address of each of the Region's nodes.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &str, &str)> {
+        let nodes = self.applied.membership.nodes();
+        nodes.map(|(id, peer)| (*id, peer.cluster.as_str(), peer.api.as_str()))
+    }
+
+    /// Returns `true` if this state's log went through the other state.
+    pub fn continues(&self, other: &Self) -> bool {
+        let has_been_at = |position: &_| self.state().has_been_at(position);
+        self.about.lineage(&other.about, has_been_at) == Lineage::Continues
+    }
+
+    /// Adds newer material, stops and revocations from other Regions' backups, for a Region that is
+    /// restored alone. Returns the keys that gained material.
+    pub fn absorb(&mut self, others: &Sources<'_>, authority: &dyn OrderAuthority) -> Vec<KeyId> {
+        let mut state = self.state().clone();
+        let mut index = self.applied.index;
+        let mut records = Vec::new();
+        for record in others
+            .registers()
+            .into_values()
+            .filter_map(|it| it.committed)
+        {
+            // A restore may be meant to undo a deletion, so only rotations are taken over.
+            let own = state
+                .committed(&record.key)
+                .filter(|own| own.version < record.version);
+            let is_rotated = own.is_some_and(|own| own.materials != record.materials);
+            if is_rotated
+                && record.is_active_member(&self.about.region)
+                && state.key(&record.key).is_some()
+            {
+                others.complete_key(self, &mut state, &record);
+                records.push(ControlRecord::clone(&record));
+            }
+        }
+        for records in records.chunks(RECORDS_PER_ENTRY) {
+            apply(
+                &mut state,
+                &mut index,
+                Command::CommitRecords {
+                    records: records.to_vec(),
+                },
+            );
+        }
+        self.applied.state = others.with_orders(state, authority);
+        self.applied.index = index;
+        records.iter().map(|record| record.key).collect()
+    }
+
+    fn material(&self, key: &KeyId, id: &MaterialId) -> Option<KeyMaterial> {
+        let key = self.state().key(key)?;
+        let wrapped = key.held.get(id)?;
+        let domain = self.domain_keys.get(&wrapped.domain_version)?;
+        let material = domain.unwrap_key(&key.id, key.spec, id, wrapped).ok()?;
+        (material_id(&key.id, &material) == *id).then_some(material)
+    }
+}
+
+impl Sources<'_> {
+    /// Returns the states.
+    pub fn states(&self) -> impl Iterator<Item = &State> + Clone {
+        self.0.iter().map(|source| source.state())
+    }
+
+    /// Returns the highest feature level.
+    pub fn level(&self) -> Level {
+        self.states().map(State::level).max().unwrap_or_default()
+    }
+
+    /// Returns the state with the newest IAM records.
+    pub fn newest_identity(&self) -> Option<&State> {
+        self.states()
+            .max_by_key(|state| (state.identity().position(), is_home(state)))
+    }
+
+    /// Returns `true` if any source has this material.
+    pub fn holds(&self, key: &KeyId, material: &MaterialId) -> bool {
+        let mut copies = self.states().filter_map(|state| state.key(key));
+        copies.any(|copy| copy.held.contains_key(material))
+    }
+
+    /// Returns, for each multi-Region key, the newest record whose material some source has.
+    pub fn registers(&self) -> BTreeMap<KeyId, Register> {
+        let mut merged: BTreeMap<KeyId, Register> = BTreeMap::new();
+        for (key, known) in self.states().flat_map(State::registers) {
+            let register = merged.entry(*key).or_default();
+            let usable = |it: &Option<Arc<ControlRecord>>| it.clone().filter(|it| self.backs(it));
+            register.promised = register.promised.take().max(known.promised.clone());
+            let accepted = register
+                .accepted
+                .take()
+                .into_iter()
+                .chain(usable(&known.accepted));
+            register.accepted = accepted.max_by_key(|record| record.version.clone());
+            let committed = register
+                .committed
+                .take()
+                .into_iter()
+                .chain(usable(&known.committed));
+            register.committed = committed.max_by_key(|it| (it.is_destroyed(), it.version.clone()));
+        }
+        for (key, register) in &mut merged {
+            // The two sides of an unsafe promotion may each have rotated the key (rule 9).
+            for known in self.states().filter_map(|state| state.register(key)) {
+                let listed = known.committed.iter().flat_map(|record| &record.materials);
+                let mut held: Vec<_> = listed.chain(&known.displaced).cloned().collect();
+                held.retain(|material| self.holds(key, &material.id));
+                if let Some(record) = &register.committed
+                    && record.displaced_from(&held).next().is_some()
+                    && let Ok(united) = record.adopt_materials(&held)
+                {
+                    register.committed = Some(Arc::new(united));
+                    register.accepted.clone_from(&register.committed);
+                }
+            }
+        }
+        merged.retain(|_, register| register.committed.is_some());
+        merged
+    }
+
+    /// Returns the secrets of access keys that the sources' domain keys or `keys` decrypt.
+    pub fn access_secrets(&self, keys: &[Arc<RecoveryKey>]) -> Vec<(String, Zeroizing<String>)> {
+        let newest = self.newest_identity().into_iter();
+        let sealed = newest.flat_map(|state| state.identity().access_key_secrets());
+        let opened = sealed.filter_map(|secret| {
+            let kept = self.0.iter().find_map(|source| {
+                let domain = source.domain_keys.get(&secret.kept.domain_version)?;
+                domain.open_access_secret(&secret.id, &secret.kept)
+            });
+            let recover =
+                |key: &Arc<RecoveryKey>| key.open(&secret.id, &secret.recovery.as_ref()?.sealed);
+            Some((
+                secret.id.clone(),
+                kept.or_else(|| keys.iter().find_map(recover))?,
+            ))
+        });
+        opened.collect()
+    }
+
+    /// Adds the sources' orders to a state. One that restricts access counts even if it cannot be
+    /// verified, as it does in an invitation.
+    pub fn with_orders(&self, state: State, authority: &dyn OrderAuthority) -> State {
+        let orders = self.states().flat_map(State::deployment_orders);
+        let signed: Vec<_> = orders.map(|(_, order)| order.signed.clone()).collect();
+        let mut state = deployment_orders::verify(&state, authority, &signed).state;
+        for source in self.states() {
+            state.apply_deployment_orders(&[], &source.revoked_operators());
+        }
+        let mut stops = Vec::new();
+        for (_, order) in self.states().flat_map(|source| source.stop_orders_after(0)) {
+            match order.stage {
+                RestrictionStage::Lifted => {
+                    let verified = verify_orders(&state, authority, vec![order.signed.clone()]);
+                    stops.extend(verified.into_iter().flatten());
+                }
+                _ => stops.push(order.clone()),
+            }
+        }
+        state.with_stop_orders(&stops)
+    }
+
+    /// Gives `state`, which continues `own`, the material of a record. If the Region has no copy of
+    /// the key, its policy there is unknown, so another Region's copy is added as disabled.
+    pub(super) fn complete_key(&self, own: &Recovered, state: &mut State, record: &ControlRecord) {
+        let borrowed = || {
+            let copies = self.states().filter_map(|state| state.key(&record.key));
+            let copy = copies.max_by_key(|copy| copy.held.len())?;
+            Some(Key {
+                lifecycle: match copy.account {
+                    AccountId::SYSTEM => Lifecycle::Enabled,
+                    _ => Lifecycle::Disabled,
+                },
+                held: Default::default(),
+                imports: BTreeMap::new(),
+                ..Key::clone(copy)
+            })
+        };
+        let key = state
+            .key(&record.key)
+            .map(|key| Key::clone(key))
+            .or_else(borrowed);
+        let Some((mut key, domain)) = key.zip(own.domain_keys.values().next_back()) else {
+            return;
+        };
+        for id in record.transferable_materials().map(|material| material.id) {
+            if !key.held.contains_key(&id)
+                && let Some(material) = self.material(&key.id, &id)
+            {
+                key.held
+                    .insert(id, domain.wrap(&key.id, &id, &material, &mut OsEntropy));
+            }
+        }
+        state.recover_key(key);
+    }
+
+    pub(super) fn material(&self, key: &KeyId, id: &MaterialId) -> Option<KeyMaterial> {
+        self.0.iter().find_map(|source| source.material(key, id))
+    }
+
+    fn backs(&self, record: &ControlRecord) -> bool {
+        let mut materials = record.transferable_materials();
+        record.is_destroyed()
+            || self.states().any(|state| state.key(&record.key).is_some())
+                && materials.all(|it| {
+                    it.status != MaterialStatus::Active || self.holds(&record.key, &it.id)
+                })
+    }
+}
+
+/// Applies a command offline, as the entry after `index`.
+pub(super) fn apply(state: &mut State, index: &mut u64, command: Command) {
+    let proposal = Proposal {
+        id: ProposalId::from_random((&mut OsEntropy as &mut dyn Entropy).array()),
+        origin: Origin::Operator { node: 1 },
+        expect: None,
+        command,
+    };
+    *index += 1;
+    state.apply(*index, &proposal);
+}

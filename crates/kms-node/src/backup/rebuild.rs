@@ -1,0 +1,189 @@
+//! Builds the first state of a recovered Region from several sources, for all of its nodes.
+
+use kms_crypto::DomainKey;
+use kms_engine::entropy::OsEntropy;
+use kms_raft::Applied;
+use kms_region::OrderAuthority;
+use kms_rootkey::RootKeys;
+use kms_state::{
+    Command, Directory, DirectoryError, Level, MaterialStatus, Register, Restoration, RestoredKeys,
+    RestoredPlace, State,
+};
+use kms_types::{Entropy, HistoryId, KeyId, KeySpec, Region, Timestamp};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use super::{
+    merge::{RECORDS_PER_ENTRY, Sources, apply},
+    restore::{Recovered, RestoreError, UnfinishedRestore},
+    test_ciphertext,
+};
+use crate::NodeConfig;
+
+/// The number of materials that a Region's nodes are asked to decrypt with.
+const MAX_TEST_CIPHERTEXTS: usize = 500;
+
+/// The parts of a recovery that all its Regions share.
+#[derive(Debug)]
+pub struct Rebuild<'a> {
+    /// The chosen state of every Region, lost or running.
+    pub sources: &'a Sources<'a>,
+    /// The result of [`Sources::registers`].
+    pub registers: &'a BTreeMap<KeyId, Register>,
+    /// The directory with the new incarnations.
+    pub directory: &'a Directory,
+    /// Whether a running majority can be surveyed (rule 12). Otherwise the sources take its place.
+    pub has_majority: bool,
+    /// The lowest feature level of the new Regions.
+    pub level: Level,
+    /// Verifies the orders in the sources.
+    pub authority: &'a dyn OrderAuthority,
+    /// Whether keys start disabled.
+    pub keys: RestoredKeys,
+    /// The current time.
+    pub now: Timestamp,
+}
+
+/// The first state of a new incarnation.
+#[derive(Debug)]
+pub struct RebuiltRegion {
+    /// The state.
+    pub state: State,
+    index: u64,
+}
+
+impl Rebuild<'_> {
+    /// Builds a Region, from nothing if no source is its own. A witness has no `root_keys`.
+    pub fn region(
+        &self,
+        region: &Region,
+        root_keys: Option<&RootKeys>,
+    ) -> Result<RebuiltRegion, RestoreError> {
+        let entropy: &mut dyn Entropy = &mut OsEntropy;
+        let unknown = || DirectoryError::Unknown(region.clone());
+        let empty = self.empty(region).ok_or_else(unknown)?;
+        let own = self
+            .sources
+            .0
+            .iter()
+            .copied()
+            .find(|it| it.about.region == *region);
+        let own = own.unwrap_or(&empty);
+        let mut index = own.applied.index;
+        let mut state = own.state().clone();
+        apply(
+            &mut state,
+            &mut index,
+            Command::RaiseLevel { to: self.level },
+        );
+        let mut state = self.sources.with_orders(state, self.authority);
+        if let Some(newest) = self
+            .sources
+            .newest_identity()
+            .filter(|_| root_keys.is_some())
+        {
+            state.recover_identity(newest.identity());
+        }
+        let records = self.registers.values().flat_map(|it| &it.committed);
+        for record in records.filter(|record| record.is_active_member(region)) {
+            self.sources.complete_key(own, &mut state, record);
+        }
+        let wrap = |key| Some(root_keys?.newest().wrap_domain_key(key, &mut OsEntropy));
+        let with = Restoration {
+            voter: self
+                .directory
+                .voters
+                .get(region)
+                .ok_or_else(unknown)?
+                .clone(),
+            history: HistoryId::from_random(entropy.array()),
+            place: RestoredPlace::Among(Box::new(self.directory.clone())),
+            domain_keys: own.domain_keys.values().filter_map(wrap).collect(),
+            clocks: self.now,
+            keys: self.keys,
+        };
+        let mut state = state.restored(&with).ok_or_else(unknown)??;
+        if !self.has_majority {
+            // As after any survey, each primary then wins a new epoch, which renews the proofs.
+            state.clear_registers();
+            let all: Vec<_> = self.registers.clone().into_iter().collect();
+            for registers in all.chunks(RECORDS_PER_ENTRY).map(<[_]>::to_vec) {
+                apply(
+                    &mut state,
+                    &mut index,
+                    Command::MergeRegisters { registers },
+                );
+            }
+            let generation = self.directory.generation;
+            apply(&mut state, &mut index, Command::FinishSurvey { generation });
+        }
+        Ok(RebuiltRegion { state, index })
+    }
+
+    /// Encrypts under the sources' material of a Region's symmetric keys, most recently used first.
+    pub fn test_ciphertexts(&self, rebuilt: &RebuiltRegion) -> Vec<Vec<u8>> {
+        let state = &rebuilt.state;
+        let mut keys: Vec<_> = state.keys().collect();
+        // Imported material may expire as soon as the Region runs.
+        keys.retain(|key| key.spec == KeySpec::SymmetricDefault && key.imports.is_empty());
+        keys.sort_by_cached_key(|key| Reverse(state.last_usage(&key.id).map(|last| last.at)));
+        let materials = keys.iter().flat_map(|key| {
+            let record = self
+                .registers
+                .get(&key.id)
+                .and_then(|it| it.committed.as_ref());
+            let materials = match record.zip(state.region()) {
+                Some((record, own)) if record.is_active_member(own) => &record.materials[..],
+                None if key.multi_region.is_none() => &key.materials[..],
+                _ => &[],
+            };
+            let active = materials
+                .iter()
+                .filter(|it| it.status == MaterialStatus::Active);
+            active
+                .filter(|it| key.held.contains_key(&it.id))
+                .map(|it| (key.id, it.id))
+        });
+        let encrypt =
+            |(key, id)| test_ciphertext::create(key, id, &self.sources.material(&key, &id)?);
+        materials
+            .filter_map(encrypt)
+            .take(MAX_TEST_CIPHERTEXTS)
+            .collect()
+    }
+
+    fn empty(&self, region: &Region) -> Option<Recovered> {
+        let like = self.sources.0.first()?;
+        let mut applied = Applied::default();
+        let command = Command::Bootstrap {
+            deployment: like.about.deployment,
+            region: region.clone(),
+            incarnation: self.directory.voters.get(region)?.incarnation,
+            directory: self.directory.clone(),
+            domain_keys: Vec::new(),
+            clock: like.state().clock(),
+            level: self.level,
+            identity_key: None,
+        };
+        apply(&mut applied.state, &mut applied.index, command);
+        Some(Recovered {
+            about: super::about(&applied, None, None)?,
+            applied,
+            domain_keys: BTreeMap::from([(1, DomainKey::generate(1, &mut OsEntropy))]),
+            left_out: Vec::new(),
+            other_incarnations: BTreeSet::new(),
+        })
+    }
+}
+
+impl RebuiltRegion {
+    /// Writes the data directory of one node. All configured members are voters from the start.
+    pub fn write(&self, config: &NodeConfig) -> Result<(), RestoreError> {
+        let applied = Applied::together(config.initial_members(), self.index, self.state.clone());
+        let target = UnfinishedRestore::begin(&config.data_dir)?;
+        super::restore::write_data_dir(target, config, &applied.ok_or(RestoreError::NotAMember)?)
+            .map(drop)
+    }
+}

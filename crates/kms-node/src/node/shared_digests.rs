@@ -1,0 +1,148 @@
+//! Compares the data that all Regions share (rule 18). Digests are not signed, so a difference
+//! raises an alarm and changes nothing.
+
+use kms_state::{RestrictionStage, State, encode};
+use kms_types::Region;
+use serde::Serialize;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+const STOPS: &str = "key stops";
+const REVOCATIONS: &str = "operator revocations";
+const TRUST: &str = "recovery kits or authorities";
+const IDENTITIES: &str = "IAM records";
+const RECORDS: &str = "records of multi-Region keys";
+
+/// By subject. Key records are split into parts, so that a busy key does not hide the others.
+pub(super) type Digests = BTreeMap<String, u64>;
+
+/// Returns `true` if two states of this Region have the same digests, without computing them.
+pub(super) fn is_unchanged(earlier: &State, now: &State) -> bool {
+    let version = |state: &State| {
+        let sequences = (state.stop_sequence(), state.register_sequence());
+        let identity = state.identity().position().clone();
+        (
+            sequences,
+            identity,
+            state.level(),
+            state.revoked_operators(),
+        )
+    };
+    version(earlier) == version(now)
+}
+
+/// Takes time in proportion to the number of multi-Region keys.
+pub(super) fn compute(state: &State) -> Digests {
+    let mut digests = Digests::new();
+    let stops = state.stop_orders_in_force();
+    let stops = stops.filter(|order| order.stage != RestrictionStage::Lifted);
+    digests.insert(STOPS.into(), of_set(stops.map(|order| order.restriction)));
+    digests.insert(REVOCATIONS.into(), of_set(state.revoked_operators().keys()));
+    if state.level() >= kms_state::Level::DEPLOYMENT_ORDERS {
+        digests.insert(TRUST.into(), of_set(state.trust_root()));
+    }
+    let place = state.directory().zip(state.region());
+    if place.is_some_and(|(directory, own)| directory.is_data(own)) {
+        let records = state.identity().all().map(|stored| &stored.record);
+        digests.insert(IDENTITIES.into(), of_set(records));
+    }
+    let mut parts = [0; 16];
+    let records = state
+        .registers()
+        .filter_map(|(_, it)| it.committed.as_deref());
+    // A Region that lacks a tombstone has either an earlier record, or nothing of the key.
+    for record in records.filter(|record| !record.is_destroyed()) {
+        let [first, ..] = *record.key.bytes();
+        if let Some(part) = parts.get_mut(usize::from(first >> 4)) {
+            *part ^= of_set([record]);
+        }
+    }
+    digests.extend(
+        (0..)
+            .zip(parts)
+            .map(|(n, part): (u8, _)| (format!("{RECORDS}/{n}"), part)),
+    );
+    digests
+}
+
+fn of_set(items: impl IntoIterator<Item = impl Serialize>) -> u64 {
+    items.into_iter().fold(0, |all, item| {
+        let hash = kms_crypto::sha256(&[&encode(&item)]);
+        all ^ hash.first_chunk().copied().map_or(0, u64::from_be_bytes)
+    })
+}
+
+/// The digests in which one peer differs, with both values and the time since they were first seen.
+#[derive(Debug, Default)]
+pub(super) struct Differences {
+    since: BTreeMap<(String, u64, u64), Instant>,
+    lasting: BTreeSet<String>,
+}
+
+impl Differences {
+    /// A difference lasts if neither side changes for `patience`. Ordinary lag changes one of them.
+    pub(super) fn compare(
+        &mut self,
+        own: &Digests,
+        theirs: &Digests,
+        now: Instant,
+        patience: Duration,
+    ) {
+        let differing = own.iter().filter_map(|(subject, own)| {
+            let other = theirs.get(subject).filter(|other| *other != own)?;
+            let pair = (subject.clone(), *own, *other);
+            let since = self.since.get(&pair).copied().unwrap_or(now);
+            Some((pair, since))
+        });
+        self.since = differing.collect();
+        let lasting = self.since.iter().filter(|((subject, ..), since)| {
+            now - **since >= patience || self.lasting.contains(subject)
+        });
+        self.lasting = lasting.map(|((subject, ..), _)| subject.clone()).collect();
+    }
+
+    pub(super) fn alarms(&self, peer: &Region) -> BTreeSet<String> {
+        let subjects = self
+            .lasting
+            .iter()
+            .filter_map(|name| name.split('/').next());
+        let alarms = subjects.map(|subject| {
+            let advice = match subject {
+                STOPS => "compare them with `meridian key status`, and stop the key again",
+                REVOCATIONS => "repeat `meridian cert revoke`",
+                TRUST => "run `meridian kit check`",
+                IDENTITIES => "check that both reach the identity home",
+                _ => "compare them with `meridian region registers`",
+            };
+            format!("this Region and `{peer}` have different {subject}: {advice}")
+        });
+        alarms.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_difference_that_stands_still_raises_an_alarm() {
+        let peer = "eu-west-1".parse().unwrap();
+        let start = Instant::now();
+        let mut differences = Differences::default();
+        let mut alarms_at = |second, own, theirs| {
+            let [own, theirs] = [own, theirs].map(|it| Digests::from([(STOPS.into(), it)]));
+            let now = start + Duration::from_secs(second);
+            differences.compare(&own, &theirs, now, Duration::from_secs(20));
+            differences.alarms(&peer).len()
+        };
+        assert_eq!(
+            [alarms_at(0, 2, 1), alarms_at(30, 3, 2), alarms_at(49, 3, 2)],
+            [0; 3]
+        );
+        assert_eq!([alarms_at(50, 3, 2), alarms_at(51, 5, 4)], [1; 2]);
+        assert_eq!(alarms_at(52, 5, 5), 0);
+    }
+}

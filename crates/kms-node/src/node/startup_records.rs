@@ -1,0 +1,83 @@
+//! Brings what a node was started with into its Region's state: the registration of the recovery
+//! kit, the orders of its invitation, and its profile.
+
+use kms_admin::OperatorOrders;
+use kms_engine::group::{Group, ProposeError};
+use kms_region::deployment_orders;
+use kms_state::{Command, Level, OperatorKey, SignedOrder};
+use kms_types::Timestamp;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use crate::{NodeConfig, admin::invitation::Invitation};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub(crate) struct StartupRecords {
+    group: Group,
+    operators: Arc<OperatorOrders>,
+    orders: Vec<SignedOrder>,
+    revoked: BTreeMap<OperatorKey, Timestamp>,
+    profile: Option<String>,
+}
+
+impl StartupRecords {
+    pub(crate) fn new(
+        group: Group,
+        operators: Arc<OperatorOrders>,
+        config: &NodeConfig,
+        invitation: Option<&Invitation>,
+    ) -> Self {
+        let invited = invitation.iter().flat_map(|it| it.signed_orders());
+        Self {
+            group,
+            operators,
+            orders: invited.chain(config.kit_registration.clone()).collect(),
+            revoked: invitation.map(Invitation::revoked).unwrap_or_default(),
+            profile: config.profile.clone(),
+        }
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut applied = self.group.watch_applied();
+        let has_level =
+            applied.wait_for(|applied| applied.state.level() >= Level::DEPLOYMENT_ORDERS);
+        drop(has_level.await);
+        loop {
+            self.group.until_leader().await;
+            match self.apply_orders().await.is_ok() && self.record_profile().await {
+                true => self.group.until_not_leader().await,
+                false => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    /// Commands call this first, so that a new Region never obeys a revoked operator.
+    pub(crate) async fn apply_orders(&self) -> Result<(), ProposeError> {
+        let state = self.group.applied().state.clone();
+        let orders = deployment_orders::verify(&state, &*self.operators, &self.orders).orders;
+        let mut revoked = self.revoked.clone();
+        revoked.retain(|key, _| state.revoked_since(key).is_none());
+        if state.level() < Level::DEPLOYMENT_ORDERS || orders.is_empty() && revoked.is_empty() {
+            return Ok(());
+        }
+        let command = Command::ApplyDeploymentOrders { orders, revoked };
+        self.group
+            .propose(self.group.own_proposal(command))
+            .await
+            .map(drop)
+    }
+
+    /// Returns `false` if it has to be repeated.
+    async fn record_profile(&self) -> bool {
+        let state = self.group.applied().state.clone();
+        let is_new =
+            |text: &String| state.profile() != Some(text) || state.running_since().is_none();
+        let Some(text) = self.profile.clone().filter(is_new) else {
+            return true;
+        };
+        let proposal = self.group.own_proposal(Command::RecordProfile { text });
+        // The record is dated, so it waits for the Region's first tick.
+        state.calendar_time() != Timestamp::default() && self.group.propose(proposal).await.is_ok()
+    }
+}

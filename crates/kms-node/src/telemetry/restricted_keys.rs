@@ -1,0 +1,58 @@
+//! The keys that this node refuses because of a stop or a bound, for its status and its metrics.
+
+use kms_engine::group::Group;
+use kms_state::KeyAccess;
+use kms_types::{KeyId, KeyState};
+use std::collections::BTreeSet;
+
+const MAX_LISTED_KEYS: usize = 100;
+
+#[derive(Default)]
+pub(crate) struct RestrictedKeys {
+    pub(crate) stopped: BTreeSet<KeyId>,
+    /// Only those that would be usable with a lease.
+    pub(crate) lease_expired: BTreeSet<KeyId>,
+}
+
+impl RestrictedKeys {
+    pub(crate) fn of(group: &Group) -> Self {
+        let state = group.applied().state.clone();
+        let state = group.with_stop_lease(state);
+        let mut found = Self::default();
+        // Orders also cover keys that only other Regions have.
+        for key in state
+            .stop_orders_in_force()
+            .filter_map(|order| state.key(&order.restriction.key))
+        {
+            match (
+                state.key_access(key.id),
+                state.region().map(|region| key.state(region)),
+            ) {
+                (KeyAccess::Stopped, _) => _ = found.stopped.insert(key.id),
+                (KeyAccess::LeaseExpired, Some(KeyState::Enabled | KeyState::Updating)) => {
+                    found.lease_expired.insert(key.id);
+                }
+                (KeyAccess::LeaseExpired | KeyAccess::Allowed, _) => {}
+            }
+        }
+        found
+    }
+
+    pub(crate) fn first_stopped_ids(&self) -> Vec<String> {
+        self.stopped
+            .iter()
+            .take(MAX_LISTED_KEYS)
+            .map(KeyId::to_string)
+            .collect()
+    }
+
+    /// A stop is an operator's decision, but a missing lease is an outage.
+    pub(crate) fn alarm(&self) -> Option<String> {
+        Some(format!(
+            "keys with a bound are refused for lack of a lease from a majority of Regions ({}, \
+             such as {}); check the links between Regions",
+            self.lease_expired.len(),
+            self.lease_expired.first()?
+        ))
+    }
+}
