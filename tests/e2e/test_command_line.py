@@ -58,7 +58,7 @@ def last_event(cluster, name):
 
 
 def test_the_grouped_help_lists_every_command_once(binary):
-    assert re.search(r"Recovery commands:\n  backup .*\n  restore ", help_text())
+    assert re.search(r"Recovery commands:\n  recover .*\n  kit .*\n  backup .*\n  restore ", help_text())
     assert "Other commands:" not in help_text()
     known = {name.split()[1] for name in completions(meridian("completions", "zsh").stdout) if " " in name}
     hidden = {"pkcs11-module", "test-helper"}

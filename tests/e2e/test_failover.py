@@ -130,6 +130,35 @@ def test_the_agent_learns_an_alias_from_describe_key(regions):
         assert kms.encrypt(KeyId="alias/app", Plaintext=b"a")["KeyId"] == regions[0].arn
 
 
+@pytest.mark.parametrize("operation", ["get_public_key", "describe_key"])
+def test_an_operation_that_a_stopped_key_allows_does_not_erase_its_refusal(regions, operation):
+    sign = {"KeyId": KEY_ID, "Message": b"a", "SigningAlgorithm": "ECDSA_SHA_256"}
+    with agent_client(regions) as kms:
+        regions[0].error = DISABLED
+        assert outcome(kms.sign, **sign) == DISABLED
+        regions[0].error = None
+        assert outcome(getattr(kms, operation), KeyId=KEY_ID) == "ok"
+        regions[0].error = FAILING
+        assert outcome(kms.sign, **sign) == UNAVAILABLE
+
+
+def test_the_health_check_of_the_plugin_does_not_erase_a_refusal(regions, tmp_path):
+    key_id = f"{KEY_ID}/1".encode()
+    request = b"\x0a\x01a\x1a" + bytes([len(key_id)]) + key_id
+    with (
+        running(*plugin_flags(regions, tmp_path)),
+        grpc.insecure_channel(f"unix://{tmp_path}/kms.sock", [("grpc.default_authority", "localhost")]) as channel,
+    ):
+        decrypt = channel.unary_unary("/v2.KeyManagementService/Decrypt")
+        regions[0].error, regions[0].spared_operation = DISABLED, "DescribeKey"
+        with pytest.raises(grpc.RpcError, match=DISABLED):
+            decrypt(request, timeout=10)
+        regions[0].error = FAILING
+        channel.unary_unary("/v2.KeyManagementService/Status")(b"", timeout=10)
+        with pytest.raises(grpc.RpcError, match="failover is blocked"):
+            decrypt(request, timeout=10)
+
+
 def test_the_agent_does_not_move_a_re_encrypt_from_a_single_region_key(cluster, regions):
     real = clients.gateway(cluster, settings.REGIONS[0])
     blob = real.encrypt(KeyId=real.create_key()["KeyMetadata"]["KeyId"], Plaintext=b"a")["CiphertextBlob"]

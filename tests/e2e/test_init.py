@@ -64,8 +64,9 @@ def test_folders_are_started_as_they_are_and_make_a_deployment(machines):
 def test_what_an_operator_must_keep_is_on_no_node(binary, tmp_path):
     machines = Machines(tmp_path / "deployment", *SITES, "--witness", f"{WITNESS}=127.0.77.5")
     authority = machines.output / "authority"
-    assert {path.name for path in authority.iterdir()} == {"ca.pem", "ca.key", "api-ca.pem", "api-ca.key", "backup.key"}
-    secrets = [(authority / name).read_text() for name in ("ca.key", "api-ca.key", "backup.key")]
+    expected = {"ca.pem", "ca.key", "api-ca.pem", "api-ca.key", "backup.key", "recovery.kit"}
+    assert {path.name for path in authority.iterdir()} == expected
+    secrets = [(authority / name).read_text() for name in ("ca.key", "api-ca.key", "backup.key", "recovery.kit")]
     assert len(machines.hosts) == 5
     for folder in (machines.output / node for node in machines.hosts):
         files = {path.name for path in folder.iterdir() if path.is_file()}

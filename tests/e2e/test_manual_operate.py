@@ -50,9 +50,9 @@ def test_a_node_is_founded_and_its_certificates_are_managed(shell):
 @runs("docs/operate/nodes.md", blocks=3)
 def test_nodes_are_added_removed_and_replaced(shell):
     site = Deployment.generate(shell, {US: 3}).found()
-    shell.run(f"meridian cert node {US} 4 --ca-dir authority --output four")
-    site.copy_node(US, US, 4, "four")
-    site.add_member(US, 4, member=4)
+    shell.run("cp authority/recovery.kit .")
+    shell.paste_through("node prepare")
+    shell.run(f"mv {US}-node-4 deployment")
     site.start(US, 4)
     shell.paste_through("node add")
     site.wait_ready(US, 4)
@@ -199,6 +199,39 @@ def test_one_region_of_several_is_restored(shell):
     site.wait_ready(US)
     wait_until(lambda: all(map(site.decrypts, ciphertexts)), "the restored Region decrypts")
     assert site.members(shared, EU) == [EU, US]
+
+
+@runs("docs/operate/recovery.md", blocks=8)
+def test_each_loss_is_recovered_and_the_kit_is_replaced(shell):
+    site = Deployment.generate(shell, {US: 1, EU: 1, WITNESS: 1})
+    (shell.root / "backups").mkdir()
+    for region in (US, EU):
+        shell.run(f"cp operator/backup.key.pub {site.directory(region)}")
+        site.append(region, 1, commands.localize(pages.example(BACKUP, "toml"), shell.root))
+    site.found()
+    shell.export(KEY=site.create_key(US, EU))
+    shell.paste_until_success("kit check")
+    assert "Rehearsed in" in shell.paste_through("--rehearse")
+
+    for output, lost in (("region", [EU]), ("majority", [US]), ("all", [US, EU, WITNESS])):
+        shell.wait_for("meridian kit check")
+        for region in lost:
+            site.stop(region)
+        command = shell.pending[0]
+        plan = json.loads(shell.attempt(f"{command} --json").stdout)["plan"]
+        shell.run(f"{command} --confirm {plan['id']} --no-wait")
+        site.home = shell.cwd / f"recovered-{output}"
+        for directory in site.home.glob("*-node-*"):
+            region, node = directory.name.split("-node-")
+            site.jobs[region, int(node)] = shell.start(f"meridian server --config {directory}/meridian.toml")
+        assert "Recovered." in shell.paste_through("meridian recover")
+
+    shell.replace("kit operator", "kit operator --peer 127.5.0.11:9101")
+    shell.paste_through("kit operator")
+    shell.export(MERIDIAN_OPERATOR=shell.cwd / "new-operator")
+    shell.paste_through("kit replace", code=1)
+    shell.run("cp -r replacement/*-node-* recovered-all")
+    assert "is retired" in shell.paste_rest()
 
 
 @runs(ROOT_KEYS, blocks=6)

@@ -164,7 +164,7 @@ def test_an_api_authority_certifies_only_its_hosts_and_renews_only_its_certifica
     assert "meridian cert api-authority" in fails(*renew)
     meridian("cert", "api-authority", "kms.example", "--output", second)
     assert "its own issuer" in fails(*renew)
-    for authority, host in [(first, "127.0.145.8"), (first, "kms.example"), (second, "127.0.145.7")]:
+    for authority, host in [(first, "192.0.2.8"), (first, "kms.example"), (second, "127.0.145.7")]:
         assert "cannot certify" in fails("cert", "api", host, "--ca-dir", authority, "--output", tmp_path)
     assert "days left" in meridian("cert", "api", "a.kms.example", "--ca-dir", second, "--output", tmp_path).stdout
 

@@ -234,6 +234,8 @@ def check_answer(operation: OperationModel, status: int, body: bytes):
     """Members, their types, and error codes are those of the model."""
     if status == 200:
         parsed = json.loads(body) if body else {}
+        if operation.name == "DescribeKey" and "MeridianRestriction" in parsed:
+            assert parsed.pop("MeridianRestriction") in ("Stopped", "LeaseExpired")
         if operation.output_shape is None:
             assert parsed == {}, f"{operation.name} has no output shape and answered {parsed}"
         else:

@@ -131,9 +131,8 @@ pub enum DefinitionError {
 impl Definition {
     /// Reads a definition and checks it.
     pub fn parse(text: &str) -> Result<Self, DefinitionError> {
-        let read = toml::from_str::<Self>(text);
-        let mut definition =
-            read.map_err(|error| DefinitionError::Syntax(error.to_string().trim_end().to_owned()))?;
+        let read = kms_config::parse_toml::<Self>(text);
+        let mut definition = read.map_err(|error| DefinitionError::Syntax(error.to_string()))?;
         // For the report, and to find the line of each step.
         text.clone_into(&mut definition.text);
         definition.check()?;

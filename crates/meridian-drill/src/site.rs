@@ -117,8 +117,8 @@ fn a_minute() -> Time {
     Time::from_ms(60_000)
 }
 
-pub(crate) fn parse(text: &str) -> Result<File, toml::de::Error> {
-    toml::from_str(text)
+pub(crate) fn parse(text: &str) -> Result<File, kms_config::ContentError> {
+    kms_config::parse_toml(text)
 }
 
 /// The deployment, ready to be worked on.

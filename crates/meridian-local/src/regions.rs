@@ -2,6 +2,7 @@
 //! ([ADR 0018](../../../docs/adr/0018-directory-changes.md)): an operator's commands first,
 //! processes second.
 
+pub mod recover;
 pub mod recovery;
 
 use kms_admin::{

@@ -14,6 +14,8 @@ use kms_pki::{
     authority::{Authority, Issued, PkiError, hosts::HostAuthority},
     certificate_owner, end_of_certificate,
 };
+use kms_region::{Order, OrderedAction};
+use kms_state::{DeploymentFact, Level};
 use kms_types::{NodeId, Region, Timestamp};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -23,7 +25,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{failure::Failure, operate::target::Target};
+use crate::{
+    failure::Failure,
+    operate::{deployment::DeploymentView, target::Target},
+};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -67,7 +72,7 @@ Name it in their configuration: [tls] issuer = \"issuer.pem\". `meridian init` d
     #[command(after_help = "Examples:
   meridian cert revoke ann.pem                               in every Region of the operator directory or local cluster
   meridian cert revoke ann.pem --admin 10.0.0.1:9101 ...     in the Region of that node
-Unreachable Regions are listed: repeat the command when they are back.")]
+Unreachable Regions are listed. From feature level 6 they get the revocation from the others.")]
     Revoke(RevokeArgs),
     /// Show the owners and expiry dates of certificates.
     #[command(after_help = "Examples:
@@ -338,9 +343,24 @@ async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     let request = messages::RevokeOperatorRequest {
         key: key.0.to_vec(),
     };
+    // One time for all Regions, so that they agree on which orders stay valid.
+    let issued_at = now();
+    let is_passed_on = std::cell::Cell::new(false);
     let asked = regions.iter().map(async |region| {
         let revoke = async |leader: &mut AdminClient| {
-            Ok(leader.revoke_operator(request.clone()).await?.summary)
+            let status = leader.status(messages::StatusRequest::default()).await?;
+            if Level::from(status.level) < Level::DEPLOYMENT_ORDERS {
+                return Ok(leader.revoke_operator(request.clone()).await?.summary);
+            }
+            let action = OrderedAction::Deployment(DeploymentFact::Revocation(key));
+            let order = DeploymentView::of(leader).await?.order(action);
+            let order = leader.sign_order(&Order { issued_at, ..order })?;
+            DeploymentView::after(leader, Some(order)).await?;
+            is_passed_on.set(true);
+            Ok(format!(
+                "`{}` has revoked this operator's access",
+                status.region
+            ))
         };
         let done = access.command(region.as_ref(), revoke).await;
         let region = region.as_ref().map(Region::to_string).unwrap_or_default();
@@ -366,6 +386,9 @@ async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
                 Ok(summary) => say!("{summary}"),
                 Err(why) => say!("`{region}` STILL ACCEPTS this operator: {why}"),
             }
+        }
+        if is_passed_on.get() && done.iter().any(|(_, done)| done.is_err()) {
+            say!("The other Regions pass the revocation on as soon as they are in contact.");
         }
     });
     match done.iter().all(|(_, done)| done.is_ok()) {

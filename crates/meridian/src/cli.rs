@@ -17,8 +17,8 @@ use std::{
 };
 
 use crate::{
-    backup, cert, failure::Failure, init, logging::LogLevels, migrate, operate, restore, server,
-    version,
+    backup, cert, failure::Failure, init, kit, logging::LogLevels, migrate, operate, recover,
+    restore, server, version,
 };
 
 /// Meridian: a self-hosted, multi-Region key management service that speaks the AWS KMS API.
@@ -84,6 +84,12 @@ enum Command {
     /// Create, inspect and verify backups.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Recover from a lost majority, a lost Region or a lost deployment.
+    #[command(after_help = recover::EXAMPLES)]
+    Recover(recover::RecoverArgs),
+    /// Create, check and replace the recovery kit.
+    #[command(subcommand)]
+    Kit(kit::KitCommand),
     /// Restore a Region from a backup or a surviving node.
     #[command(after_help = restore::EXAMPLES)]
     Restore(restore::RestoreArgs),
@@ -271,6 +277,8 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         Command::Hsm(command) => Box::pin(async { Ok(crate::hsm::run(command).await?) }),
         Command::Cert(command) => Box::pin(async move { cert::run(&command).await }),
         Command::Backup(command) => Box::pin(async move { backup::run(&command).await }),
+        Command::Recover(args) => Box::pin(recover::run(args)),
+        Command::Kit(command) => Box::pin(kit::run(command)),
         Command::Restore(args) => Box::pin(async move { restore::run(&args).await }),
         Command::Encrypt(args) => {
             Box::pin(async { Ok(commands::encrypt(args, AwsEnvironment::of_process()).await?) })

@@ -11,7 +11,7 @@ const SYSTEM_CONFIG_DIR: &str = "/etc/meridian";
 const SYSTEM_STATE_DIR: &str = "/var/lib/meridian";
 
 /// Flags about a node's data directory.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct DataDirArgs {
     /// Resolve a relative `data_dir` from this directory, unless it already exists beside the
     /// configuration [default: /var/lib/meridian, if it exists and the configuration is under

@@ -18,6 +18,12 @@ pub enum Failure {
     /// A key was not stopped, resumed or bounded in every Region.
     #[error(transparent)]
     KeyStop(#[from] kms_admin::key_stop::KeyStopError),
+    /// A command that uses the recovery kit.
+    #[error(transparent)]
+    Recovery(#[from] crate::recovery_error::RecoveryError),
+    /// A certificate cannot be issued, read or written.
+    #[error(transparent)]
+    Pki(#[from] kms_pki::authority::PkiError),
     /// A loss was not confirmed.
     #[error(transparent)]
     Confirm(#[from] ConfirmError),

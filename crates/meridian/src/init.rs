@@ -2,7 +2,7 @@
 //! starts as it is. Contacts nobody.
 //!
 //! ```text
-//!   authority/           what certifies nodes and operators, and opens backups: belongs on no node
+//!   authority/           the recovery kit, and its keys as separate files: belongs on no node
 //!   operator/            an operator's certificate, and the first credential of the API
 //!   us-east-1-node-1/    meridian.toml and all that it names, for one machine
 //! ```
@@ -14,7 +14,6 @@ use kms_admin::{
     first_keys::{RootCredential, write_region_keys},
     node_file::{ApiTls, Credential, Listen, Member, NodeFile, Role, RootKey, Tls, Voter},
 };
-use kms_crypto::RecoveryKey;
 use kms_node::FoundingTicket;
 use kms_os::{
     error::{cannot_create, io_error},
@@ -23,24 +22,29 @@ use kms_os::{
     say,
     system::{OsEntropy, now},
 };
-use kms_pki::authority::{Authority, Issued, PkiError, hosts::HostAuthority};
-use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, Region, Timestamp};
+use kms_region::OrderedAction;
+use kms_state::DeploymentFact;
+use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, Region};
 use serde::Serialize;
 use serde_json::json;
 use std::{
     collections::BTreeSet,
-    fs,
-    net::IpAddr,
     num::NonZeroU16,
     path::{Path, PathBuf},
 };
-use zeroize::Zeroizing;
 
 use self::backup::{BackupArgs, BackupTable};
 use crate::{
     cert::api_host,
+    directories::{copy, listen_address, node_name, parse_host, write_certificates},
     failure::Failure,
-    operate::access::{BACKUP_RECIPIENT, Contact},
+    kit::{
+        create::add_profile,
+        file::{self as kit_file, SealKitArgs},
+        keys::{Kit, write_credentials},
+        public,
+    },
+    operate::{access::Contact, deployment::order},
 };
 
 /// Examples of the command.
@@ -86,6 +90,8 @@ pub struct InitArgs {
     api_names: Vec<ApiName>,
     #[command(flatten)]
     backup: BackupArgs,
+    #[command(flatten)]
+    seal: SealKitArgs,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -125,20 +131,9 @@ struct Site {
 fn site(text: &str) -> Result<Site, String> {
     let (region, hosts) = text.split_once('=').ok_or("write REGION=HOST,HOST,HOST")?;
     Ok(Site {
-        hosts: hosts.split(',').map(host).collect::<Result<_, _>>()?,
+        hosts: hosts.split(',').map(parse_host).collect::<Result<_, _>>()?,
         region: region.parse().map_err(|error| format!("{error}"))?,
     })
-}
-
-fn host(text: &str) -> Result<String, &'static str> {
-    let bare = text
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
-    match bare.unwrap_or(text).parse::<IpAddr>() {
-        Ok(address) => Ok(address.to_string()),
-        Err(_) if !text.is_empty() && !text.contains([':', '/', ' ', '[']) => Ok(text.to_owned()),
-        Err(_) => Err("a host is a name, or an IPv4 or IPv6 address, without a port"),
-    }
 }
 
 /// A Region with what all its nodes and the other Regions have to know.
@@ -147,13 +142,6 @@ struct Made<'a> {
     role: Role,
     incarnation: Incarnation,
     verifying_key: String,
-}
-
-/// What certifies.
-struct Authorities {
-    deployment: Authority,
-    api: HostAuthority,
-    now: Timestamp,
 }
 
 /// Runs the command.
@@ -165,20 +153,25 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
     let sites: Vec<(&Site, Role)> = sites.chain(witness).collect();
     let hosts = sites.iter().flat_map(|(site, _)| site.hosts.clone());
     let hosts = hosts.chain(args.api_names.iter().map(|name| name.host.clone()));
-    let authorities = authorities(&hosts.collect::<Vec<_>>())
-        .map_err(cannot_create("the authorities of the deployment"))?;
+    let mut kit = Kit::generate(&hosts.collect::<Vec<_>>())?;
+    kit.contacts = contacts(args, &sites);
     let credential = credential(entropy);
-    operators(&args.output, &authorities, &credential)?;
-    contacts(args, &sites)?;
-    let recipient = backup_key(&args.output, entropy)?;
+    let operator = args.output.join("operator");
+    kit.write_authority_dir(&args.output.join("authority"))?;
+    kit.write_operator_dir(&operator, &kit.contacts)?;
+    let recipient = kit.recipient()?.id().to_string();
+    let id = DeploymentId::from_random(entropy.array());
+    kit.deployment = Some(id);
+    let home = &args.regions.first().ok_or(Failure::NoRegion)?.region;
+    let root = DeploymentFact::Trust(Box::new(kit.next_root(&kit, &[])?));
+    let registration = kit.sign_as_authority(&order(id, home, OrderedAction::Deployment(root)))?;
+    public::write(&operator, &registration)?;
 
     let regions = sites.into_iter().map(|(site, role)| {
         // The keys of a Region lie with its first node, and are copied from there.
         let home = folder(&args.output, &site.region, 1);
         private_dir(&home)?;
-        let issuer = authorities
-            .deployment
-            .issue_issuer(&site.region, authorities.now);
+        let issuer = kit.authority.issue_issuer(&site.region, now());
         let written = issuer.and_then(|issuer| issuer.write(&home, "issuer"));
         written.map_err(cannot_create(format!("the issuer of {}", site.region)))?;
         let root_key = home.join("root.key");
@@ -191,18 +184,19 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
         })
     });
     let regions = regions.collect::<Result<Vec<Made<'_>>, Failure>>()?;
-    let deployment = DeploymentId::from_random(entropy.array()).to_string();
+    let deployment = id.to_string();
     for region in &regions {
         for (node, host) in (1..).zip(&region.site.hosts) {
             let home = folder(&args.output, &region.site.region, node);
-            files(&home, region, node, host, &authorities, args)?;
+            files(&home, region, node, host, &kit, args)?;
+            public::write(&home, &registration)?;
             let file = NodeFile {
                 backup_recipients: vec![recipient.clone()],
                 ..configuration(args, &deployment, &regions, region, node, &credential)
             };
             let backup = args.backup.table().filter(|_| region.role == Role::Data);
             if backup.is_some() {
-                copy(BACKUP_RECIPIENT, &args.output.join("operator"), &home)?;
+                kit.write_recipient(&home)?;
             }
             let text = toml::to_string(&Configuration { node: file, backup });
             let text = text.map_err(cannot_create("a node's configuration"))?;
@@ -213,14 +207,24 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
                 .map_err(io_error("write", ticket.path()))?;
             // Last: a folder with it has everything else.
             write_private(&path, text.as_bytes())?;
+            add_profile(&mut kit, &path)?;
         }
     }
+    let secret = credential.secret_access_key.unwrap_or_default();
+    let profile = kit.profiles.get(home).ok_or(Failure::NoRegion)?;
+    write_credentials(
+        &operator,
+        profile,
+        &[(credential.access_key_id, secret.into())],
+    )?;
+    args.seal.write(&kit, &kit_path(args))?;
     print(args, &regions);
     Ok(())
 }
 
 fn check(args: &InitArgs) -> Result<(), Failure> {
     args.backup.check().map_err(Failure::Description)?;
+    args.seal.check()?;
     if BTreeSet::from([args.api_port, args.health_port, args.cluster_port]).len() < 3 {
         let why = "--api-port, --health-port and --cluster-port must differ";
         return Err(Failure::Description(why.into()));
@@ -248,13 +252,8 @@ fn check(args: &InitArgs) -> Result<(), Failure> {
     }
 }
 
-fn authorities(hosts: &[String]) -> Result<Authorities, PkiError> {
-    let now = now();
-    Ok(Authorities {
-        deployment: Authority::generate(now)?,
-        api: HostAuthority::generate(hosts, now)?,
-        now,
-    })
+fn kit_path(args: &InitArgs) -> PathBuf {
+    args.output.join("authority").join(kit_file::FILE)
 }
 
 /// The first account and its root credential.
@@ -269,69 +268,8 @@ fn credential(entropy: &mut dyn Entropy) -> Credential {
     }
 }
 
-/// The folders that belong on no node.
-fn operators(
-    output: &Path,
-    authorities: &Authorities,
-    credential: &Credential,
-) -> Result<(), Failure> {
-    let Authorities {
-        deployment,
-        api,
-        now,
-    } = authorities;
-    let authority = output.join("authority");
-    let operator = output.join("operator");
-    private_dir(&authority)?;
-    private_dir(&operator)?;
-    let written = deployment.write(&authority).and_then(|()| {
-        deployment
-            .issue_operator(*now)?
-            .write(&operator, "operator")
-    });
-    written.map_err(cannot_create("the operator's certificate"))?;
-    api.write(&authority)
-        .map_err(cannot_create("the API authority"))?;
-    write_private(
-        &operator.join("ca.pem"),
-        deployment.certificate_pem().as_bytes(),
-    )?;
-    write_private(
-        &operator.join("api-ca.pem"),
-        api.certificate_pem().as_bytes(),
-    )?;
-    let Credential {
-        access_key_id,
-        secret_access_key,
-        ..
-    } = credential;
-    let secret = secret_access_key.as_deref().unwrap_or_default();
-    let text = format!(
-        "[default]\naws_access_key_id = {access_key_id}\naws_secret_access_key = {secret}\n"
-    );
-    write_private(&operator.join("credentials"), text.as_bytes())?;
-    Ok(())
-}
-
-/// The key that opens backups, without which none can be taken; the name by which nodes know it.
-fn backup_key(output: &Path, entropy: &mut dyn Entropy) -> Result<String, Failure> {
-    let seed = Zeroizing::new(entropy.array::<32>());
-    let key = RecoveryKey::from_seed(&seed).map_err(cannot_create("the backup key"))?;
-    let secret = Zeroizing::new(hex::encode(seed.as_slice()));
-    write_private(
-        &output.join("authority").join("backup.key"),
-        secret.as_bytes(),
-    )?;
-    let public = hex::encode(key.public().bytes());
-    write_private(
-        &output.join("operator").join(BACKUP_RECIPIENT),
-        public.as_bytes(),
-    )?;
-    Ok(key.public().id().to_string())
-}
-
 /// Where operators' commands find the nodes.
-fn contacts(args: &InitArgs, sites: &[(&Site, Role)]) -> Result<(), Failure> {
+fn contacts(args: &InitArgs, sites: &[(&Site, Role)]) -> Vec<Contact> {
     let contact = |(site, role): &(&Site, Role)| Contact {
         region: site.region.clone(),
         role: *role,
@@ -341,11 +279,7 @@ fn contacts(args: &InitArgs, sites: &[(&Site, Role)]) -> Result<(), Failure> {
             .map(|host| cluster_address(args, host))
             .collect(),
     };
-    let contacts: Vec<Contact> = sites.iter().map(contact).collect();
-    Ok(Contact::write_all(
-        &args.output.join("operator"),
-        &contacts,
-    )?)
+    sites.iter().map(contact).collect()
 }
 
 fn cluster_address(args: &InitArgs, host: &str) -> String {
@@ -353,7 +287,7 @@ fn cluster_address(args: &InitArgs, host: &str) -> String {
 }
 
 fn folder(output: &Path, region: &Region, node: NodeId) -> PathBuf {
-    output.join(format!("{region}-node-{node}"))
+    output.join(node_name(region, node))
 }
 
 /// Keys and certificates of one node.
@@ -362,15 +296,9 @@ fn files(
     region: &Made<'_>,
     node: NodeId,
     host: &str,
-    authorities: &Authorities,
+    kit: &Kit,
     args: &InitArgs,
 ) -> Result<(), Failure> {
-    private_dir(home)?;
-    let Authorities {
-        deployment,
-        api,
-        now,
-    } = authorities;
     let name = &region.site.region;
     let applies = |extra: &&ApiName| {
         region.role == Role::Data && extra.region.as_ref().is_none_or(|only| only == name)
@@ -382,29 +310,18 @@ fn files(
             .filter(applies)
             .map(|extra| extra.host.clone()),
     );
-    let written = |issued: Result<Issued, PkiError>, file| issued?.write(home, file);
-    written(deployment.issue_node(name, node, *now), "node")
-        .and_then(|()| written(api.issue(&hosts, *now), "api"))
-        .map_err(cannot_create(format!("the certificates of {name}/{node}")))?;
-    write_private(
-        &home.join("ca.pem"),
-        deployment.certificate_pem().as_bytes(),
-    )?;
+    let api = kit.api_authority.issue(&hosts, now());
+    let api = api.map_err(cannot_create(format!("the certificates of {name}/{node}")))?;
+    write_certificates(home, &kit.authority, name, node, Some(&api))?;
     let first = folder(&args.output, name, 1);
     let keys: &[&str] = match region.role {
         Role::Data => &["signing.key", "issuer.pem", "issuer.key", "root.key"],
         Role::Witness => &["signing.key", "issuer.pem", "issuer.key"],
     };
     for key in keys.iter().filter(|_| node != 1) {
-        copy(key, &first, home)?;
+        copy(&first.join(key), &home.join(key))?;
     }
     Ok(())
-}
-
-fn copy(name: &str, from_dir: &Path, to_dir: &Path) -> Result<(), Failure> {
-    let from = from_dir.join(name);
-    let text = fs::read(&from).map_err(io_error("read", &from))?;
-    Ok(write_private(&to_dir.join(name), &text)?)
 }
 
 /// All paths are seen from the file, so that the folder may lie anywhere.
@@ -424,9 +341,7 @@ fn configuration(
         .collect();
     let host = usize::try_from(node - 1).ok();
     let host = host.and_then(|index| region.site.hosts.get(index));
-    // A name may lead to an address that only others see.
-    let own = host.filter(|host| host.parse::<IpAddr>().is_ok());
-    let listen = |port: NonZeroU16| with_port(own.map_or("::", String::as_str), port.get());
+    let listen = |port: NonZeroU16| listen_address(host.map_or("", String::as_str), port.get());
     NodeFile {
         deployment: deployment.to_owned(),
         region: region.site.region.to_string(),
@@ -504,7 +419,7 @@ fn print(args: &InitArgs, regions: &[Made<'_>]) {
         .collect();
     let folder = |(folder, host): &(String, &String)| json!({ "folder": folder, "host": host });
     let folders: Vec<_> = nodes.iter().map(folder).collect();
-    let answer = json!({ "output": args.output, "nodes": folders });
+    let answer = json!({ "output": args.output, "nodes": folders, "kit": kit_path(args) });
     say::answer(args.json, &answer, || print_folders(args, &nodes));
 }
 
@@ -523,7 +438,13 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
          configuration directory, run this once: meridian region found --operator {}",
         args.output.join("operator").display()
     );
-    say!("Back up every root.key, offline: without it a Region's keys are lost.");
+    say!("{}", args.seal.advice(&kit_path(args)));
+    if args.seal.seals() {
+        say!("The other files in `authority` are not sealed: delete them.");
+    }
+    if args.backup.table().is_none() {
+        say!("No backups are configured (--backup-to). Without one, lost disks mean lost keys.");
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,11 @@
 //! PKCS#11 token.
 
 use clap::Args;
-use kms_node::{config::RootTokenConfig, keys::root_tokens};
+use kms_crypto::ShareCount;
+use kms_node::{
+    config::{RootKeyConfig, RootTokenConfig},
+    keys::root_tokens,
+};
 use kms_os::{
     error::cannot_create,
     file::{read_secret, read_secret_verbatim},
@@ -48,19 +52,45 @@ impl OpenerArgs {
         if self.tokens.is_some() {
             return Err(Failure::TokensOfNodes);
         }
-        if self.shares.is_empty() {
-            return Ok(Opener::Passphrase(match &self.passphrase_file {
-                Some(path) => read_passphrase(path)?,
-                None => ask("Passphrase of the root key: ")?,
-            }));
-        }
-        let shares = self.shares.iter().map(|path| {
-            let text = Zeroizing::new(read_secret(path)?);
-            let share: Result<WrittenShare, _> = text.parse();
-            share.map_err(|_| Failure::NoShare(path.clone()))
-        });
-        Ok(Opener::Shares(shares.collect::<Result<_, Failure>>()?))
+        read_opener(
+            self.passphrase_file.as_deref(),
+            &self.shares,
+            "the root key",
+        )
     }
+
+    /// Opens a node's root key with these flags, or else as its configuration says.
+    pub(crate) fn open_configured(&self, config: &RootKeyConfig) -> Result<FileProvider, Failure> {
+        let file = FileProvider::new(&config.file);
+        let has_flag =
+            self.passphrase_file.is_some() || !self.shares.is_empty() || self.tokens.is_some();
+        match &config.passphrase_file {
+            _ if has_flag || !file.is_sealed()? => self.open(file),
+            Some(path) => Ok(file.opened_by(&Opener::Passphrase(read_passphrase(path)?))?),
+            None if !config.tokens.is_empty() => Ok(root_tokens::open(&file, &config.tokens)?),
+            None => self.open(file),
+        }
+    }
+}
+
+/// Reads the shares, or else the passphrase of `what`.
+pub(crate) fn read_opener(
+    passphrase_file: Option<&std::path::Path>,
+    shares: &[PathBuf],
+    what: &str,
+) -> Result<Opener, Failure> {
+    if shares.is_empty() {
+        return Ok(Opener::Passphrase(match passphrase_file {
+            Some(path) => read_passphrase(path)?,
+            None => ask(&format!("Passphrase of {what}: "))?,
+        }));
+    }
+    let shares = shares.iter().map(|path| {
+        let text = Zeroizing::new(read_secret(path)?);
+        let share: Result<WrittenShare, _> = text.parse();
+        share.map_err(|_| Failure::NoShare(path.clone()))
+    });
+    Ok(Opener::Shares(shares.collect::<Result<_, Failure>>()?))
 }
 
 /// The [[root_key.token]] entries of a file, whatever else it has.
@@ -110,4 +140,17 @@ pub fn ask(question: &str) -> Result<Zeroizing<String>, Failure> {
 
 fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(error: E) -> Failure {
     cannot_create("a terminal prompt")(error).into()
+}
+
+pub(crate) fn share_count(text: &str) -> Result<ShareCount, String> {
+    let count = text.split_once('/').and_then(|(needed, made)| {
+        Some(ShareCount {
+            needed: needed.parse().ok()?,
+            made: made.parse().ok()?,
+        })
+    });
+    // With one share for each person, one alone would be a passphrase.
+    let makes_sense = |count: &ShareCount| (2..=count.made).contains(&count.needed);
+    let count = count.filter(makes_sense);
+    count.ok_or_else(|| "write for instance 3/5: any 3 of 5 shares unlock it".to_owned())
 }

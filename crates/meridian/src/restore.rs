@@ -2,6 +2,7 @@
 //! of its nodes (docs/operate/backup.md).
 
 mod config_file;
+mod surroundings;
 
 use clap::Args;
 use kms_node::{
@@ -18,15 +19,19 @@ use kms_os::{
     span::Span,
     system::{OsEntropy, now},
 };
-use kms_rootkey::FileProvider;
+use kms_rootkey::{FileProvider, RootKeyProvider};
 use kms_types::{Entropy, Incarnation, Region};
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use crate::{
     backup::{describe, left_out, read_key, select, text},
     failure::Failure,
     opener::OpenerArgs,
+    recovery_error::RecoveryError,
     server,
 };
 use config_file::ConfigFile;
@@ -42,7 +47,7 @@ pub const EXAMPLES: &str = "Examples:
   meridian restore --from-disk /var/lib/meridian/data.old --config /etc/meridian/meridian.toml
 Without --confirm it shows what would be restored and lost, and writes nothing.
 With it, a node refuses the data directory until the command has succeeded. If it fails or is
-interrupted, run it again.";
+interrupted, run it again. `meridian recover` does this and all the steps around it.";
 
 /// Flags of `restore`.
 #[derive(Debug, Args)]
@@ -106,18 +111,37 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         .iter()
         .map(|path| ConfigFile::open(path, &config));
     let others: Vec<_> = others.collect::<Result<_, _>>()?;
-    let found = read(args, &config).await?;
+    let mut found = read(args, &config).await?;
     let materials = found.open_materials()?;
     let mut checked = found.check(&config);
     // An invitation names the incarnation, so a random one would not match it.
-    let may_renew = !others.is_empty() && config.invitation.is_none();
+    let is_alone = config.invitation.is_none();
+    let may_renew = !others.is_empty() && is_alone;
+    let mut notes = Vec::new();
+    if is_alone && let Some(peer) = surroundings::listening_peers(&found, &config).await.first() {
+        let split = RecoveryError::WouldSplit {
+            region: config.region.clone(),
+            peer: peer.clone(),
+        };
+        match checked {
+            Err(RestoreError::SameIncarnation(_)) if !may_renew => return Err(split.into()),
+            _ => notes.push(format!("{split}.")),
+        }
+    }
     if may_renew && matches!(checked, Err(RestoreError::SameIncarnation(_))) {
         config.incarnation = new_incarnation();
         checked = found.check(&config);
     }
-    checked.map_err(|error| advise(error, &args.config))?;
+    checked.map_err(|error| advise(error, &args.config, found.about().voters.len() > 1))?;
     let plan_id = found.plan_id(&config);
+    let is_planned = found.check_plan(&config, args.plan.as_deref());
+    let sources = surroundings::locations(&args.files, &found, &config, &mut notes).await;
+    if is_alone {
+        let key = args.key.as_deref().map(read_key).transpose()?.map(Arc::new);
+        surroundings::absorb_others(&mut found, sources, key, &config, &mut notes).await?;
+    }
     let mut answer = json!({
+        "notes": notes,
         "about": describe(found.about()),
         "materials": materials,
         "left_out": left_out(&found),
@@ -130,6 +154,7 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     };
     if !args.json {
         say!("{}", plan(&found, materials, &config, keys));
+        notes.iter().for_each(|note| say!("{note}"));
     }
     let Some(target) = target else {
         say::answer(args.json, &answer, || {
@@ -142,7 +167,12 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         });
     };
     let target = target?;
-    found.check_plan(&config, args.plan.as_deref())?;
+    is_planned?;
+    let root_key = config.root_key.as_ref().filter(|it| it.file.exists());
+    let root_key = root_key
+        .map(|it| args.opener.open_configured(it))
+        .transpose()?;
+    let root_keys = root_key.map(|file| file.root_keys()).transpose()?;
     if !others.is_empty() {
         // This node's comes first: a repeated command copies the identity from it to the others.
         for file in [&own].into_iter().chain(&others) {
@@ -151,7 +181,7 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
             file.disable_bootstrap()?;
         }
     }
-    let restored = found.restore(target, &config, keys, now())?;
+    let restored = found.restore(target, &config, keys, now(), root_keys)?;
     if let Value::Object(fields) = &mut answer {
         fields.insert("made".into(), json!(restored.made));
         fields.insert("scheduled".into(), json!(restored.scheduled));
@@ -193,7 +223,7 @@ async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Fail
         .zip(root_key)
         .ok_or(RestoreError::Witness)?;
     let root_key = args.opener.open(FileProvider::new(root_key))?;
-    Ok(Recovered::from_disk(dir, &root_key)?)
+    Ok(Recovered::from_disk(dir, Some(&root_key))?)
 }
 
 /// What comes back, and what does not.
@@ -222,7 +252,8 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig, keys: RestoredKe
     if config.invitation.is_some() {
         text.push_str(
             "\nIt rejoins the Regions that invited it, and adopts the changes that they agreed \
-             on.",
+             on. If they were restored from older backups, newer material of multi-Region keys \
+             is not merged: use `meridian recover` for all Regions instead.",
         );
         return text;
     }
@@ -265,9 +296,15 @@ fn done(config: &NodeConfig, restored: &Restored) -> String {
 }
 
 /// The command that helps, where there is one.
-fn advise(error: RestoreError, config: &Path) -> Failure {
+fn advise(error: RestoreError, config: &Path, has_peers: bool) -> Failure {
     let command = match &error {
         RestoreError::SameIncarnation(old) => {
+            if has_peers {
+                eprintln!(
+                    "The command below splits the deployment unless all other Regions are lost for \
+                     good. `meridian recover` handles both cases."
+                );
+            }
             let config = config.to_string_lossy();
             let config = shell_words::quote(&config);
             let new = new_incarnation();

@@ -32,8 +32,11 @@ use crate::{
     data_dir::DataDirArgs,
     disturbances,
     failure::Failure,
+    kit::public,
     logging::{LogFormat, LogLevels},
-    opener, second_start, toml_file,
+    opener,
+    profile::Profile,
+    second_start, toml_file,
 };
 
 /// Examples of the command.
@@ -211,6 +214,13 @@ pub async fn run(
     config.listen.api = args.listen_api.unwrap_or(config.listen.api);
     config.listen.health = args.listen_health.or(config.listen.health);
     config.listen.cluster = args.listen_cluster.unwrap_or(config.listen.cluster);
+    config.profile = Some(serde_json::to_string(&Profile::of(&args.config, &config)?)?);
+    let public_kit = args.config.with_file_name(public::FILE);
+    if public_kit.exists() {
+        let warn =
+            |error: &_| tracing::warn!(%error, "the recovery kit is not registered from here");
+        config.kit_registration = public::read(&public_kit).inspect_err(warn).ok();
+    }
     raise_descriptor_limit();
     // A core file would have domain keys and PINs in it (F1), under a service manager or not.
     setrlimit(
@@ -447,7 +457,7 @@ fn key_store_paths<'a>(
 }
 
 /// Every file and folder that a configuration names, except the data directory.
-fn paths(config: &mut NodeConfig) -> impl Iterator<Item = &mut PathBuf> {
+pub(crate) fn paths(config: &mut NodeConfig) -> impl Iterator<Item = &mut PathBuf> {
     let NodeConfig {
         traces,
         tls,

@@ -232,6 +232,9 @@ pub struct LoseAndRestore {
     /// What is left to go on from.
     #[serde(default)]
     pub from: Left,
+    /// Use `meridian recover` instead of the single commands.
+    #[serde(default)]
+    pub recover: bool,
     /// How long it may take until it serves and votes.
     #[serde(default = "a_minute")]
     pub within: Time,

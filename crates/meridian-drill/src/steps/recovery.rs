@@ -1,7 +1,10 @@
 //! `lose-and-restore`: a Region loses its disks moments after a backup, or all but one of them, and
 //! goes on from that, in its old place among the others.
 
-use meridian_local::regions::recovery::{Source, back_up, lose_disks, lose_majority, restore};
+use meridian_local::regions::{
+    recover::recover,
+    recovery::{Source, back_up, lose_disks, lose_majority, restore},
+};
 use std::time::Duration;
 
 use crate::{
@@ -52,7 +55,10 @@ impl Context<'_> {
             }
         };
         drop(changes);
-        let plan = restore(&dir, lost, &source, wanted.within.duration()).await?;
+        let plan = match wanted.recover {
+            true => recover(&dir, lost, &source, wanted.within.duration()).await?,
+            false => restore(&dir, lost, &source, wanted.within.duration()).await?,
+        };
         self.environment.refresh()?;
         let back_ms = self.observer.event(format!(
             "{region} is restored as incarnation {}, serves and votes",

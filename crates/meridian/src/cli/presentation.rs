@@ -12,7 +12,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
         ],
     ),
     ("Key", &["key", "rotation", "root-key", "domain-key", "hsm"]),
-    ("Recovery", &["backup", "restore", "migrate"]),
+    (
+        "Recovery",
+        &["recover", "kit", "backup", "restore", "migrate"],
+    ),
     ("Access and audit", &["authz", "audit"]),
     (
         "Client",

@@ -13,6 +13,7 @@ use kms_os::{
     error::{damaged, io_error},
     file::replace_private,
 };
+use kms_state::NodeAddresses;
 use kms_types::Region;
 use meridian_local::{
     layout::{Cluster, DataDir, RegionPlan},
@@ -20,6 +21,7 @@ use meridian_local::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -36,6 +38,7 @@ const START_ATTEMPTS: u32 = 10;
 /// Attempts also end after these times, because each may wait for a dead name server.
 const LEADER_WAIT: Duration = Duration::from_secs(30);
 const START_WAIT: Duration = Duration::from_secs(5);
+const DISCOVERY_WAIT: Duration = Duration::from_secs(2);
 /// How often a command follows the lead to another node.
 const MOST_LEADERS: u32 = 5;
 
@@ -54,6 +57,13 @@ pub struct Contact {
 impl Contact {
     /// The file with all of them.
     const FILE: &str = "nodes.json";
+
+    /// Reads them from an operator directory.
+    pub(crate) fn read_all(folder: &Path) -> Result<Vec<Self>, Failure> {
+        let path = folder.join(Self::FILE);
+        let text = kms_os::file::read_text_file(&path).map_err(io_error("read", &path))?;
+        Ok(serde_json::from_str(&text).map_err(damaged(&path))?)
+    }
 
     /// Writes them into an operators' folder.
     pub fn write_all(
@@ -124,8 +134,7 @@ impl Target {
 
 fn deployment(folder: &Path) -> Result<Access, Failure> {
     let file = |name: &str| folder.join(name);
-    let path = file(Contact::FILE);
-    let text = kms_os::file::read_text_file(&path).map_err(io_error("read", &path))?;
+    let contacts = Contact::read_all(folder)?;
     let operator = Operator::load(
         &file("ca.pem"),
         &file("operator.pem"),
@@ -133,13 +142,83 @@ fn deployment(folder: &Path) -> Result<Access, Failure> {
     )?;
     Ok(Access {
         operator,
-        way: Way::Regions(serde_json::from_str(&text).map_err(damaged(&path))?),
+        way: Way::Regions(contacts),
         folder: Some(folder.to_owned()),
         local: None,
     })
 }
 
 impl Access {
+    /// Reaches a deployment without an operator directory.
+    pub(crate) fn new(operator: Operator, contacts: Vec<Contact>) -> Self {
+        Self {
+            operator,
+            way: Way::Regions(contacts),
+            folder: None,
+            local: None,
+        }
+    }
+
+    /// Returns the operator directory, if that is the target.
+    pub(crate) fn folder(&self) -> Option<&Path> {
+        self.folder.as_deref()
+    }
+
+    /// Asks the other Regions for the addresses of one whose listed nodes are silent.
+    async fn discover(&self, silent: &Contact) -> Vec<String> {
+        let (None, Way::Regions(contacts)) = (&self.local, &self.way) else {
+            return Vec::new();
+        };
+        let others = contacts.iter().filter(|it| it.region != silent.region);
+        let asked = others.flat_map(|it| &it.nodes).map(async |address| {
+            let mut node = self.operator.connect(address).await.ok()?;
+            let mut reply = node.deployment(Default::default()).await.ok()?;
+            reply.regions.remove(silent.region.as_str())
+        });
+        let replies = join_all(asked.map(|it| tokio::time::timeout(DISCOVERY_WAIT, it))).await;
+        let found = replies
+            .into_iter()
+            .flatten()
+            .flatten()
+            .flat_map(|it| it.nodes);
+        let new: BTreeSet<_> = found.filter(|at| !silent.nodes.contains(at)).collect();
+        new.into_iter().collect()
+    }
+
+    /// Returns the views of a Region's nodes at the addresses that only other Regions know.
+    async fn discovered_views(&self, silent: &Contact) -> Vec<NodeView> {
+        let addresses = self.discover(silent).await;
+        let views = join_all(addresses.iter().map(|at| self.operator.status(at))).await;
+        let views = views.into_iter().flatten();
+        views
+            .filter(|view| view.region == silent.region.as_str())
+            .collect()
+    }
+
+    /// Updates a Region's addresses in the operator directory.
+    pub(crate) fn remember_nodes(&self, region: &str, current: &NodeAddresses) {
+        let (Some(folder), Way::Regions(known)) = (&self.folder, &self.way) else {
+            return;
+        };
+        let mut contacts = known.clone();
+        for contact in contacts
+            .iter_mut()
+            .filter(|it| it.region.as_str() == region)
+        {
+            // The listed order stays: `region found` goes to the first node.
+            let mut nodes = contact.nodes.clone();
+            current.update(&mut nodes);
+            contact.nodes.retain(|address| nodes.contains(address));
+            nodes.retain(|address| !contact.nodes.contains(address));
+            contact.nodes.extend(nodes);
+        }
+        if contacts != *known
+            && let Err(error) = Contact::write_all(folder, &contacts)
+        {
+            eprintln!("warning: {}", kms_os::error::explain(&error));
+        }
+    }
+
     /// A connection to the leader of `region`; without a name, to that of the node of `--admin` or
     /// of the first Region.
     pub async fn leader(&self, region: Option<&Region>) -> Result<AdminClient, Failure> {
@@ -195,6 +274,9 @@ impl Access {
                 Ok(view) => views.push(view),
                 Err(error) => silence = silence.or(Some(error)),
             }
+        }
+        if views.is_empty() {
+            views = self.discovered_views(contact).await;
         }
         // The command would succeed in one copy, chosen by chance.
         check_one_copy(views.iter().filter(|view| view.ready == Some(true)))?;
@@ -333,6 +415,16 @@ impl Access {
         }
         let mut seen = Observations::default();
         seen.extend(answers);
+        if let Way::Regions(contacts) = &self.way {
+            let is_silent = |it: &&Contact| {
+                seen.views
+                    .iter()
+                    .all(|view| view.region != it.region.as_str())
+            };
+            let silent = contacts.iter().filter(is_silent);
+            let found = join_all(silent.map(|contact| self.discovered_views(contact))).await;
+            seen.views.extend(found.into_iter().flatten());
+        }
         let views = &seen.views;
         let members = views.iter().flat_map(|view| {
             let members = view.members.iter();

@@ -541,12 +541,21 @@ impl Asked {
         };
         let mut answers = Vec::new();
         let mut first_error = None;
+        let mut restored: BTreeMap<&str, u32> = BTreeMap::new();
         for key in keys {
             let mut own: BTreeMap<&str, BTreeMap<NodeId, Answer>> = BTreeMap::new();
             let replies = self.ask_nodes(question, key).await;
             for ((region, node, _), reply) in self.nodes.iter().zip(replies) {
                 match reply.and_then(|reply| Ok((read(&reply)?, reply))) {
                     Ok((answer, reply)) => {
+                        if reply.is_restored {
+                            let began = reply
+                                .running_since_ms
+                                .and_then(|ms| u32::try_from(ms / 1000).ok());
+                            let known = began.into_iter().chain(answer.coverage().since_s);
+                            let until_s = restored.entry(region).or_insert(self.now_s);
+                            *until_s = known.fold(*until_s, u32::min);
+                        }
                         own.entry(region).or_default().insert(*node, answer);
                         found.keys.push(reply);
                     }
@@ -567,6 +576,20 @@ impl Asked {
         if let Some(error) = first_error.filter(|_| answers.is_empty()) {
             return Err(error);
         }
+        let (Question::Events(filter, _) | Question::Uses(filter)) = question;
+        restored.retain(|_, until_s| filter.from_s <= Some(*until_s));
+        found
+            .unseen
+            .extend(restored.into_iter().map(|(region, until_s)| Unseen {
+                region: region.to_owned(),
+                node: None,
+                why: format!(
+                    "it was restored, and lacks its records from before {}",
+                    table::date(until_s)
+                ),
+                former: true,
+                copied_until_s: Some(until_s),
+            }));
         let mut events = Vec::new();
         let mut uses = Vec::new();
         for answer in answers {

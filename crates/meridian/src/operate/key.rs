@@ -9,6 +9,7 @@ use crate::{
         key_list,
         key_stop::{self, KeyStopCommand},
         region::{PromoteKeyArgs, promote_key},
+        rescue,
         safe_to_delete::{self, SafeToDeleteArgs},
     },
 };
@@ -28,6 +29,9 @@ pub enum KeyCommand {
   meridian key promote mrk-0123... --in eu-west-1 --unsafe    only when no majority of Regions can be reached
 If the primary Region is available, use `aws kms update-primary-region` instead.")]
     Promote(PromoteKeyArgs),
+    /// Give the default policy to a key whose policy locks everyone out. Needs the recovery kit.
+    #[command(after_help = rescue::EXAMPLES)]
+    Rescue(rescue::RescueArgs),
     /// Compare a key's policy, aliases, tags, grants and state between its Regions.
     #[command(after_help = meridian_drift::DIFF_EXAMPLES)]
     Diff(meridian_drift::DiffArgs),
@@ -50,6 +54,7 @@ pub async fn run(command: KeyCommand) -> Result<(), Failure> {
         KeyCommand::List(args) => key_list::run(&args).await,
         KeyCommand::Restrict(command) => key_stop::run(&command).await,
         KeyCommand::Promote(args) => promote_key(args).await,
+        KeyCommand::Rescue(args) => rescue::run(&args).await,
         KeyCommand::Diff(args) => {
             Ok(meridian_drift::diff(&args, AwsEnvironment::of_process()).await?)
         }

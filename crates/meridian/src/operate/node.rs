@@ -2,6 +2,7 @@
 //! Region's Raft group.
 
 mod compare;
+mod prepare;
 
 use clap::{Args, Subcommand};
 use kms_admin::{
@@ -13,12 +14,17 @@ use kms_types::{NodeId, Region};
 
 use crate::{
     failure::Failure,
-    operate::{patience::patiently, region::print_change, target::Target},
+    operate::{
+        deployment::announce_nodes, patience::patiently, region::print_change, target::Target,
+    },
 };
 
 /// Commands of `meridian node`.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
+    /// Write the complete directory of a new node.
+    #[command(after_help = prepare::EXAMPLES)]
+    Prepare(prepare::PrepareArgs),
     /// Add a node as a learner and wait until it has caught up.
     #[command(after_help = "Examples:
   meridian node add 2 --promote --in eu-west-1    one of the nodes that the Region is configured with
@@ -113,6 +119,27 @@ pub struct TransferArgs {
 }
 
 impl RegionArgs {
+    /// Changes the members, and then announces their addresses.
+    async fn announced(
+        &self,
+        change: impl Future<Output = Result<messages::ChangeReply, Failure>>,
+    ) -> Result<messages::ChangeReply, Failure> {
+        let access = self.access.open()?;
+        // A local cluster gives its nodes their addresses itself.
+        if access.local().is_some() {
+            return change.await;
+        }
+        let mut leader = access.leader(self.region.as_ref()).await?;
+        let before = leader.status(messages::StatusRequest::default()).await?;
+        let reply = change.await?;
+        // The change has happened, so the command must not report a failure.
+        if let Err(error) = announce_nodes(&access, before).await {
+            let error = error.explain();
+            eprintln!("warning: tell the other Regions with `meridian region link`: {error}");
+        }
+        Ok(reply)
+    }
+
     async fn command(
         &self,
         mut give: impl AsyncFnMut(&mut AdminClient) -> Result<messages::ChangeReply, AdminError>,
@@ -143,10 +170,11 @@ impl RegionArgs {
 /// Runs the command.
 pub async fn run(command: &NodeCommand) -> Result<(), Failure> {
     let (region, reply) = match command {
-        NodeCommand::Add(args) => (&args.region, add(args).await?),
+        NodeCommand::Prepare(args) => return prepare::run(args).await,
+        NodeCommand::Add(args) => (&args.region, args.region.announced(add(args)).await?),
         NodeCommand::Replace(args) => (&args.region, replace(args).await?),
         NodeCommand::Promote(NodeArgs { node, region }) => (region, region.promote(*node).await?),
-        NodeCommand::Remove(args) => (&args.region, remove(args).await?),
+        NodeCommand::Remove(args) => (&args.region, args.region.announced(remove(args)).await?),
         NodeCommand::TransferLeader(TransferArgs { node, region }) => {
             let request = messages::TransferLeaderRequest { node: *node };
             let transfer = async |leader: &mut AdminClient| leader.transfer_leader(request).await;

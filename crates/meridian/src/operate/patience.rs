@@ -6,7 +6,7 @@ use std::{pin::pin, time::Duration};
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What `work` comes to.
-pub(super) async fn patiently<T>(work: impl Future<Output = T>, why: &str) -> T {
+pub(crate) async fn patiently<T>(work: impl Future<Output = T>, why: &str) -> T {
     let mut work = pin!(work);
     if let Ok(done) = tokio::time::timeout(PATIENCE, &mut work).await {
         return done;

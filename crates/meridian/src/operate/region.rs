@@ -7,7 +7,7 @@ mod found;
 mod health;
 mod prepare;
 mod promote;
-mod recovery_key;
+pub(crate) mod recovery_key;
 mod registers;
 mod rekey;
 mod renew;
@@ -170,4 +170,10 @@ async fn evict(args: &EvictArgs) -> Result<(), Failure> {
 pub(crate) fn print_change(reply: &messages::ChangeReply, as_json: bool) {
     let answer = json!({ "summary": reply.summary });
     say::answer(as_json, &answer, || say!("{}", reply.summary));
+}
+
+/// Returns the public halves of the keys in a `signing.key`, newest first and in hex.
+pub(crate) fn signing_key_names(path: &std::path::Path) -> Result<Vec<String>, Failure> {
+    let seeds = rekey::key_files::read_seeds(path)?;
+    Ok(seeds.iter().map(rekey::key_files::name).collect())
 }

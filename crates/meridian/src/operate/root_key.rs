@@ -21,12 +21,14 @@ use tokio::time::{Instant, sleep};
 use self::share_directory::ShareDirectory;
 use crate::{
     failure::Failure,
-    opener::{OpenerArgs, ask, read_passphrase, read_tokens},
+    opener::{OpenerArgs, ask, read_passphrase, read_tokens, share_count},
     operate::{access::Access, key_error::KeyError, region::print_change, target::Target},
 };
 
 /// Nodes look at their files every second.
 const TAKEN_UP_WITHIN: Duration = Duration::from_secs(30);
+/// Nodes read their key files once a second. After this time, the file was probably not copied.
+const RELOADED_WITHIN: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Commands of `meridian root-key`.
@@ -115,19 +117,6 @@ pub struct UnlockArgs {
     opener: OpenerArgs,
     #[command(flatten)]
     region: RegionArgs,
-}
-
-fn share_count(text: &str) -> Result<ShareCount, String> {
-    let count = text.split_once('/').and_then(|(needed, made)| {
-        Some(ShareCount {
-            needed: needed.parse().ok()?,
-            made: made.parse().ok()?,
-        })
-    });
-    // With one share for each person, one alone would be a passphrase.
-    let makes_sense = |count: &ShareCount| (2..=count.made).contains(&count.needed);
-    let count = count.filter(makes_sense);
-    count.ok_or_else(|| "write for instance 3/5: any 3 of 5 shares unlock it".to_owned())
 }
 
 /// Flags of `root-key rotate`.
@@ -250,7 +239,7 @@ async fn retire(args: &RetireArgs) -> Result<(), Failure> {
     let region = args.region.region.as_ref();
     let reply = match is_unrelated_on_all_nodes(&access, region, keep).await? {
         true => retire_when_enrolled(&access, region, keep, true).await?,
-        false => retire_others(&access, region, keep, false).await?,
+        false => retire_within(&access, region, keep, false, RELOADED_WITHIN).await?,
     };
     drop_retired_keys(&access, region, &file, keep).await?;
     print_change(&reply, args.region.json);
@@ -432,7 +421,17 @@ pub(super) async fn retire_when_enrolled(
     keep: RecipientId,
     enroll: bool,
 ) -> Result<messages::ChangeReply, Failure> {
-    let deadline = Instant::now() + TAKEN_UP_WITHIN;
+    retire_within(access, region, keep, enroll, TAKEN_UP_WITHIN).await
+}
+
+async fn retire_within(
+    access: &Access,
+    region: Option<&Region>,
+    keep: RecipientId,
+    enroll: bool,
+    limit: Duration,
+) -> Result<messages::ChangeReply, Failure> {
+    let deadline = Instant::now() + limit;
     loop {
         match retire_others(access, region, keep, enroll).await {
             Err(error) if is_early(&error) && Instant::now() < deadline => sleep(PAUSE).await,

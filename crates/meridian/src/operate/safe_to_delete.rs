@@ -18,8 +18,8 @@ pub struct SafeToDeleteArgs {
     /// How long the key must have been unused.
     #[arg(long, value_name = "SPAN", default_value = "90d")]
     unused_for: Span,
-    /// Accept that the last records of a removed or replaced node may be lost. Without this flag
-    /// the verdict is `unknown` until that loss is older than --unused-for.
+    /// Accept that records of a removed or replaced node, or from before a restore, may be lost.
+    /// Without this flag the verdict is `unknown` until that loss is older than --unused-for.
     #[arg(long)]
     ignore_former_nodes: bool,
     #[command(flatten)]
@@ -105,6 +105,10 @@ impl Report {
                 ),
                 Some(node) => format!(
                     "node {node} of {} could not be checked: {}",
+                    unseen.region, unseen.why
+                ),
+                None if unseen.former => format!(
+                    "{}: {}; --ignore-former-nodes accepts that",
                     unseen.region, unseen.why
                 ),
                 None => format!("{} could not be checked: {}", unseen.region, unseen.why),

@@ -19,7 +19,7 @@ use std::{
 const UNANNOUNCED: &str = "audit, authz, bench, cert status, drill, key list, key safe-to-delete, \
     key status, local calls, local clock show, local env, local faults, local hosts, local logs, \
     local status, local supervise, local up, migrate, node compare, region registers, \
-    region status, rotation, status, twin";
+    kit check, region status, rotation, status, twin";
 
 /// The resolved target of a command.
 #[derive(Debug, Clone)]

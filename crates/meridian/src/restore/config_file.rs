@@ -76,8 +76,8 @@ impl ConfigFile {
     fn read(&self) -> Result<(Zeroizing<String>, Settings), RestoreError> {
         let text = fs::read_to_string(&self.0).map_err(|error| self.error(error.to_string()))?;
         let text = Zeroizing::new(text);
-        // `message` does not quote the line, which may hold the secret of a credential (F1).
-        let settings = toml::from_str(&text).map_err(|error| self.error(error.message().into()))?;
+        let settings =
+            kms_config::parse_toml(&text).map_err(|error| self.error(error.to_string()))?;
         Ok((text, settings))
     }
 

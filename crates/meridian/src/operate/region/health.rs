@@ -47,6 +47,14 @@ impl Report {
         let mut warnings = health.unchecked;
         let backup_state = BackupState::of(&view);
         warnings.extend(backup_state.warning(&view));
+        warnings.extend(match view.stopped_keys {
+            None => Some("could not check for stopped keys: upgrade the node".to_owned()),
+            Some(0) => None,
+            Some(count) => Some(format!(
+                "stopped keys ({count}): {}",
+                view.stopped_key_ids.join(", ")
+            )),
+        });
         if view.backups_configured == Some(true) {
             let without = seen
                 .views_of(&view.region)

@@ -6,6 +6,7 @@ use kms_admin::{
     confirm::ConfirmArgs,
     operator::PromotedKey,
 };
+use kms_node::backup::merge::Sources;
 use kms_os::say;
 use kms_types::{KeyId, Region};
 use serde_json::json;
@@ -14,6 +15,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use super::WHY_IT_TAKES_LONG;
 use crate::{
     failure::Failure,
+    kit::file::KitOpenerArgs,
     operate::{
         access::Access, patience::patiently, region::recovery_key::read_seed, target::Target,
     },
@@ -65,6 +67,11 @@ struct HowArgs {
     /// stop working after 90 days. A local cluster uses its own.
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
+    /// The recovery kit, instead of --recovery-key. Its keys stay on this machine.
+    #[arg(long, value_name = "FILE", conflicts_with = "recovery_key")]
+    kit: Option<PathBuf>,
+    #[command(flatten)]
+    kit_opener: KitOpenerArgs,
     #[command(flatten)]
     access: Target,
     /// Print JSON.
@@ -86,6 +93,12 @@ pub async fn promote_key(args: PromoteKeyArgs) -> Result<(), Failure> {
 /// Runs `region promote`.
 pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     let access = args.how.access.open()?;
+    let kit = args
+        .how
+        .kit
+        .as_ref()
+        .map(|path| args.how.kit_opener.open(path));
+    let kit = kit.transpose()?;
     let lost = args.lost.as_ref().or(args.lost_argument.as_ref());
     let candidate = args
         .how
@@ -108,13 +121,25 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     if let Some(path) = &args.how.recovery_key {
         request.recovery_key = read_seed(path)?.to_vec();
     }
-    let reply = patiently(client.region_promote(request), WHY_IT_TAKES_LONG).await?;
+    let mut reply = patiently(client.region_promote(request), WHY_IT_TAKES_LONG).await?;
+    let restored = async {
+        let Some(kit) = &kit else { return Ok(()) };
+        let promoted = kit.read_region(&mut client).await?;
+        let state = promoted.state();
+        if state.identity_home().map(|(home, _)| home) == state.region() {
+            let secrets = Sources(vec![&promoted]).access_secrets(&kit.backup_keys()?);
+            let report = kit.restore_secrets(&mut client, &secrets).await?;
+            report.inspect(|report| reply.access_keys.clone_from(report));
+        }
+        Ok::<_, Failure>(())
+    }
+    .await;
     let keys: Vec<PromotedKey> = reply.keys.into_iter().map(PromotedKey::from).collect();
     print_promoted(&keys, &reply.access_keys, args.how.json);
     // Each key is promoted by itself (rule 7), so some may have a new primary when others were
     // refused. The exit code speaks for all of them.
     match keys.iter().filter(|key| !key.promoted).count() {
-        0 => Ok(()),
+        0 => restored,
         failed => Err(Failure::NotPromoted {
             failed,
             keys: keys.len(),

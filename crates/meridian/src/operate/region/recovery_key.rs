@@ -75,7 +75,7 @@ pub(super) async fn run(args: &RecoveryKeyArgs) -> Result<(), Failure> {
 }
 
 /// The seed in a file that [`run`] wrote.
-pub(super) fn read_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, Failure> {
+pub(crate) fn read_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, Failure> {
     let text = Zeroizing::new(kms_os::file::read_to_string(path).map_err(io_error("read", path))?);
     let mut seed = Zeroizing::new([0; 32]);
     match hex::decode_to_slice(text.trim(), seed.as_mut_slice()) {

@@ -51,6 +51,7 @@ struct RegionSummary {
     responding_nodes: usize,
     serving_nodes: usize,
     keys: Option<u64>,
+    stopped_keys: Option<u64>,
     alarms: BTreeSet<String>,
     warnings: BTreeSet<String>,
 }
@@ -126,6 +127,7 @@ impl RegionSummary {
             responding_nodes: nodes.unwrap_or_default() - verdict.unreachable.len(),
             serving_nodes: verdict.serving.len(),
             keys: best.map(|view| view.keys),
+            stopped_keys: best.and_then(|view| view.stopped_keys),
             alarms: verdict.alarms.into_iter().collect(),
             warnings: BTreeSet::new(),
         }

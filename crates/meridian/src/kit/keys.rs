@@ -1,0 +1,324 @@
+//! An open recovery kit, and what its keys can do.
+
+use futures::TryStreamExt;
+use kms_admin::{
+    AdminClient, OperatorError, OperatorOrders, admin_messages as messages, operator::Operator,
+};
+use kms_crypto::{RecoveryKey, RecoveryPublic, SigningKey, VerifyingKey};
+use kms_node::backup::{merge::Sources, restore::Recovered};
+use kms_os::{
+    error::cannot_create,
+    file::{private_dir, write_private},
+    system::{OsEntropy, now},
+};
+use kms_pki::{
+    TlsIdentity,
+    authority::{Authority, hosts::HostAuthority},
+};
+use kms_region::{Order, OrderAuthority, OrderedAction, deployment_orders::sign_with_kit};
+use kms_state::{SignedOrder, TrustRoot};
+use kms_types::{DeploymentId, Entropy, Region};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
+use zeroize::Zeroizing;
+
+use super::public;
+use crate::{
+    failure::Failure,
+    operate::{
+        access::{BACKUP_RECIPIENT, Contact},
+        deployment::DeploymentView,
+    },
+    profile::Profile,
+    recovery_error::RecoveryError,
+};
+
+/// A request with this many secrets is handled well within its time limit.
+const SECRETS_PER_REQUEST: usize = 100;
+
+pub(crate) type Seed = Zeroizing<[u8; 32]>;
+/// An access key id and its secret.
+pub(crate) type AccessSecret = (String, Zeroizing<String>);
+
+/// Everything that an operator must keep offline.
+pub(crate) struct Kit {
+    /// Unknown if the kit was made without a node's configuration.
+    pub(crate) deployment: Option<DeploymentId>,
+    pub(crate) signing_seed: Seed,
+    /// Encrypts new backups and access key secrets.
+    pub(crate) backup_seed: Seed,
+    /// Earlier backup keys, and recovery keys.
+    pub(crate) other_seeds: Vec<Seed>,
+    pub(crate) authority: Authority,
+    /// The certificate of the authority that this kit replaces.
+    pub(crate) predecessor: Option<String>,
+    pub(crate) api_authority: HostAuthority,
+    /// The addresses and profiles when the kit was made. Backups have newer ones.
+    pub(crate) contacts: Vec<Contact>,
+    pub(crate) profiles: BTreeMap<Region, Profile>,
+}
+
+pub(crate) fn draw_seed() -> Seed {
+    Zeroizing::new((&mut OsEntropy as &mut dyn Entropy).array())
+}
+
+impl Kit {
+    /// Makes a kit with new keys.
+    pub(crate) fn generate(api_hosts: &[String]) -> Result<Self, Failure> {
+        Ok(Self {
+            deployment: None,
+            signing_seed: draw_seed(),
+            backup_seed: draw_seed(),
+            other_seeds: Vec::new(),
+            authority: Authority::generate(now())?,
+            api_authority: HostAuthority::generate(&[], now())?.widened(api_hosts, now())?,
+            predecessor: None,
+            contacts: Vec::new(),
+            profiles: BTreeMap::new(),
+        })
+    }
+
+    pub(crate) fn verifying_key(&self) -> VerifyingKey {
+        SigningKey::from_seed(self.signing_seed.clone()).verifying()
+    }
+
+    pub(crate) fn recipient(&self) -> Result<RecoveryPublic, Failure> {
+        Ok(backup_key(&self.backup_seed)?.public().clone())
+    }
+
+    /// Returns the keys that decrypt backups, the current one first.
+    pub(crate) fn backup_keys(&self) -> Result<Vec<Arc<RecoveryKey>>, Failure> {
+        let seeds = [&self.backup_seed].into_iter().chain(&self.other_seeds);
+        seeds.map(backup_key).collect()
+    }
+
+    /// Returns a new operator whose key exists only in memory, and who also trusts `other_pem`.
+    pub(crate) fn operator(&self, other_pem: &str) -> Result<Operator, Failure> {
+        let issued = self.authority.issue_operator(now())?;
+        let trusted = format!("{}{other_pem}", self.authority.certificate_pem());
+        let identity = TlsIdentity::from_pem(&trusted, &issued.certificate_pem, &issued.key_pem);
+        Ok(identity
+            .map_err(cannot_create("an operator's certificate"))?
+            .into())
+    }
+
+    pub(crate) fn order_authority(&self) -> Result<OperatorOrders, Failure> {
+        let orders = OperatorOrders::from_pem(self.authority.certificate_pem().as_bytes());
+        Ok(orders.map_err(cannot_create("a verifier from the kit's authority"))?)
+    }
+
+    pub(crate) fn sign(&self, order: &Order) -> SignedOrder {
+        sign_with_kit(&SigningKey::from_seed(self.signing_seed.clone()), order)
+    }
+
+    /// Signs with the authority's key, which nodes trust before any kit is registered.
+    pub(crate) fn sign_as_authority(&self, order: &Order) -> Result<SignedOrder, Failure> {
+        let signed = kms_admin::sign_as_authority(&self.authority.to_pem(), order);
+        Ok(signed
+            .ok_or("the authority's key cannot sign")
+            .map_err(cannot_create("an order"))?)
+    }
+
+    pub(crate) fn has_signed(&self, signed: &SignedOrder) -> bool {
+        // Ed25519 signatures are deterministic.
+        Order::decode(&signed.order).is_some_and(|order| self.sign(&order) == *signed)
+            || self
+                .order_authority()
+                .is_ok_and(|it| it.is_signed_by_authority(signed, None))
+    }
+
+    /// Returns the trust root that registers this kit after the `known` ones. Only a root that
+    /// it, `signer` or its predecessor has signed is continued: a Region could forge others.
+    pub(crate) fn next_root(
+        &self,
+        signer: &Self,
+        known: &[SignedOrder],
+    ) -> Result<TrustRoot, Failure> {
+        let newest = |is_genuine: &dyn Fn(&&SignedOrder) -> bool| {
+            let roots = known
+                .iter()
+                .filter(is_genuine)
+                .filter_map(public::trust_root);
+            roots.max_by_key(|root| root.version)
+        };
+        let predecessor = self
+            .predecessor
+            .as_ref()
+            .and_then(|pem| OperatorOrders::from_pem(pem.as_bytes()).ok());
+        let last = newest(&|it| self.has_signed(it)).or_else(|| {
+            newest(&|it| {
+                signer.has_signed(it)
+                    || predecessor
+                        .iter()
+                        .any(|old| old.is_signed_by_authority(it, None))
+            })
+        });
+        let versions = known
+            .iter()
+            .filter_map(public::trust_root)
+            .map(|root| root.version);
+        // A false version must not use up the numbers.
+        let version = versions.filter(|it| u32::try_from(*it).is_ok()).max();
+        let version = version.max(last.as_ref().map(|root| root.version));
+        let (replaced_recipients, authorities, retired) = last
+            .map(|root| (root.replaced_recipients, root.authorities, root.retired))
+            .unwrap_or_default();
+        Ok(TrustRoot {
+            version: version.unwrap_or(0).saturating_add(1),
+            kit: self.verifying_key(),
+            recipient: self.recipient()?,
+            replaced_recipients,
+            authorities,
+            retired,
+        })
+    }
+
+    pub(crate) fn check_deployment(
+        &self,
+        found: DeploymentId,
+        what: impl ToString,
+    ) -> Result<(), RecoveryError> {
+        match self.deployment.is_none_or(|own| own == found) {
+            true => Ok(()),
+            false => Err(RecoveryError::OtherDeployment(what.to_string())),
+        }
+    }
+
+    /// Returns the best profile for a data Region: its own recorded one, the kit's, or another's.
+    pub(crate) fn profile(
+        &self,
+        region: &Region,
+        sources: &Sources<'_>,
+    ) -> Result<Profile, RecoveryError> {
+        let own = sources
+            .states()
+            .find(|state| state.region() == Some(region));
+        let mut known = self
+            .profiles
+            .get(region)
+            .cloned()
+            .into_iter()
+            .chain(sources.states().filter_map(Profile::recorded))
+            .chain(self.profiles.values().cloned());
+        let known = known.find(|profile| !profile.access_keys("credential").is_empty());
+        own.and_then(Profile::recorded)
+            .or(known)
+            .or_else(|| Profile::inferred(sources))
+            .ok_or(RecoveryError::UnknownAccounts)
+    }
+
+    /// Reads a running Region's state, by taking a backup into memory.
+    pub(crate) async fn read_region(&self, node: &mut AdminClient) -> Result<Recovered, Failure> {
+        let keys = self.backup_keys()?;
+        let mut refusal = None;
+        // The node accepts only the recipients in its configuration.
+        for key in &keys {
+            let request = messages::BackupRequest {
+                recipients: vec![key.public().bytes().to_vec()],
+                earlier_positions: Vec::new(),
+            };
+            match node.backup(request).await {
+                Ok(parts) => {
+                    let bytes = parts.map_ok(|part| part.content).try_concat().await?;
+                    return Ok(Recovered::from_bytes(&bytes, &keys)?);
+                }
+                Err(error) => refusal = refusal.or(Some(error)),
+            }
+        }
+        Err(refusal
+            .map_or(OperatorError::BackupBrokenOff, OperatorError::Refused)
+            .into())
+    }
+
+    /// Gives the identity home the secrets of access keys, and returns its report.
+    pub(crate) async fn restore_secrets(
+        &self,
+        home: &mut AdminClient,
+        secrets: &[AccessSecret],
+    ) -> Result<Option<String>, Failure> {
+        let mut summary = None;
+        for secrets in secrets.chunks(SECRETS_PER_REQUEST) {
+            let secrets = kms_state::encode(&secrets);
+            let digest = kms_crypto::sha256(&[&secrets]);
+            let order = DeploymentView::of(home)
+                .await?
+                .order(OrderedAction::RestoreSecrets { digest });
+            let order = Some(self.sign_as_authority(&order)?.into());
+            let request = messages::RestoreSecretsRequest { secrets, order };
+            summary = Some(home.restore_secrets(request).await?.summary);
+        }
+        Ok(summary)
+    }
+
+    /// Writes the files that `--ca-dir` and `--key` of other commands take.
+    pub(crate) fn write_authority_dir(&self, dir: &Path) -> Result<(), Failure> {
+        private_dir(dir)?;
+        self.authority.write(dir)?;
+        self.api_authority.write(dir)?;
+        let others = (1..)
+            .zip(&self.other_seeds)
+            .map(|(n, it): (u32, _)| (format!("earlier-{n}.key"), it));
+        for (name, seed) in others.chain([("backup.key".into(), &self.backup_seed)]) {
+            write_private(
+                &dir.join(name),
+                Zeroizing::new(hex::encode(seed)).as_bytes(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Writes the directory of a new operator, without API credentials.
+    pub(crate) fn write_operator_dir(
+        &self,
+        dir: &Path,
+        contacts: &[Contact],
+    ) -> Result<(), Failure> {
+        private_dir(dir)?;
+        self.authority
+            .issue_operator(now())?
+            .write(dir, "operator")?;
+        write_private(
+            &dir.join("ca.pem"),
+            self.authority.certificate_pem().as_bytes(),
+        )?;
+        write_private(
+            &dir.join("api-ca.pem"),
+            self.api_authority.certificate_pem().as_bytes(),
+        )?;
+        self.write_recipient(dir)?;
+        Ok(Contact::write_all(dir, contacts)?)
+    }
+
+    pub(crate) fn write_recipient(&self, dir: &Path) -> Result<(), Failure> {
+        let text = hex::encode(self.recipient()?.bytes());
+        Ok(write_private(&dir.join(BACKUP_RECIPIENT), text.as_bytes())?)
+    }
+}
+
+/// Writes the root credentials whose secrets are known. The first is the profile `default`, and
+/// the others are named by their access key ids.
+pub(crate) fn write_credentials(
+    dir: &Path,
+    profile: &Profile,
+    secrets: &[AccessSecret],
+) -> Result<(), Failure> {
+    let mut text = Zeroizing::new(String::new());
+    for (id, _) in profile.access_keys("credential") {
+        if let Some((_, secret)) = secrets.iter().find(|(known, _)| known == id) {
+            let name = if text.is_empty() { "default" } else { id };
+            text.extend(["[", name, "]\naws_access_key_id = ", id]);
+            text.extend(["\naws_secret_access_key = ", secret, "\n"]);
+        } else {
+            eprintln!(
+                "warning: `credentials` lacks {}, whose secret is unknown",
+                id.escape_debug()
+            );
+        }
+    }
+    Ok(write_private(&dir.join("credentials"), text.as_bytes())?)
+}
+
+fn backup_key(seed: &Seed) -> Result<Arc<RecoveryKey>, Failure> {
+    Ok(Arc::new(
+        RecoveryKey::from_seed(seed).map_err(cannot_create("the backup key"))?,
+    ))
+}

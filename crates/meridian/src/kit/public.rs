@@ -1,0 +1,39 @@
+//! `kit.pub`: the public part of a recovery kit, as an order that registers it.
+
+use kms_node::Hex;
+use kms_os::{
+    error::{FileError, damaged, io_error},
+    file::{read_text_file, replace_private},
+};
+use kms_region::deployment_orders::claimed_fact;
+use kms_state::{DeploymentFact, SignedOrder, TrustRoot};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+
+pub(crate) const FILE: &str = "kit.pub";
+
+#[derive(Serialize, Deserialize)]
+struct PublicKit {
+    registration: Hex<SignedOrder>,
+}
+
+pub(crate) fn read(path: &Path) -> Result<SignedOrder, FileError> {
+    let text = read_text_file(path).map_err(io_error("read", path))?;
+    let file: PublicKit = serde_json::from_str(&text).map_err(damaged(path))?;
+    Ok(file.registration.0)
+}
+
+pub(crate) fn write(dir: &Path, registration: &SignedOrder) -> Result<(), FileError> {
+    let path = dir.join(FILE);
+    let registration = Hex(registration.clone());
+    let text = serde_json::to_vec(&PublicKit { registration }).map_err(damaged(&path))?;
+    replace_private(&path, &text)
+}
+
+/// Returns the content of a registration, without verifying it.
+pub(crate) fn trust_root(registration: &SignedOrder) -> Option<TrustRoot> {
+    match claimed_fact(registration)? {
+        DeploymentFact::Trust(root) => Some(*root),
+        _ => None,
+    }
+}

@@ -1,0 +1,266 @@
+//! `meridian kit replace`: a new kit and certificate authority, without an outage.
+//!
+//! First every Region trusts both authorities. Then the operator installs new node certificates.
+//! Only when every node presents its new one is the old authority retired.
+
+use clap::Args;
+use kms_admin::{
+    confirm::{ConfirmArgs, Cost},
+    is_retired,
+};
+use kms_os::{
+    error::io_error,
+    file::{read_to_string, replace_private, write_private},
+    say,
+    system::now,
+};
+use kms_pki::{TlsPeer, authority::hosts::HostAuthority, certificate_from_pem, tls_peer::key_pin};
+use kms_state::SignedOrder;
+use serde_json::json;
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    file::{FILE, KitArgs, SealKitArgs},
+    keys::Kit,
+    public,
+    register::{AllLeaders, RegionLeader},
+};
+use crate::{
+    directories::{self, node_name},
+    failure::Failure,
+    operate::{
+        access::{Access, Contact},
+        deployment::DeploymentView,
+        target::Target,
+    },
+    recovery_error::RecoveryError,
+};
+
+/// Nodes look for new certificates every five seconds.
+const RELOAD_WAIT: Duration = Duration::from_secs(12);
+const RELOAD_PAUSE: Duration = Duration::from_millis(500);
+
+/// Flags of `kit replace`.
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceArgs {
+    #[command(flatten)]
+    kit: KitArgs,
+    /// The directory for the new kit, a new operator directory and each node's new certificates.
+    #[arg(long, value_name = "DIR")]
+    output: PathBuf,
+    #[command(flatten)]
+    seal: SealKitArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    access: Target,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(args: &ReplaceArgs) -> Result<(), Failure> {
+    let old = args.kit.open()?;
+    let old_pem = old.authority.certificate_pem();
+    let operator = args.output.join("operator");
+    // The new operator directory is written once every Region trusts both authorities.
+    let is_first_run = !operator.exists();
+    if is_first_run {
+        trust_both(args, &old).await?;
+    }
+    let new = open_successor(args, &old)?;
+    let access = Access::new(new.operator(old_pem)?, Contact::read_all(&operator)?);
+    let mut leaders = AllLeaders::find(&access, &new).await?;
+    let mut root = new.next_root(&old, &leaders.registrations())?;
+    if !is_retired(&root, old_pem) {
+        let deadline = Instant::now() + RELOAD_WAIT;
+        let asked =
+            async |leaders: &mut _| nodes_to_update(args, &access, leaders, &new, old_pem).await;
+        while let missing @ [_, ..] = &asked(&mut leaders).await?[..] {
+            if is_first_run || Instant::now() > deadline {
+                return Err(RecoveryError::CertificatesNotInstalled(missing.to_vec()).into());
+            }
+            sleep(RELOAD_PAUSE).await;
+        }
+        let loss = "every operator certificate of the old authority stops working".to_owned();
+        args.confirm.of(&Cost {
+            losses: vec![loss],
+            name: "retire".into(),
+        })?;
+    }
+    let new_pem = new.authority.certificate_pem().to_owned();
+    // An abandoned replacement may have left a third authority.
+    let mut others = BTreeSet::from_iter(std::mem::replace(
+        &mut root.authorities,
+        vec![new_pem.clone()],
+    ));
+    others.extend((!is_retired(&root, old_pem)).then(|| old_pem.to_owned()));
+    root.replaced_recipients
+        .extend(old.backup_keys()?.iter().map(|key| key.public().id()));
+    root.retired.extend(
+        others
+            .into_iter()
+            .filter(|it| *it != new_pem)
+            .map(|it| (it, now())),
+    );
+    public::write(&operator, &leaders.deliver(&root, &new).await?)?;
+    replace_private(&operator.join("ca.pem"), new_pem.as_bytes())?;
+    let kit = args.output.join(FILE);
+    say::answer(
+        args.json,
+        &json!({ "kit": kit, "operator": operator }),
+        || {
+            say!(
+                "The old authority is retired. Use `{}` from now on.",
+                operator.display()
+            );
+            say!("{}", args.seal.advice(&kit));
+        },
+    );
+    Ok(())
+}
+
+async fn trust_both(args: &ReplaceArgs, old: &Kit) -> Result<(), Failure> {
+    let access = args.access.open()?;
+    let mut leaders = AllLeaders::find(&access, old).await?;
+    let registrations: Vec<SignedOrder> = leaders.registrations();
+    let old_pem = old.authority.certificate_pem();
+    if registrations
+        .iter()
+        .filter_map(public::trust_root)
+        .any(|root| is_retired(&root, old_pem))
+    {
+        return Err(RecoveryError::KitReplaced.into());
+    }
+    let contacts = leaders.contacts().await?;
+    let path = args.output.join(FILE);
+    let registered = registrations
+        .iter()
+        .filter_map(public::trust_root)
+        .max_by_key(|root| root.version);
+    if !path.exists() {
+        if args.kit.is_sealed()? && !args.seal.seals() {
+            return Err(RecoveryError::SuccessorUnsealed.into());
+        }
+        if registered.iter().any(|root| root.authorities.len() > 1) {
+            let loss = "another replacement has not finished, and its new kit stops working. To finish that one, pass its --output";
+            args.confirm.of(&Cost {
+                losses: vec![loss.into()],
+                name: "abandon".into(),
+            })?;
+        }
+        let new = Kit {
+            deployment: leaders.0.first().map(|leader| leader.view.deployment),
+            // It must still open the backups that exist.
+            other_seeds: [std::slice::from_ref(&old.backup_seed), &old.other_seeds].concat(),
+            api_authority: current_api_authority(&access, old)?,
+            predecessor: Some(old_pem.to_owned()),
+            contacts: contacts.clone(),
+            profiles: old.profiles.clone(),
+            ..Kit::generate(&[])?
+        };
+        directories::create(&args.output, |dir| args.seal.write(&new, &dir.join(FILE)))?;
+    }
+    let new = open_successor(args, old)?;
+    let both = [new.authority.certificate_pem(), old_pem];
+    let mut root = new.next_root(old, &registrations)?;
+    root.authorities
+        .retain(|known| !both.contains(&known.as_str()));
+    root.authorities.extend(both.map(str::to_owned));
+    root.replaced_recipients
+        .extend(old.backup_keys()?.iter().map(|key| key.public().id()));
+    let abandoned = registered.filter(|it| it.recipient != root.recipient);
+    root.replaced_recipients
+        .extend(abandoned.map(|it| it.recipient.id()));
+    let registration = leaders.deliver(&root, old).await?;
+    eprintln!(
+        "From now on, only the new kit opens new backups.\n{}",
+        args.seal.advice(&path)
+    );
+    directories::create(&args.output.join("operator"), |dir| {
+        new.write_operator_dir(dir, &contacts)?;
+        replace_private(&dir.join("ca.pem"), both.concat().as_bytes())?;
+        for name in ["credentials", "api-ca.pem"] {
+            if let Some(path) = access
+                .folder()
+                .map(|it| it.join(name))
+                .filter(|it| it.exists())
+            {
+                let content = kms_os::file::read(&path).map_err(io_error("read", &path))?;
+                replace_private(&dir.join(name), &content)?;
+            }
+        }
+        Ok(public::write(dir, &registration)?)
+    })
+}
+
+/// A recovery may have given the operator a wider certificate for the kit's key.
+fn current_api_authority(access: &Access, old: &Kit) -> Result<HostAuthority, Failure> {
+    let mut files = old.api_authority.to_pem();
+    let newer = access
+        .folder()
+        .and_then(|dir| read_to_string(&dir.join("api-ca.pem")).ok());
+    if let Some(newer) = newer.filter(|pem| key_of(pem) == key_of(&files.certificate_pem)) {
+        files.certificate_pem = newer;
+    }
+    Ok(HostAuthority::from_pem(&files)?)
+}
+
+fn key_of(pem: &str) -> Option<kms_crypto::KeyPin> {
+    key_pin(&certificate_from_pem(pem.as_bytes())?.into()).ok()
+}
+
+/// The output directory may hold an unrelated kit, or the old one itself.
+fn open_successor(args: &ReplaceArgs, old: &Kit) -> Result<Kit, Failure> {
+    let path = args.output.join(FILE);
+    let new = path.exists().then(|| args.seal.reopen(&path)).transpose()?;
+    let new = new.filter(|new| new.other_seeds.first() == Some(&old.backup_seed));
+    Ok(new.ok_or_else(|| RecoveryError::OutputExists(args.output.clone()))?)
+}
+
+/// Writes the certificates that are missing, and returns the directories that are not installed.
+async fn nodes_to_update(
+    args: &ReplaceArgs,
+    access: &Access,
+    leaders: &mut AllLeaders,
+    new: &Kit,
+    old_pem: &str,
+) -> Result<Vec<String>, Failure> {
+    let strict = new.operator("")?;
+    let mut missing = Vec::new();
+    for RegionLeader { client, view } in &mut leaders.0 {
+        for member in client.status(Default::default()).await?.members {
+            let dir = args.output.join(node_name(&view.region, member.node));
+            // A node that was recovered or added with the new kit needs nothing.
+            if strict.status(&member.cluster).await.is_ok() {
+                continue;
+            }
+            let mut node = access.operator().connect(&member.cluster).await?;
+            let presented = DeploymentView::of(&mut node).await?.reply.certificate;
+            let peer = TlsPeer::Node {
+                region: view.region.clone(),
+                node: member.node,
+            };
+            // Another node may have taken this number since the files were written.
+            if key_of(&read_to_string(&dir.join("node.pem")).unwrap_or_default())
+                != key_of(&presented)
+            {
+                directories::remove_tree(&dir)?;
+                directories::create(&dir, |dir| {
+                    // A Region knows its nodes by their keys, so those stay.
+                    let certificate = new.authority.recertify(&peer, &presented, now())?;
+                    write_private(&dir.join("node.pem"), certificate.as_bytes())?;
+                    let both = [new.authority.certificate_pem(), old_pem].concat();
+                    write_private(&dir.join("ca.pem"), both.as_bytes())?;
+                    Ok(new
+                        .authority
+                        .issue_issuer(&view.region, now())?
+                        .write(dir, "issuer")?)
+                })?;
+            }
+            missing.push(format!("{} to {}", dir.display(), member.cluster));
+        }
+    }
+    Ok(missing)
+}

@@ -1,0 +1,126 @@
+//! The flags of `meridian recover`.
+
+use clap::Args;
+use kms_node::backup::Location;
+use kms_os::span::Span;
+use kms_types::Region;
+use std::{collections::BTreeSet, path::PathBuf};
+
+use crate::{directories::parse_host, kit::file::KitArgs, opener::OpenerArgs};
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  meridian recover /backups --kit recovery.kit --rehearse     try it on this machine, and time it
+  meridian recover /backups --kit recovery.kit --lost us-east-1 --output ./recovered
+  meridian recover --kit recovery.kit --lost us-east-1 --disk ./us-east-1-node-3 --output ./recovered
+  meridian recover s3://backups/kms --kit recovery.kit --output ./recovered \\
+      --lost us-east-1=10.5.0.11,10.5.0.12,10.5.0.13 --lost eu-west-1=10.6.0.11 --lost eu-central-1=10.7.0.11
+
+It shows a plan, and changes nothing until you confirm it. It then writes a directory for each node,
+waits for you to start them, and checks that they decrypt. If it is interrupted, run it again.";
+
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// Backup files or locations, in addition to those that the Regions were configured with.
+    #[arg(value_name = "FILE|DIR|S3")]
+    pub(super) backups: Vec<Location>,
+    #[command(flatten)]
+    pub(super) kit: KitArgs,
+    /// A Region that is lost for good, with its new hosts if it moves. May be repeated.
+    #[arg(long, value_name = "REGION[=HOST,...]", value_parser = lost_region)]
+    pub(super) lost: Vec<LostRegion>,
+    /// The directory or configuration of a surviving, stopped node. It is only read. May be
+    /// repeated.
+    #[arg(long = "disk", value_name = "DIR")]
+    pub(super) disks: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(super) root_key: OpenerArgs,
+    /// The cluster address of a running node that no source knows. May be repeated.
+    #[arg(long = "peer", value_name = "HOST:PORT")]
+    pub(super) peers: Vec<String>,
+    /// Which history to use, where the command lists several. May be repeated.
+    #[arg(long = "history", value_name = "NAME")]
+    pub(super) histories: Vec<String>,
+    /// Rebuild this lost Region although it has no backup or disk. May be repeated.
+    #[arg(long, value_name = "REGION")]
+    pub(super) without_backup: Vec<Region>,
+    /// Let this running Region decide alone, if no majority of Regions is running.
+    #[arg(long = "unsafe", value_name = "REGION")]
+    pub(super) unsafe_in: Option<Region>,
+    /// Recover keys as disabled, so that you can first repeat any revocations that are lost.
+    #[arg(long)]
+    pub(super) keys_disabled: bool,
+    /// Where the recovered Regions write their backups [default: where they did before].
+    #[arg(long, value_name = "DIR|S3")]
+    pub(super) backup_to: Option<Location>,
+    /// The URL of an S3-compatible store [default: the configured one].
+    #[arg(long, value_name = "URL")]
+    pub(super) s3_endpoint: Option<String>,
+    /// The Region of the bucket [default: the configured one].
+    #[arg(long, value_name = "REGION")]
+    pub(super) s3_region: Option<String>,
+    /// A new directory for the node and operator directories.
+    #[arg(long, value_name = "DIR")]
+    pub(super) output: Option<PathBuf>,
+    /// The id of the plan, to confirm it [default: prompt for it].
+    #[arg(long, value_name = "ID", requires = "output")]
+    pub(super) confirm: Option<String>,
+    /// Exit once the directories are written. Repeat the command later to finish and verify.
+    #[arg(long, conflicts_with = "timeout")]
+    pub(super) no_wait: bool,
+    /// How long to wait for the nodes.
+    #[arg(long, value_name = "SPAN", default_value = "1h")]
+    pub(super) timeout: Span,
+    /// Recover all Regions on loopback addresses, report the time, and delete the result. It never
+    /// contacts the deployment's nodes, and writes no backups.
+    #[arg(long, conflicts_with_all = ["lost", "peers", "unsafe_in", "backup_to", "confirm", "no_wait"])]
+    pub(super) rehearse: bool,
+    /// Print JSON.
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct LostRegion {
+    pub(super) region: Region,
+    /// Empty if the Region keeps its addresses.
+    pub(super) hosts: Vec<String>,
+}
+
+impl RecoverArgs {
+    /// Returns the options that take effect only while the plan is made.
+    pub(super) fn planned_options(&self) -> BTreeSet<String> {
+        let mut all: BTreeSet<_> = self.backups.iter().map(Location::to_string).collect();
+        all.extend(
+            self.disks
+                .iter()
+                .map(|it| format!("--disk {}", it.display())),
+        );
+        all.extend(self.peers.iter().map(|it| format!("--peer {it}")));
+        all.extend(self.histories.iter().map(|it| format!("--history {it}")));
+        all.extend(self.backup_to.iter().map(|it| format!("--backup-to {it}")));
+        all.extend(
+            self.s3_endpoint
+                .iter()
+                .map(|it| format!("--s3-endpoint {it}")),
+        );
+        all.extend(self.s3_region.iter().map(|it| format!("--s3-region {it}")));
+        all.extend(self.keys_disabled.then(|| "--keys-disabled".into()));
+        all
+    }
+
+    pub(super) fn is_lost(&self, region: &Region) -> bool {
+        self.lost.iter().any(|lost| lost.region == *region)
+    }
+}
+
+fn lost_region(text: &str) -> Result<LostRegion, String> {
+    let (region, hosts) = text.split_once('=').unzip();
+    let hosts = hosts.into_iter().flat_map(|hosts| hosts.split(','));
+    Ok(LostRegion {
+        region: region
+            .unwrap_or(text)
+            .parse()
+            .map_err(|error| format!("{error}"))?,
+        hosts: hosts.map(parse_host).collect::<Result<_, _>>()?,
+    })
+}

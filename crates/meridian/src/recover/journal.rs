@@ -1,0 +1,165 @@
+//! The output directory of a recovery, which can be interrupted at any point.
+//!
+//! Everything is built under `.unfinished`, where no node can have used it. Writing `recovery.json`
+//! commits the result; after that, directories are only moved into place.
+
+use kms_crypto::Envelope;
+use kms_node::Hex;
+use kms_os::{
+    error::{damaged, io_error},
+    file::{private_dir, rename, write_private},
+};
+use kms_types::{Incarnation, NodeId, Region};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    path::{Path, PathBuf},
+};
+
+use super::args::RecoverArgs;
+use crate::{
+    directories::{self, node_name},
+    failure::Failure,
+    operate::access::Contact,
+    profile::split_address,
+    recovery_error::RecoveryError,
+};
+
+const FILE: &str = "recovery.json";
+const WORK: &str = ".unfinished";
+
+/// The confirmed plan, and what is left to do when the nodes run. It contains no secret in clear.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Journal {
+    pub(super) written_at: String,
+    pub(super) plan: Value,
+    pub(super) options: BTreeSet<String>,
+    pub(super) regions: BTreeMap<Region, WrittenRegion>,
+    pub(super) contacts: Vec<Contact>,
+    pub(super) authorities: String,
+    /// The secrets that the identity home lacks, encrypted for the kit.
+    pub(super) secrets: Vec<(String, Hex<Envelope>)>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct WrittenRegion {
+    pub(super) incarnation: Incarnation,
+    pub(super) nodes: BTreeMap<NodeId, String>,
+    pub(super) ciphertexts: Vec<Hex<Vec<u8>>>,
+    /// Items that the plan has named as missing.
+    pub(super) missing: Vec<String>,
+}
+
+/// An output directory that this process has locked.
+pub(super) struct OutputDir {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl Journal {
+    /// Returns `None` if nothing is committed yet. Fails if the directory holds anything else.
+    pub(super) fn read(dir: &Path, args: &RecoverArgs) -> Result<Option<Self>, Failure> {
+        let path = dir.join(FILE);
+        if !path.exists() {
+            if !dir.join(WORK).is_dir() {
+                directories::require_empty(dir)?;
+            }
+            return Ok(None);
+        }
+        let text = fs::read(&path).map_err(io_error("read", &path))?;
+        let journal: Self = serde_json::from_slice(&text).map_err(damaged(&path))?;
+        let is_same = args.lost.iter().all(|lost| {
+            journal.regions.get(&lost.region).is_some_and(|written| {
+                let hosts = written
+                    .nodes
+                    .values()
+                    .map(|address| split_address(address).0);
+                lost.hosts.is_empty() || hosts.eq(lost.hosts.iter().map(String::as_str))
+            })
+        });
+        let id = journal
+            .plan
+            .get("id")
+            .and_then(Value::as_str)
+            .unwrap_or_default();
+        let is_confirmed = args.confirm.iter().all(|it| it.eq_ignore_ascii_case(id));
+        if let Some(new) = args.planned_options().difference(&journal.options).next() {
+            return Err(RecoveryError::OtherOptions(new.clone()).into());
+        }
+        match is_same && is_confirmed {
+            true => Ok(Some(journal)),
+            false => Err(RecoveryError::OutputExists(path).into()),
+        }
+    }
+
+    /// Returns the directory name and the cluster address of each node.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (String, &String)> {
+        self.regions.iter().flat_map(|(region, written)| {
+            written
+                .nodes
+                .iter()
+                .map(|(node, address)| (node_name(region, *node), address))
+        })
+    }
+
+    pub(super) fn ciphertext_count(&self) -> usize {
+        self.regions
+            .values()
+            .map(|region| region.ciphertexts.len())
+            .sum()
+    }
+}
+
+impl OutputDir {
+    pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
+        private_dir(&path.join(WORK))?;
+        let lock = File::open(path).map_err(io_error("open", path))?;
+        lock.try_lock()
+            .map_err(|_| RecoveryError::InUse(path.to_owned()))?;
+        Ok(Self {
+            path: path.to_owned(),
+            _lock: lock,
+        })
+    }
+
+    /// Returns the directory whose content outlasts an interruption.
+    pub(super) fn work(&self) -> PathBuf {
+        self.path.join(WORK)
+    }
+
+    /// Returns an empty directory for the result.
+    pub(super) fn begin(&self) -> Result<PathBuf, Failure> {
+        // Another process may have committed while this one waited for its confirmation.
+        if self.path.join(FILE).exists() {
+            return Err(RecoveryError::OutputExists(self.path.join(FILE)).into());
+        }
+        directories::remove_tree(&self.staged())?;
+        private_dir(&self.staged())?;
+        Ok(self.staged())
+    }
+
+    pub(super) fn commit(&self, journal: &Journal) -> Result<(), Failure> {
+        let path = self.path.join(FILE);
+        write_private(
+            &path,
+            &serde_json::to_vec_pretty(journal).map_err(damaged(&path))?,
+        )?;
+        self.publish()
+    }
+
+    pub(super) fn publish(&self) -> Result<(), Failure> {
+        private_dir(&self.staged())?;
+        for from in directories::entries(&self.staged())? {
+            // A rename never replaces a directory that has content.
+            let to = self.path.join(from.file_name().unwrap_or_default());
+            rename(&from, &to).map_err(io_error("create", &to))?;
+        }
+        directories::remove_tree(&self.work())
+    }
+
+    fn staged(&self) -> PathBuf {
+        self.work().join("staged")
+    }
+}

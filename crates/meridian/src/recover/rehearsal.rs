@@ -1,0 +1,151 @@
+//! `meridian recover --rehearse`: the recovery of all Regions, on this machine.
+//!
+//! The nodes cannot affect production: they know only each other's addresses, have certificates
+//! of a throwaway authority, and have neither a backup location nor this process's environment.
+
+use futures::future::select_all;
+use kms_os::{error::io_error, say};
+use serde_json::json;
+use std::{
+    fs::{self, File},
+    net::{Ipv4Addr, TcpListener},
+    path::Path,
+    process::Stdio,
+    time::{Duration, Instant},
+};
+use tokio::{
+    process::{Child, Command},
+    signal::unix::{SignalKind, signal},
+};
+
+use super::{
+    args::RecoverArgs,
+    findings::FindingKind,
+    journal::{Journal, OutputDir},
+    plan::Plan,
+    survey, verify, write,
+};
+use crate::{
+    directories::{self, CONFIG},
+    failure::Failure,
+    kit::keys::Kit,
+    recovery_error::RecoveryError,
+};
+
+pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure> {
+    let began = Instant::now();
+    let survey = survey::run(args, &kit).await?;
+    let mut plan = Plan::new(args, &mut kit, survey)?;
+    let read = began.elapsed();
+    let parent = args.output.clone().unwrap_or_else(std::env::temp_dir);
+    kms_os::file::private_dir(&parent)?;
+    let reserved = move_to_loopback(&mut plan).map_err(io_error("find free ports for", &parent))?;
+    if !args.json {
+        plan.print();
+    }
+    let throwaway = Kit::generate(&[])?;
+    // Orders in the backups are still verified by the real authority.
+    let verifier = kit.order_authority()?;
+    kit.authority = throwaway.authority;
+    kit.api_authority = throwaway.api_authority;
+    plan.authorities.clear();
+
+    // The directory holds every key, so it is also deleted when the rehearsal is interrupted.
+    let kinds = [
+        SignalKind::interrupt(),
+        SignalKind::terminate(),
+        SignalKind::hangup(),
+    ];
+    let signals: Result<Vec<_>, _> = kinds.into_iter().map(signal).collect();
+    let mut signals = signals.map_err(Failure::NoThreads)?;
+    let dir = tempfile::TempDir::with_prefix_in("meridian-rehearsal-", &parent);
+    let dir = dir.map_err(io_error("write to", &parent))?;
+    let journal = write::run(&OutputDir::lock(dir.path())?, &kit, &verifier, &mut plan).await?;
+    let written = began.elapsed();
+    drop(reserved);
+    let mut nodes = start_nodes(dir.path(), &journal)?;
+    // `wait` would close these, which stops the nodes.
+    let _inputs: Vec<_> = nodes
+        .iter_mut()
+        .map(|(_, node)| node.stdin.take())
+        .collect();
+    let ends = nodes.iter_mut().map(async |(name, node)| {
+        drop(node.wait().await);
+        let log = fs::read_to_string(dir.path().join(&name).join("log")).unwrap_or_default();
+        format!("{name} exited: {}", log.lines().last().unwrap_or_default())
+    });
+    let problems = tokio::select! {
+        problems = verify::run(&kit, &journal, Duration::from_millis(args.timeout.as_ms())) => problems,
+        (exit, ..) = select_all(ends.map(Box::pin)) => Ok(vec![exit]),
+        _ = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => Ok(vec!["it was interrupted".into()]),
+    };
+    let total = began.elapsed();
+    for (_, node) in &mut nodes {
+        drop(node.kill().await);
+    }
+    directories::remove_tree(dir.path())?;
+    let mut problems = problems?;
+    let findings = plan.lost.iter().flat_map(|lost| &lost.findings.0);
+    let missing = findings.filter(|it| it.kind == FindingKind::Missing);
+    problems.extend(missing.map(|it| format!("{}: {}", it.item, it.detail)));
+
+    let [read, write, start, total] =
+        [read, written - read, total - written, total].map(|it| it.as_secs_f64());
+    let answer = json!({
+        "status": if problems.is_empty() { "verified" } else { "not verified" },
+        "plan": journal.plan,
+        "decrypted": problems.is_empty().then(|| journal.ciphertext_count()),
+        "seconds": { "read": read, "write": write, "start": start, "total": total },
+    });
+    say::answer(args.json, &answer, || {
+        if problems.is_empty() {
+            say!(
+                "Rehearsed in {total:.1} s: {read:.1} s to read, {write:.1} s to write, {start:.1} s to start and check."
+            );
+            say!("{}", verify::summary(&journal));
+        }
+    });
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(RecoveryError::RehearsalFailed(problems).into()),
+    }
+}
+
+/// Returns the sockets that keep the chosen ports free.
+fn move_to_loopback(plan: &mut Plan) -> std::io::Result<Vec<TcpListener>> {
+    // Outgoing connections take their ports on 127.0.0.1, so a second address avoids collisions.
+    let hosts = [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::LOCALHOST];
+    let hosts = hosts.map(|host| std::net::SocketAddr::from((host, 0)));
+    let mut reserved = Vec::new();
+    for lost in &mut plan.lost {
+        lost.profile.health_port = None;
+        for address in lost
+            .nodes
+            .iter_mut()
+            .flat_map(|it| [&mut it.cluster, &mut it.api])
+        {
+            let socket = TcpListener::bind(&hosts[..])?;
+            *address = socket.local_addr()?.to_string();
+            reserved.push(socket);
+        }
+    }
+    Ok(reserved)
+}
+
+fn start_nodes(dir: &Path, journal: &Journal) -> Result<Vec<(String, Child)>, Failure> {
+    let start = |(name, _): (String, _)| {
+        let log = File::create(dir.join(&name).join("log"))?;
+        let node = Command::new(std::env::current_exe()?)
+            .args(["server", "--stop-on-stdin-eof", "--config"])
+            .arg(dir.join(&name).join(CONFIG))
+            .env_clear()
+            .stdin(Stdio::piped())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .kill_on_drop(true)
+            .spawn()?;
+        Ok((name, node))
+    };
+    let nodes: std::io::Result<_> = journal.nodes().map(start).collect();
+    Ok(nodes.map_err(io_error("start the nodes in", dir))?)
+}

@@ -1,0 +1,317 @@
+//! Reads every source: backups, surviving disks and running Regions. Changes nothing.
+
+use futures::future::join_all;
+use kms_admin::operator::NodeView;
+use kms_node::backup::{
+    BackupSource, BucketOptions, Location, Selection,
+    restore::{Recovered, RestoreError},
+};
+use kms_os::{error::explain, net};
+use kms_types::{Incarnation, Region};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use super::{args::RecoverArgs, disk};
+use crate::{
+    backup::select,
+    failure::Failure,
+    kit::{keys::Kit, public},
+    operate::deployment::DeploymentView,
+    profile::Profile,
+    recovery_error::RecoveryError,
+};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One state of a Region.
+pub(super) struct Candidate {
+    /// The name for `--history`.
+    pub(super) name: String,
+    pub(super) origin: Origin,
+    pub(super) data: Recovered,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Origin {
+    Backup,
+    Disk,
+    /// With the address of its leader.
+    Running(String),
+}
+
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) candidates: Vec<Candidate>,
+    /// The profiles of surviving nodes.
+    pub(super) profiles: BTreeMap<Region, Profile>,
+    /// The nodes that respond, by address.
+    pub(super) nodes: BTreeMap<String, NodeView>,
+    /// Backups that cannot be read, with their Region and their incarnation if that is known.
+    pub(super) unreadable: Vec<(Region, Option<Incarnation>, String)>,
+    /// Locations and addresses that could not be checked.
+    pub(super) unchecked: BTreeSet<String>,
+}
+
+pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure> {
+    let mut survey = Survey::default();
+    for path in &args.disks {
+        let (data, profile) = disk::read(path, &args.root_key)?;
+        let name = path.display().to_string();
+        kit.check_deployment(data.about().deployment, &name)?;
+        survey.profiles.insert(data.about().region.clone(), profile);
+        survey.candidates.push(Candidate {
+            name,
+            origin: Origin::Disk,
+            data,
+        });
+    }
+    let mut sources = Vec::new();
+    for location in &args.backups {
+        // A named bucket is usually in the store that the Regions were configured with.
+        let profile = kit.profiles.values().find(|it| it.backup("to").is_some());
+        sources.extend(open(args, location, profile)?);
+    }
+    let mut locations: BTreeSet<_> = args.backups.iter().map(Location::to_string).collect();
+    let mut asked = BTreeSet::new();
+    let mut read_sources = 0;
+    // Each source may name further locations and addresses.
+    loop {
+        for profile in survey.known_profiles(kit) {
+            if let Some(to) = profile
+                .backup("to")
+                .filter(|to| locations.insert((*to).to_owned()))
+            {
+                match open_configured(args, to, &profile).await {
+                    Ok(found) => sources.extend(found),
+                    Err(why) => drop(
+                        survey
+                            .unchecked
+                            .insert(format!("the backups in `{to}`: {why}")),
+                    ),
+                }
+            }
+        }
+        let has_new_backups = std::mem::replace(&mut read_sources, sources.len()) < sources.len();
+        if has_new_backups {
+            survey.read_backups(kit, &sources).await?;
+        }
+        let mut addresses = survey.known_addresses(args, kit);
+        addresses.retain(|address| !args.rehearse && asked.insert(address.clone()));
+        if !has_new_backups && addresses.is_empty() {
+            return Ok(survey);
+        }
+        survey.ask_nodes(args, kit, addresses).await?;
+    }
+}
+
+fn open(
+    args: &RecoverArgs,
+    location: &Location,
+    profile: Option<&Profile>,
+) -> Result<Vec<BackupSource>, Failure> {
+    let configured = |name| Some(profile?.backup(name)?.to_owned());
+    let options = BucketOptions {
+        endpoint: args
+            .s3_endpoint
+            .clone()
+            .or_else(|| configured("s3_endpoint")),
+        region: args.s3_region.clone().or_else(|| configured("s3_region")),
+        ..BucketOptions::default()
+    };
+    Ok(select::sources(std::slice::from_ref(location), &options)?)
+}
+
+/// A configured location may be lost, or may not be mounted on this machine.
+async fn open_configured(
+    args: &RecoverArgs,
+    to: &str,
+    profile: &Profile,
+) -> Result<Vec<BackupSource>, String> {
+    let location: Location = to.parse().map_err(|error| format!("{error}"))?;
+    if matches!(&location, Location::Folder(path) if !path.is_dir()) {
+        return Err("this machine has no such directory".into());
+    }
+    let sources = open(args, &location, Some(profile)).map_err(|error| error.explain())?;
+    for source in &sources {
+        // The error may differ each time, and would change the plan's id.
+        let listed = source.archive.list().await;
+        listed
+            .inspect_err(|error| eprintln!("{}", explain(error)))
+            .map_err(|_| "they cannot be listed")?;
+    }
+    Ok(sources)
+}
+
+impl Survey {
+    /// Returns the leader of a Region that serves.
+    pub(super) fn leader(&self, region: &Region) -> Option<&NodeView> {
+        self.nodes
+            .values()
+            .find(|view| view.region == region.as_str() && is_serving_leader(view))
+    }
+
+    /// Returns the profiles of all sources, those that are likely to be newest first.
+    pub(super) fn known_profiles(&self, kit: &Kit) -> Vec<Profile> {
+        let recorded = self
+            .candidates
+            .iter()
+            .filter_map(|it| Profile::recorded(it.data.state()));
+        recorded
+            .chain(self.profiles.values().chain(kit.profiles.values()).cloned())
+            .collect()
+    }
+
+    async fn read_backups(&mut self, kit: &Kit, sources: &[BackupSource]) -> Result<(), Failure> {
+        self.candidates
+            .retain(|candidate| candidate.origin != Origin::Backup);
+        self.unreadable.clear();
+        let keys = kit.backup_keys()?;
+        let mut selection = Selection {
+            sources: sources.to_vec(),
+            region: None,
+            history: None,
+        };
+        for region in selection.regions().await? {
+            eprintln!("Reading the backups of {region}...");
+            selection.region = Some(region.clone());
+            let histories = match selection.histories(&keys, &|_| {}).await {
+                Err(error @ RestoreError::Unusable { .. }) => {
+                    self.unreadable.push((region, None, explain(&error)));
+                    continue;
+                }
+                histories => histories?,
+            };
+            for history in histories {
+                let about = &history.summary.about;
+                match history.newest {
+                    _ if kit.check_deployment(about.deployment, "").is_err() => {}
+                    Ok(data) => {
+                        let name = history.summary.name;
+                        self.candidates.push(Candidate {
+                            name,
+                            origin: Origin::Backup,
+                            data,
+                        });
+                    }
+                    Err(error) => self.unreadable.push((
+                        region.clone(),
+                        Some(about.incarnation),
+                        explain(&error),
+                    )),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn known_addresses(&self, args: &RecoverArgs, kit: &Kit) -> BTreeSet<String> {
+        let mut all: BTreeSet<_> = args.peers.iter().cloned().collect();
+        all.extend(
+            kit.contacts
+                .iter()
+                .flat_map(|contact| contact.nodes.clone()),
+        );
+        all.extend(
+            self.known_profiles(kit)
+                .into_iter()
+                .flat_map(|it| it.peers.into_values().flatten()),
+        );
+        all.extend(
+            self.nodes
+                .values()
+                .flat_map(|view| &view.members)
+                .map(|it| it.cluster.clone()),
+        );
+        for Candidate { data, .. } in &self.candidates {
+            all.extend(data.members().map(|(_, cluster, _)| cluster.to_owned()));
+            if let Some(directory) = data.state().directory() {
+                all.extend(directory.links.values().flatten().cloned());
+                let announced = directory
+                    .voters
+                    .keys()
+                    .filter_map(|it| data.state().announced_addresses(it));
+                all.extend(announced.flat_map(|it| it.nodes.clone()));
+            }
+        }
+        all
+    }
+
+    /// Returns every authority that a source knows. Nodes may present either during a replacement.
+    pub(super) fn authorities(&self, kit: &Kit) -> String {
+        let roots = self
+            .candidates
+            .iter()
+            .filter_map(|it| it.data.state().trust_root());
+        let newest = roots.max_by_key(|root| root.version);
+        let own = newest.filter(|root| root.kit == kit.verifying_key());
+        own.map(|root| root.authorities.concat())
+            .unwrap_or_default()
+    }
+
+    async fn ask_nodes(
+        &mut self,
+        args: &RecoverArgs,
+        kit: &Kit,
+        addresses: BTreeSet<String>,
+    ) -> Result<(), Failure> {
+        let operator = kit.operator(&self.authorities(kit))?;
+        let asked = addresses.into_iter().map(async |address| {
+            let listens = net::connect(&address, net::Staleness::Allowed, CONNECT_TIMEOUT).await;
+            drop(listens.ok()?);
+            Some((operator.status(&address).await, address))
+        });
+        for (status, address) in join_all(asked).await.into_iter().flatten() {
+            let Ok(view) = status.inspect_err(|error| eprintln!("{}", explain(error))) else {
+                self.unchecked.insert(format!(
+                    "{address}, which accepts connections but does not respond to this kit: a node may be running there"
+                ));
+                continue;
+            };
+            let region: Region = view.region.parse().map_err(|_| Failure::NoRegion)?;
+            let is_data = !view.domain_keys.is_empty();
+            if is_serving_leader(&view)
+                && is_data
+                && !args.is_lost(&region)
+                && self.leader(&region).is_none()
+            {
+                eprintln!("Reading the state of {region}...");
+                let read = kit
+                    .read_region(&mut operator.connect(&address).await?)
+                    .await;
+                if read.is_err()
+                    && let Ok(view) =
+                        DeploymentView::of(&mut operator.connect(&address).await?).await
+                    && let Some(root) = view.registration().as_ref().and_then(public::trust_root)
+                    && root.replaced_recipients.contains(&kit.recipient()?.id())
+                {
+                    return Err(RecoveryError::KitReplaced.into());
+                }
+                let data = read.map_err(|error| {
+                    RecoveryError::PeerUnreadable(region.clone(), error.explain())
+                })?;
+                if data.about().region != region {
+                    return Err(RecoveryError::PeerUnreadable(
+                        region,
+                        "it sent another Region's".into(),
+                    )
+                    .into());
+                }
+                kit.check_deployment(data.about().deployment, &address)?;
+                let origin = Origin::Running(address.clone());
+                self.candidates.push(Candidate {
+                    name: address.clone(),
+                    origin,
+                    data,
+                });
+            }
+            self.nodes.insert(address, view);
+        }
+        Ok(())
+    }
+}
+
+fn is_serving_leader(view: &NodeView) -> bool {
+    view.is_leader() && view.ready != Some(false)
+}

@@ -1,0 +1,150 @@
+//! Why a command that uses the recovery kit has failed.
+
+use kms_types::{NodeId, Region};
+use std::path::PathBuf;
+
+/// The errors of `kit`, `recover`, `key rescue` and `node prepare`.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "each message explains its variant")]
+pub enum RecoveryError {
+    #[error("`{}` is not a recovery kit, or is damaged: use another copy", .0.display())]
+    NotAKit(PathBuf),
+    #[error(
+        "the recovery kit is sealed: pass --kit-passphrase-file, or --kit-share for each required share"
+    )]
+    KitSealed,
+    #[error("cannot open `{}`: the passphrase is wrong, shares are missing, or the file is damaged", .0.display())]
+    KitNotOpened(PathBuf),
+    #[error("`{}` has no backup.key: pass the key that decrypts the backups with --backup-key", .0.display())]
+    NoBackupKey(PathBuf),
+    #[error("this recovery kit has been replaced: use the one that `meridian kit replace` wrote")]
+    KitReplaced,
+    #[error("the old kit is sealed: seal the new one with --new-passphrase-file or --new-shares")]
+    SuccessorUnsealed,
+    #[error("`{0}` belongs to another deployment than the recovery kit")]
+    OtherDeployment(String),
+    #[error("the kit's public part is not known: run `meridian kit register`, or pass --public")]
+    NoPublicKit,
+    #[error("no node responds to this kit. Unless the kit has been replaced, pass the cluster \
+         address of a running node with --peer{}", lines(.0))]
+    NoPeer(Vec<String>),
+    #[error("the recovery kit is not known to cover every Region")]
+    KitCheckFailed,
+    #[error("not every Region has confirmed; repeat the command when they can:{}", lines(.0))]
+    NotEverywhere(Vec<String>),
+    #[error(
+        "the old authority is still trusted. Copy the files in each of these directories to its \
+         node, beside meridian.toml, and repeat the command:{}",
+        lines(.0)
+    )]
+    CertificatesNotInstalled(Vec<String>),
+    #[error("`{}` is in the way, and nothing is overwritten: choose another --output", .0.display())]
+    OutputExists(PathBuf),
+    #[error("`{}` is in use by another process: stop that first", .0.display())]
+    InUse(PathBuf),
+    #[error(
+        "found no backup, disk or running Region of this deployment. Name the backups' location, \
+         or pass --disk or --peer{}",
+        lines(.0)
+    )]
+    NoSource(Vec<String>),
+    #[error(
+        "`{region}` has several histories; choose one with --history NAME:{}",
+        lines(found)
+    )]
+    SeveralHistories { region: Region, found: Vec<String> },
+    #[error("no history is named `{0}`; run the command without --history to list them")]
+    UnknownHistory(String),
+    #[error(
+        "`{0}` and `{1}` were restored separately, and do not know each other. Choose the side to \
+         keep with --history NAME:{found}",
+        found = lines(.2)
+    )]
+    Split(Region, Region, Vec<String>),
+    #[error("`{0}` is not a Region of this deployment; add one with `meridian region invite`")]
+    UnknownRegion(Region),
+    #[error(
+        "every Region is running, so there is nothing to recover; for one lost node, use `meridian node replace`"
+    )]
+    NothingLost,
+    #[error(
+        "a Region that does not serve may only be unreachable. If these are lost for good, name \
+         them, with new hosts if they move (--lost REGION=HOST,HOST,HOST):{}",
+        lines(.0)
+    )]
+    SilenceIsNotLoss(Vec<String>),
+    #[error(
+        "node {node} of `{region}` is running at {address}. If the Region is lost, stop that node, \
+         and pass its directory with --disk"
+    )]
+    StillRunning {
+        region: Region,
+        node: NodeId,
+        address: String,
+    },
+    #[error(
+        "`{peer}` accepts connections, so restoring `{region}` alone would split the deployment. \
+         Use `meridian recover --lost {region}`, or `meridian region renew` first"
+    )]
+    WouldSplit { region: Region, peer: Region },
+    #[error(
+        "only the witness `{0}` is running. Stop it, and pass its directory with --disk and its name with --lost"
+    )]
+    OnlyWitness(Region),
+    #[error(
+        "nothing is changed: other Regions still get messages from `{0}`. Stop its nodes first"
+    )]
+    StillHeard(String),
+    #[error("this output directory was planned without `{0}`: choose another --output to use it")]
+    OtherOptions(String),
+    #[error("cannot read a copy of `{}`", .0.display())]
+    DiskUnreadable(
+        PathBuf,
+        #[source] Box<kms_node::backup::restore::RestoreError>,
+    ),
+    #[error("cannot read the state of the running Region `{0}`: {1}")]
+    PeerUnreadable(Region, String),
+    #[error(
+        "found no usable backup or disk of `{0}`. Name their location, or pass --without-backup \
+         {0} to give up its single-Region keys, policies, aliases and grants{unread}",
+        unread = lines(.1)
+    )]
+    NoOwnSource(Region, Vec<String>),
+    #[error("no source knows the addresses of `{0}`: pass --lost {0}=HOST")]
+    NoAddresses(Region),
+    #[error("{0} would be used by two nodes or is named twice: give each node its own host")]
+    Duplicate(String),
+    #[error(
+        "these backups do not say which account each root credential belongs to. Make the kit \
+         again with `meridian kit create --config FILE`, where FILE is a node's configuration"
+    )]
+    UnknownAccounts,
+    #[error(
+        "no majority of Regions is running, so `{0}` would decide alone, and the lost Regions' \
+         last shared changes may be missing. To accept that, add --unsafe {0}"
+    )]
+    NeedsUnsafe(Region),
+    #[error(
+        "nothing is written yet. To do exactly this, repeat the command with: --output DIR --confirm {0}"
+    )]
+    NeedsOutput(String),
+    #[error(
+        "nothing is written: the plan is now {current}, not {confirmed}. Read it again, and pass --confirm {current}"
+    )]
+    PlanChanged { confirmed: String, current: String },
+    #[error("the recovery is not verified yet; repeat the command to keep waiting:{}", lines(.0))]
+    NotVerified(Vec<String>),
+    #[error("the rehearsal failed:{}", lines(.0))]
+    RehearsalFailed(Vec<String>),
+    #[error("`{}` is out of date: take the directory of a running node of the Region", .0.display())]
+    OutdatedFile(PathBuf),
+    #[error("the Region does not accept this authority ({0}): use the current recovery kit")]
+    AuthorityRefused(String),
+    #[error("node {0} is a member at {1}: choose a number and a host that are not in use")]
+    MemberExists(NodeId, String),
+}
+
+fn lines(items: &[String]) -> String {
+    let escaped = items.iter().map(|item| kms_os::table::escape_text(item));
+    escaped.map(|item| format!("\n  {item}")).collect()
+}

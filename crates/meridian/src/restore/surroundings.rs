@@ -1,0 +1,149 @@
+//! Looks beyond the one source of a restore: at other backups, and at running Regions.
+
+use futures::future::join_all;
+use kms_admin::OperatorOrders;
+use kms_crypto::RecoveryKey;
+use kms_node::{
+    NodeConfig,
+    backup::{BackupName, BackupSource, Location, Selection, merge::Sources, restore::Recovered},
+    config::BackupConfig,
+};
+use kms_os::{
+    error::{cannot_create, explain, io_error},
+    net,
+};
+use kms_types::Region;
+use std::{sync::Arc, time::Duration};
+
+use crate::{aws, failure::Failure};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A lost bucket must not hold up a restore from elsewhere.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the other Regions that accept connections at a known address.
+pub(super) async fn listening_peers(found: &Recovered, config: &NodeConfig) -> Vec<Region> {
+    let mut peers = config.peer_regions();
+    peers.extend(
+        found
+            .state()
+            .directory()
+            .map(|it| it.links.clone())
+            .unwrap_or_default(),
+    );
+    peers.retain(|peer, _| *peer != config.region && found.about().voters.contains(peer));
+    let probes = peers.into_iter().map(async |(peer, nodes)| {
+        let attempts = nodes
+            .iter()
+            .map(|at| net::connect(at, net::Staleness::Allowed, CONNECT_TIMEOUT));
+        join_all(attempts)
+            .await
+            .iter()
+            .any(Result::is_ok)
+            .then_some(peer)
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// Opens the named and the configured locations, and notes a newer backup in the configured one.
+pub(super) async fn locations(
+    named: &[Location],
+    found: &Recovered,
+    config: &NodeConfig,
+    notes: &mut Vec<String>,
+) -> Vec<BackupSource> {
+    let bucket = config
+        .backup
+        .as_ref()
+        .map(BackupConfig::bucket)
+        .unwrap_or_default();
+    let open = |place| aws::open_with(place, bucket.clone());
+    let mut archives: Vec<_> = named
+        .iter()
+        .flat_map(|it| open(it.clone().of_backup().0))
+        .collect();
+    if let Some(to) = config
+        .backup
+        .as_ref()
+        .map(|it| &it.to)
+        .filter(|to| !named.contains(to))
+    {
+        let list = async {
+            let archive = open(to.clone())?;
+            let files = archive.list().await?;
+            archives.push(archive);
+            Ok::<_, kms_node::backup::ArchiveError>(files)
+        };
+        let about = found.about();
+        let is_later = |it: &BackupName| {
+            *it.region() == about.region
+                && (it.region_time().as_secs(), it.log_index())
+                    > (about.region_time.as_secs(), about.log_index)
+        };
+        notes.extend(match tokio::time::timeout(LIST_TIMEOUT, list).await {
+            Ok(Ok(files)) => files.iter().flat_map(|file| file.name.parse()).filter(is_later).max().map(|name| {
+                format!("The configured location `{to}` has a newer backup, `{name}`: name the location to use it.")
+            }),
+            Ok(Err(error)) => Some(format!("Could not check `{to}` for newer backups: {}.", explain(&error))),
+            Err(_) => Some(format!("Could not check `{to}` for newer backups: it does not respond.")),
+        });
+    }
+    archives
+        .into_iter()
+        .map(|archive| BackupSource {
+            archive,
+            name: None,
+        })
+        .collect()
+}
+
+/// Adds the rotations, stops and revocations in other Regions' backups. Those Regions will follow
+/// this one's records when they are added again, and would lose whatever it lacks.
+pub(super) async fn absorb_others(
+    found: &mut Recovered,
+    sources: Vec<BackupSource>,
+    key: Option<Arc<RecoveryKey>>,
+    config: &NodeConfig,
+    notes: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let directory = found.state().directory().cloned().unwrap_or_default();
+    let mut selection = Selection {
+        sources,
+        region: None,
+        history: None,
+    };
+    let mut others = Vec::new();
+    for region in directory
+        .voters
+        .keys()
+        .filter(|it| **it != config.region && directory.is_data(it))
+    {
+        selection.region = Some(region.clone());
+        let histories = selection
+            .histories(key.as_slice(), &|_| {})
+            .await
+            .unwrap_or_default();
+        let states = histories.into_iter().flat_map(|history| history.newest);
+        let states: Vec<_> = states
+            .filter(|it| directory.is_present(region, it.about().incarnation))
+            .collect();
+        match <[_; 1]>::try_from(states) {
+            Ok([state]) => others.push(state),
+            Err(_) => notes.push(format!(
+                "Could not check the backups of `{region}`, which may have newer key material. \
+                 `meridian recover` combines all Regions."
+            )),
+        }
+    }
+    if !others.is_empty() {
+        let pem = kms_os::file::read(&config.tls.ca).map_err(io_error("read", &config.tls.ca))?;
+        let authority = OperatorOrders::from_pem(&pem).map_err(cannot_create("a verifier"))?;
+        let keys = found
+            .absorb(&Sources(others.iter().collect()), &authority)
+            .len();
+        notes.push(format!(
+            "Stops and operator revocations in the other Regions' backups are kept. Keys with newer material there: {keys}."
+        ));
+    }
+    Ok(())
+}
