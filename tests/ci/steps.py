@@ -121,7 +121,7 @@ PARTS = {
     "e2e-samples-busy": [*e2e("apptest_samples"), "-k", "busy", "--override-ini=faulthandler_timeout=1800"],
     "e2e-large": e2e("large"),
     "e2e-outside": e2e("helm", "kubernetes", "services", "services_front", "storage_recipes", "twin"),
-    "e2e-releases": e2e("interface", "interface_clients", "migrate", "stored_data", "upgrade"),
+    "e2e-releases": e2e("interface", "interface_clients", "migrate", "recover", "stored_data", "upgrade"),
     "e2e-install": e2e("install"),
     "e2e-manual": e2e("manual_access", "manual_integrate", "manual_operate", "manual_testing"),
     "e2e-builds-program": [*e2e("manual_builds"), "-k", "readme or fips"],
@@ -131,6 +131,7 @@ PARTS = {
     "chaos-rotations": ["chaos/test_drills.py", "-k", "not region_loss"],
     "chaos-drill-judges": ["chaos/test_generated_drills.py", "chaos/test_drill_checks.py"],
     "chaos-hosts-full": [*HOSTS, "--numprocesses=4", "--override-ini=faulthandler_timeout=1800"],
+    "chaos-operator-jobs": ["chaos/test_operator_jobs.py", "-n3", "--override-ini=faulthandler_timeout=1800"],
     "chaos-soak": ["chaos/test_soak.py"],
 }
 OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND)
