@@ -29,6 +29,10 @@ impl Cache {
         entries.insert(name, (expiry, json!(value)));
     }
 
+    pub(crate) fn remove_all(&self, prefix: &str) {
+        lock(&self.0).retain(|name, _| !name.starts_with(prefix));
+    }
+
     pub(crate) fn clear(&self) {
         lock(&self.0).clear();
     }

@@ -20,7 +20,7 @@ use std::{
 };
 
 use crate::{
-    Body, Front,
+    Body, Front, Peer,
     context::{Caller, Context, parse_json, parse_region},
     emulator::{VIA, read_success},
     error::{Error, Result},
@@ -36,12 +36,21 @@ use crate::{
 /// Bodies up to this size are verified before anything else happens.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// These return or export data, and have no handler.
+const UNMODELED_READS: [&str; 5] = [
+    "CreateExportTask",
+    "ExportTableToPointInTime",
+    "GetLogRecord",
+    "GetRecords",
+    "StartLiveTail",
+];
 
 pub(crate) type Reply = Result<Response<Body>>;
 
 /// A request with a verified signature, or an anonymous one from this machine.
 pub struct Call {
     pub(crate) context: Context,
+    pub(crate) peer: Peer,
     pub(crate) head: Parts,
     pub(crate) operation: String,
     /// The parameters of the URL and of a form body.
@@ -57,19 +66,18 @@ impl Front {
     pub fn accept(
         self: Arc<Self>,
         request: Request<Incoming>,
-        allows_anonymous: bool,
+        peer: Peer,
     ) -> BoxFuture<'static, Result<Call, Response<Body>>> {
         let (head, body) = request.into_parts();
         let body = body.map_err(|error| Error::client("IncompleteBody", error.to_string()));
         let mut call = Call {
-            context: Context {
-                region: self.default_region.clone(),
-                front: self,
-                service: "unsigned".to_owned(),
-                account: AccountId::LOCAL,
-                caller: None,
-                now: now(),
-            },
+            context: Context::new(
+                &self,
+                "unsigned",
+                &self.settings.default_region,
+                self.settings.drop_in.unwrap_or(AccountId::LOCAL),
+            ),
+            peer,
             protocol: Protocol::of(&head),
             head,
             operation: String::new(),
@@ -78,7 +86,7 @@ impl Front {
             stream: Mutex::new(Some(body.boxed_unsync())),
         };
         Box::pin(async move {
-            match call.prepare(allows_anonymous).await {
+            match call.prepare().await {
                 Ok(()) => Ok(call),
                 Err(error) => Err(call.fail(error).await),
             }
@@ -149,7 +157,7 @@ impl Call {
         }
     }
 
-    async fn prepare(&mut self, allows_anonymous: bool) -> Result<()> {
+    async fn prepare(&mut self) -> Result<()> {
         if self.head.headers.text("via") == Some(VIA) {
             return Err(Error::client(
                 "InvalidRequest",
@@ -177,7 +185,7 @@ impl Call {
                 return Err(SignatureError::Service.into());
             }
             Some(service) => self.authenticate(service).await?,
-            None if allows_anonymous && addressed.is_none() => {}
+            None if self.peer.is_near && addressed.is_none() => {}
             None => return Err(SignatureError::MissingToken.into()),
         }
         if let Some(authority) = self.head.uri.authority() {
@@ -196,6 +204,7 @@ impl Call {
             .map(|(_, operation)| operation)
             .or(self.form.non_empty("Action"));
         self.operation = named.unwrap_or(self.head.method.as_str()).to_owned();
+        crate::shared::adoption::catch_up(&self.context).await;
         services::route(self).await
     }
 
@@ -209,27 +218,46 @@ impl Call {
                 kms_sigv4::sha256_hex(&self.body)
             }
         };
-        let claim = SignatureClaim::read(&self.head, &declared, now())?;
+        match self
+            .context
+            .front
+            .placeholder_of(&self.head, self.peer)
+            .await?
+        {
+            Some(context) => {
+                self.context = Context {
+                    now: context.front.time(&context.region).await?,
+                    ..context
+                }
+            }
+            None => self.verify(service, &declared).await?,
+        }
+        if is_presigned {
+            // The emulator would try to verify the signature, with a secret that it lacks.
+            remove_query_signature(&mut self.head.uri)?;
+        }
+        Ok(())
+    }
+
+    async fn verify(&mut self, service: String, declared: &str) -> Result<()> {
+        let claim = SignatureClaim::read(&self.head, declared, now())?;
         let context = &mut self.context;
+        context.region = parse_region(&claim.region)?;
+        if context.front.settings.drop_in.is_some() && self.peer.is_loopback {
+            // This adds the Region, which alone has the signing key.
+            context.front.query_region(&context.region, None).await?;
+            context.await_identities().await?;
+        }
         (context.account, context.now) = context.front.verify(&claim).await?;
         context.service = service;
-        context.region = parse_region(&claim.region)?;
         context.caller = Some(Caller {
             access_key_id: claim.access_key_id.clone(),
             session_token: claim.session_token.clone(),
         });
         let stream = self
             .take_stream()
-            .map(|body| payload::verified(body, &declared, &self.context.front, claim));
+            .map(|body| payload::verified(body, declared, &self.context.front, claim));
         self.stream = Mutex::new(stream);
-        if is_presigned {
-            // The emulator would try to verify the signature, with a secret that it lacks.
-            let pairs = self.head.uri.query().unwrap_or_default().split('&');
-            let query: Vec<&str> = pairs.filter(|pair| !is_signature_parameter(pair)).collect();
-            self.head.uri = format!("{}?{}", self.head.uri.path(), query.join("&"))
-                .parse()
-                .map_err(Error::internal)?;
-        }
         Ok(())
     }
 
@@ -279,10 +307,18 @@ impl Call {
             || ["Tag", "Untag"]
                 .iter()
                 .any(|word| self.operation.contains(word));
-        if !is_metadata && !keyless.contains(&self.operation()) {
+        if UNMODELED_READS.contains(&self.operation()) {
+            self.unchecked_read()?;
+        } else if !is_metadata && !keyless.contains(&self.operation()) {
             self.count_unchecked();
         }
         self.forward().await
+    }
+
+    pub(crate) fn unchecked_read(&self) -> Result<()> {
+        self.context
+            .front
+            .unchecked_read(&format!("{}:{}", self.service(), self.operation))
     }
 
     pub(crate) fn count_unchecked(&self) {
@@ -324,7 +360,11 @@ impl Call {
         Ok(Response::from_parts(head, Element::parse(&body)?))
     }
 
-    async fn exchange_edited(&self, mut head: Parts, body: String) -> Result<Response<Bytes>> {
+    pub(crate) async fn exchange_edited(
+        &self,
+        mut head: Parts,
+        body: String,
+    ) -> Result<Response<Bytes>> {
         head.headers
             .extract(|name| describes_body(name) || name == "accept-encoding");
         read_success(
@@ -352,6 +392,19 @@ impl Call {
 pub(crate) fn reply(mut response: Response<impl Display>) -> Reply {
     response.headers_mut().extract(describes_body);
     Ok(response.map(|document| full(document.to_string())))
+}
+
+pub(crate) fn remove_query_signature(uri: &mut http::Uri) -> Result<()> {
+    if let Some(query) = uri.query() {
+        let kept: Vec<_> = query
+            .split('&')
+            .filter(|pair| !is_signature_parameter(pair))
+            .collect();
+        *uri = format!("{}?{}", uri.path(), kept.join("&"))
+            .parse()
+            .map_err(Error::internal)?;
+    }
+    Ok(())
 }
 
 fn describes_body(header: &str) -> bool {

@@ -49,11 +49,7 @@ impl Context {
     ) -> Result<Self> {
         Ok(Self {
             now: front.time(region).await?,
-            front: front.clone(),
-            service: service.to_owned(),
-            region: region.clone(),
-            account,
-            caller: None,
+            ..Self::new(front, service, region, account)
         })
     }
 
@@ -70,6 +66,35 @@ impl Context {
     pub(crate) fn in_account(&self, account: AccountId) -> Self {
         Self {
             account,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a context without a caller, for work that needs no virtual time.
+    pub(crate) fn new(
+        front: &Arc<Front>,
+        service: &str,
+        region: &Region,
+        account: AccountId,
+    ) -> Self {
+        Self {
+            front: front.clone(),
+            service: service.to_owned(),
+            region: region.clone(),
+            account,
+            caller: None,
+            now: kms_os::system::now(),
+        }
+    }
+
+    /// Stands in for whoever has made a resource past the front.
+    pub(crate) fn as_root(&self) -> Self {
+        let caller = Caller {
+            access_key_id: self.account.to_string(),
+            session_token: None,
+        };
+        Self {
+            caller: Some(caller),
             ..self.clone()
         }
     }
@@ -171,7 +196,7 @@ impl Context {
         parse_json(self.fetch(request, input.to_string()).await?.body())
     }
 
-    /// Calls an action of EC2, RDS or IAM in the emulator.
+    /// Calls an action of a Query service in the emulator.
     pub(crate) async fn fetch_xml(
         &self,
         action: &str,
@@ -180,6 +205,8 @@ impl Context {
         let version = match self.service.as_str() {
             "ec2" => "2016-11-15",
             "rds" => "2014-10-31",
+            "cloudformation" => "2010-05-15",
+            "sns" => "2010-03-31",
             _ => "2010-05-08",
         };
         let mut form = Form::new(parameters);

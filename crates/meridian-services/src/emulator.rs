@@ -7,13 +7,14 @@ use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::{TokioExecutor, TokioTimer},
 };
-use std::{error::Error as StdError, iter, time::Duration};
+use std::{error::Error as StdError, iter, sync::Mutex, time::Duration};
 
 use crate::{
     Body, EmulatorUrl,
     error::{Error, Result},
     headers::{HOP_BY_HOP, HeadersExt},
     payload,
+    replay::Replay,
 };
 
 /// Marks forwarded requests, so that a loop is detected.
@@ -24,6 +25,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Emulator {
     pub(crate) url: EmulatorUrl,
+    pub(crate) replay: Mutex<Replay>,
     client: Client<HttpConnector, Body>,
 }
 
@@ -36,11 +38,15 @@ impl Emulator {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .build(connector);
-        Self { url, client }
+        Self {
+            url,
+            client,
+            replay: Mutex::default(),
+        }
     }
 
     /// Sends a request once, and streams both bodies.
-    pub(crate) async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>> {
+    pub(crate) async fn transmit(&self, mut request: Request<Body>) -> Result<Response<Body>> {
         let path = request.uri().path_and_query().map(|path| path.as_str());
         let path = path
             .and_then(|path| path.strip_prefix('/'))

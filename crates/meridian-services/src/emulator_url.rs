@@ -24,6 +24,21 @@ const AWS_DOMAINS: [&str; 11] = [
 #[serde(try_from = "String")]
 pub struct EmulatorUrl(String);
 
+impl EmulatorUrl {
+    /// Returns the address of a port on this machine.
+    pub fn loopback(port: u16) -> Self {
+        Self(format!("http://127.0.0.1:{port}"))
+    }
+
+    /// Returns the port, if the emulator runs on this machine.
+    pub fn local_port(&self) -> Option<u16> {
+        let (host, port) = self.0.strip_prefix("http://")?.rsplit_once(':')?;
+        port.parse()
+            .ok()
+            .filter(|_| ["127.0.0.1", "localhost", "0.0.0.0", "[::1]"].contains(&host))
+    }
+}
+
 impl FromStr for EmulatorUrl {
     type Err = &'static str;
 

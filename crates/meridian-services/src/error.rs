@@ -24,6 +24,8 @@ pub enum Error {
     Kms(KmsError),
     #[error("KMS has throttled the request.")]
     Throttled,
+    #[error("the connection to the cluster has ended")]
+    Disconnected,
     /// An error response, which the client receives unchanged.
     #[error("the emulator responded with {}", .0.status())]
     Emulator(Box<Response<Bytes>>),

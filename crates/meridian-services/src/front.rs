@@ -22,11 +22,13 @@ use crate::{
     EmulatorUrl,
     cache::Cache,
     context::parse_region,
+    drop_in::DropIn,
     emulator::Emulator,
     error::{Error, Result},
     json::JsonExt,
     key_access, lock,
     services::s3::replication,
+    shared::adoption::Adoption,
     store::Store,
 };
 
@@ -44,13 +46,43 @@ pub trait Cluster: Send + Sync {
         region: &'a Region,
         request: Request<Bytes>,
     ) -> BoxFuture<'a, io::Result<Response<Bytes>>>;
+
+    /// Like [`Self::send`], for the front's own work. The request meets no fault and is not listed.
+    fn send_own<'a>(
+        &'a self,
+        region: &'a Region,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, io::Result<Response<Bytes>>>;
+
+    /// Returns `false` if a request to the Region would have to add it first.
+    fn has_region(&self, region: &Region) -> bool;
+
+    /// Returns the cluster to its snapshot.
+    fn reset(&self) -> BoxFuture<'_, io::Result<()>>;
+}
+
+/// How a [`Front`] behaves.
+pub struct FrontSettings {
+    /// The emulator's address.
+    pub url: EmulatorUrl,
+    /// The secret of services, of accounts' roots and of the administrator.
+    pub secret: &'static str,
+    /// The Region of unsigned requests.
+    pub default_region: Region,
+    /// The account of placeholder credentials, under `--drop-in`.
+    pub drop_in: Option<AccountId>,
+    /// Whether a read that cannot be checked is refused.
+    pub is_strict: bool,
+    /// Whether CreateKey may be changed to take the emulator's id. Its retries then differ.
+    pub shares_key_ids: bool,
 }
 
 /// The proxy in front of one emulator.
 pub struct Front {
-    cluster: Box<dyn Cluster>,
-    service_secret: &'static str,
-    pub(crate) default_region: Region,
+    pub(crate) cluster: Box<dyn Cluster>,
+    pub(crate) settings: FrontSettings,
+    pub(crate) drop_in: DropIn,
+    pub(crate) adoption: tokio::sync::Mutex<Adoption>,
     pub(crate) emulator: Emulator,
     pub(crate) store: Store,
     pub(crate) cache: Cache,
@@ -73,19 +105,18 @@ pub struct ServicesReport {
 }
 
 impl Front {
-    /// Opens the records in `directory`. Services sign their requests with `service_secret`, and
-    /// unsigned requests belong to `default_region`.
+    /// Opens the records in `directory`.
     pub fn open(
-        url: EmulatorUrl,
+        settings: FrontSettings,
         directory: &Path,
         cluster: Box<dyn Cluster>,
-        service_secret: &'static str,
-        default_region: Region,
     ) -> Result<Arc<Self>, FileError> {
+        let url = settings.url.clone();
         Ok(Arc::new(Self {
             cluster,
-            service_secret,
-            default_region,
+            settings,
+            drop_in: DropIn::default(),
+            adoption: Default::default(),
             emulator: Emulator::new(url.clone()),
             store: Store::open(directory)?,
             cache: Cache::default(),
@@ -125,6 +156,20 @@ impl Front {
         })
     }
 
+    /// Lets RDS and DynamoDB notice changes that no KMS request has made, such as a stop.
+    pub fn check_keys(
+        self: Arc<Self>,
+        regions: Vec<Region>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async move {
+            for region in &regions {
+                let probed = key_access::probe_resources(&self, region, "").await;
+                probed.map_err(|error| error.to_string())?;
+            }
+            Ok(())
+        })
+    }
+
     /// Makes every service call KMS again on its next request.
     pub fn clear_caches(&self) {
         self.cache.clear();
@@ -139,25 +184,56 @@ impl Front {
         increment(&mut lock(&self.report).unchecked, name);
     }
 
+    /// Counts a read whose key cannot be checked, or refuses it in strict mode.
+    pub(crate) fn unchecked_read(&self, name: &str) -> Result<()> {
+        if self.settings.is_strict {
+            let message = format!(
+                "Meridian cannot check the KMS key of {name}, and --strict refuses such reads."
+            );
+            return Err(Error::api(403, "MeridianUncheckedRead", message));
+        }
+        self.count_unchecked(name);
+        Ok(())
+    }
+
+    /// Returns `region` if the cluster has it, and otherwise the default one.
+    pub(crate) fn present<'a>(&'a self, region: &'a Region) -> &'a Region {
+        match self.cluster.has_region(region) {
+            true => region,
+            false => &self.settings.default_region,
+        }
+    }
+
     pub(crate) fn count_replication_failure(&self, name: &str) {
         increment(&mut lock(&self.report).replication_failures, name);
     }
 
     /// Returns the signer's account and the Region's time.
     pub(crate) async fn verify(&self, claim: &SignatureClaim) -> Result<(AccountId, Timestamp)> {
-        let Verification { signer, time } = self
-            .query_region(&parse_region(&claim.region)?, Some(claim))
-            .await?;
+        self.verify_in(&parse_region(&claim.region)?, claim).await
+    }
+
+    pub(crate) async fn verify_in(
+        &self,
+        region: &Region,
+        claim: &SignatureClaim,
+    ) -> Result<(AccountId, Timestamp)> {
+        let Verification { signer, time } = self.query_region(region, Some(claim)).await?;
         let signer =
             signer.ok_or_else(|| Error::Internal("the node ignored the signature".into()))?;
         Ok((signer.map_err(Error::Rejected)?, time))
     }
 
     pub(crate) async fn time(&self, region: &Region) -> Result<Timestamp> {
+        // Suites name many Regions, and need a key in few of them.
+        let region = self
+            .settings
+            .drop_in
+            .map_or(region, |_| self.present(region));
         Ok(self.query_region(region, None).await?.time)
     }
 
-    async fn query_region(
+    pub(crate) async fn query_region(
         &self,
         region: &Region,
         claim: Option<&SignatureClaim>,
@@ -178,7 +254,7 @@ impl Front {
         }
     }
 
-    /// Calls `api` as the service principal `signer`. A server error means that the Region is down.
+    /// Calls `api` as the service principal `signer`.
     pub(crate) async fn call_cluster(
         &self,
         region: &Region,
@@ -187,6 +263,18 @@ impl Front {
         request: Builder,
         body: String,
     ) -> Result<Response<Bytes>> {
+        let request = self.signed(region, api, signer, request, body)?;
+        served(region, self.cluster.send(region, request)).await
+    }
+
+    pub(crate) fn signed(
+        &self,
+        region: &Region,
+        api: &str,
+        signer: &str,
+        request: Builder,
+        body: String,
+    ) -> Result<Request<Bytes>> {
         // AWS's services always use TLS, so `aws:SecureTransport` must be true.
         let request = request
             .header("host", "localhost")
@@ -199,18 +287,27 @@ impl Front {
             time: kms_os::system::now(),
             path_form: PathForm::Normalized,
         };
-        sign_request(&mut request, signer, self.service_secret, &scope).map_err(Error::internal)?;
-        let reason = match timeout(CLUSTER_TIMEOUT, self.cluster.send(region, request)).await {
-            Ok(Ok(response)) if !response.status().is_server_error() => return Ok(response),
-            Ok(Ok(response)) => error_message(&response),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "KMS does not respond".to_owned(),
-        };
-        Err(Error::RegionDown {
-            region: region.clone(),
-            reason,
-        })
+        sign_request(&mut request, signer, self.settings.secret, &scope)
+            .map_err(Error::internal)?;
+        Ok(request)
     }
+}
+
+/// Takes silence or a server error to mean that the Region is down.
+pub(crate) async fn served(
+    region: &Region,
+    sent: BoxFuture<'_, io::Result<Response<Bytes>>>,
+) -> Result<Response<Bytes>> {
+    let reason = match timeout(CLUSTER_TIMEOUT, sent).await {
+        Ok(Ok(response)) if !response.status().is_server_error() => return Ok(response),
+        Ok(Ok(response)) => error_message(&response),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "KMS does not respond".to_owned(),
+    };
+    Err(Error::RegionDown {
+        region: region.clone(),
+        reason,
+    })
 }
 
 /// Returns whether a request to the [`Cluster`] is made for a client that is not yet authenticated.

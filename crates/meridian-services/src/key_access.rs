@@ -144,13 +144,18 @@ pub(crate) async fn observe_kms_request(
         return Ok(());
     }
     let input: Value = parse_json(body)?;
+    // Without a `KeyId`, any key may be affected.
+    probe_resources(front, region, input.text("KeyId")).await
+}
+
+/// Tries the key of each resource in a Region whose key's ARN ends with `key`.
+pub(crate) async fn probe_resources(front: &Arc<Front>, region: &Region, key: &str) -> Result<()> {
     for service in ["dynamodb", "rds"] {
         for (arn, resource) in front
             .store
             .list::<GrantedResource>(&format!("arn:aws:{service}:{region}:"))?
         {
-            // Without a `KeyId`, any key may be affected.
-            if resource.data_key.key_arn.ends_with(input.text("KeyId")) {
+            if resource.data_key.key_arn.ends_with(key) {
                 let account = arn_account(&arn).unwrap_or(AccountId::LOCAL);
                 probe(
                     &Context::background(front, service, region, account).await?,

@@ -44,6 +44,7 @@ enum Identity<'a> {
     Caller,
     Grantee,
     Service { source_arn: &'a str },
+    Sender { source_arn: &'a str },
 }
 
 impl Context {
@@ -68,6 +69,14 @@ impl Context {
         Kms {
             context: self,
             identity: Identity::Service { source_arn },
+        }
+    }
+
+    /// Calls KMS as the global principal of the service that `source_arn` belongs to.
+    pub(crate) fn kms_as_sender<'a>(&'a self, source_arn: &'a str) -> Kms<'a> {
+        Kms {
+            context: self,
+            identity: Identity::Sender { source_arn },
         }
     }
 
@@ -338,6 +347,8 @@ impl Kms<'_> {
 
     async fn call(&self, operation: &str, input: Value) -> Result<Value> {
         let context = self.context;
+        context.front.note_change();
+        context.await_identities().await?;
         let mut request = Request::post("/")
             .header("content-type", "application/x-amz-json-1.1")
             .header("x-amz-target", format!("TrentService.{operation}"));
@@ -358,7 +369,13 @@ impl Kms<'_> {
                     .header("x-meridian-via-service", context.host())
                     .header("x-meridian-source-account", context.account.to_string());
             }
-            Identity::Service { source_arn } => {
+            Identity::Service { source_arn } | Identity::Sender { source_arn } => {
+                if matches!(self.identity, Identity::Sender { .. }) {
+                    signer = format!(
+                        "{}.amazonaws.com",
+                        source_arn.split(':').nth(2).unwrap_or_default()
+                    );
+                }
                 let account = arn_account(source_arn).unwrap_or(context.account);
                 request = request
                     .header("x-meridian-source-arn", source_arn)

@@ -12,6 +12,7 @@
 mod cache;
 mod call;
 mod context;
+mod drop_in;
 mod emulator;
 mod emulator_url;
 mod error;
@@ -23,16 +24,21 @@ mod key_access;
 mod kms;
 mod payload;
 mod protocol;
+mod replay;
 mod services;
+mod settings;
+mod shared;
 mod store;
 mod xml;
 
 pub use call::Call;
+pub use drop_in::{Peer, default_account, sign_again};
 pub use emulator_url::EmulatorUrl;
 pub use error::Error;
-pub use front::{Cluster, Front, ServicesReport, is_signature_check};
+pub use front::{Cluster, Front, FrontSettings, ServicesReport, is_signature_check};
 pub use payload::{Body, full};
 pub use protocol::{is_for_emulator, reject};
+pub use replay::Checkpoint;
 pub use services::{ENDPOINT_VARIABLES, MANAGED_KEYS, service_name};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

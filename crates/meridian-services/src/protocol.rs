@@ -10,7 +10,8 @@ use crate::{Body, Error, full, headers::HeadersExt, xml::Element};
 
 pub(crate) const FORM_TYPE: &str = "application/x-www-form-urlencoded";
 /// The prefix of `X-Amz-Target` and the version of the JSON protocol, by service.
-pub(crate) const JSON_SERVICES: [(&str, &str, &str); 5] = [
+pub(crate) const JSON_SERVICES: [(&str, &str, &str); 6] = [
+    ("kms", "TrentService.", "1.1"),
     ("dynamodb", "DynamoDB_20120810.", "1.0"),
     ("logs", "Logs_20140328.", "1.1"),
     ("secretsmanager", "secretsmanager.", "1.1"),
@@ -58,16 +59,42 @@ pub(crate) fn closing(mut response: Response<Body>) -> Response<Body> {
 
 /// Returns the service in the credential scope, or `None` without a SigV4 signature.
 pub(crate) fn signing_name(head: &Parts) -> Option<String> {
-    let text = head.headers.text("authorization").or(head.uri.query())?;
-    let credential = text
-        .split_once("Credential=")?
-        .1
-        .split([',', '&', ' '])
-        .next()?;
-    percent::decode_lossy(credential)
-        .rsplit('/')
-        .nth(1)
-        .map(str::to_owned)
+    Some(Credential::of(head)?.service)
+}
+
+/// The unverified credential of a request.
+pub(crate) struct Credential {
+    pub(crate) id: String,
+    pub(crate) region: String,
+    pub(crate) service: String,
+    pub(crate) token: Option<String>,
+}
+
+impl Credential {
+    pub(crate) fn of(head: &Parts) -> Option<Self> {
+        let text = head.headers.text("authorization").or(head.uri.query())?;
+        let value = |name| {
+            Some(percent::decode_lossy(
+                text.split_once(name)?.1.split([',', '&']).next()?,
+            ))
+        };
+        let token = head.headers.text("x-amz-security-token").map(str::to_owned);
+        Self::parse(
+            &value("Credential=")?,
+            token.or_else(|| value("X-Amz-Security-Token=")),
+        )
+    }
+
+    /// Parses `ID/DATE/REGION/SERVICE/aws4_request`.
+    pub(crate) fn parse(text: &str, token: Option<String>) -> Option<Self> {
+        let mut parts = text.rsplitn(5, '/').map(str::to_owned);
+        Some(Self {
+            service: parts.nth(1)?,
+            region: parts.next().unwrap_or_default(),
+            id: parts.nth(1).unwrap_or_default(),
+            token,
+        })
+    }
 }
 
 pub(crate) fn target(head: &Parts) -> &str {
@@ -91,7 +118,7 @@ impl Protocol {
             (Some("s3") | None, true) => Self::S3,
             (Some("ec2"), _) => Self::Ec2,
             (Some("lambda"), _) => Self::Json,
-            (Some("rds" | "sqs" | "route53" | "cloudfront"), _) => Self::Query,
+            (Some("iam" | "sts" | "rds" | "sqs" | "route53" | "cloudfront"), _) => Self::Query,
             (_, true) if has_form(head) => Self::Query,
             _ => Self::Json,
         }
@@ -176,7 +203,7 @@ impl Protocol {
             Error::Kms(error) => (400, &error.code),
             Error::Throttled => (400, "ThrottlingException"),
             Error::EmulatorDown { .. } | Error::RegionDown { .. } => (503, "ServiceUnavailable"),
-            Error::Emulator(_) | Error::Internal(_) => (500, "InternalError"),
+            Error::Emulator(_) | Error::Internal(_) | Error::Disconnected => (500, "InternalError"),
             Error::Signature(SignatureError::PayloadHash) if self == Self::S3 => {
                 (400, "XAmzContentSHA256Mismatch")
             }

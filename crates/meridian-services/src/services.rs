@@ -12,7 +12,13 @@ mod ssm;
 
 use futures::FutureExt;
 
-use crate::{Call, call::Reply, error::Result};
+use crate::{
+    Call,
+    call::Reply,
+    drop_in,
+    error::Result,
+    shared::{adoption, keys},
+};
 
 /// The names in `alias/aws/NAME` of the AWS managed keys that the services use.
 pub const MANAGED_KEYS: [&str; 8] = [
@@ -67,6 +73,7 @@ pub fn service_name(text: &str) -> Result<String, String> {
 /// Returns whether every request to `service` must be read into memory.
 pub(crate) fn reads_bodies(service: &str) -> bool {
     service != "s3" && SIGNING_NAMES.contains(&service)
+        || ["cloudformation", "sns", "tagging"].contains(&service)
 }
 
 /// Identifies the operation of a request to a REST API.
@@ -81,6 +88,7 @@ pub(crate) async fn route(call: &mut Call) -> Result<()> {
 
 pub(crate) async fn handle(call: &Call) -> Reply {
     let reply = match call.service() {
+        _ if drop_in::is_reset(call) => drop_in::reset(call).boxed(),
         "dynamodb" => dynamodb::handle(call).boxed(),
         "ec2" => ebs::handle(call).boxed(),
         "lambda" => lambda::handle(call).boxed(),
@@ -92,8 +100,20 @@ pub(crate) async fn handle(call: &Call) -> Reply {
         "ssm" => ssm::handle(call).boxed(),
         _ => {
             call.count_unchecked();
-            call.forward().boxed()
+            forward_unmodeled(call).boxed()
         }
     };
     s3::withhold_unchecked_object(reply.await?)
+}
+
+/// The keys of these services are not checked, but some of them affect modeled ones.
+async fn forward_unmodeled(call: &Call) -> Reply {
+    match (call.service(), call.operation()) {
+        ("cloudformation" | "cloudcontrolapi", _) => {
+            drop_in::with_own_address(call, adoption::around(call, call.exchange()).await?)
+        }
+        ("sns", "Publish" | "PublishBatch") => sqs::delivery::publish(call).await,
+        ("tagging", _) => keys::tagging(call).await,
+        _ => call.forward().await,
+    }
 }

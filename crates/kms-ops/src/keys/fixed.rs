@@ -10,6 +10,8 @@ use zeroize::Zeroizing;
 use crate::{Error, Tag, decision::DecisionContext};
 
 const ID: &str = "_custom_id_";
+/// Like [`ID`], but the key does not keep the tag. It is for keys that an emulator has too.
+const SHARED_ID: &str = "_emulator_id_";
 const MATERIAL: &str = "_custom_key_material_";
 
 /// What a new key is to have; nothing unless a test asks for it.
@@ -17,7 +19,7 @@ const MATERIAL: &str = "_custom_key_material_";
 pub(crate) struct Fixed {
     pub(crate) id: Option<KeyId>,
     pub(crate) material: Option<KeyMaterial>,
-    /// The tags that the key keeps: all but that of the material.
+    /// The tags that the key keeps.
     pub(crate) tags: Vec<Tag>,
 }
 
@@ -37,9 +39,12 @@ pub(crate) fn of(
         let tag = tags.iter().find(|tag| tag.tag_key == name);
         tag.map(|tag| tag.tag_value.as_str())
     };
-    let kept = tags.iter().filter(|tag| tag.tag_key != MATERIAL);
+    let kept = tags
+        .iter()
+        .filter(|tag| ![MATERIAL, SHARED_ID].contains(&&*tag.tag_key));
     Ok(Fixed {
         id: value(ID)
+            .or(value(SHARED_ID))
             .map(|text| id(context, text, is_multi_region))
             .transpose()?,
         material: value(MATERIAL)

@@ -10,10 +10,11 @@ use crate::{
     Call,
     cache::MINUTE_MS,
     call::{Reply, reply},
-    context::Context,
+    context::{Context, arn_account, arn_region},
     error::{Error, KeyProblem, KmsError, Result, ResultExt},
     json::JsonExt,
     key_access::{self, Availability, GrantedResource, KeyAccess},
+    settings::{Settings, adopted},
 };
 
 const MANAGED_KEY: &str = "alias/aws/dynamodb";
@@ -48,6 +49,25 @@ const DATA_OPERATIONS: [&str; 13] = [
 ];
 
 pub(super) async fn handle(call: &Call) -> Reply {
+    if matches!(
+        call.operation(),
+        "CreateBackup" | "RestoreTableToPointInTime"
+    ) {
+        let input = call.input()?;
+        let name = ["TableName", "SourceTableName", "SourceTableArn"]
+            .map(|it| input.text(it))
+            .into_iter()
+            .max();
+        if !refresh(
+            &call.context,
+            &call.context.arn("table/", name.unwrap_or_default()),
+        )
+        .await
+        .map_kms(translate)?
+        {
+            call.unchecked_read()?;
+        }
+    }
     let reply = match call.operation() {
         "CreateTable" | "UpdateTable" | "DescribeTable" | "DeleteTable" => manage_table(call).await,
         "CreateBackup" => backups::create(call).await,
@@ -93,6 +113,10 @@ async fn manage_table(call: &Call) -> Reply {
     let arn = context.arn("table/", input.text("TableName"));
     let specification = input.member("SSESpecification").clone();
     let changes_key = call.operation == "UpdateTable" && !specification.is_null();
+    if matches!(call.operation(), "DescribeTable" | "UpdateTable") {
+        // Neither needs the key.
+        drop(refresh(context, &arn).await.split_kms()?);
+    }
     if changes_key && let Some(table) = context.store().get::<GrantedResource>(&arn)? {
         context.kms_as_grantee().decrypt(&table.data_key).await?;
     }
@@ -107,9 +131,62 @@ async fn manage_table(call: &Call) -> Reply {
         .await?;
     if changes_key || matches!(call.operation(), "CreateTable" | "DeleteTable") {
         key_access::replace(context, &arn, table).await?;
+        if let Some(settings) = settings(context, &arn).await? {
+            settings
+                .accept(context, own_key(context, &arn)?.as_deref())
+                .await?;
+        }
     }
     show_description(call, &arn, response.body_mut()).await?;
     reply(response)
+}
+
+/// Updates the record of a table. Returns `false` if the table's key cannot be checked.
+async fn refresh(context: &Context, arn: &str) -> Result<bool> {
+    let context = &context
+        .in_account(arn_account(arn).unwrap_or(context.account))
+        .as_root();
+    let Some(settings) = settings(context, arn).await? else {
+        return key_access::replace(context, arn, None).await.map(|()| true);
+    };
+    if settings.replaces(context, own_key(context, arn)?.as_deref())? {
+        let Some(table) = adopted(create_table_key(context, arn, settings.key.as_deref()).await)?
+        else {
+            return Ok(false);
+        };
+        key_access::replace(context, arn, table).await?;
+    }
+    settings
+        .accept(context, own_key(context, arn)?.as_deref())
+        .await
+        .map(|()| true)
+}
+
+/// Returns `None` if the table does not exist.
+async fn settings(context: &Context, arn: &str) -> Result<Option<Settings>> {
+    let context = &context.in_region(arn_region(arn)).await?;
+    let name = arn.rsplit('/').next().unwrap_or_default();
+    let Some(output) = context
+        .fetch_json("DescribeTable", json!({ "TableName": name }))
+        .await
+        .optional()?
+    else {
+        return Settings::forget(context, name).await.map(|()| None);
+    };
+    let table = output.member("Table");
+    let encryption = table.member("SSEDescription");
+    let key = encryption
+        .non_empty("KMSMasterKeyArn")
+        .filter(|_| encryption.text("Status") == "ENABLED");
+    let creation = json!([table.member("CreationDateTime"), table.member("TableId")]);
+    Settings::new(context, name, creation, key).map(Some)
+}
+
+fn own_key(context: &Context, arn: &str) -> Result<Option<String>> {
+    Ok(context
+        .store()
+        .get::<GrantedResource>(arn)?
+        .map(|it| it.data_key.ciphertext))
 }
 
 /// Corrects the description of the table in a response.
@@ -196,10 +273,14 @@ async fn access_items(call: &Call) -> Reply {
     let input = call.input()?;
     let names = table_names(&input);
     if names.is_empty() {
-        call.count_unchecked();
+        call.unchecked_read()?;
     }
     for name in names {
         let arn = context.arn("table/", name);
+        if !refresh(context, &arn).await? {
+            call.unchecked_read()?;
+            continue;
+        }
         let Some(table) = context.store().get::<GrantedResource>(&arn)? else {
             continue;
         };

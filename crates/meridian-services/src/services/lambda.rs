@@ -18,6 +18,7 @@ use crate::{
     json::JsonExt,
     kms::{DataKey, Grant},
     protocol::new_uuid,
+    settings::{Settings, adopted},
 };
 
 const LATEST: &str = "$LATEST";
@@ -69,6 +70,19 @@ pub(super) async fn handle(call: &Call) -> Reply {
     let named = percent::decode_lossy(call.head.uri.path().split('/').nth(3).unwrap_or_default());
     let (name, qualifier) = split_name(&named);
     let qualifier = qualifier.or(call.form.non_empty("Qualifier"));
+    if call.operation.starts_with("Invoke") {
+        // Neither emulator gives a function the credentials of its role.
+        context
+            .front
+            .count_unchecked("lambda:Invoke, whose own calls do not use its role");
+        if !refresh(context, name).await.map_kms(invocation_error)? {
+            call.unchecked_read()?;
+        }
+    } else if call.operation.starts_with("GetFunction")
+        && !refresh(context, name).await.split_kms()?.unwrap_or(false)
+    {
+        call.unchecked_read()?;
+    }
     let mut response = match call.operation() {
         "Invoke" | "InvokeWithResponseStream" => {
             return invoke(call, name, qualifier.unwrap_or(LATEST)).await;
@@ -104,8 +118,13 @@ async fn configure(call: &Call, name: &str) -> Result<http::Response<Value>> {
     } else {
         name
     };
+    if !context.front.is_drop_in() {
+        mirror_role(context, input.text("Role")).await?;
+    }
+    if !is_new {
+        drop(refresh(context, name).await.split_kms()?);
+    }
     let previous = load(context, name, LATEST)?.filter(|_| !is_new);
-    mirror_role(context, input.text("Role")).await?;
     let mut version = None;
     if is_new
         || input
@@ -145,11 +164,65 @@ async fn configure(call: &Call, name: &str) -> Result<http::Response<Value>> {
     let response = context
         .retire_on_error(version.as_ref().and_then(|it| it.grant.as_ref()), response)
         .await?;
-    if version.is_some() {
+    let sets_key = version.is_some();
+    if sets_key {
         replace(context, name, &record_name(context, name, LATEST), version).await?;
     }
     start_revision(context, name, response.body()).await?;
+    if sets_key && let Some(settings) = settings(context, name).await? {
+        settings
+            .accept(context, own_key(context, name)?.as_deref())
+            .await?;
+    }
     Ok(response)
+}
+
+/// Updates the record of a function. Returns `false` if the function's key cannot be checked.
+async fn refresh(context: &Context, name: &str) -> Result<bool> {
+    let Some(settings) = settings(context, name).await? else {
+        return Ok(true);
+    };
+    let own = own_key(context, name)?;
+    if load(context, name, LATEST)?.is_none() || settings.replaces(context, own.as_deref())? {
+        let Some(version) =
+            adopted(encrypt(&context.as_root(), name, settings.key.as_deref()).await)?
+        else {
+            return Ok(false);
+        };
+        replace(
+            context,
+            name,
+            &record_name(context, name, LATEST),
+            Some(version),
+        )
+        .await?;
+    }
+    settings
+        .accept(context, own_key(context, name)?.as_deref())
+        .await
+        .map(|()| true)
+}
+
+async fn settings(context: &Context, name: &str) -> Result<Option<Settings>> {
+    let uri = format!("{LAMBDA_PATH}/{}/configuration", percent::encode(name));
+    let Some(response) = context
+        .fetch(Request::get(uri), String::new())
+        .await
+        .optional()?
+    else {
+        return Ok(None);
+    };
+    Settings::new(
+        context,
+        name,
+        Value::Null,
+        parse_json(response.body())?.non_empty("KMSKeyArn"),
+    )
+    .map(Some)
+}
+
+fn own_key(context: &Context, name: &str) -> Result<Option<String>> {
+    Ok(load(context, name, LATEST)?.and_then(|it| Some(it.grant?.key_arn)))
 }
 
 /// Creates the execution role in the emulator's IAM too, because moto looks for it there.
@@ -281,7 +354,7 @@ async fn invoke(call: &Call, name: &str, qualifier: &str) -> Reply {
                 .map_kms(invocation_error)?;
         }
         Some(_) => {}
-        None => call.count_unchecked(),
+        None => call.unchecked_read()?,
     }
     call.forward().await
 }
@@ -296,7 +369,7 @@ async fn show(call: &Call, configuration: &mut Value) -> Result<()> {
     )?
     else {
         if has_variables(configuration) {
-            call.count_unchecked();
+            call.unchecked_read()?;
         }
         return Ok(());
     };

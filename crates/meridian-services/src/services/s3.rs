@@ -18,8 +18,10 @@ use crate::{
     full,
     headers::HeadersExt,
     kms::needs_signature,
+    settings::{UNKNOWN_KEY, declared_key},
     xml::Element,
 };
+pub(crate) use bucket::declare_key;
 use bucket::{Bucket, SseKms};
 use object::{BUCKET_KEY, Encryption, Location, RECORD, SSE, SSE_CONTEXT, SSE_KEY, is_metadata};
 pub(super) use routing::route;
@@ -57,6 +59,14 @@ fn translate(error: &KmsError) -> Error {
 }
 
 async fn dispatch(call: &Call, location: &Location) -> Reply {
+    if matches!(
+        call.operation(),
+        "PutObject" | "CopyObject" | "CreateMultipartUpload" | "PostObject"
+    ) {
+        bucket::refresh_encryption(&call.context, &location.bucket).await?;
+    } else if call.operation == "PutBucketConfiguration" && call.form.has("notification") {
+        super::sqs::delivery::check_notifications(call, &location.bucket).await?;
+    }
     let bucket = Bucket::stored(&call.context, &location.bucket)?;
     let mut response = match (call.operation(), &bucket) {
         ("CreateBucket", _) => bucket::create(call, &location.bucket).await,
@@ -149,9 +159,12 @@ async fn read_derived(call: &Call, location: &Location) -> Reply {
 
 fn stored_encryption(call: &Call, headers: &HeaderMap) -> Result<Option<Encryption>> {
     let encryption = Encryption::read(headers)?;
-    if encryption.is_none() && headers.text(SSE).is_some_and(SseKms::is_algorithm) {
-        // The object was written past the front, and has no data key.
-        call.count_unchecked();
+    let declared = declared_key(&call.context, &Location::of(call).bucket)?;
+    let has_key = headers.text(SSE).is_some_and(SseKms::is_algorithm)
+        || declared.is_some_and(|it| it == UNKNOWN_KEY);
+    // Such an object was written past the front, and has no data key.
+    if encryption.is_none() && has_key {
+        call.unchecked_read()?;
     }
     Ok(encryption)
 }

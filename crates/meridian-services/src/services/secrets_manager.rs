@@ -1,5 +1,7 @@
 //! Secrets Manager: a data key for each version of a secret, in each of its Regions.
 
+mod other_account;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -7,11 +9,12 @@ use std::collections::BTreeMap;
 use crate::{
     Call,
     call::{Reply, reply},
-    context::{Context, arn_region, replica_arn},
+    context::{Context, arn_account, arn_region, replica_arn},
     error::{Error, KeyProblem, KmsError, Result, ResultExt},
     json::JsonExt,
     kms::DataKey,
     protocol::new_uuid,
+    settings::adopted,
 };
 
 const DEFAULT_KEY: &str = "alias/aws/secretsmanager";
@@ -46,6 +49,12 @@ pub(super) async fn handle(call: &Call) -> Reply {
     let context = &call.context;
     let input = call.input()?;
     let mut response = match call.operation() {
+        "GetSecretValue" | "DescribeSecret"
+            if let Some(owner) =
+                arn_account(input.text("SecretId")).filter(|it| *it != context.account) =>
+        {
+            return other_account::read(call, &context.in_account(owner), input).await;
+        }
         "CreateSecret" => return create(call, input).await,
         "PutSecretValue" | "UpdateSecret" => return update(call, input).await,
         "ReplicateSecretToRegions" => {
@@ -76,13 +85,39 @@ pub(super) async fn handle(call: &Call) -> Reply {
 
 /// Decrypts the data key of `value`, a result of GetSecretValue.
 pub(super) async fn check_read(context: &Context, value: &Value) -> Result<()> {
-    let decrypted = decrypt_version(context, value.text("ARN"), value.text("VersionId")).await;
-    if decrypted.map_kms(decryption_error)?.is_none() {
-        context
+    let [arn, version] = ["ARN", "VersionId"].map(|name| value.text(name));
+    let checked = async {
+        Ok(adopt(context, arn, version).await?
+            && decrypt_version(context, arn, version).await?.is_some())
+    };
+    match checked.await.map_kms(decryption_error)? {
+        true => Ok(()),
+        false => context
             .front
-            .count_unchecked("secretsmanager:GetSecretValue");
+            .unchecked_read("secretsmanager:GetSecretValue"),
     }
-    Ok(())
+}
+
+/// Gives a data key to a version that was written past the front. Returns `false` if that fails.
+async fn adopt(context: &Context, arn: &str, version: &str) -> Result<bool> {
+    if !version_keys(context, arn, version)?.is_empty() || load(context, arn)?.replica_key.is_some()
+    {
+        return Ok(true);
+    }
+    let owner = context
+        .in_account(arn_account(arn).unwrap_or(context.account))
+        .as_root();
+    let Some(description) = describe(&owner, arn).await.optional()? else {
+        return Ok(false);
+    };
+    let generated = owner
+        .kms()
+        .generate(key_of(&description), encryption_context(arn, version))
+        .await;
+    match adopted(generated)? {
+        Some(data_key) => save_version(context, data_key).await.map(|()| true),
+        None => Ok(false),
+    }
 }
 
 async fn check_batch(context: &Context, output: &mut Value) -> Result<()> {

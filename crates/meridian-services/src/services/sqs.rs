@@ -1,13 +1,15 @@
 //! SQS, in its JSON and Query protocols. Each message keeps the data key that it was sent under.
 
-use serde::{Deserialize, Serialize};
+pub(super) mod delivery;
+
 use serde_json::{Value, json};
 
 use crate::{
     Call,
     cache::MINUTE_MS,
     call::Reply,
-    context::{Context, parse_json},
+    context::{Context, arn_account, parse_json},
+    drop_in::with_own_address,
     error::{Error, KeyProblem, KmsError, Result, ResultExt},
     full,
     json::JsonExt,
@@ -19,19 +21,18 @@ use crate::{
 const MESSAGES: &str = "sqs-message/";
 const DEFAULT_REUSE_S: u64 = 300;
 const MAX_VISIBILITY_MS: u64 = 12 * 60 * MINUTE_MS;
-const KEYLESS: [&str; 7] = [
+const KEYLESS: [&str; 6] = [
     "AddPermission",
     "ChangeMessageVisibility",
     "ChangeMessageVisibilityBatch",
     "GetQueueAttributes",
-    "GetQueueUrl",
     "PurgeQueue",
     "RemovePermission",
 ];
 
-/// A copy of the emulator's attributes, which is dropped when they may have changed.
-#[derive(Serialize, Deserialize)]
+/// The emulator's attributes of a queue.
 struct Queue {
+    modified_s: f64,
     key: Option<String>,
     reuse_ms: u64,
 }
@@ -47,17 +48,21 @@ pub(super) async fn handle(call: &Call) -> Reply {
         "SendMessage" | "SendMessageBatch" => send(call, &url, &arn).await,
         "ReceiveMessage" => receive(call, &url, &arn).await,
         "DeleteMessage" | "DeleteMessageBatch" => delete(call).await,
-        "CreateQueue" | "SetQueueAttributes" | "DeleteQueue" => {
+        "CreateQueue" | "SetQueueAttributes" | "DeleteQueue" | "GetQueueUrl" | "ListQueues" => {
+            let has_own_key = attribute(call, "SqsManagedSseEnabled")?.eq_ignore_ascii_case("true");
+            if has_own_key && !attribute(call, "KmsMasterKeyId")?.is_empty() {
+                return Err(Error::client(
+                    "InvalidAttributeName",
+                    "You can use one type of server-side encryption (SSE) at one time. You can \
+                     either enable KMS SSE or SQS SSE.",
+                ));
+            }
             let response = call.exchange().await?;
             // Enabling SSE-SQS replaces the KMS key, but emulators keep both attributes.
-            if call.operation == "SetQueueAttributes"
-                && attribute(call, "SqsManagedSseEnabled")? == "true"
-                && attribute(call, "KmsMasterKeyId")?.is_empty()
-            {
+            if call.operation == "SetQueueAttributes" && has_own_key {
                 remove_key(context, &url).await?;
             }
-            context.store().remove(&arn).await?;
-            Ok(response.map(full))
+            with_own_address(call, response)
         }
         _ => call.forward_other(&KEYLESS).await,
     };
@@ -80,6 +85,7 @@ async fn send(call: &Call, url: &str, arn: &str) -> Reply {
     let Some(Queue {
         key: Some(key),
         reuse_ms,
+        ..
     }) = load(context, url, arn).await?
     else {
         return call.forward().await;
@@ -105,26 +111,24 @@ async fn receive(call: &Call, url: &str, arn: &str) -> Reply {
     let Some(queue) = load(context, url, arn).await? else {
         return call.forward().await;
     };
-    let response = call.exchange().await?;
-    // A long poll can return a message before its sender has stored the data key.
-    drop(context.front.sending_messages.write().await);
+    let response = delivery::receive(call, url, arn, &queue).await?;
     let handles = results(call, response.body(), "ReceiptHandle")?;
     for (id, handle) in results(call, response.body(), "MessageId")?
         .iter()
         .zip(&handles)
     {
         let name = format!("{MESSAGES}{id}");
-        let Some(data_key) = context.store().get::<DataKey>(&name)? else {
-            if queue.key.is_some() {
-                call.count_unchecked();
+        let checked = match context.store().get::<DataKey>(&name)? {
+            Some(data_key) => {
+                context
+                    .kms()
+                    .decrypt_cached(&data_key, queue.reuse_ms)
+                    .await
             }
-            continue;
+            None if queue.key.is_some() => call.unchecked_read(),
+            None => continue,
         };
-        if let Err(error) = context
-            .kms()
-            .decrypt_cached(&data_key, queue.reuse_ms)
-            .await
-        {
+        if let Err(error) = checked {
             // A refused request must not hide messages from other consumers.
             for handle in &handles {
                 let input =
@@ -201,9 +205,7 @@ fn attribute(call: &Call, name: &str) -> Result<String> {
 
 /// Returns `None` if the queue does not exist.
 async fn load(context: &Context, url: &str, arn: &str) -> Result<Option<Queue>> {
-    if let Some(queue) = context.store().get(arn)? {
-        return Ok(Some(queue));
-    }
+    let context = context.in_account(arn_account(arn).unwrap_or(context.account));
     let output = context
         .fetch_json(
             "GetQueueAttributes",
@@ -219,10 +221,13 @@ async fn load(context: &Context, url: &str, arn: &str) -> Result<Option<Queue>> 
         .parse()
         .unwrap_or(DEFAULT_REUSE_S);
     let queue = Queue {
+        modified_s: attributes
+            .text("LastModifiedTimestamp")
+            .parse()
+            .unwrap_or_default(),
         key: attributes.non_empty("KmsMasterKeyId").map(str::to_owned),
         reuse_ms: reuse_s.saturating_mul(1000),
     };
-    context.store().put(arn, &queue).await?;
     Ok(Some(queue))
 }
 

@@ -157,8 +157,7 @@ async fn decrypt(call: &Call, parameter: &mut Value) -> Result<()> {
     }
     let stored = stored_bytes(parameter);
     if !is_ciphertext(&stored) {
-        call.count_unchecked();
-        return Ok(());
+        return call.unchecked_read();
     }
     let message = Message::parse(&stored);
     let blob = message

@@ -11,8 +11,11 @@ use crate::{
     error::{Error, Result, ResultExt},
     full,
     headers::HeadersExt,
+    settings::UNKNOWN_KEY,
     xml::Element,
 };
+
+const REGION_TTL_MS: u64 = 5_000;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Bucket {
@@ -52,14 +55,23 @@ impl Bucket {
         context.store().get(&record_name(name))
     }
 
-    /// Like [`Self::stored`], but looks for an unknown bucket in the emulator.
+    /// Like [`Self::stored`], but looks for an unknown or moved bucket in the emulator.
     pub(super) async fn load(context: &Context, name: &str) -> Result<Option<Self>> {
-        if let Some(bucket) = Self::stored(context, name)? {
-            return Ok(Some(bucket));
+        let stored = Self::stored(context, name)?;
+        let is_fresh = format!("bucket {name}");
+        if stored.is_some() && context.front.cache.get(&is_fresh, context.now) == Some(true) {
+            return Ok(stored);
         }
         let Some(region) = find_region(context, name).await? else {
-            return Ok(None);
+            return Ok(stored);
         };
+        context
+            .front
+            .cache
+            .insert(is_fresh, &true, context.now.plus_millis(REGION_TTL_MS));
+        if stored.as_ref().is_some_and(|it| it.region == region) {
+            return Ok(stored);
+        }
         let located = Context {
             region: region.clone(),
             ..context.clone()
@@ -114,16 +126,45 @@ pub(super) async fn configure(call: &Call, name: &str) -> Reply {
                 .update(&record, |it: &mut Bucket| it.replication = None)
                 .await?
         }
-        _ => {
-            let settings = fetch_encryption(context, name).await?;
-            store
-                .update(&record, |it: &mut Bucket| {
-                    (it.default_encryption, it.has_bucket_key) = settings
-                })
-                .await?;
-        }
+        _ => refresh_encryption(context, name).await?,
     }
     Ok(response.map(full))
+}
+
+pub(super) async fn refresh_encryption(context: &Context, name: &str) -> Result<()> {
+    let Some(bucket) = Bucket::stored(context, name)? else {
+        return Ok(());
+    };
+    let settings = fetch_encryption(&context.in_account(bucket.owner), name).await?;
+    let update = |it: &mut Bucket| (it.default_encryption, it.has_bucket_key) = settings;
+    context.store().update(&record_name(name), update).await
+}
+
+/// Applies a template's change of a bucket's key, unless the emulator has done so.
+pub(crate) async fn declare_key(
+    context: &Context,
+    name: &str,
+    old: Option<&String>,
+    new: &str,
+) -> Result<()> {
+    let current = fetch_encryption(context, name).await?.0.map(|it| it.key);
+    if new == UNKNOWN_KEY || current.is_some() && current.as_ref() != old {
+        return Ok(());
+    }
+    let uri = uri(name, "?encryption");
+    let default = Element::new(
+        "ApplyServerSideEncryptionByDefault",
+        &[("SSEAlgorithm", "aws:kms"), ("KMSMasterKeyID", new)],
+    );
+    let root = "ServerSideEncryptionConfiguration";
+    let (request, body) = match new {
+        "" => (Request::delete(uri), String::new()),
+        _ => (
+            Request::put(uri),
+            format!("<{root}><Rule>{default}</Rule></{root}>"),
+        ),
+    };
+    context.fetch(request, body).await.optional().map(drop)
 }
 
 /// Returns `None` if the bucket does not exist or is not accessible.

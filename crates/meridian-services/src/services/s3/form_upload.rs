@@ -22,6 +22,7 @@ use crate::{
     form::Form,
     headers::HeadersExt,
     json::JsonExt,
+    protocol::Credential,
 };
 
 /// The limit of everything that precedes the file's content, as on AWS.
@@ -48,7 +49,7 @@ pub(super) async fn post(call: &Call, bucket: &Bucket, location: &Location) -> R
     // If the upload is refused, the call drains the rest so that the client sees the response.
     call.restore_body(StreamBody::new(rest.map_ok(Frame::data)).boxed_unsync());
     let mut form = UploadForm::parse(&call.head.headers, &start).ok_or_else(malformed)?;
-    let context = form.authenticate(&call.context).await?;
+    let context = form.authenticate(call).await?;
     let location = Location {
         key: form
             .fields
@@ -124,9 +125,27 @@ impl UploadForm {
     }
 
     /// Returns `context` with the signer as its caller, if the form has Signature Version 4.
-    async fn authenticate(&self, context: &Context) -> Result<Context> {
+    async fn authenticate(&self, call: &Call) -> Result<Context> {
+        let context = &call.context;
         if self.fields.non_empty("x-amz-credential").is_none() {
             return Ok(context.clone());
+        }
+        let token = self
+            .fields
+            .non_empty("x-amz-security-token")
+            .map(str::to_owned);
+        if let Some(credential) = Credential::parse(self.fields.text("x-amz-credential"), token)
+            && let Some(Context {
+                account, caller, ..
+            }) = context
+                .front
+                .placeholder(&credential, None, call.peer)
+                .await?
+        {
+            return Ok(Context {
+                caller,
+                ..context.in_account(account)
+            });
         }
         let claim = SignatureClaim::of_upload_form(|name| self.fields.non_empty(name));
         let claim = claim.ok_or_else(|| {

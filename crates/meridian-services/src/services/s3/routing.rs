@@ -62,7 +62,9 @@ pub(crate) async fn route(call: &mut Call) -> Result<()> {
     call.operation = operation(call, &location)
         .unwrap_or(call.head.method.as_str())
         .to_owned();
-    if matches!(call.operation(), "PutBucketReplication" | "DeleteObjects") {
+    if matches!(call.operation(), "PutBucketReplication" | "DeleteObjects")
+        || call.form.has("notification")
+    {
         call.buffer().await?;
     }
     Ok(())

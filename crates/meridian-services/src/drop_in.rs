@@ -1,0 +1,369 @@
+//! `--drop-in`: placeholder credentials, and a reset of both the cluster and the emulator.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{HeaderMap, Method, Request, request::Parts};
+use kms_os::system::now;
+use kms_sigv4::{PathForm, SigningContext, sign_request};
+use kms_sigv4_verify::delegated::{Rejection, SignatureClaim};
+use kms_types::{AccountId, Region};
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    Call, EmulatorUrl, Front,
+    call::{Reply, remove_query_signature, reply},
+    context::{Caller, Context, own_request},
+    emulator::{Emulator, read_success},
+    error::{Error, Result, ResultExt},
+    full,
+    headers::HeadersExt,
+    protocol::{Credential, FORM_TYPE, new_uuid},
+    shared::adoption::Adoption,
+    xml::Element,
+};
+
+/// The prefix of the records of access keys that IAM or STS has issued. A reset keeps them.
+pub(crate) const ISSUED: &str = "issued/";
+const RESET_PATHS: [&str; 2] = ["/_ministack/reset", "/moto-api/reset"];
+const ADMINISTRATOR: &str = "meridian";
+/// Followed by the account, this is the administrator's unique id, which nodes take as its key.
+const ADMINISTRATOR_ID: &str = "AIDAADMIN";
+const REPLICATION_WAIT: Duration = Duration::from_secs(2);
+
+/// The other end of a client's socket.
+#[derive(Clone, Copy)]
+pub struct Peer {
+    /// It is on this machine, and may send anonymous requests.
+    pub is_near: bool,
+    /// It has a loopback address, and may use placeholders and reset the cluster.
+    pub is_loopback: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct DropIn {
+    /// The cluster equals its snapshot. Most tests use no key, and their resets need no restart.
+    is_unchanged: AtomicBool,
+    administrators: Mutex<BTreeSet<AccountId>>,
+    /// The Regions that have received the latest IAM change.
+    pub(crate) current_regions: Mutex<BTreeSet<Region>>,
+}
+
+/// Asks an emulator for the account of unknown access keys.
+pub fn default_account(url: &EmulatorUrl) -> BoxFuture<'_, Result<AccountId>> {
+    Box::pin(async move {
+        let request = Request::post("/")
+            .header("content-type", FORM_TYPE)
+            .header("host", "localhost");
+        let request = request.body(Bytes::from("Action=GetCallerIdentity&Version=2011-06-15"));
+        let mut request = request.map_err(Error::internal)?;
+        sign_again(&mut request, ("test", "test"), "us-east-1", "sts")?;
+        let response =
+            read_success(Emulator::new(url.clone()).send(request.map(full)).await?).await?;
+        Element::parse(response.body())?
+            .find_text("Account")
+            .parse()
+            .map_err(Error::internal)
+    })
+}
+
+/// Replaces the signature of a request.
+pub fn sign_again(
+    request: &mut Request<Bytes>,
+    (id, secret): (&str, &str),
+    region: &str,
+    service: &str,
+) -> Result<()> {
+    let context = SigningContext {
+        region: region.to_owned(),
+        service: service.to_owned(),
+        time: now(),
+        path_form: PathForm::Normalized,
+    };
+    let mut headers = std::mem::take(request.headers_mut());
+    if let Some(host) = request.uri().authority() {
+        headers.set("host", host.as_str())?;
+    }
+    remove_query_signature(request.uri_mut())?;
+    headers.extract(|name| matches!(name, "x-amz-security-token" | "x-amz-content-sha256"));
+    // Other headers may change on the way to a node.
+    let signed: HeaderMap = headers
+        .extract(|name| matches!(name, "host" | "content-type") || name.starts_with("x-amz-"));
+    *request.headers_mut() = signed;
+    let result = sign_request(request, id, secret, &context);
+    headers.extend(std::mem::take(request.headers_mut()));
+    *request.headers_mut() = headers;
+    result.map_err(Error::internal)
+}
+
+impl Front {
+    /// Returns `true` under `--drop-in`.
+    pub fn is_drop_in(&self) -> bool {
+        self.settings.drop_in.is_some()
+    }
+
+    /// Makes the next reset restore the cluster.
+    pub fn note_change(&self) {
+        self.drop_in.is_unchanged.store(false, SeqCst);
+    }
+
+    /// Creates the administrator in all `regions`, so that it outlasts the loss of any of them.
+    pub fn prepare(self: Arc<Self>, regions: Vec<Region>) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            for (region, account) in regions
+                .iter()
+                .zip(self.settings.drop_in.into_iter().cycle())
+            {
+                Context::new(&self, "iam", region, account)
+                    .as_administrator()
+                    .await_identities()
+                    .await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Empties the emulator, after the cluster has returned to its snapshot.
+    pub fn reset_emulator(self: Arc<Self>) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            // One emulator takes the other's path for that of a bucket.
+            let probe = own_request(Request::get("/_ministack/health"), full(""))?;
+            let [ministack, moto] = RESET_PATHS;
+            let is_ministack = self.emulator.send(probe).await?.status().is_success();
+            let request = own_request(
+                Request::post(if is_ministack { ministack } else { moto }),
+                full(""),
+            )?;
+            read_success(self.emulator.send(request).await?).await?;
+            self.forget_resources().await
+        })
+    }
+
+    async fn forget_resources(&self) -> Result<()> {
+        *self.adoption.lock().await = Adoption::of_empty_emulator();
+        for (name, _) in self.store.list::<Value>("")? {
+            if !name.starts_with(ISSUED) {
+                self.store.remove(&name).await?;
+            }
+        }
+        self.cache.clear();
+        self.drop_in.administrators.lock().await.clear();
+        self.drop_in.is_unchanged.store(true, SeqCst);
+        Ok(())
+    }
+
+    /// Returns the caller of a request whose credential is a placeholder.
+    pub(crate) async fn placeholder_of(
+        self: &Arc<Self>,
+        head: &Parts,
+        peer: Peer,
+    ) -> Result<Option<Context>> {
+        let account = head
+            .headers
+            .text("x-moto-account-id")
+            .and_then(|it| it.parse().ok());
+        match Credential::of(head) {
+            Some(credential) => self.placeholder(&credential, account, peer).await,
+            None => Ok(None),
+        }
+    }
+
+    pub(crate) async fn placeholder(
+        self: &Arc<Self>,
+        credential: &Credential,
+        account: Option<AccountId>,
+        peer: Peer,
+    ) -> Result<Option<Context>> {
+        let Credential { id, service, .. } = credential;
+        let Some(default) = self.settings.drop_in.filter(|_| peer.is_loopback) else {
+            return Ok(None);
+        };
+        let region = credential
+            .region
+            .parse()
+            .unwrap_or(self.settings.default_region.clone());
+        if id == "second"
+            || id.ends_with(".amazonaws.com")
+            || self.is_issued(credential, &region).await?
+        {
+            return Ok(None);
+        }
+        let context = Context::new(self, service, &region, account.unwrap_or(default));
+        Ok(Some(match id.parse() {
+            Ok(account) => context.in_account(account).as_root(),
+            Err(_) => context.as_administrator(),
+        }))
+    }
+
+    async fn is_issued(
+        &self,
+        Credential { id, token, .. }: &Credential,
+        region: &Region,
+    ) -> Result<bool> {
+        let record = format!("{ISSUED}{id}");
+        let is_recorded = self.store.get(&record)? == Some(true);
+        if is_recorded || id.len() != 20 || !["AKIA", "ASIA"].iter().any(|it| id.starts_with(it)) {
+            return Ok(is_recorded);
+        }
+        // It may have been issued past the front. A node then complains of the signature instead.
+        let scope = format!("{id}//{}", self.present(region));
+        let date = now().to_iso_basic();
+        let claim = SignatureClaim::of_upload_form(|name| match name {
+            "x-amz-credential" => Some(&scope),
+            "x-amz-date" => Some(&date),
+            "x-amz-security-token" => token.as_deref(),
+            _ => None,
+        });
+        match self
+            .verify(&claim.ok_or(Error::Rejected(Rejection::UnknownCredential))?)
+            .await
+        {
+            Err(Error::Rejected(Rejection::UnknownCredential)) => Ok(false),
+            Ok(_) | Err(Error::Rejected(_)) => self.store.put(&record, &true).await.map(|()| true),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Context {
+    fn as_administrator(&self) -> Self {
+        let access_key_id = format!("{ADMINISTRATOR_ID}{}", self.account);
+        Self {
+            caller: Some(Caller {
+                access_key_id,
+                session_token: None,
+            }),
+            ..self.clone()
+        }
+    }
+
+    /// Returns when the Region knows the caller and all IAM changes, as an emulator does at once.
+    pub(crate) async fn await_identities(&self) -> Result<()> {
+        let waited = async {
+            self.create_administrator().await?;
+            self.await_replication().await
+        };
+        if !self.front.is_drop_in() {
+            return Ok(());
+        }
+        match waited.await {
+            // The Region may well serve without the identity home.
+            Err(Error::RegionDown { .. }) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn create_administrator(&self) -> Result<()> {
+        let id = self.caller.as_ref().map_or("", |it| &it.access_key_id);
+        let Some(Ok(account)) = id.strip_prefix(ADMINISTRATOR_ID).map(str::parse) else {
+            return Ok(());
+        };
+        let mut known = self.front.drop_in.administrators.lock().await;
+        if !known.contains(&account) {
+            let iam = self.in_account(account).for_service("iam");
+            let user = json!({ "UserName": ADMINISTRATOR, "UniqueId": id });
+            if iam
+                .call_as_root("CreateUser", &user)
+                .await
+                .split_kms()?
+                .is_ok()
+            {
+                let policy = "arn:aws:iam::aws:policy/AdministratorAccess";
+                iam.change_iam(
+                    "AttachUserPolicy",
+                    json!({ "UserName": ADMINISTRATOR, "PolicyArn": policy }),
+                )
+                .await?;
+            }
+            known.insert(account);
+        }
+        Ok(())
+    }
+
+    /// IAM changes arrive in order, so this makes one more and waits for that.
+    async fn await_replication(&self) -> Result<()> {
+        if *self.front.present(&self.region) == self.front.settings.default_region {
+            return Ok(());
+        }
+        let mut current = self.front.drop_in.current_regions.lock().await;
+        if !current.insert(self.region.clone()) {
+            return Ok(());
+        }
+        let iam = self.for_service("iam");
+        let sts = self.for_service("sts");
+        let id = format!("AIDA{}", new_uuid().replace('-', ""));
+        iam.call_as_root("CreateUser", &json!({ "UserName": id, "UniqueId": id }))
+            .await?;
+        let deadline = Instant::now() + REPLICATION_WAIT;
+        while Instant::now() < deadline
+            && matches!(
+                sts.call_as(&id, "GetCallerIdentity", &json!({})).await,
+                Err(Error::Kms(_))
+            )
+        {
+            sleep(Duration::from_millis(5)).await;
+        }
+        iam.call_as_root("DeleteUser", &json!({ "UserName": id }))
+            .await
+            .map(drop)
+    }
+}
+
+pub(crate) fn is_reset(call: &Call) -> bool {
+    call.head.method == Method::POST && RESET_PATHS.contains(&call.head.uri.path())
+}
+
+pub(crate) async fn reset(call: &Call) -> Reply {
+    let front = &call.context.front;
+    if !front.is_drop_in() {
+        front.cache.clear();
+        return call.forward().await;
+    }
+    // A reset destroys keys, and any web page can send a POST to a loopback port.
+    if !call.peer.is_loopback || call.head.headers.contains_key("origin") {
+        return Err(Error::api(
+            403,
+            "AccessDenied",
+            "Only programs on loopback may reset the cluster.",
+        ));
+    }
+    let response = call.exchange().await?;
+    if !front.drop_in.is_unchanged.load(SeqCst) {
+        front.cluster.reset().await.map_err(Error::internal)?;
+    }
+    front.forget_resources().await?;
+    Ok(response.map(full))
+}
+
+/// Points the URLs in a response to the front. MiniStack puts its own port in them.
+pub(crate) fn with_own_address(call: &Call, response: http::Response<Bytes>) -> Reply {
+    let front = &call.context.front;
+    let port = front
+        .settings
+        .url
+        .local_port()
+        .filter(|_| front.is_drop_in());
+    let own = call
+        .head
+        .headers
+        .text("host")
+        .and_then(|host| host.rsplit(':').next()?.parse::<u16>().ok());
+    let Some((port, own)) = port.zip(own) else {
+        return Ok(response.map(full));
+    };
+    reply(response.map(|body| {
+        String::from_utf8_lossy(&body)
+            .replace(&format!("localhost:{port}/"), &format!("localhost:{own}/"))
+    }))
+}

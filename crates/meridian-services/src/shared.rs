@@ -1,0 +1,265 @@
+//! One view of IAM and of keys, although the cluster and the emulator each have their own.
+//!
+//! Clients' changes go to both. Those that the emulator makes by itself are adopted afterwards.
+
+pub(crate) mod adoption;
+mod iam;
+mod inventory;
+pub(crate) mod keys;
+mod template;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{Request, Response, request::Parts};
+use kms_sigv4_verify::delegated::SignatureClaim;
+use serde_json::Value;
+use std::{io, sync::Arc};
+
+use crate::{
+    Front, Peer,
+    context::{Context, parse_json},
+    drop_in::{ISSUED, sign_again},
+    error::{Error, KmsError, Result},
+    form::Form,
+    front::{error_message, served},
+    headers::HeadersExt,
+    json::JsonExt,
+    payload,
+    protocol::{Credential, FORM_TYPE, Protocol},
+    xml::Element,
+};
+
+/// The prefix of the records that give the emulator's id of a key or an access key.
+const IDS: &str = "emulator-id/";
+
+/// Sends a client's request to the cluster. An error ends the client's connection.
+type Sender<'a> =
+    dyn Fn(Request<Bytes>) -> BoxFuture<'a, io::Result<Response<Bytes>>> + Send + Sync + 'a;
+
+/// A client's request to one of the cluster's own services.
+struct Relay<'a> {
+    front: Arc<Front>,
+    head: Parts,
+    body: Bytes,
+    /// The caller, if the credential is a placeholder.
+    placeholder: Option<Context>,
+    sender: Box<Sender<'a>>,
+}
+
+impl Front {
+    /// Serves a request for KMS, IAM, STS or CloudTrail, and keeps the emulator informed.
+    pub fn relay<'a>(
+        self: Arc<Self>,
+        request: Request<Bytes>,
+        peer: Peer,
+        sender: Box<Sender<'a>>,
+    ) -> BoxFuture<'a, io::Result<Response<Bytes>>> {
+        let (head, body) = request.into_parts();
+        let protocol = Protocol::of(&head);
+        let relayed = async move {
+            let placeholder = self.placeholder_of(&head, peer).await?;
+            let anyone = Context::new(
+                &self,
+                "",
+                &self.settings.default_region,
+                kms_types::AccountId::LOCAL,
+            );
+            adoption::catch_up(placeholder.as_ref().unwrap_or(&anyone)).await;
+            let service = Credential::of(&head).map(|it| it.service);
+            let relay = Relay {
+                front: self,
+                head,
+                body,
+                placeholder,
+                sender,
+            };
+            match service.as_deref() {
+                Some("iam" | "sts") => iam::relay(&relay).await,
+                Some("kms") => keys::relay(relay).await,
+                _ => relay.send().await,
+            }
+        };
+        Box::pin(async move {
+            let (head, body) = match relayed.await {
+                Ok(response) => return Ok(response),
+                Err(error @ Error::Disconnected) => return Err(io::Error::other(error)),
+                Err(error) => protocol.error_response(error).into_parts(),
+            };
+            Ok(Response::from_parts(
+                head,
+                payload::read(body).await.map_err(io::Error::other)?,
+            ))
+        })
+    }
+
+    /// Replaces the emulator's ids of keys and access keys with the cluster's, or the reverse.
+    fn translate(&self, text: &[u8], is_for_emulator: bool) -> Result<String> {
+        let mut text = String::from_utf8_lossy(text).into_owned();
+        for (name, theirs) in self.store.list::<String>(IDS)? {
+            let ours = name.trim_start_matches(IDS);
+            text = match is_for_emulator {
+                true => text.replace(ours, &theirs),
+                false => text.replace(&theirs, ours),
+            };
+        }
+        Ok(text)
+    }
+
+    /// Records an access key in a response, so that it is never taken for a placeholder.
+    async fn note_issued(&self, response: &[u8]) -> Result<()> {
+        match Element::parse(response) {
+            Ok(it) if !it.find_text("SecretAccessKey").is_empty() => {
+                self.store
+                    .put(&format!("{ISSUED}{}", it.find_text("AccessKeyId")), &true)
+                    .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Counts a change that has reached only one of the two sides.
+    fn note_unshared(&self, what: &str, error: &Error) {
+        tracing::warn!(what, %error, "the cluster and the emulator differ");
+        self.count_unchecked(&format!("{what} was not shared: {error}"));
+    }
+}
+
+impl Relay<'_> {
+    async fn send(&self) -> Result<Response<Bytes>> {
+        let mut request = Request::from_parts(self.head.clone(), self.body.clone());
+        if let Some(
+            context @ Context {
+                caller: Some(caller),
+                region,
+                service,
+                ..
+            },
+        ) = &self.placeholder
+        {
+            context.await_identities().await?;
+            request.headers_mut().remove("content-length");
+            sign_again(
+                &mut request,
+                (&caller.access_key_id, self.front.settings.secret),
+                region.as_str(),
+                service,
+            )?;
+        } else if let Some(Ok(region)) = Credential::of(&self.head).map(|it| it.region.parse()) {
+            Context::new(&self.front, "", &region, kms_types::AccountId::LOCAL)
+                .await_identities()
+                .await?;
+        }
+        let response = (self.sender)(request)
+            .await
+            .map_err(|_| Error::Disconnected)?;
+        if self.head.headers.text("x-amz-target").is_none() {
+            self.front.note_issued(response.body()).await?;
+        }
+        Ok(response)
+    }
+
+    /// Returns `None` if the signature is not valid. The node then gives the client the reason.
+    async fn context(&self) -> Option<Context> {
+        if self.placeholder.is_some() {
+            return self.placeholder.clone();
+        }
+        let claim = SignatureClaim::read(
+            &self.head,
+            &kms_sigv4::sha256_hex(&self.body),
+            kms_os::system::now(),
+        )
+        .ok()?;
+        let region = claim
+            .region
+            .parse()
+            .unwrap_or(self.front.settings.default_region.clone());
+        let (account, _) = self
+            .front
+            .verify_in(self.front.present(&region), &claim)
+            .await
+            .ok()?;
+        Some(Context::new(
+            &self.front,
+            &Credential::of(&self.head)?.service,
+            &region,
+            account,
+        ))
+    }
+}
+
+impl Context {
+    /// Calls KMS, IAM or STS in the cluster. Any refusal is an [`Error::Kms`].
+    pub(crate) async fn call_as(&self, signer: &str, action: &str, input: &Value) -> Result<Bytes> {
+        let request = Request::post("/");
+        let (request, body) = if self.service == "kms" {
+            let request = request.header("content-type", "application/x-amz-json-1.1");
+            (
+                request.header("x-amz-target", format!("TrentService.{action}")),
+                input.to_string(),
+            )
+        } else {
+            let version = if self.service == "sts" {
+                "2011-06-15"
+            } else {
+                "2010-05-08"
+            };
+            let mut form = Form::new(&[("Version", version)]);
+            for (name, _) in input.as_object().into_iter().flatten() {
+                form.set(name, input.text(name));
+            }
+            form.set("Action", action);
+            (request.header("content-type", FORM_TYPE), form.to_string())
+        };
+        let request = self
+            .front
+            .signed(&self.region, &self.service, signer, request, body)?;
+        let response = served(
+            &self.region,
+            self.front.cluster.send_own(&self.region, request),
+        )
+        .await?;
+        match refusal(&response) {
+            Some(error) => Err(Error::Kms(error)),
+            None => Ok(response.into_body()),
+        }
+    }
+
+    pub(crate) async fn call_as_root(&self, action: &str, input: &Value) -> Result<Bytes> {
+        self.call_as(&self.account.to_string(), action, input).await
+    }
+}
+
+fn refusal(response: &Response<Bytes>) -> Option<KmsError> {
+    if response.status().is_success() {
+        return None;
+    }
+    let (code, message) = match Element::parse(response.body()) {
+        Ok(xml) => (
+            xml.find_text("Code").to_owned(),
+            xml.find_text("Message").to_owned(),
+        ),
+        Err(_) => (
+            parse_json(response.body())
+                .unwrap_or_default()
+                .text("__type")
+                .to_owned(),
+            error_message(response),
+        ),
+    };
+    Some(KmsError {
+        code,
+        message,
+        request_id: String::new(),
+    })
+}
+
+fn is_read(action: &str) -> bool {
+    ["Describe", "Get", "List"]
+        .iter()
+        .any(|verb| action.starts_with(verb))
+}
+
+fn with_body(mut response: Response<Bytes>, body: String) -> Response<Bytes> {
+    response.headers_mut().remove("content-length");
+    response.map(|_| body.into())
+}

@@ -1,0 +1,218 @@
+//! Repeats in the cluster what a stack has done to the emulator's IAM and KMS.
+//!
+//! The emulator's inventory is read before and after, and only the difference is applied. A change
+//! that a client has made in the cluster, such as DisableKey, therefore stays.
+
+use kms_types::{AccountId, Region};
+use serde_json::{Value, json};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::timeout;
+
+use super::{
+    inventory::{self, Entry, Inventory},
+    is_read, template,
+};
+use crate::{
+    Call,
+    context::{Context, parse_region},
+    error::{Error, Result, ResultExt},
+    json::JsonExt,
+    xml::Element,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+type Place = (AccountId, Region);
+
+#[derive(Default)]
+pub(crate) struct Adoption {
+    /// Where a stack may have changed something since the last inventory.
+    pending: BTreeSet<Place>,
+    /// Where `--drop-in` has adopted what the emulator had at the start.
+    visited: BTreeSet<Place>,
+    started_empty: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Scope {
+    /// Only takes the inventory.
+    Nothing,
+    /// An emulator that has restarted empty must not take the cluster's keys with it.
+    Additions,
+    Everything,
+}
+
+impl Adoption {
+    pub(crate) fn of_empty_emulator() -> Self {
+        Self {
+            started_empty: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// Awaits the forwarding of a request that may change roles or keys inside the emulator.
+pub(crate) async fn around<T>(
+    call: &Call,
+    forwarded: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let context = &call.context;
+    let place = (context.account, context.region.clone());
+    if is_read(call.operation()) {
+        return forwarded.await;
+    }
+    let mut state = context.front.adoption.lock().await;
+    if state.pending.insert(place.clone()) {
+        adopt_or_count(context, Scope::Nothing).await;
+    }
+    // A custom resource may call the front meanwhile.
+    drop(state);
+    let result = forwarded.await;
+    context.front.adoption.lock().await.pending.insert(place);
+    catch_up(context).await;
+    result
+}
+
+/// Runs before each request, because a stack may finish long after its own.
+pub(crate) async fn catch_up(context: &Context) {
+    let front = &context.front;
+    let mut state = front.adoption.lock().await;
+    let place = (context.account, context.region.clone());
+    if front.is_drop_in()
+        && context.caller.is_some()
+        && !state.started_empty
+        && !state.visited.contains(&place)
+    {
+        adopt_or_count(context, Scope::Additions).await;
+        state.visited.insert(place);
+    }
+    for place in state.pending.clone() {
+        if adopt_or_count(
+            &Context::new(front, "", &place.1, place.0),
+            Scope::Everything,
+        )
+        .await
+        {
+            state.pending.remove(&place);
+        }
+    }
+}
+
+/// Returns `false` if there may be more to adopt later.
+async fn adopt_or_count(context: &Context, scope: Scope) -> bool {
+    let adopted = timeout(TIMEOUT, Box::pin(adopt(context, scope))).await;
+    adopted
+        .map_err(Error::internal)
+        .flatten()
+        .unwrap_or_else(|error| {
+            context.front.note_unshared("a stack", &error);
+            !matches!(error, Error::RegionDown { .. })
+        })
+}
+
+async fn adopt(context: &Context, scope: Scope) -> Result<bool> {
+    let Context {
+        account, region, ..
+    } = context;
+    let [iam, kms, cloudformation] =
+        ["iam", "kms", "cloudformation"].map(|it| context.for_service(it));
+    let stacks = match template::stacks(&cloudformation).await {
+        // moto serves CloudFormation only with further packages.
+        Err(Error::Emulator(_)) if scope != Scope::Everything => Vec::new(),
+        stacks => stacks?,
+    };
+    apply(
+        &iam,
+        &format!("inventory/{account}"),
+        inventory::of_iam(&iam).await?,
+        scope,
+    )
+    .await?;
+    apply(
+        &kms,
+        &format!("inventory/{account}/{region}"),
+        inventory::of_kms(&kms).await?,
+        scope,
+    )
+    .await?;
+    if scope != Scope::Nothing {
+        template::declare_keys(&cloudformation, &stacks).await?;
+        context.front.cache.remove_all("bucket ");
+    }
+    let mut statuses = stacks.iter().map(|stack| stack.text("StackStatus"));
+    Ok(statuses.all(|it| !it.ends_with("_IN_PROGRESS") || it.starts_with("REVIEW")))
+}
+
+async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) -> Result<()> {
+    let before: Inventory = context.store().get(record)?.unwrap_or_default();
+    let removed = before
+        .iter()
+        .rev()
+        .filter(|(name, _)| scope == Scope::Everything && !now.contains_key(*name));
+    let changed = now
+        .iter()
+        .filter(|(name, it)| scope != Scope::Nothing && before.get(*name) != Some(it));
+    let mut due: Vec<_> = removed
+        .map(|(_, it)| (it, false))
+        .chain(changed.map(|(_, it)| (it, true)))
+        .collect();
+    // A policy may name a role that comes later.
+    while !due.is_empty() {
+        let mut refused = Vec::new();
+        for &(entry, exists) in &due {
+            if let Err(error) = apply_entry(context, entry, exists).await.split_kms()? {
+                refused.push(((entry, exists), Error::Kms(error)));
+            }
+        }
+        if refused.len() == due.len() {
+            for ((entry, _), error) in refused.drain(..) {
+                context
+                    .front
+                    .note_unshared(&format!("{}:{}", context.service, entry.create), &error);
+            }
+        }
+        due = refused.into_iter().map(|(change, _)| change).collect();
+    }
+    context.store().put(record, &now).await
+}
+
+async fn apply_entry(context: &Context, entry: &Entry, exists: bool) -> Result<()> {
+    let action = if exists { &entry.create } else { &entry.delete };
+    match change(context, action, &entry.input).await.split_kms()? {
+        Err(error) if error.message.contains("already exists") => {
+            change(context, &entry.update, &entry.input).await
+        }
+        Err(error) if exists || !["NoSuchEntity", "NotFoundException"].contains(&&*error.code) => {
+            Err(Error::Kms(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn change(context: &Context, action: &str, input: &Value) -> Result<()> {
+    match (context.service.as_str(), action) {
+        (_, "") => return Ok(()),
+        ("kms", _) => {
+            let mut context = context.clone();
+            if action == "ReplicateKey" {
+                context.region = parse_region(input.text("PrimaryRegion"))?;
+            }
+            context.front.note_change();
+            context.await_identities().await?;
+            return context.call_as_root(action, input).await.map(drop);
+        }
+        // A policy has at most five versions, and is deleted only without them.
+        (_, "CreatePolicyVersion" | "DeletePolicy") => {
+            let versions =
+                Element::parse(&context.call_as_root("ListPolicyVersions", input).await?)?;
+            for version in versions.find_all("member") {
+                if version.text("IsDefaultVersion") != "true" {
+                    let input = json!({ "PolicyArn": input.text("PolicyArn"), "VersionId": version.text("VersionId") });
+                    context.call_as_root("DeletePolicyVersion", &input).await?;
+                }
+            }
+        }
+        _ => {}
+    }
+    context.change_iam(action, input.clone()).await.map(drop)
+}

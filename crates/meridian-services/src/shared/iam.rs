@@ -1,0 +1,236 @@
+//! Sends IAM changes to both the cluster and the emulator.
+//!
+//! Under `--drop-in` the client gets the emulator's response. Otherwise it gets the cluster's,
+//! unless the cluster lacks the action or an AWS managed policy.
+
+use bytes::Bytes;
+use http::{Request, Response};
+use serde_json::{Value, json};
+
+use super::{IDS, Relay, inventory, is_read, refusal, with_body};
+use crate::{
+    context::Context,
+    error::{Error, Result, ResultExt},
+    form::Form,
+    json::JsonExt,
+    protocol::FORM_TYPE,
+    xml::Element,
+};
+
+const AWS_POLICY: &str = "::aws:policy/";
+/// The path of the cluster's copies of the AWS managed policies that it lacks.
+const COPIES: &str = "/aws-managed-copy/";
+const POLICY_PARAMETERS: [&str; 2] = ["PolicyArn", "PermissionsBoundary"];
+/// The cluster responds to these with empty lists.
+const EMPTY_LISTS: [&str; 2] = ["ListAccountAliases", "ListInstanceProfilesForRole"];
+
+pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
+    let Some(context) = &relay.context().await else {
+        return relay.send().await;
+    };
+    let mut form = Form::default();
+    form.add_encoded(relay.head.uri.query().unwrap_or_default().as_bytes());
+    form.add_encoded(&relay.body);
+    let action = form.text("Action");
+    let is_change = context.service == "iam" && !is_read(action);
+    let prefers_emulator =
+        context.service == "iam" && relay.front.is_drop_in() && !is_about_caller(relay, &form);
+    // The cluster authorizes every caller but the administrator.
+    let ours = match prefers_emulator && relay.placeholder.is_some() {
+        true => None,
+        false => Some(relay.send().await?),
+    };
+    let is_applied = ours.as_ref().is_some_and(|it| it.status().is_success());
+    if is_change && is_applied {
+        context.note_iam_change().await;
+    }
+    if let Some(ours) = ours {
+        let is_lacking = match refusal(&ours).as_ref().map(|it| it.code.as_str()) {
+            Some("InvalidAction") => true,
+            Some("NoSuchEntity") => {
+                prefers_emulator
+                    || POLICY_PARAMETERS
+                        .iter()
+                        .any(|it| form.text(it).contains(AWS_POLICY))
+            }
+            Some(_) => false,
+            None => prefers_emulator && !is_change || EMPTY_LISTS.contains(&action),
+        };
+        if !is_lacking {
+            if is_change
+                && is_applied
+                && let Err(error) = repeat_in_emulator(context, &form, ours.body()).await
+            {
+                relay.front.note_unshared(&format!("iam:{action}"), &error);
+            }
+            let copies = format!("::{}:policy{COPIES}", context.account);
+            let body = String::from_utf8_lossy(ours.body()).replace(&copies, AWS_POLICY);
+            return Ok(with_body(ours, body));
+        }
+        if is_applied {
+            // The cluster's snapshot may have what a reset has removed from the emulator.
+            return Ok(forward(context, &form).await.unwrap_or(ours));
+        }
+    }
+    let theirs = forward(context, &form).await?;
+    if is_change {
+        match repeat_in_cluster(context, &form, theirs.body()).await {
+            Ok(Some(body)) => return Ok(with_body(theirs, body)),
+            Ok(None) => {}
+            Err(Error::Kms(error)) if error.code == "InvalidAction" => {}
+            Err(error @ Error::Kms(_)) => {
+                relay.front.note_unshared(&format!("iam:{action}"), &error)
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(theirs)
+}
+
+/// The emulator sees neither who calls, nor when an access key is used.
+fn is_about_caller(relay: &Relay<'_>, form: &Form) -> bool {
+    let action = form.text("Action");
+    !form.has("UserName")
+        && (action.contains("AccessKey") || action == "GetUser" && relay.placeholder.is_none())
+}
+
+async fn forward(context: &Context, form: &Form) -> Result<Response<Bytes>> {
+    let request = Request::post("/").header("content-type", FORM_TYPE);
+    let body = context.front.translate(form.to_string().as_bytes(), true)?;
+    let translated = |response: Response<Bytes>| {
+        let body = context.front.translate(response.body(), false);
+        body.map(|body| with_body(response, body))
+    };
+    match context.fetch(request, body).await {
+        Err(Error::Emulator(response)) => Err(Error::Emulator(Box::new(translated(*response)?))),
+        response => translated(response?),
+    }
+}
+
+async fn repeat_in_emulator(context: &Context, form: &Form, ours: &[u8]) -> Result<()> {
+    match forward(context, form).await {
+        Ok(theirs) if form.text("Action") == "CreateAccessKey" => {
+            pair_access_keys(context, ours, theirs.body())
+                .await
+                .map(drop)
+        }
+        // A reset of the cluster alone leaves the emulator's entities in place.
+        Err(Error::Emulator(response)) if response.status() == 409 => Ok(()),
+        result => result.map(drop),
+    }
+}
+
+/// Returns another body for the client, if the emulator's does not hold.
+async fn repeat_in_cluster(
+    context: &Context,
+    form: &Form,
+    theirs: &[u8],
+) -> Result<Option<String>> {
+    let action = form.text("Action");
+    let mut input: Value = form.pairs("").into_iter().collect();
+    if let "CreateRole" | "CreateUser" = action {
+        let member = action.replace("Create", "") + "Id";
+        input.set("UniqueId", Element::parse(theirs)?.find_text(&member));
+    }
+    let ours = context.change_iam(action, input).await?;
+    if action != "CreateAccessKey" {
+        return Ok(None);
+    }
+    context.front.note_issued(&ours).await?;
+    pair_access_keys(context, &ours, theirs).await.map(Some)
+}
+
+/// Returns the emulator's response with the cluster's access key.
+async fn pair_access_keys(context: &Context, ours: &[u8], theirs: &[u8]) -> Result<String> {
+    let ours = Element::parse(ours)?;
+    let mut theirs = Element::parse(theirs)?;
+    let record = format!("{IDS}{}", ours.find_text("AccessKeyId"));
+    context
+        .store()
+        .put(
+            &record,
+            &Some(theirs.find_text("AccessKeyId")).filter(|id| !id.is_empty()),
+        )
+        .await?;
+    for name in ["AccessKeyId", "SecretAccessKey"] {
+        theirs
+            .find_all_mut(name)
+            .into_iter()
+            .for_each(|it| it.content = ours.find_text(name).to_owned());
+    }
+    Ok(theirs.to_string())
+}
+
+impl Context {
+    /// Makes a change in the cluster that the emulator has already made.
+    pub(crate) async fn change_iam(&self, action: &str, mut input: Value) -> Result<Bytes> {
+        if !["AIDA", "AROA"]
+            .iter()
+            .any(|it| input.text("UniqueId").starts_with(it))
+        {
+            input.remove("UniqueId");
+        }
+        for name in POLICY_PARAMETERS {
+            let policy = json!({ "PolicyArn": input.text(name) });
+            if input.text(name).contains(AWS_POLICY)
+                && self
+                    .call_as_root("GetPolicy", &policy)
+                    .await
+                    .split_kms()?
+                    .is_err()
+            {
+                input.set(name, self.copy_aws_policy(input.text(name)).await?);
+            }
+        }
+        let result = self.call_as_root(action, &input).await;
+        if result.is_ok() {
+            self.note_iam_change().await;
+        }
+        result
+    }
+
+    async fn note_iam_change(&self) {
+        self.front.note_change();
+        self.front.drop_in.current_regions.lock().await.clear();
+    }
+
+    /// Copies the actions that the cluster evaluates, since the whole may exceed a policy's size.
+    async fn copy_aws_policy(&self, arn: &str) -> Result<String> {
+        let mut document: Value =
+            serde_json::from_str(&inventory::policy_document(self, arn).await?)
+                .map_err(Error::internal)?;
+        let is_ours = |action: &Value| {
+            ["kms:", "iam:", "sts:", "cloudtrail:", "*"]
+                .iter()
+                .any(|it| action.as_str().unwrap_or_default().starts_with(it))
+        };
+        // A policy needs a statement.
+        let mut statements =
+            vec![json!({ "Effect": "Allow", "Action": "sts:GetCallerIdentity", "Resource": "*" })];
+        for statement in document.items_mut("Statement") {
+            let is_kept = match statement.get_mut("Action") {
+                Some(Value::Array(actions)) => {
+                    actions.retain(is_ours);
+                    !actions.is_empty()
+                }
+                action => action.is_none_or(|action| is_ours(action)),
+            };
+            statements.extend(is_kept.then(|| statement.take()));
+        }
+        document.set("Statement", statements);
+        let resource = format!(
+            "{COPIES}{}",
+            arn.rsplit(AWS_POLICY).next().unwrap_or_default()
+        );
+        let (path, name) = resource.rsplit_once('/').unwrap_or_default();
+        let input = json!({ "Path": format!("{path}/"), "PolicyName": name, "PolicyDocument": document.to_string() });
+        match self
+            .call_as_root("CreatePolicy", &input)
+            .await
+            .split_kms()?
+        {
+            Err(error) if error.code != "EntityAlreadyExists" => Err(Error::Kms(error)),
+            _ => Ok(format!("arn:aws:iam::{}:policy{resource}", self.account)),
+        }
+    }
+}

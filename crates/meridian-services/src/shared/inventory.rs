@@ -1,0 +1,318 @@
+//! Lists the emulator's IAM entities and keys, as the requests that would create and delete them.
+
+use kms_types::percent;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+use super::keys::{ID_TAG, STAND_IN};
+use crate::{
+    context::Context,
+    error::{Result, ResultExt},
+    json::JsonExt,
+    xml::Element,
+};
+
+/// Names start with a digit, so that an entry follows those that it needs.
+pub(super) type Inventory = BTreeMap<String, Entry>;
+
+/// One entity or setting. An action is empty if there is nothing to do.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) create: String,
+    /// Used if `create` finds that it exists.
+    pub(super) update: String,
+    pub(super) delete: String,
+    /// The parameters of all three actions, each of which ignores the others'.
+    pub(super) input: Value,
+}
+
+impl Entry {
+    /// Replaces `_` in the actions with `kind`.
+    fn new(kind: &str, actions: [&str; 3], input: Value) -> Self {
+        let [create, update, delete] = actions.map(|action| action.replace('_', kind));
+        Self {
+            create,
+            update,
+            delete,
+            input,
+        }
+    }
+}
+
+pub(super) async fn of_iam(context: &Context) -> Result<Inventory> {
+    let mut all = Inventory::new();
+    for page in pages(context, "ListPolicies", &[("Scope", "Local")], "Marker").await? {
+        for policy in page.items("ListPoliciesResult/Policies") {
+            let arn = policy.text("Arn");
+            let input = json!({
+                "PolicyArn": arn,
+                "PolicyName": policy.text("PolicyName"),
+                "Path": path(policy),
+                "PolicyDocument": policy_document(context, arn).await?,
+                "SetAsDefault": "true",
+            });
+            all.insert(
+                format!("1 {arn}"),
+                Entry::new("Policy", ["Create_", "Create_Version", "Delete_"], input),
+            );
+        }
+    }
+    let kinds = [
+        ("Filter.member.1", "Group"),
+        ("Filter.member.2", "Role"),
+        ("Filter.member.3", "User"),
+    ];
+    for page in pages(context, "GetAccountAuthorizationDetails", &kinds, "Marker").await? {
+        for (_, kind) in kinds {
+            for entity in page.items(&format!(
+                "GetAccountAuthorizationDetailsResult/{kind}DetailList"
+            )) {
+                add_entity(&mut all, kind, entity);
+            }
+        }
+    }
+    Ok(all)
+}
+
+fn add_entity(all: &mut Inventory, kind: &str, entity: &Element) {
+    let member = format!("{kind}Name");
+    let name = entity.text(&member);
+    let mut add = |rank: u8, part: &str, actions, mut input: Value| {
+        input.set(&member, name);
+        all.insert(
+            format!("{rank} {kind} {name} {part}"),
+            Entry::new(kind, actions, input),
+        );
+    };
+    let trust = decoded(entity.text("AssumeRolePolicyDocument"));
+    let input = json!({
+        "Path": path(entity),
+        "UniqueId": entity.text(&format!("{kind}Id")),
+        "AssumeRolePolicyDocument": trust,
+        "PolicyDocument": trust,
+    });
+    let update = if kind == "Role" {
+        "UpdateAssumeRolePolicy"
+    } else {
+        ""
+    };
+    add(2, "", ["Create_", update, "Delete_"], input);
+    for policy in entity.items(&format!("{kind}PolicyList")) {
+        let name = policy.text("PolicyName");
+        let input =
+            json!({ "PolicyName": name, "PolicyDocument": decoded(policy.text("PolicyDocument")) });
+        add(3, name, ["Put_Policy", "", "Delete_Policy"], input);
+    }
+    for arn in entity
+        .items("AttachedManagedPolicies")
+        .iter()
+        .map(|it| it.text("PolicyArn"))
+    {
+        add(
+            4,
+            arn,
+            ["Attach_Policy", "", "Detach_Policy"],
+            json!({ "PolicyArn": arn }),
+        );
+    }
+    for Element { content, .. } in entity.items("GroupList") {
+        add(
+            5,
+            content,
+            ["Add_ToGroup", "", "Remove_FromGroup"],
+            json!({ "GroupName": content }),
+        );
+    }
+    for tag in entity.items("Tags") {
+        let key = tag.text("Key");
+        let input = json!({ "Tags.member.1.Key": key, "Tags.member.1.Value": tag.text("Value"), "TagKeys.member.1": key });
+        if !key.starts_with("aws:") {
+            add(6, key, ["Tag_", "", "Untag_"], input);
+        }
+    }
+    let boundary = entity.text("PermissionsBoundary/PermissionsBoundaryArn");
+    if !boundary.is_empty() {
+        add(
+            7,
+            "",
+            ["Put_PermissionsBoundary", "", "Delete_PermissionsBoundary"],
+            json!({ "PermissionsBoundary": boundary }),
+        );
+    }
+}
+
+pub(super) async fn of_kms(context: &Context) -> Result<Inventory> {
+    let mut all = Inventory::new();
+    let aliases = list(context, "ListAliases", "Aliases").await?;
+    for key in list(context, "ListKeys", "Keys").await? {
+        let id = key.text("KeyId");
+        let names = aliases
+            .iter()
+            .filter(|it| it.text("TargetKeyId").ends_with(id));
+        let names: Vec<_> = names.map(|it| it.text("AliasName")).collect();
+        // The cluster has its own AWS managed keys.
+        if !names.iter().any(|name| name.starts_with("alias/aws/")) {
+            // A running stack may have deleted the key meanwhile.
+            add_key(&mut all, context, id, &names).await.optional()?;
+        }
+    }
+    Ok(all)
+}
+
+async fn add_key(
+    all: &mut Inventory,
+    context: &Context,
+    theirs: &str,
+    aliases: &[&str],
+) -> Result<()> {
+    let get = |operation| {
+        context.fetch_json(
+            operation,
+            json!({ "KeyId": theirs, "PolicyName": "default" }),
+        )
+    };
+    let key = get("DescribeKey")
+        .await?
+        .remove("KeyMetadata")
+        .unwrap_or_default();
+    if key.text("KeyState").ends_with("Deletion") {
+        return Ok(());
+    }
+    let id = context.front.translate(theirs.as_bytes(), false)?;
+    let mut add = |name: String, actions, mut input: Value| {
+        input.set("KeyId", id.as_str());
+        all.insert(name, Entry::new("Key", actions, input));
+    };
+    for name in aliases {
+        add(
+            format!("2 {name}"),
+            ["CreateAlias", "UpdateAlias", "DeleteAlias"],
+            json!({ "AliasName": name, "TargetKeyId": id }),
+        );
+    }
+    for tag in get("ListResourceTags").await?.items("Tags") {
+        let name = tag.text("TagKey");
+        if !name.is_empty() && !name.starts_with("aws:") {
+            add(
+                format!("3 {id} {name}"),
+                ["TagResource", "", "UntagResource"],
+                json!({ "Tags": [tag], "TagKeys": [name] }),
+            );
+        }
+    }
+    if key.text("Description") == STAND_IN {
+        return Ok(());
+    }
+    let primary = key
+        .member("MultiRegionConfiguration")
+        .member("PrimaryKey")
+        .non_empty("Region");
+    let (create, mut input) = match primary.filter(|it| *it != context.region.as_str()) {
+        Some(primary) => (
+            "Replicate_",
+            json!({ "PrimaryRegion": primary, "ReplicaRegion": context.region }),
+        ),
+        None => (
+            "Create_",
+            json!({ "Tags": [{ "TagKey": ID_TAG, "TagValue": id }], "MultiRegion": key.is_true("MultiRegion") }),
+        ),
+    };
+    input.set("Description", key.text("Description"));
+    for name in ["KeySpec", "KeyUsage", "Origin"] {
+        key.non_empty(name).inspect(|value| input.set(name, *value));
+    }
+    add(
+        format!("1 {id}"),
+        [create, "Update_Description", "Schedule_Deletion"],
+        input,
+    );
+    let rotation = get("GetKeyRotationStatus").await.optional()?;
+    if rotation.is_some_and(|it| it.is_true("KeyRotationEnabled")) {
+        add(
+            format!("4 {id}"),
+            ["Enable_Rotation", "", "Disable_Rotation"],
+            json!({}),
+        );
+    }
+    if key.member("Enabled") == false && key.text("KeyState") != "PendingImport" {
+        add(format!("5 {id}"), ["Disable_", "", "Enable_"], json!({}));
+    }
+    // Last, because it may not allow the other requests.
+    let policy = get("GetKeyPolicy")
+        .await?
+        .remove("Policy")
+        .unwrap_or_default();
+    let policy = policy.as_str().map_or_else(|| policy.to_string(), decoded);
+    add(
+        format!("6 {id}"),
+        ["Put_Policy", "", ""],
+        json!({ "Policy": policy, "BypassPolicyLockoutSafetyCheck": true }),
+    );
+    Ok(())
+}
+
+pub(super) async fn policy_document(context: &Context, arn: &str) -> Result<String> {
+    let policy = context
+        .fetch_xml("GetPolicy", &[("PolicyArn", arn)])
+        .await?;
+    let parameters = [
+        ("PolicyArn", arn),
+        ("VersionId", policy.find_text("DefaultVersionId")),
+    ];
+    Ok(decoded(
+        context
+            .fetch_xml("GetPolicyVersion", &parameters)
+            .await?
+            .find_text("Document"),
+    ))
+}
+
+/// Returns all pages of a list in a Query service.
+pub(super) async fn pages(
+    context: &Context,
+    action: &str,
+    parameters: &[(&str, &str)],
+    marker: &str,
+) -> Result<Vec<Element>> {
+    let mut pages: Vec<Element> = Vec::new();
+    loop {
+        let next = pages.last().map(|page| (marker, page.find_text(marker)));
+        if next.is_some_and(|(_, value)| value.is_empty()) {
+            return Ok(pages);
+        }
+        pages.push(
+            context
+                .fetch_xml(action, &[parameters, next.as_slice()].concat())
+                .await?,
+        );
+    }
+}
+
+async fn list(context: &Context, operation: &str, member: &str) -> Result<Vec<Value>> {
+    let mut all = Vec::new();
+    let mut input = json!({});
+    loop {
+        let page = context.fetch_json(operation, input.clone()).await?;
+        all.extend_from_slice(page.items(member));
+        match page.non_empty("NextMarker") {
+            Some(marker) => input.set("Marker", marker),
+            None => return Ok(all),
+        }
+    }
+}
+
+fn path(entity: &Element) -> &str {
+    Some(entity.text("Path"))
+        .filter(|path| path.starts_with('/'))
+        .unwrap_or("/")
+}
+
+/// Emulators return a policy as JSON, percent-encoded, or as a Python literal, which YAML reads.
+fn decoded(document: &str) -> String {
+    let text = match document.starts_with('%') {
+        true => percent::decode_lossy(document),
+        false => document.to_owned(),
+    };
+    super::template::parse(&text).map_or(text, |policy| policy.to_string())
+}

@@ -1,0 +1,158 @@
+//! Gives the emulator a stand-in for each key, with its aliases and tags but not its material.
+
+use bytes::Bytes;
+use http::Response;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::timeout;
+
+use super::{IDS, Relay, adoption, is_read};
+use crate::{
+    Call,
+    call::{Reply, reply},
+    context::{Context, parse_json},
+    error::{Error, Result, ResultExt},
+    json::JsonExt,
+    protocol,
+};
+
+/// The description by which a stand-in is told from the emulator's own keys.
+pub(super) const STAND_IN: &str = "Stands in for a key of Meridian";
+/// A tag of CreateKey that gives a local cluster's key its id.
+pub(super) const ID_TAG: &str = "_emulator_id_";
+const SHARED: [&str; 6] = [
+    "CreateAlias",
+    "CreateKey",
+    "DeleteAlias",
+    "TagResource",
+    "UntagResource",
+    "UpdateAlias",
+];
+/// KMS keeps working while the emulator hangs.
+const EMULATOR_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) async fn relay(mut relay: Relay<'_>) -> Result<Response<Bytes>> {
+    let operation = protocol::target(&relay.head).replace("TrentService.", "");
+    if !is_read(&operation) {
+        relay.front.note_change();
+    }
+    if !SHARED.contains(&&*operation) {
+        return relay.send().await;
+    }
+    let (Some(context), Ok(input)) = (relay.context().await, parse_json(&relay.body)) else {
+        return relay.send().await;
+    };
+    let mut stand_in = None;
+    // An emulator takes no id, so the cluster takes the emulator's. That needs a new signature.
+    if operation == "CreateKey"
+        && relay.placeholder.is_some()
+        && relay.front.settings.shares_key_ids
+        && !input.is_true("MultiRegion")
+    {
+        stand_in = in_time(create_stand_in(&context)).await.ok();
+        let mut changed = input.clone();
+        let tag = stand_in
+            .iter()
+            .map(|id| json!({ "TagKey": ID_TAG, "TagValue": id }));
+        changed.set(
+            "Tags",
+            input
+                .items("Tags")
+                .iter()
+                .cloned()
+                .chain(tag)
+                .collect::<Value>(),
+        );
+        relay.body = changed.to_string().into();
+    }
+    let response = relay.send().await?;
+    if response.status().is_success()
+        && let Err(error) = in_time(repeat(
+            &context,
+            &operation,
+            input,
+            response.body(),
+            stand_in,
+        ))
+        .await
+    {
+        relay
+            .front
+            .note_unshared(&format!("kms:{operation}"), &error);
+    }
+    Ok(response)
+}
+
+/// Serves the Resource Groups Tagging API, in which stand-ins appear as their keys.
+pub(crate) async fn tagging(call: &Call) -> Reply {
+    let front = &call.context.front;
+    let exchange = call.exchange_edited(call.head.clone(), front.translate(&call.body, true)?);
+    let response = adoption::around(call, exchange).await?;
+    let body = front.translate(response.body(), false)?;
+    reply(response.map(|_| body))
+}
+
+async fn repeat(
+    context: &Context,
+    mut operation: &str,
+    mut input: Value,
+    output: &[u8],
+    stand_in: Option<String>,
+) -> Result<()> {
+    if operation == "CreateKey" {
+        let theirs = match stand_in {
+            Some(id) => id,
+            None => create_stand_in(context).await?,
+        };
+        let ours = created_id(&parse_json(output)?)?;
+        context
+            .store()
+            .put(
+                &format!("{IDS}{ours}"),
+                &(ours != theirs).then_some(&theirs),
+            )
+            .await?;
+        // One of these tags is key material.
+        let tags = input
+            .items("Tags")
+            .iter()
+            .filter(|it| !it.text("TagKey").starts_with("_custom_"));
+        input = json!({ "KeyId": theirs, "Tags": tags.collect::<Vec<_>>() });
+        operation = "TagResource";
+        if input.items("Tags").is_empty() {
+            return Ok(());
+        }
+    }
+    let input = parse_json(
+        context
+            .front
+            .translate(input.to_string().as_bytes(), true)?
+            .as_bytes(),
+    )?;
+    // A replica has no stand-in, and neither has a key from before the emulator's last reset.
+    context
+        .fetch_json(operation, input)
+        .await
+        .optional()
+        .map(drop)
+}
+
+async fn create_stand_in(context: &Context) -> Result<String> {
+    created_id(
+        &context
+            .fetch_json("CreateKey", json!({ "Description": STAND_IN }))
+            .await?,
+    )
+}
+
+fn created_id(output: &Value) -> Result<String> {
+    let id = output.member("KeyMetadata").non_empty("KeyId");
+    id.map(str::to_owned)
+        .ok_or_else(|| Error::Internal("CreateKey returned no id".into()))
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    timeout(EMULATOR_TIMEOUT, work)
+        .await
+        .map_err(Error::internal)?
+}
