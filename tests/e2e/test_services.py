@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from harness.cluster import meridian, wait_until
+from harness.key_stop import confirmed
 from harness.services import ACCOUNT, FAR, HOME, OTHER_ACCOUNT, Caller, Cloud, allow, fails, policy, sse, start, unique
 
 RELAYED = "(Service: AWSKMS; Status Code: 400; Error Code: "
@@ -682,6 +683,9 @@ def test_caches_and_delayed_states_follow_the_clock(cloud: Cloud) -> None:
     cloud.kms.enable_key(KeyId=key)
     assert states_after("1h") == ("ACTIVE", f"{inaccessible}-recoverable")
     assert rds.start_db_instance(DBInstanceIdentifier=name)["DBInstance"]["DBInstanceStatus"] == "available"
+    for command, state in (("stop", "INACCESSIBLE_ENCRYPTION_CREDENTIALS"), ("resume", "ACTIVE")):
+        confirmed(cloud.cluster, command, key)
+        assert states_after("1h")[0] == state
     for grant in cloud.grants(key):
         cloud.kms.revoke_grant(KeyId=key, GrantId=grant["GrantId"])
     assert states_after("8d") == ("ARCHIVED", inaccessible)

@@ -96,7 +96,7 @@ impl AcceptedFinding {
 impl AcceptedFile {
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text = read_text_file(path).map_err(|error| error.to_string())?;
-        let file: Self = toml::from_str(&text).map_err(|error| error.to_string())?;
+        let file: Self = kms_config::parse_toml(&text).map_err(|error| error.to_string())?;
         match file
             .finding
             .iter()
@@ -118,7 +118,7 @@ impl AcceptedFile {
             let added = toml::to_string(self).map_err(io::Error::other)?;
             let text = format!("{}\n\n{added}", earlier.trim_end());
             // An inline array cannot be continued.
-            toml::from_str::<Self>(&text).map_err(io::Error::other)?;
+            kms_config::parse_toml::<Self>(&text).map_err(io::Error::other)?;
             write_output(path, format!("{}\n", text.trim()).as_bytes())
         };
         append().map_err(io_error("add to", path))

@@ -4,8 +4,8 @@ use kms_client::{AwsEnvironment, Endpoint};
 use kms_os::system::OsEntropy;
 use kms_types::{AccountId, Region};
 use meridian_local::{
-    EmulatorUrl,
     call_fault::{CallFault, Outcome, Selection},
+    emulator::{self, EmulatorArgs, EmulatorProcess},
     fault::Fault,
     faults, generate, identities,
     layout::{Cluster, DataDir},
@@ -26,8 +26,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_STALENESS: Duration = Duration::from_secs(300);
 
 pub(crate) struct TestCluster {
-    dir: DataDir,
-    plan: Cluster,
+    pub(crate) dir: DataDir,
+    pub(crate) plan: Cluster,
+    emulator: Option<EmulatorProcess>,
     running: Option<Running>,
 }
 
@@ -36,7 +37,7 @@ impl TestCluster {
     pub(crate) fn create(
         directory: &Path,
         regions: &[Region],
-        services: Option<EmulatorUrl>,
+        services: EmulatorArgs,
     ) -> Result<Self, Error> {
         let dir = DataDir::new(directory)?;
         let spec = ClusterSpec {
@@ -49,7 +50,22 @@ impl TestCluster {
             plan: generate::create(&dir, &spec, &mut OsEntropy)?,
             dir,
             running: None,
+            emulator: None,
         })
+    }
+
+    /// Starts the emulator, if there is one, and returns the account of the program.
+    pub(crate) async fn start_emulator(
+        &mut self,
+        front: &str,
+        account: Option<AccountId>,
+    ) -> Result<AccountId, Error> {
+        self.plan.serving.emulator.is_run_by_owner = true;
+        let started = emulator::start(&self.dir, &mut self.plan, front).await;
+        self.emulator = started.inspect_err(|_| drop(self.remove()))?;
+        let default = &mut self.plan.serving.emulator.account;
+        *default = default.map(|default| account.unwrap_or(default));
+        Ok(default.or(account).unwrap_or(AccountId::LOCAL))
     }
 
     pub(crate) fn gateway(&self) -> Result<Endpoint, Error> {
@@ -83,6 +99,9 @@ impl TestCluster {
     pub(crate) async fn stop(&mut self) {
         if let Some(running) = self.running.take() {
             running.kill().await;
+        }
+        if let Some(emulator) = self.emulator.take() {
+            emulator.stop().await;
         }
     }
 

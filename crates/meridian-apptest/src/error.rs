@@ -8,6 +8,9 @@ use std::{io, path::PathBuf};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
+    /// The emulator of `--drop-in` failed.
+    #[error("cannot reset the emulator")]
+    Emulator(#[from] meridian_services::Error),
     #[error("{0}")]
     Options(String),
     #[error("{0}")]

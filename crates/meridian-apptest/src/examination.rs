@@ -42,11 +42,15 @@ impl<'j, 'a> Examination<'j, 'a> {
         let options = job.test.options;
         let say = |line| _ = is_first_job.then(|| progress(line));
         job.cluster.start().await?;
+        if let Some(front) = job.proxy.drop_in() {
+            front.start_recording().await?;
+            front.prepare(job.test.regions.to_vec()).await?;
+        }
         let mut labels = KeyLabels::default();
         if let Some(seed) = &options.seed {
-            job.cluster.seed(seed, options.account).await?;
+            job.cluster.seed(seed, job.account).await?;
             labels
-                .add_seed(seed, &job.keys, job.test.regions, options.account)
+                .add_seed(seed, &job.keys, job.test.regions, job.account)
                 .await?;
         }
         if let Some(command) = &options.setup {
@@ -55,6 +59,9 @@ impl<'j, 'a> Examination<'j, 'a> {
             require_correct("the setup", &setup)?;
             job.keys.settle(&setup.calls).await?;
             labels.add_setup(&setup.calls);
+        }
+        if let Some(front) = job.proxy.drop_in() {
+            job.emulator_state = Some(front.checkpoint().await?);
         }
         job.sandbox.save(Checkpoint::AfterSetup)?;
         job.cluster.save().await?;
@@ -264,6 +271,7 @@ impl<'j, 'a> Examination<'j, 'a> {
         }
         let can_heal = !matches!(scenario, Scenario::KeyRotated | Scenario::AliasMoved);
         let has_unseen_state = job.test.options.reset.is_some()
+            || job.emulator_state.is_some()
             || job.test.isolation == Isolation::InPlace
             || self.is_check_vacuous;
         // Otherwise a rerun would only repeat the baseline.

@@ -1,8 +1,8 @@
 //! A cluster, a proxy and a sandbox, in which commands run one after another.
 
-use kms_types::Region;
+use kms_types::{AccountId, Region};
 use meridian_local::{
-    credentials::SECRET_ACCESS_KEY,
+    credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     user_command::{Environment, Process, Workspace},
 };
 use std::{path::PathBuf, time::Duration};
@@ -53,6 +53,9 @@ pub(crate) struct Job<'a> {
     pub(crate) cluster: TestCluster,
     pub(crate) proxy: Proxy,
     pub(crate) keys: Keys,
+    pub(crate) account: AccountId,
+    /// The state in which the setup has left the emulator, under `--drop-in`.
+    pub(crate) emulator_state: Option<meridian_services::Checkpoint>,
     pub(crate) is_cluster_changed: bool,
     /// Whether the cluster has key material that a reset would destroy.
     pub(crate) has_new_keys: bool,
@@ -77,19 +80,32 @@ impl<'a> Job<'a> {
             number,
         )
         .await?;
-        let proxy = Proxy::start(options.port, options.account).await;
+        let proxy = Proxy::start(options.port, options.account.unwrap_or(AccountId::LOCAL)).await;
         let mut proxy = proxy.map_err(|error| Error::Listen(options.port, error))?;
         // In the record, so that its keys outlast a test that is killed.
         let directory = test.record.new_cluster_directory("running")?;
-        let cluster = TestCluster::create(&directory, test.regions, options.services.clone())?;
+        let mut cluster = TestCluster::create(&directory, test.regions, options.services.clone())?;
+        let account = cluster.start_emulator(&proxy.url, options.account).await?;
         proxy.forward_to(cluster.gateway()?);
         let region = options.region.as_ref().or(test.regions.first());
-        let key = (&*options.account.to_string(), SECRET_ACCESS_KEY);
+        let root = account.to_string();
+        let key = (
+            if options.services.is_drop_in() {
+                ACCESS_KEY_ID
+            } else {
+                &root
+            },
+            SECRET_ACCESS_KEY,
+        );
         let mut environment = Environment::new(&proxy.url, region.map_or("", Region::as_str), key);
         // The default, in place of the cluster or deployment that the user's shell has selected.
         environment.set("MERIDIAN_DATA_DIR", ".meridian/local");
-        if let Some((url, first)) = options.services.clone().zip(test.regions.first()) {
-            proxy.open_services(url, &test.workspace.path().join("services"), first.clone())?;
+        if let Some(settings) = cluster.plan.front_settings() {
+            proxy.open_services(
+                settings,
+                &test.workspace.path().join(format!("services-{number}")),
+                cluster.dir.clone(),
+            )?;
             environment.add_services(&proxy.url);
         }
         sandbox.configure(&mut environment, &options.profiles)?;
@@ -99,6 +115,8 @@ impl<'a> Job<'a> {
             keys: Keys(cluster.gateway()?),
             cluster,
             proxy,
+            account,
+            emulator_state: None,
             is_cluster_changed: false,
             has_new_keys: false,
             pending_outputs: None,
@@ -115,6 +133,9 @@ impl<'a> Job<'a> {
         self.sandbox.reset()?;
         if std::mem::take(&mut self.is_cluster_changed) {
             self.cluster.restore().await?;
+        }
+        if let Some((front, state)) = self.proxy.drop_in().zip(self.emulator_state.as_ref()) {
+            front.restore(state).await?;
         }
         if let Some(command) = &self.test.options.reset {
             require_correct("the reset", &self.execute(command, None).await?)?;

@@ -3,7 +3,12 @@
 use clap::{Args, ValueEnum};
 use kms_os::{file::read_text_file, span::Span};
 use kms_types::{AccountId, Region};
-use meridian_local::{EmulatorUrl, seed::Seed, user_command::split};
+use meridian_local::{
+    EmulatorUrl,
+    emulator::{EmulatorArgs, checked_command},
+    seed::Seed,
+    user_command::split,
+};
 use serde::Deserialize;
 use std::{
     env, fs, io,
@@ -30,7 +35,7 @@ pub const EXAMPLES: &str = "Examples:
       --must-survive region-loss -- python app.py
   meridian test --config meridian-test.toml --report-dir reports -- node app.js
   meridian test --seed keys.toml --jobs 4 --accepted accepted.toml -- ./backup notes.txt
-  meridian test --services http://127.0.0.1:5000 -- python upload_to_s3.py
+  meridian test --emulator moto_server -- python upload_to_s3.py
 The program runs in a private copy of the working directory and of the paths that it is given.
 Commands are split into words and never run by a shell; for one, write sh -c '...'.
 Exit codes: 0 passed, 1 failed, 2 invalid options, 3 inconclusive.";
@@ -76,10 +81,8 @@ pub struct TestArgs {
     /// Report this weakness without failing the test. May be repeated.
     #[arg(long, value_name = "NAME", value_delimiter = ',', ignore_case = true)]
     waive: Vec<Weakness>,
-    /// Forward the other AWS services to this emulator, and test the KMS calls that they make.
-    /// The emulator is not reset between runs.
-    #[arg(long, value_name = "URL")]
-    services: Option<EmulatorUrl>,
+    #[command(flatten)]
+    emulator: EmulatorArgs,
     /// The account id of the program's credentials [default: 000000000000].
     #[arg(long, value_name = "ID")]
     account: Option<AccountId>,
@@ -131,6 +134,10 @@ struct ConfigFile {
     #[serde(alias = "must-survive")]
     must_survive: Option<String>,
     services: Option<EmulatorUrl>,
+    emulator: Option<String>,
+    #[serde(alias = "drop-in")]
+    drop_in: bool,
+    strict: bool,
     state: Vec<PathBuf>,
     waive: Vec<String>,
     reset: Option<String>,
@@ -164,8 +171,8 @@ pub(crate) struct Options {
     /// Zero for any.
     pub(crate) port: u16,
     pub(crate) jobs: usize,
-    pub(crate) account: AccountId,
-    pub(crate) services: Option<EmulatorUrl>,
+    pub(crate) account: Option<AccountId>,
+    pub(crate) services: EmulatorArgs,
     /// The Region of the user's environment, which stays the program's default.
     pub(crate) region: Option<Region>,
     pub(crate) hang_after: Duration,
@@ -204,7 +211,7 @@ impl Options {
             setup: words("--setup", &args.setup).transpose()?,
             check: words("--check", &args.check).transpose()?,
             state: state.collect::<Result<_, _>>()?,
-            account: args.account.unwrap_or(AccountId::LOCAL),
+            account: args.account,
             region: variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")),
             hang_after: Duration::from_millis(args.hang_after.map_or(10_000, Span::as_ms)),
             time_limit: Duration::from_millis(args.time_limit.as_ms()),
@@ -212,7 +219,7 @@ impl Options {
             profiles: args.profile,
             add_accepted_to: args.accepted.filter(|_| args.update_accepted),
             only: args.only,
-            services: args.services,
+            services: args.emulator,
             report_dir: args.report_dir,
             json: args.json,
         };
@@ -265,12 +272,20 @@ impl Options {
 
 fn merge_file(args: &mut TestArgs, path: &Path) -> Result<(), String> {
     let text = read_text_file(path).map_err(|error| error.to_string())?;
-    let file: ConfigFile = toml::from_str(&text).map_err(|error| error.to_string())?;
+    let file: ConfigFile = kms_config::parse_toml(&text).map_err(|error| error.to_string())?;
     let event = file.must_survive.map(|name| Event::from_str(&name, true));
     args.must_survive = args.must_survive.or(event.transpose()?);
     args.setup = args.setup.take().or(file.setup);
     args.check = args.check.take().or(file.check);
-    args.services = args.services.take().or(file.services);
+    if file.services.is_some() && file.emulator.is_some() {
+        return Err("set only one of `services` and `emulator`".into());
+    }
+    if args.emulator.services.is_none() && args.emulator.emulator.is_none() {
+        args.emulator.services = file.services;
+        args.emulator.emulator = file.emulator.as_deref().map(checked_command).transpose()?;
+    }
+    args.emulator.drop_in |= file.drop_in;
+    args.emulator.strict |= file.strict;
     args.reset = args.reset.take().or(file.reset);
     args.seed = args.seed.take().or(file.seed);
     args.accepted = args.accepted.take().or(file.accepted);
@@ -314,7 +329,7 @@ fn jobs(args: &TestArgs) -> Result<usize, Error> {
     let shared = [
         ("--in-place", args.in_place),
         ("--reset", args.reset.is_some()),
-        ("--services", args.services.is_some()),
+        ("--services", args.emulator.services.is_some()),
         ("--port", args.port.is_some()),
     ];
     match (
@@ -352,8 +367,9 @@ fn flags(args: &TestArgs) -> Vec<String> {
         ),
         (
             "--services",
-            args.services.as_ref().map(ToString::to_string),
+            args.emulator.services.as_ref().map(ToString::to_string),
         ),
+        ("--emulator", args.emulator.emulator.clone()),
         ("--account", args.account.map(|account| account.to_string())),
         (
             "--hang-after",
@@ -372,6 +388,8 @@ fn flags(args: &TestArgs) -> Vec<String> {
     given
         .filter_map(|(flag, value)| Some([flag.to_owned(), value?]))
         .flatten()
+        .chain(args.emulator.drop_in.then(|| "--drop-in".to_owned()))
+        .chain(args.emulator.strict.then(|| "--strict".to_owned()))
         .chain(args.in_place.then(|| "--in-place".to_owned()))
         .chain(args.copy.then(|| "--copy".to_owned()))
         .collect()

@@ -19,10 +19,10 @@ use kms_os::{error::FileError, staleness};
 use kms_types::{AccountId, Region, limits::MAX_REQUEST_BYTES};
 use meridian_local::{
     call_fault::{InjectedError, befall},
-    credentials::SECRET_ACCESS_KEY,
     gateway::signed_by,
+    layout::DataDir,
 };
-use meridian_services::{Body, EmulatorUrl, Front, full, is_for_emulator};
+use meridian_services::{Body, Front, FrontSettings, full, is_for_emulator};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
@@ -94,15 +94,25 @@ impl Proxy {
     /// Starts forwarding the other AWS services to an emulator.
     pub(crate) fn open_services(
         &mut self,
-        url: EmulatorUrl,
+        settings: FrontSettings,
         directory: &Path,
-        default_region: Region,
+        cluster: DataDir,
     ) -> Result<(), FileError> {
-        let link = Box::new(ProxyLink(Arc::downgrade(&self.shared)));
-        let front = Front::open(url, directory, link, SECRET_ACCESS_KEY, default_region)?;
+        let link = Box::new(ProxyLink {
+            proxy: Arc::downgrade(&self.shared),
+            cluster,
+        });
+        let front = Front::open(settings, directory, link)?;
         self.tasks.spawn(front.clone().run_background());
         *lock(&self.shared.front) = Some(front);
         Ok(())
+    }
+
+    /// Returns the front, under `--drop-in`.
+    pub(crate) fn drop_in(&self) -> Option<Arc<Front>> {
+        lock(&self.shared.front)
+            .clone()
+            .filter(|front| front.is_drop_in())
     }
 
     /// Counts the requests that reached the emulator without a check, by operation.
@@ -165,7 +175,7 @@ impl Shared {
             ))));
         }
         let front = lock(&self.front).clone();
-        if let Some(front) = front.filter(|_| is_for_emulator(&head)) {
+        if let Some(front) = front.clone().filter(|_| is_for_emulator(&head)) {
             return services::handle(front, &recording, Request::from_parts(head, body)).await;
         }
         let body = Limited::new(body, MAX_REQUEST_BYTES).collect().await;
@@ -178,8 +188,31 @@ impl Shared {
             head.headers.insert(header::HOST, host);
         }
         let mut request = Request::from_parts(head, body.map_err(io::Error::other)?.to_bytes());
-        credentials::replace_placeholder(&mut request, self.account);
-        Ok(self.record_and_forward(request).await?.map(full))
+        if !front.as_ref().is_some_and(|front| front.is_drop_in()) {
+            credentials::replace_placeholder(&mut request, self.account);
+        }
+        let shared = &*self;
+        let response = match front {
+            Some(front) => {
+                front
+                    .relay(
+                        request,
+                        services::PEER,
+                        Box::new(move |it| Box::pin(shared.record_and_forward(it))),
+                    )
+                    .await?
+            }
+            None => self.record_and_forward(request).await?,
+        };
+        Ok(response.map(full))
+    }
+
+    /// Forwards a request of the front's own, which is not one of the program's.
+    pub(crate) async fn forward_own(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
+        let response = self.forward(request).await?;
+        lock(&lock(&self.recording)).has_written |= response.status().is_success();
+        lock(&self.secrets).extend(credentials::issued(response.body()));
+        Ok(response)
     }
 
     pub(crate) async fn record_and_forward(

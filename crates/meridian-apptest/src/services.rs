@@ -8,8 +8,12 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use kms_types::Region;
-use meridian_local::call_fault::{self, CallFault, befall};
-use meridian_services::{Body, Front};
+use meridian_local::{
+    call_fault::{self, CallFault, befall},
+    layout::DataDir,
+    snapshot,
+};
+use meridian_services::{Body, Front, Peer};
 use std::{
     io,
     sync::{Arc, Mutex, Weak},
@@ -24,7 +28,16 @@ use crate::{
     trace::{Call, Outcome},
 };
 
-pub(crate) struct ProxyLink(pub(crate) Weak<Shared>);
+/// The proxy listens only on loopback.
+pub(crate) const PEER: Peer = Peer {
+    is_near: true,
+    is_loopback: true,
+};
+
+pub(crate) struct ProxyLink {
+    pub(crate) proxy: Weak<Shared>,
+    pub(crate) cluster: DataDir,
+}
 
 impl meridian_services::Cluster for ProxyLink {
     fn send<'a>(
@@ -33,8 +46,39 @@ impl meridian_services::Cluster for ProxyLink {
         request: Request<Bytes>,
     ) -> BoxFuture<'a, io::Result<Response<Bytes>>> {
         Box::pin(async move {
-            let shared = self.0.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+            let shared = self.proxy.upgrade().ok_or(io::ErrorKind::NotConnected)?;
             shared.record_and_forward(request).await
+        })
+    }
+
+    fn send_own<'a>(
+        &'a self,
+        _: &'a Region,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, io::Result<Response<Bytes>>> {
+        Box::pin(async move {
+            self.proxy
+                .upgrade()
+                .ok_or(io::ErrorKind::NotConnected)?
+                .forward_own(request)
+                .await
+        })
+    }
+
+    /// A request to a missing Region makes the test start again with it.
+    fn has_region(&self, _: &Region) -> bool {
+        true
+    }
+
+    /// The setup's keys stay, since the runs are judged by them.
+    fn reset(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            match snapshot::exists(&self.cluster) {
+                true => snapshot::reset(&self.cluster)
+                    .await
+                    .map_err(io::Error::other),
+                false => Ok(()),
+            }
         })
     }
 }
@@ -46,7 +90,7 @@ pub(crate) async fn handle(
 ) -> io::Result<Response<Body>> {
     let uri = request.uri().to_string();
     let headers = request.headers().clone();
-    let call = match front.accept(request, true).await {
+    let call = match front.accept(request, PEER).await {
         Ok(call) => Arc::new(call),
         Err(response) => return Ok(response),
     };

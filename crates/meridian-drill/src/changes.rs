@@ -5,7 +5,7 @@
 
 use kms_client::CallFailure;
 use kms_types::Region;
-use meridian_local::{client::is_transient, credentials::ACCOUNT};
+use meridian_local::client::is_transient;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Value, json};
 use std::{
@@ -262,7 +262,7 @@ impl Changes {
                 "Drill{}",
                 self.number(&format!("{region}{}", key.id), Property::Policy)
             );
-            let body = json!({ "KeyId": key.id, "Policy": policy(&value) });
+            let body = json!({ "KeyId": key.id, "Policy": policy(&value, &key.account) });
             self.change(
                 region,
                 "PutKeyPolicy",
@@ -439,11 +439,11 @@ fn rotations(key: &str) -> Subject {
     }
 }
 
-fn policy(sid: &str) -> String {
+fn policy(sid: &str, account: &str) -> String {
     let statement = json!({
         "Sid": sid,
         "Effect": "Allow",
-        "Principal": { "AWS": format!("arn:aws:iam::{ACCOUNT}:root") },
+        "Principal": { "AWS": format!("arn:aws:iam::{account}:root") },
         "Action": "kms:*",
         "Resource": "*",
     });

@@ -26,7 +26,7 @@ use crate::{
 /// Regions to work on.
 pub enum Ground {
     /// On this machine.
-    Local(Environment),
+    Local(Box<Environment>),
     /// Anywhere.
     Site(Box<Site>),
 }

@@ -23,6 +23,8 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct DrillKey {
     /// Its id, the same in every Region.
     pub id: String,
+    /// The account that owns it.
+    pub account: String,
     /// The Regions that can use it.
     pub regions: Vec<Region>,
     /// True for multi-Region keys.
@@ -127,7 +129,7 @@ pub async fn schedule_deletions(callers: &Callers, keys: &[DrillKey]) -> Vec<Str
 
 /// Makes a key that only `region` can use.
 pub async fn single_region_key(callers: &Callers, region: &Region) -> Result<DrillKey, Error> {
-    let id = create(
+    let (id, account) = create(
         callers,
         region,
         json!({ "Description": "drill, single-Region" }),
@@ -135,6 +137,7 @@ pub async fn single_region_key(callers: &Callers, region: &Region) -> Result<Dri
     .await?;
     Ok(DrillKey {
         id,
+        account,
         regions: vec![region.clone()],
         multi_region: false,
         primary: region.clone(),
@@ -147,7 +150,7 @@ pub async fn multi_region_key(
     regions: &[Region],
     primary: &Region,
 ) -> Result<DrillKey, Error> {
-    let id = create(
+    let (id, account) = create(
         callers,
         primary,
         json!({ "Description": "drill", "MultiRegion": true }),
@@ -158,24 +161,31 @@ pub async fn multi_region_key(
     }
     Ok(DrillKey {
         id,
+        account,
         regions: regions.to_vec(),
         multi_region: true,
         primary: primary.clone(),
     })
 }
 
-async fn create(callers: &Callers, region: &Region, body: Value) -> Result<String, Error> {
+/// Returns the id and the account of a new key.
+async fn create(
+    callers: &Callers,
+    region: &Region,
+    body: Value,
+) -> Result<(String, String), Error> {
     // An attempt without an answer may have made a key, too. Nobody uses it.
     let answer = callers
         .persist(region, "CreateKey", body, SETUP_PATIENCE)
         .await
         .map_err(|error| failed("CreateKey", region, error))?;
     let id = text(&answer, "/KeyMetadata/KeyId").map(str::to_owned);
+    let account = text(&answer, "/KeyMetadata/AWSAccountId").map(str::to_owned);
     let none = || KeyError::NoId {
         region: region.clone(),
         answer,
     };
-    Ok(id.ok_or_else(none)?)
+    Ok(id.zip(account).ok_or_else(none)?)
 }
 
 /// Replicates the key and waits until it can be used there.

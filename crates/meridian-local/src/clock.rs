@@ -14,9 +14,11 @@ use serde::Serialize;
 use std::time::{Duration, Instant};
 
 use crate::{
+    control,
     error::Error,
     layout::{Cluster, DataDir, RegionPlan},
     operator::LocalOperator,
+    protocol::Request,
 };
 
 /// How often Regions are asked while something is waited for.
@@ -110,6 +112,7 @@ pub fn furthest(times: &[RegionTime]) -> u64 {
 pub struct Clocks {
     operator: Operator,
     cluster: Cluster,
+    dir: DataDir,
 }
 
 impl Clocks {
@@ -118,6 +121,7 @@ impl Clocks {
         Ok(Self {
             cluster: Cluster::open(dir)?,
             operator: Operator::of_cluster(dir)?,
+            dir: dir.clone(),
         })
     }
 
@@ -139,6 +143,20 @@ impl Clocks {
         wait: Duration,
         progress: &mut (dyn FnMut(&[RegionTime]) + Send),
     ) -> Result<Vec<RegionTime>, Error> {
+        // The time that is skipped counts towards a resource's delay only if its service has
+        // noticed the stop, or the end of it, before.
+        if self.cluster.serving.services.is_some() {
+            let regions = self
+                .cluster
+                .data_regions()
+                .map(|it| it.name.clone())
+                .collect();
+            if let Err(error) =
+                control::request(&self.dir, &Request::CheckServiceKeys { regions }).await
+            {
+                eprintln!("warning: cannot check the keys of tables and databases: {error}");
+            }
+        }
         let asked = self
             .cluster
             .regions

@@ -31,7 +31,7 @@ use crate::{error::Error, user_command::clean_up};
 pub enum LocalCommand {
     /// Start a cluster, with one gateway port for all Regions.
     #[command(after_help = UP_EXAMPLES)]
-    Up(up::UpArgs),
+    Up(Box<up::UpArgs>),
     /// Print the environment variables that point AWS tools at the cluster.
     #[command(after_help = ENV_EXAMPLES)]
     Env(env::EnvArgs),
@@ -121,7 +121,7 @@ pub fn run(command: LocalCommand) -> BoxFuture<'static, Result<(), Error>> {
 
 async fn dispatch(command: &LocalCommand) -> Result<(), Error> {
     match command {
-        LocalCommand::Up(args) => up::run(args).await,
+        LocalCommand::Up(args) => up::run(*args).await,
         LocalCommand::Env(args) => env::run(args),
         LocalCommand::Status(args) => status::run(args).await,
         LocalCommand::Logs(args) => logs::run(args).await,

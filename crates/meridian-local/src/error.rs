@@ -94,6 +94,9 @@ pub enum SeedError {
 /// A cluster that cannot be as it was asked for.
 #[derive(Debug, thiserror::Error)]
 pub enum SpecError {
+    /// A flag that concerns the emulator is given without one.
+    #[error("--drop-in and --strict need --services URL or --emulator COMMAND")]
+    NoEmulator,
     /// The token in the environment is too short or not printable.
     #[error("MERIDIAN_CONTROL_TOKEN must have 16 to 256 printable characters without spaces")]
     ControlToken,
@@ -171,6 +174,9 @@ pub enum SpecError {
 /// What is wrong with the cluster in a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
+    /// The emulator of `--drop-in` does not serve.
+    #[error("the emulator did not start: {0}")]
+    EmulatorFailed(String),
     /// The directory is in use for something else.
     #[error(
         "`{}` is not empty and holds no cluster: choose another --data-dir or empty it",

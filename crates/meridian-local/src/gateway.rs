@@ -69,6 +69,8 @@ pub struct Gateway {
     pub(crate) seen_calls: SeenCalls,
     on_demand: OnceLock<Arc<OnDemand>>,
     pub(crate) services: OnceLock<Arc<Front>>,
+    /// Held while `--drop-in` restarts the nodes, so that clients wait instead of failing.
+    restarting: Arc<tokio::sync::RwLock<()>>,
 }
 
 /// The data Regions by name.
@@ -101,6 +103,7 @@ impl Gateway {
             seen_calls: SeenCalls::default(),
             on_demand: OnceLock::new(),
             services: OnceLock::new(),
+            restarting: Arc::default(),
         })
     }
 
@@ -206,6 +209,9 @@ impl Gateway {
         client: Client,
         fixed: Option<Region>,
     ) -> Result<Response<Either<Body, meridian_services::Body>>, Disconnected> {
+        if self.services.get().is_some() {
+            drop(self.restarting.read().await);
+        }
         let (head, body) = request.into_parts();
         let front = self.services.get().filter(|_| is_for_emulator(&head));
         let request = Request::from_parts(head, body);
@@ -238,6 +244,18 @@ impl Gateway {
         if let Some(refusal) = strangers::refusal(client, &request) {
             return Ok(refuse(&refusal));
         }
+        match self.services.get() {
+            Some(front) => self.relay(front, request, client, fixed).await,
+            None => self.route(request, client, fixed).await,
+        }
+    }
+
+    async fn route(
+        &self,
+        request: Request<Bytes>,
+        client: Client,
+        fixed: Option<Region>,
+    ) -> Result<Response<Body>, Disconnected> {
         // At a Region's own port that Region answers, wherever the home of the identities is.
         if fixed.is_none() && route::is_identity(&request) {
             let region = route::region(&request).ok();

@@ -9,7 +9,7 @@ use kms_os::{
 };
 use kms_pki::authority::{Authority, PkiError, loopback};
 use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, Region, Timestamp};
-use std::{fs, ops::Range, path::PathBuf};
+use std::{fs, path::PathBuf};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -32,10 +32,13 @@ pub fn create(
         return Err(ClusterError::HoldsCluster(dir.root().to_owned()).into());
     }
     // First, so that nothing is written for a cluster that cannot have its ports.
-    let ports = ports::choose(spec.port, spec.port_count(), entropy)?;
+    let mut serving = Serving::default();
+    spec.services.apply(&mut serving)?;
+    let emulator = serving.services.as_ref().and_then(|url| url.local_port());
+    let ports = ports::choose_except(spec.port, spec.port_count(), emulator, entropy)?;
     private_dir(dir.root())?;
     refuse_foreign(dir)?;
-    let cluster = plan(dir, spec, ports, entropy)?;
+    let cluster = plan(dir, spec, serving, ports.into_iter(), entropy)?;
     certificates(dir, &cluster)?;
     let seed = Zeroizing::new(hex::encode(
         Zeroizing::new(entropy.array::<32>()).as_slice(),
@@ -60,7 +63,8 @@ fn refuse_foreign(dir: &DataDir) -> Result<(), Error> {
 fn plan(
     dir: &DataDir,
     spec: &ClusterSpec,
-    mut ports: Range<u16>,
+    serving: Serving,
+    mut ports: impl Iterator<Item = u16>,
     entropy: &mut dyn Entropy,
 ) -> Result<Cluster, Error> {
     // The order of the block: the gateway, the Regions' endpoints, then the nodes. So whoever chose
@@ -102,10 +106,7 @@ fn plan(
         version: VERSION,
         deployment,
         gateway: spec.gateway.unwrap_or(first),
-        serving: Serving {
-            services: spec.services.clone(),
-            ..Serving::default()
-        },
+        serving,
         regions,
     })
 }
@@ -262,6 +263,7 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
     for file in [
         dir.lock_file(),
         dir.supervisor_log(),
+        dir.emulator_log(),
         dir.console_file(),
         dir.control_file(),
         socket,

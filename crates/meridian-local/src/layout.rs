@@ -13,6 +13,7 @@ use std::{
 
 use crate::{
     EmulatorUrl,
+    emulator::EmulatorPlan,
     error::{ClusterError, Error, io_error},
     node_key::NodeKey,
 };
@@ -54,6 +55,9 @@ pub struct Serving {
     /// The emulator that serves the other AWS services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub services: Option<EmulatorUrl>,
+    /// How the cluster uses that emulator.
+    #[serde(flatten)]
+    pub emulator: EmulatorPlan,
     /// The account at AWS that it is the twin of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin_of: Option<TwinOf>,
@@ -69,6 +73,19 @@ pub struct TwinOf {
 }
 
 impl Serving {
+    /// Returns the account of the access key `test`.
+    pub fn first_account(&self) -> String {
+        self.emulator
+            .account
+            .unwrap_or(kms_types::AccountId::LOCAL)
+            .to_string()
+    }
+
+    /// Returns whether a Region is added when a request first names it, as emulators do.
+    pub fn has_any_region(&self) -> bool {
+        self.adds_regions || self.emulator.drop_in && !self.emulator.is_run_by_owner
+    }
+
     /// Where the gateway listens.
     pub fn address(&self) -> IpAddr {
         self.listen.unwrap_or(Ipv4Addr::LOCALHOST.into())
@@ -387,6 +404,11 @@ impl DataDir {
         } else {
             Path::new("/tmp").join(format!("meridian-{deployment}.sock"))
         }
+    }
+
+    /// The output of the command of `--emulator`.
+    pub fn emulator_log(&self) -> PathBuf {
+        self.0.join("emulator.log")
     }
 
     /// The encrypted data keys of the emulator's resources.

@@ -21,6 +21,7 @@ pub mod control;
 pub mod control_api;
 pub mod credentials;
 pub mod disturbance;
+pub mod emulator;
 mod env_files;
 pub mod environment;
 pub mod error;

@@ -8,8 +8,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 use crate::{
     credentials::{
-        ACCESS_KEY_ID, ACCOUNT, SECOND_ACCESS_KEY, SECOND_ACCOUNT, SECRET_ACCESS_KEY,
-        root_credential,
+        ACCESS_KEY_ID, SECOND_ACCESS_KEY, SECOND_ACCOUNT, SECRET_ACCESS_KEY, root_credential,
     },
     error::{Error, RequestError},
     layout::{Came, Cluster, DataDir, NodePlan, RegionPlan},
@@ -60,7 +59,11 @@ fn key(region: &RegionPlan, node: &NodePlan) -> NodeKey {
 /// The roots of the accounts that have a name here; others need none.
 fn credentials(dir: &DataDir, cluster: &Cluster) -> Result<Vec<Credential>, Error> {
     let mut credentials = vec![
-        credential(ACCESS_KEY_ID, SECRET_ACCESS_KEY, ACCOUNT),
+        credential(
+            ACCESS_KEY_ID,
+            SECRET_ACCESS_KEY,
+            &cluster.serving.first_account(),
+        ),
         credential(SECOND_ACCESS_KEY, SECOND_ACCESS_KEY, SECOND_ACCOUNT),
     ];
     if cluster.serving.is_open() {
@@ -68,7 +71,10 @@ fn credentials(dir: &DataDir, cluster: &Cluster) -> Result<Vec<Credential>, Erro
         credentials.push(credential(
             &root.access_key_id,
             &root.secret_access_key,
-            cluster.twin_account().as_deref().unwrap_or(ACCOUNT),
+            cluster
+                .twin_account()
+                .as_deref()
+                .unwrap_or(&cluster.serving.first_account()),
         ));
     }
     Ok(credentials)
@@ -144,7 +150,13 @@ fn file(
             // A cluster that an older program made has none.
             recovery_key: Some(dir.recovery_key()).filter(|path| path.exists()),
             well_known_secret: SECRET_ACCESS_KEY.to_owned(),
-            twin: cluster.serving.twin_of.clone().map(|of| of.conditions),
+            // Like a twin, it takes the ids of the emulator's users, roles and keys.
+            twin: cluster
+                .serving
+                .twin_of
+                .clone()
+                .map(|of| of.conditions)
+                .or(cluster.serving.emulator.drop_in.then(BTreeMap::new)),
         }),
     }
 }

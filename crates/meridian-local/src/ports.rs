@@ -34,6 +34,27 @@ pub fn choose(
     }
 }
 
+/// Like [`choose`], but skips the port of an emulator that may not listen yet.
+pub fn choose_except(
+    base: Option<u16>,
+    count: u16,
+    emulator: Option<u16>,
+    entropy: &mut dyn Entropy,
+) -> Result<Vec<u16>, SpecError> {
+    Ok(match (base, emulator) {
+        (Some(base), Some(port)) if port > base && port - base < count => {
+            let before = port - base;
+            given(base, before)?
+                .chain(given(port.saturating_add(1), count - before)?)
+                .collect()
+        }
+        (None, Some(port)) => choose(None, count + 1, entropy)?
+            .filter(|it| *it != port)
+            .collect(),
+        _ => choose(base, count, entropy)?.collect(),
+    })
+}
+
 fn given(base: u16, count: u16) -> Result<std::ops::Range<u16>, SpecError> {
     let too_high = || SpecError::PortsTooHigh { count, base };
     let end = base
@@ -105,10 +126,16 @@ pub fn check(cluster: &Cluster) -> Result<(), SpecError> {
             (node.cluster, format!("the cluster port of {key}"), fixed),
         ]
     });
+    let emulator = cluster
+        .serving
+        .services
+        .as_ref()
+        .and_then(|url| url.local_port());
+    let emulator = emulator.filter(|port| *port != cluster.gateway);
     match gateway
         .chain(regions)
         .chain(nodes)
-        .find(|(port, ..)| !is_free(*port))
+        .find(|(port, ..)| Some(*port) == emulator || !is_free(*port))
     {
         Some((port, what, remedy)) => Err(SpecError::PortTaken { port, what, remedy }),
         None => Ok(()),

@@ -48,8 +48,17 @@ pub enum Request {
     },
     /// Empty that list.
     ClearCalls,
+    /// Responds once a cluster with `--drop-in` has its first snapshot.
+    AwaitServices,
+    /// Empties the emulator.
+    ResetEmulator,
     /// Makes AWS services forget the data keys that they have cached.
     ClearServiceCaches,
+    /// Makes tables and databases try their keys now.
+    CheckServiceKeys {
+        /// The Regions of those resources.
+        regions: Vec<kms_types::Region>,
+    },
     /// End the faults of connections between these nodes; without sides, all those, the faults of
     /// nodes that run, and those of calls.
     Heal {

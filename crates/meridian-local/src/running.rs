@@ -17,7 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     attendants::Attendants,
-    control, env_files,
+    control,
+    emulator::{self, EmulatorProcess},
+    env_files,
     error::{ClusterError, Error, io_error},
     events::Event,
     gateway::{self, Gateway, GatewayTls},
@@ -49,6 +51,7 @@ pub struct Running {
     stop: CancellationToken,
     supervisor: JoinHandle<()>,
     tasks: JoinSet<()>,
+    emulator: Option<EmulatorProcess>,
     /// Held to the end, so that there is never a second supervisor.
     lock: File,
 }
@@ -75,7 +78,7 @@ pub fn start(
 
 async fn start_all(
     dir: &DataDir,
-    cluster: Cluster,
+    mut cluster: Cluster,
     restart: Restart,
     carriage: Carriage,
 ) -> Result<Running, Error> {
@@ -83,6 +86,11 @@ async fn start_all(
     // Only who holds the lock may end them; and while they live, they have the ports.
     cluster.nodes().for_each(|(key, _)| end_leftover(dir, &key));
     ports::check(&cluster)?;
+    let mut emulator = None;
+    if !cluster.serving.emulator.is_run_by_owner {
+        let front = cluster.endpoint();
+        emulator = emulator::start(dir, &mut cluster, &front).await?;
+    }
     env_files::write(dir, &cluster)?;
     generate::api_certificate(dir, &cluster.serving.certified())?;
     let cluster = Arc::new(cluster);
@@ -102,10 +110,17 @@ async fn start_all(
     // What clients call: one port for all Regions, and one for each.
     let tls = GatewayTls::load(dir).await?;
     let gateway = Gateway::new(&cluster, &health, Some(tls));
-    if cluster.serving.adds_regions {
+    if cluster.serving.has_any_region() {
         gateway.add_regions_on_demand(dir);
     }
     if let Some(front) = gateway.open_services(dir, &cluster)? {
+        if front.is_drop_in() {
+            tasks.spawn(
+                gateway
+                    .prepare_drop_in(front.clone(), dir.clone(), cluster.clone())
+                    .await,
+            );
+        }
         tasks.spawn(front.run_background());
     }
     tasks.spawn(gateway.clone().serve(gateway::main_door(&cluster)?));
@@ -152,6 +167,7 @@ async fn start_all(
         stop,
         supervisor,
         tasks,
+        emulator,
         lock,
     })
 }
@@ -220,6 +236,7 @@ impl Running {
             let report = self.report().await?;
             progress(&report);
             match readiness(&self.dir, &report, until, wait) {
+                Some(Ok(())) => return self.ask(Request::AwaitServices).await.map(drop),
                 Some(result) => return result,
                 None => tokio::time::sleep(POLL).await,
             }
@@ -260,6 +277,9 @@ impl Running {
         // `status` shows who has not stopped yet.
         let _ = (&mut self.supervisor).await;
         self.tasks.shutdown().await;
+        if let Some(emulator) = self.emulator {
+            emulator.stop().await;
+        }
         let _ = std::fs::remove_file(self.dir.socket(&self.cluster.deployment));
         self.lock
     }

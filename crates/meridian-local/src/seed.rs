@@ -66,9 +66,9 @@ impl Seed {
     /// Reads the file.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = read_text_file(path).map_err(io_error("read", path))?;
-        toml::from_str(&text).map_err(|error| {
+        kms_config::parse_toml(&text).map_err(|error| {
             let path = path.to_owned();
-            let text = error.to_string().trim_end().to_owned();
+            let text = error.to_string();
             SeedError::File { path, text }.into()
         })
     }
@@ -299,7 +299,7 @@ mod tests {
             usage = "GENERATE_VERIFY_MAC"
             tags = { team = "ledger" }
         "#;
-        let seed: Seed = toml::from_str(text).unwrap();
+        let seed: Seed = kms_config::parse_toml(text).unwrap();
         let expected = json!({
             "KeySpec": "HMAC_256",
             "KeyUsage": "GENERATE_VERIFY_MAC",
@@ -310,6 +310,6 @@ mod tests {
             ],
         });
         assert_eq!(seed.keys[0].request(), expected);
-        assert!(toml::from_str::<Seed>("[[key]]\nregoin = \"x\"").is_err());
+        assert!(kms_config::parse_toml::<Seed>("[[key]]\nregoin = \"x\"").is_err());
     }
 }

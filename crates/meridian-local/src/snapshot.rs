@@ -35,6 +35,11 @@ pub async fn save(dir: &DataDir) -> Result<(), Error> {
     save_locked(dir).await
 }
 
+/// Returns whether the cluster has a snapshot.
+pub fn exists(dir: &DataDir) -> bool {
+    DataDir::new(&dir.snapshot()).is_ok_and(|saved| saved.cluster_file().exists())
+}
+
 /// Returns the cluster to its snapshot, without faults and with an empty list of calls.
 pub async fn reset(dir: &DataDir) -> Result<(), Error> {
     let _lock = lock_layout(dir).await?;
@@ -75,7 +80,7 @@ pub async fn reset(dir: &DataDir) -> Result<(), Error> {
         control::request(dir, &Request::ClearServiceCaches).await?;
     }
     faults::start_all(dir, TIMEOUT).await?;
-    if cluster.serving.adds_regions
+    if cluster.serving.has_any_region()
         && !added.is_empty()
         && cluster.regions.len() <= MAX_KEPT_REGIONS
     {
@@ -83,6 +88,9 @@ pub async fn reset(dir: &DataDir) -> Result<(), Error> {
             regions::add_if_missing(dir, name).await?;
         }
         save_locked(dir).await?;
+    }
+    if cluster.serving.emulator.drop_in {
+        control::request(dir, &Request::ResetEmulator).await?;
     }
     Ok(())
 }

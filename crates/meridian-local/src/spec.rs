@@ -3,7 +3,7 @@
 
 use kms_types::{NodeId, Region};
 
-use crate::{EmulatorUrl, error::SpecError};
+use crate::{emulator::EmulatorArgs, error::SpecError};
 
 /// One machine should not be asked for more.
 const MOST_REGIONS: usize = 16;
@@ -28,7 +28,7 @@ pub struct ClusterSpec {
     /// The gateway's port, if it is not to be the first of the block.
     pub gateway: Option<u16>,
     /// The emulator that serves the other AWS services.
-    pub services: Option<EmulatorUrl>,
+    pub services: EmulatorArgs,
 }
 
 impl Default for ClusterSpec {
@@ -41,7 +41,7 @@ impl Default for ClusterSpec {
             nodes: vec![NODES],
             port: None,
             gateway: None,
-            services: None,
+            services: EmulatorArgs::default(),
         }
     }
 }

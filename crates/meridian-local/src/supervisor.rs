@@ -147,6 +147,17 @@ impl Supervisor {
                 status,
             } => self.ended(&node, generation, status),
             Event::Restart { node, generation } => self.restart_due(&node, generation),
+            Event::Request(request, answer)
+                if let Some(work) = self.gateway.services_work(&request) =>
+            {
+                // In a task, because the supervisor must not wait for the nodes that it runs.
+                tokio::spawn(async move {
+                    let _ = answer.send(match work.await {
+                        Ok(()) => Reply::Done,
+                        Err(message) => Reply::Refused { message },
+                    });
+                });
+            }
             Event::Request(request, answer) => {
                 let reply = self.answer(&request);
                 let _ = answer.send(reply);
@@ -170,6 +181,10 @@ impl Supervisor {
             Request::Faults => Reply::Faults {
                 faults: self.fault_records(),
             },
+            // Without services, there is nothing to do.
+            Request::CheckServiceKeys { .. } | Request::AwaitServices | Request::ResetEmulator => {
+                Reply::Done
+            }
             Request::ClearServiceCaches => {
                 if let Some(front) = self.gateway.services.get() {
                     front.clear_caches();

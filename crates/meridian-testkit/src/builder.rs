@@ -18,6 +18,7 @@ pub struct Builder {
     nodes: u8,
     witness: Option<String>,
     services: Option<String>,
+    emulator_flags: Vec<String>,
     binary: Option<PathBuf>,
     environment: Vec<(OsString, OsString)>,
     start_limit: Duration,
@@ -30,6 +31,7 @@ impl Default for Builder {
             nodes: 1,
             witness: None,
             services: None,
+            emulator_flags: Vec::new(),
             binary: None,
             environment: Vec::new(),
             start_limit: Duration::from_secs(120),
@@ -64,6 +66,28 @@ impl Builder {
     #[must_use]
     pub fn services(mut self, url: impl Into<String>) -> Self {
         self.services = Some(url.into());
+        self
+    }
+
+    /// Starts an emulator such as `moto_server` with the cluster. Implies [`Self::drop_in`].
+    #[must_use]
+    pub fn emulator(mut self, command: impl Into<String>) -> Self {
+        self.emulator_flags
+            .extend(["--emulator".to_owned(), command.into()]);
+        self
+    }
+
+    /// Accepts any credentials, as the emulator does, and resets both together.
+    #[must_use]
+    pub fn drop_in(mut self) -> Self {
+        self.emulator_flags.push("--drop-in".to_owned());
+        self
+    }
+
+    /// Refuses reads from the emulator whose keys cannot be checked.
+    #[must_use]
+    pub fn strict(mut self) -> Self {
+        self.emulator_flags.push("--strict".to_owned());
         self
     }
 
@@ -121,6 +145,7 @@ impl Builder {
                 .iter()
                 .flat_map(|region| ["--witness".to_owned(), region.clone()]),
         );
+        arguments.extend_from_slice(&self.emulator_flags);
         if let Some(url) = &self.services {
             arguments.extend(["--services".to_owned(), url.clone()]);
         }

@@ -1,8 +1,7 @@
 //! The credentials of the program's requests.
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, header};
-use kms_sigv4::{PathForm, SigningContext, sign_request};
+use http::{Request, header};
 use kms_types::AccountId;
 use meridian_local::{
     credentials::{ACCESS_KEY_ID, SECOND_ACCESS_KEY, SECRET_ACCESS_KEY},
@@ -50,25 +49,14 @@ pub(super) fn replace_placeholder(request: &mut Request<Bytes>, account: Account
     } else {
         account.to_string()
     };
-    let context = SigningContext {
-        region: region.to_string(),
-        service: service.to_owned(),
-        time: kms_os::system::now(),
-        path_form: PathForm::Normalized,
-    };
-    // Other headers may change on the way to a node.
-    let mut headers = std::mem::take(request.headers_mut());
-    headers.remove("x-amz-security-token");
-    let signed = headers.iter().filter(|(name, _)| {
-        matches!(name.as_str(), "host" | "content-type") || name.as_str().starts_with("x-amz-")
-    });
-    *request.headers_mut() = signed
-        .map(|(name, value)| (name.clone(), value.clone()))
-        .collect::<HeaderMap>();
-    let result = sign_request(request, &key_id, development_secret(&key_id), &context);
-    headers.extend(std::mem::take(request.headers_mut()));
-    *request.headers_mut() = headers;
-    result.ok()
+    let service = service.to_owned();
+    meridian_services::sign_again(
+        request,
+        (&key_id, development_secret(&key_id)),
+        region.as_str(),
+        &service,
+    )
+    .ok()
 }
 
 /// Reads the access key from a response of CreateAccessKey, AssumeRole and the like.

@@ -52,15 +52,14 @@ const QUICK_KEYS: usize = 2;
 pub(super) struct RunFlags {
     /// Use the running local cluster in --data-dir instead of a temporary one.
     #[arg(long)]
+    #[arg(conflicts_with = "EmulatorArgs")]
     use_running: bool,
     /// Run on a live deployment. This file has its addresses and the actions that the drill may
     /// take. See docs/test/drills.md.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "fresh"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "fresh", "EmulatorArgs"])]
     on: Option<PathBuf>,
-    /// Forward the application's other AWS services to this emulator, and make them obey their KMS
-    /// keys. See docs/test/services.md.
-    #[arg(long, value_name = "URL", conflicts_with_all = ["use_running", "on"])]
-    services: Option<meridian_local::EmulatorUrl>,
+    #[command(flatten)]
+    services: meridian_local::emulator::EmulatorArgs,
     /// Let the `run` steps of the definition execute their commands, with your permissions.
     #[arg(long)]
     allow_commands: bool,
@@ -470,7 +469,7 @@ impl Runner<'_> {
             }
             // What is down before the first fault would be taken for a finding.
             return match report.serves() {
-                true => Ok(Ground::Local(environment)),
+                true => Ok(Ground::Local(Box::new(environment))),
                 false => Err(SetupError::NotServing.into()),
             };
         }
@@ -499,7 +498,7 @@ impl Runner<'_> {
         let environment =
             Environment::temporary(dir, &spec, Carriage::Supervisor, self.interrupt).await?;
         observer.event("every Region serves");
-        Ok(Ground::Local(environment))
+        Ok(Ground::Local(Box::new(environment)))
     }
 
     /// Runs the experiment once and writes everything down.

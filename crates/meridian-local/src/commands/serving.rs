@@ -6,8 +6,8 @@ use serde_json::json;
 use std::{net::IpAddr, path::PathBuf};
 
 use crate::{
-    EmulatorUrl,
     commands::flags::OutputArgs,
+    emulator::EmulatorArgs,
     error::Error,
     layout::{Cluster, Serving},
 };
@@ -37,12 +37,10 @@ pub(super) struct ServingArgs {
     /// Add any Region when a request from this machine first names it.
     #[arg(long)]
     add_regions: bool,
-    /// Forward the other AWS services to this emulator, such as moto at `http://127.0.0.1:5000`,
-    /// and make them obey their KMS keys. See docs/test/services.md.
-    #[arg(long, value_name = "URL")]
-    services: Option<EmulatorUrl>,
-    /// Stop forwarding to the emulator of an earlier --services.
-    #[arg(long, conflicts_with = "services")]
+    #[command(flatten)]
+    pub(super) emulator: EmulatorArgs,
+    /// Stop forwarding to the emulator of an earlier --services or --emulator.
+    #[arg(long, conflicts_with_all = ["services", "emulator"])]
     no_services: bool,
 }
 
@@ -74,7 +72,11 @@ fn issuer(text: &str) -> Result<OidcIssuer, String> {
 
 impl ServingArgs {
     /// Changes what the flags name; true when something is another than before.
-    pub(super) fn apply(&self, cluster: &mut Cluster, gateway_port: Option<u16>) -> bool {
+    pub(super) fn apply(
+        &self,
+        cluster: &mut Cluster,
+        gateway_port: Option<u16>,
+    ) -> Result<bool, Error> {
         let before = cluster.clone();
         let Serving {
             listen,
@@ -82,13 +84,12 @@ impl ServingArgs {
             oidc_issuers,
             adds_regions,
             services,
+            emulator,
             twin_of: _,
         } = &mut cluster.serving;
-        *services = self
-            .services
-            .clone()
-            .or(services.take())
-            .filter(|_| !self.no_services);
+        if self.no_services {
+            (*services, *emulator) = Default::default();
+        }
         *adds_regions |= self.add_regions;
         *listen = self
             .listen
@@ -107,7 +108,8 @@ impl ServingArgs {
             names.retain(|name| !aws.contains(name));
             names.extend(aws);
         }
-        *cluster != before
+        self.emulator.apply(&mut cluster.serving)?;
+        Ok(*cluster != before)
     }
 }
 

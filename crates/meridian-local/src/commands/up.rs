@@ -24,6 +24,7 @@ use crate::{
     },
     console_address, control,
     control_api::Access,
+    emulator::EmulatorArgs,
     error::{ClusterError, Error, SpecError, io_error},
     generate::wipe,
     identities,
@@ -90,6 +91,7 @@ pub(super) struct ShapeArgs {
     #[arg(long, value_delimiter = ',', value_name = "REGION,...")]
     pub regions: Vec<Region>,
     /// Nodes per data Region of a new cluster; or a number for each, `3,1,1` [default: 3].
+    /// With --drop-in or --emulator, the default is 1.
     #[arg(long, value_delimiter = ',', value_name = "NODES")]
     pub nodes: Vec<NodeId>,
     /// Add a witness Region: one node that votes between Regions and holds no key material.
@@ -108,7 +110,7 @@ const WITNESS: &str = "eu-central-1";
 
 impl ShapeArgs {
     /// The cluster that the flags describe.
-    fn spec(&self) -> ClusterSpec {
+    fn spec(&self, services: &EmulatorArgs) -> ClusterSpec {
         let default = ClusterSpec::default();
         ClusterSpec {
             regions: if self.regions.is_empty() {
@@ -117,14 +119,15 @@ impl ShapeArgs {
                 self.regions.clone()
             },
             witness: self.witness.clone(),
-            nodes: if self.nodes.is_empty() {
-                default.nodes
-            } else {
-                self.nodes.clone()
+            nodes: match self.nodes[..] {
+                // A reset restarts every node.
+                [] if services.is_drop_in() => vec![1],
+                [] => default.nodes,
+                _ => self.nodes.clone(),
             },
             port: self.port,
             gateway: self.gateway_port,
-            services: None,
+            services: services.clone(),
         }
     }
 
@@ -172,7 +175,10 @@ impl ShapeArgs {
             .min()
             .unwrap_or(1)
             .saturating_sub(1);
-        match self.port.filter(|asked| *asked != base) {
+        match self
+            .port
+            .filter(|asked| ![base, cluster.gateway].contains(asked))
+        {
             Some(asked) => differs(format!("base port {base}"), asked.to_string()),
             None => Ok(()),
         }
@@ -192,14 +198,14 @@ fn open(dir: &DataDir, shape: &ShapeArgs, serving: &ServingArgs) -> Result<Clust
     if is_supervised(dir) {
         return Err(ClusterError::AlreadyRunning(dir.root().to_owned()).into());
     }
-    let mut cluster = running::prepare(dir, &shape.spec())?;
+    let mut cluster = running::prepare(dir, &shape.spec(&serving.emulator))?;
     shape.agree(dir, &cluster)?;
     // The only port that can change: those of nodes are in the logs of their Regions.
     if let Some(port) = shape.gateway_port.filter(|port| *port != cluster.gateway) {
         cluster.gateway = port;
         cluster.save(dir)?;
     }
-    if serving.apply(&mut cluster, shape.gateway_port) {
+    if serving.apply(&mut cluster, shape.gateway_port)? {
         cluster.save(dir)?;
     }
     Ok(cluster)
@@ -315,6 +321,9 @@ async fn serve_and_show(running: &Running, age: Age, args: &UpArgs) -> Result<()
 }
 
 async fn settled(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> Result<(), Error> {
+    if cluster.serving.emulator.drop_in {
+        control::request(dir, &Request::AwaitServices).await?;
+    }
     // Users cannot call a Region before it holds the identity key, nor could it take over from a
     // home that is lost.
     if age == Age::New {
@@ -322,6 +331,9 @@ async fn settled(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> R
     }
     if let Some(path) = &args.seed {
         Seed::read(path)?.apply(dir, cluster).await?;
+        if cluster.serving.emulator.drop_in && age == Age::New {
+            crate::snapshot::save(dir).await?;
+        }
     }
     latency::apply(dir, &args.latency).await.map(drop)
 }

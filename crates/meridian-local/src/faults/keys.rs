@@ -11,7 +11,7 @@ use crate::{
     call_fault::{AliasTarget, CallFault, key_name},
     client::USER_AGENT,
     control,
-    credentials::{ACCOUNT, SECOND_ACCOUNT, SECRET_ACCESS_KEY},
+    credentials::{SECOND_ACCOUNT, SECRET_ACCESS_KEY},
     error::Error,
     layout::{Cluster, DataDir},
     report::RegionReport,
@@ -46,9 +46,10 @@ pub async fn resolve_keys(dir: &DataDir, fault: &mut CallFault) -> Result<Vec<St
     if calls.keys.is_empty() {
         return Ok(warnings);
     }
-    let first = Cluster::open(dir)?
+    let cluster = Cluster::open(dir)?;
+    let first = cluster
         .twin_account()
-        .unwrap_or(ACCOUNT.to_owned());
+        .unwrap_or(cluster.serving.first_account());
     let named = calls
         .keys
         .iter()

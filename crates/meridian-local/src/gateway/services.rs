@@ -1,32 +1,39 @@
 //! Connects the gateway to the front of the user's emulator (`local up --services`).
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use http::{Request, Response, header::AUTHORIZATION};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
 use kms_types::Region;
 use meridian_services::{Body, Front, reject};
 use std::{
     io,
     sync::{Arc, Weak},
+    time::Duration,
 };
+use tokio::time::{sleep, timeout};
 
 use super::{
-    Gateway,
+    Gateway, refusal, route,
     strangers::{self, Client},
 };
 use crate::{
     call_fault::{Asked, Disconnected, befall},
-    credentials::SECRET_ACCESS_KEY,
+    control,
     error::Error,
+    identities,
     layout::{Cluster, DataDir},
+    protocol, snapshot,
 };
+
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Sends the services' requests through the gateway, where they meet faults and are listed.
 struct GatewayLink {
     gateway: Weak<Gateway>,
-    /// `false` if clients on other machines can cause these requests.
+    dir: DataDir,
+    /// `false` if clients on other machines can cause these requests, unless it is a drop-in.
     may_add_regions: bool,
 }
 
@@ -37,26 +44,98 @@ impl Gateway {
         dir: &DataDir,
         cluster: &Cluster,
     ) -> Result<Option<Arc<Front>>, Error> {
-        let Some((url, first)) = cluster
-            .serving
-            .services
-            .clone()
-            .zip(cluster.data_regions().next())
+        let Some(settings) = cluster
+            .front_settings()
+            .filter(|_| !cluster.serving.emulator.is_run_by_owner)
         else {
             return Ok(None);
         };
         let link = GatewayLink {
             gateway: Arc::downgrade(self),
-            may_add_regions: !cluster.serving.is_open(),
+            dir: dir.clone(),
+            may_add_regions: !cluster.serving.is_open() || cluster.serving.emulator.drop_in,
         };
-        let front = Front::open(
-            url,
-            &dir.services(),
-            Box::new(link),
-            SECRET_ACCESS_KEY,
-            first.name.clone(),
-        )?;
+        let front = Front::open(settings, &dir.services(), Box::new(link))?;
         Ok(Some(self.services.get_or_init(|| front).clone()))
+    }
+
+    /// Holds up all requests, and returns the work that creates the state to which resets return.
+    pub(crate) async fn prepare_drop_in(
+        &self,
+        front: Arc<Front>,
+        dir: DataDir,
+        cluster: Arc<Cluster>,
+    ) -> BoxFuture<'static, ()> {
+        let held = self.restarting.clone().write_owned().await;
+        let prepared = async move {
+            while !control::report(&dir)
+                .await
+                .is_ok_and(|report| report.serves())
+            {
+                sleep(Duration::from_millis(25)).await;
+            }
+            if !snapshot::exists(&dir) {
+                identities::everywhere(&dir, &cluster, PREPARE_TIMEOUT)
+                    .await
+                    .map_err(|it| it.explain())?;
+                let regions = cluster.data_regions().map(|it| it.name.clone()).collect();
+                front.prepare(regions).await.map_err(|it| it.to_string())?;
+                snapshot::save(&dir).await.map_err(|it| it.explain())?;
+            }
+            Ok(())
+        };
+        Box::pin(async move {
+            let prepared = timeout(PREPARE_TIMEOUT, prepared).await;
+            if let Err(error) = prepared.unwrap_or_else(|late| Err(late.to_string())) {
+                tracing::warn!(error, "resets fail until `meridian local snapshot` has run");
+            }
+            drop(held);
+        })
+    }
+
+    /// Returns the work for a request to the supervisor that concerns the front.
+    pub(crate) fn services_work(
+        &self,
+        request: &protocol::Request,
+    ) -> Option<BoxFuture<'static, Result<(), String>>> {
+        use protocol::Request::{AwaitServices, CheckServiceKeys, Fault, Inject, ResetEmulator};
+        let front = self.services.get()?.clone();
+        if matches!(
+            request,
+            CheckServiceKeys { .. } | Fault { .. } | Inject { .. }
+        ) {
+            front.note_change();
+        }
+        Some(match request {
+            AwaitServices => self.restarting.clone().read_owned().map(|_| Ok(())).boxed(),
+            CheckServiceKeys { regions } => front.check_keys(regions.clone()),
+            ResetEmulator => front
+                .reset_emulator()
+                .map_err(|error| format!("the cluster is reset, but not the emulator: {error}"))
+                .boxed(),
+            _ => return None,
+        })
+    }
+
+    /// Serves a request for one of the cluster's own services through the front.
+    pub(super) async fn relay(
+        &self,
+        front: &Arc<Front>,
+        request: Request<Bytes>,
+        client: Client,
+        fixed: Option<Region>,
+    ) -> Result<Response<refusal::Body>, Disconnected> {
+        let send = move |request| {
+            let routed = self.route(request, client, fixed.clone());
+            routed.map_err(io::Error::other).and_then(collect).boxed()
+        };
+        let response = front
+            .clone()
+            .relay(request, client.peer(), Box::new(send))
+            .await;
+        Ok(response
+            .map_err(|_| Disconnected)?
+            .map(|body| Either::Right(body.into())))
     }
 
     pub(super) async fn handle_service(
@@ -73,7 +152,9 @@ impl Gateway {
                 meridian_services::Error::api(403, "AccessDenied", refusal.to_string()),
             ));
         }
-        let may_add = client.is_near && head.headers.contains_key(AUTHORIZATION);
+        // A drop-in adds a Region only when a key is needed there.
+        let may_add =
+            !front.is_drop_in() && client.is_near && head.headers.contains_key(AUTHORIZATION);
         if let Err(refusal) = self.add_regions(&bodiless, may_add).await {
             return Ok(reject(
                 &head,
@@ -82,7 +163,7 @@ impl Gateway {
         }
         let call = match front
             .clone()
-            .accept(Request::from_parts(head, body), client.is_near)
+            .accept(Request::from_parts(head, body), client.peer())
             .await
         {
             Ok(call) => Arc::new(call),
@@ -120,15 +201,63 @@ impl meridian_services::Cluster for GatewayLink {
                 .add_regions(&request, may_add)
                 .await
                 .map_err(io::Error::other)?;
-            let (head, body) = gateway
-                .send_to(region.clone(), request)
-                .await
-                .map_err(io::Error::other)?
-                .into_parts();
-            Ok(Response::from_parts(
-                head,
-                body.collect().await.map_err(io::Error::other)?.to_bytes(),
-            ))
+            collect(
+                gateway
+                    .send_to(region.clone(), request)
+                    .await
+                    .map_err(io::Error::other)?,
+            )
+            .await
         })
     }
+
+    fn send_own<'a>(
+        &'a self,
+        region: &'a Region,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, io::Result<Response<Bytes>>> {
+        Box::pin(async move {
+            let gateway = self.gateway.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+            if route::is_identity(&request) {
+                return collect(gateway.identity.send(request, &gateway.pools()).await).await;
+            }
+            gateway
+                .add_regions(&request, self.may_add_regions)
+                .await
+                .map_err(io::Error::other)?;
+            let pool = gateway
+                .pools()
+                .get(region)
+                .cloned()
+                .ok_or(io::ErrorKind::NotFound)?;
+            collect(
+                pool.try_send(request.map(Into::into))
+                    .await
+                    .map_err(io::Error::other)?,
+            )
+            .await
+        })
+    }
+
+    fn has_region(&self, region: &Region) -> bool {
+        self.gateway
+            .upgrade()
+            .is_some_and(|it| it.pools().contains_key(region))
+    }
+
+    fn reset(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let gateway = self.gateway.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+            let _held = gateway.restarting.write().await;
+            snapshot::reset(&self.dir).await.map_err(io::Error::other)
+        })
+    }
+}
+
+async fn collect(response: Response<refusal::Body>) -> io::Result<Response<Bytes>> {
+    let (head, body) = response.into_parts();
+    Ok(Response::from_parts(
+        head,
+        body.collect().await.map_err(io::Error::other)?.to_bytes(),
+    ))
 }

@@ -24,6 +24,13 @@ pub(super) struct Client {
 }
 
 impl Client {
+    pub(super) fn peer(self) -> meridian_services::Peer {
+        meridian_services::Peer {
+            is_near: self.is_near,
+            is_loopback: self.address.is_loopback(),
+        }
+    }
+
     pub(super) fn of(stream: &TcpStream, peer: SocketAddr) -> Self {
         let address = peer.ip().to_canonical();
         let own = stream.local_addr().map(|own| own.ip().to_canonical());

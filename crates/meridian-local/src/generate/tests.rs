@@ -12,7 +12,7 @@ fn spec() -> ClusterSpec {
         nodes: vec![3],
         port: None,
         gateway: None,
-        services: None,
+        services: Default::default(),
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn cluster() -> Arc<Cluster> {
         nodes: vec![2],
         port: None,
         gateway: None,
-        services: None,
+        services: Default::default(),
     };
     Arc::new(generate::create(&dir, &spec, &mut OsEntropy).unwrap())
 }

@@ -27,7 +27,7 @@ fn rig(script: &str, restart: Restart) -> Rig {
         nodes: vec![1],
         port: None,
         gateway: None,
-        services: None,
+        services: Default::default(),
     };
     let cluster = Arc::new(generate::create(&dir, &spec, &mut OsEntropy).unwrap());
     node_config::write_all(&dir, &cluster, &Default::default()).unwrap();

@@ -95,7 +95,7 @@ impl Environment {
         })
     }
 
-    pub(super) fn apply(&self, command: &mut Command) {
+    pub(crate) fn apply(&self, command: &mut Command) {
         let is_removed = |name: &str| REMOVED_PREFIXES.iter().any(|start| name.starts_with(start));
         for (name, _) in env::vars_os().filter(|(name, _)| is_removed(&name.to_string_lossy())) {
             command.env_remove(name);

@@ -41,7 +41,7 @@ pub(super) async fn start(
         nodes: vec![shape.nodes],
         port: None,
         gateway: shape.gateway_port,
-        services: None,
+        services: Default::default(),
     };
     let mut cluster = running::prepare(dir, &spec)?;
     cluster.serving.twin_of = Some(TwinOf {

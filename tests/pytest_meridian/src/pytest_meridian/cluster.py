@@ -44,16 +44,20 @@ class Cluster:
         start_timeout_s: int = 120,
         add_regions: bool = False,
         services: str | None = None,
+        emulator: str | None = None,
+        drop_in: bool = False,
+        strict: bool = False,
     ):
         """Starts `nodes` nodes in each Region and returns when all serve.
 
         `witness` adds a Region of one node that votes and holds no key material. `env` is for the nodes, for example
         `MERIDIAN_QUOTAS`. `keep` leaves the directory behind, with every node's log. With `add_regions`, any Region
         is added when a request first names it. `services` is the URL of an emulator, whose services the cluster then
-        serves too.
+        serves too; `emulator` is the command that starts one. `drop_in` and `strict` are as for `local up`.
         """
         self.regions = tuple(regions)
         self.services = services
+        self.drop_in = drop_in or bool(emulator)
         self.meridian = binary.find(meridian)
         self.data_dir = tempfile.mkdtemp(prefix="meridian-")
         self._keep = keep
@@ -64,6 +68,9 @@ class Cluster:
         command += ["--witness", witness] if witness else []
         command += ["--add-regions"] if add_regions else []
         command += ["--services", services] if services else []
+        command += ["--emulator", emulator] if emulator else []
+        command += ["--drop-in"] if drop_in else []
+        command += ["--strict"] if strict else []
         command += [] if keep else ["--wipe"]
         pipe = subprocess.PIPE
         self._up = subprocess.Popen(

@@ -48,11 +48,15 @@ class FreshKms:
             raise pytest.UsageError(f"the account `{account}` must have 12 digits")
         self.account = account
         self.cluster = shared.take()
-        self.cluster.credentials["aws_access_key_id"] = account
+        self._key = account
+        if self.cluster.drop_in and account == DEFAULT_ACCOUNT:
+            self._key = "test"
+            self.account = self.cluster.client(None, "sts", aws_access_key_id="test").get_caller_identity()["Account"]
+        self.cluster.credentials["aws_access_key_id"] = self._key
         self.chaos = Chaos(self.cluster)
         for name in (*OTHER_CREDENTIALS, "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"):
             monkeypatch.delenv(name, raising=False)
-        for name, value in {**shared.environment, "AWS_ACCESS_KEY_ID": account}.items():
+        for name, value in {**shared.environment, "AWS_ACCESS_KEY_ID": self._key}.items():
             monkeypatch.setenv(name, value)
         # boto3's default session keeps the credentials and the Region that it has seen first.
         monkeypatch.setattr(boto3, "DEFAULT_SESSION", None)
@@ -67,11 +71,11 @@ class FreshKms:
         """Also covers clients with placeholder credentials, and sessions from before the test."""
 
         def create(session: botocore.session.Session, service_name: str, *arguments: Any, **options: Any) -> Any:
-            if service_name in SERVICES or self.cluster.services:
+            if service_name in SERVICES or self.cluster.services or self.cluster.drop_in:
                 options["endpoint_url"] = options.get("endpoint_url") or self.cluster.endpoint
                 key = options.get("aws_access_key_id") or getattr(session.get_credentials(), "access_key", "")
                 if not KNOWN_KEY.fullmatch(key):
-                    options.update(aws_access_key_id=self.account, aws_secret_access_key=SECRET, aws_session_token=None)
+                    options.update(aws_access_key_id=self._key, aws_secret_access_key=SECRET, aws_session_token=None)
             return create_client(session, service_name, *arguments, **options)
 
         return create

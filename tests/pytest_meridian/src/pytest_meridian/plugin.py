@@ -12,6 +12,11 @@ from pytest_meridian.faults import FaultRunner
 from pytest_meridian.fresh import DEFAULT_ACCOUNT, INITIAL_REGIONS, FreshKms, ResettableCluster
 from pytest_meridian.under_faults import SELECTION, UnderFaults
 
+SWITCHES = {
+    "drop-in": "accept any credentials, as the emulator does, and reset both together",
+    "strict": "refuse reads from the emulator whose keys cannot be checked",
+}
+
 
 def pytest_addoption(parser):
     group = parser.getgroup("meridian", "multi-Region KMS clusters")
@@ -21,10 +26,14 @@ def pytest_addoption(parser):
         ("nodes", "nodes per Region [1]"),
         ("witness", "a Region that votes and holds no key material [none]"),
         ("services", "URL of an emulator whose services are to obey their KMS keys [none]"),
+        ("emulator", "the command that starts such an emulator; implies --meridian-drop-in [none]"),
         ("account", f"the account id of `kms_fresh` [{DEFAULT_ACCOUNT}]"),
     ]:
         group.addoption(f"--meridian-{flag}", metavar=flag.upper(), help=text)
         parser.addini(f"meridian_{flag}", text)
+    for flag, text in SWITCHES.items():
+        group.addoption(f"--meridian-{flag}", action="store_true", help=text)
+        parser.addini(f"meridian_{flag.replace('-', '_')}", text, type="bool")
     group.addoption("--meridian-keep", action="store_true", help="keep the directory of every cluster, with its logs")
     group.addoption("--meridian-faults", action="store_true", help="run each test that calls KMS under `meridian test`")
     text = "options of `meridian test`, such as '--seed keys.toml --jobs 4'"
@@ -39,14 +48,16 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(UnderFaults(config))
     elif config.getoption("--meridian-faults"):
         asked = _asked_for(config)
-        account = config.getoption("--meridian-account") or config.getini("meridian_account") or DEFAULT_ACCOUNT
-        flags = [f"--account={account}", *([f"--services={asked['services']}"] if "services" in asked else [])]
+        default = None if asked["emulator"] or asked["drop_in"] else DEFAULT_ACCOUNT
+        asked["account"] = config.getoption("--meridian-account") or config.getini("meridian_account") or default
+        flags = [f"--{name}={asked[name]}" for name in ("account", "services", "emulator") if asked.get(name)]
+        flags += [f"--{name}" for name in SWITCHES if asked[name.replace("-", "_")]]
         config.pluginmanager.register(FaultRunner(config, asked["meridian"], flags))
 
 
 def _asked_for(config) -> dict:
     def wanted(name):
-        return config.getoption(f"--meridian-{name}") or config.getini(f"meridian_{name}") or None
+        return config.getoption(f"--meridian-{name}") or config.getini(f"meridian_{name.replace('-', '_')}") or None
 
     asked = {"keep": config.getoption("--meridian-keep"), "meridian": wanted("binary"), "witness": wanted("witness")}
     if regions := wanted("regions"):
@@ -55,7 +66,7 @@ def _asked_for(config) -> dict:
         asked["nodes"] = int(nodes)
     if services := wanted("services"):
         asked["services"] = services
-    return asked
+    return asked | {"emulator": wanted("emulator"), "drop_in": bool(wanted("drop-in")), "strict": bool(wanted("strict"))}
 
 
 def _start(config, **changes) -> Cluster:

@@ -1,0 +1,244 @@
+//! The emulator of the other AWS services: its flags, and its process under `--emulator`.
+
+use clap::Args;
+use kms_os::{file::private_dir, system::OsEntropy};
+use kms_types::AccountId;
+use meridian_services::{FrontSettings, default_account};
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde::{Deserialize, Serialize};
+use std::{fs::File, ops::Not, path::Path, process::Stdio, time::Duration};
+use tokio::{
+    process::{Child, Command},
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use crate::{
+    EmulatorUrl,
+    credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
+    error::{ClusterError, Error, SpecError, io_error},
+    layout::{Cluster, DataDir, Serving},
+    ports,
+    process::tail,
+    user_command::{Environment, split},
+};
+
+/// Shorter than the time for which `local up` waits by default, so that the reason is shown.
+const START_TIMEOUT: Duration = Duration::from_secs(55);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Ends a process group once its own input does, which also happens if this process is killed.
+const WATCHDOG: &str = "read _; kill -TERM -$0 && sleep 2 && kill -KILL -$0";
+
+/// The flags of every command that can stand in front of an emulator.
+#[derive(Debug, Clone, Default, Args)]
+pub struct EmulatorArgs {
+    /// Forward the other AWS services to this emulator, such as moto at `http://127.0.0.1:5000`,
+    /// and make them obey their KMS keys. See docs/test/services.md.
+    #[arg(long, value_name = "URL")]
+    pub services: Option<EmulatorUrl>,
+    /// Like --services --drop-in, but start and stop the emulator: `moto_server`, `ministack`, or a
+    /// command with `{port}` in the place of its port.
+    #[arg(long, value_name = "COMMAND", conflicts_with = "services", value_parser = checked_command)]
+    pub emulator: Option<String>,
+    /// Behave like the emulator: unknown access keys from loopback are an administrator of its
+    /// account, and a reset of either side resets both.
+    #[arg(long)]
+    pub drop_in: bool,
+    /// Refuse a read from the emulator if its KMS key cannot be checked, instead of counting it.
+    #[arg(long)]
+    pub strict: bool,
+}
+
+/// How a cluster uses its emulator.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EmulatorPlan {
+    /// The command of `--emulator`.
+    #[serde(rename = "emulator", skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// Whether `--drop-in` applies.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub drop_in: bool,
+    /// Whether `--strict` applies.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub strict: bool,
+    /// The emulator's default account under `--drop-in`, once it has been asked.
+    #[serde(rename = "emulator_account", skip_serializing_if = "Option::is_none")]
+    pub account: Option<AccountId>,
+    /// The cluster's owner runs the emulator and the front, as `meridian test` does.
+    #[serde(skip)]
+    pub is_run_by_owner: bool,
+}
+
+/// A running emulator, which ends when this is dropped.
+pub struct EmulatorProcess {
+    child: Child,
+    group: Option<Pid>,
+    watchdog: Child,
+}
+
+/// Refuses a command that would take the port on which clients expect Meridian.
+pub fn checked_command(text: &str) -> Result<String, String> {
+    let words = split(text).map_err(|error| error.to_string())?;
+    let is_port = |word: &String| word == "-p" || word.starts_with("--port");
+    match words.iter().any(is_port) && !text.contains("{port}") {
+        true => {
+            Err("write {port} for the emulator's port, and give yours to Meridian's --port".into())
+        }
+        false => Ok(text.to_owned()),
+    }
+}
+
+impl EmulatorArgs {
+    /// Returns `true` if these flags ask for `--drop-in`.
+    pub fn is_drop_in(&self) -> bool {
+        self.drop_in || self.emulator.is_some()
+    }
+
+    /// Changes what the flags name. Naming an emulator ends the earlier one's flags.
+    pub fn apply(&self, serving: &mut Serving) -> Result<(), SpecError> {
+        if self.emulator.is_some() || self.services.is_some() {
+            serving.emulator = EmulatorPlan {
+                command: self.emulator.clone(),
+                ..EmulatorPlan::default()
+            };
+            serving.services = Some(match &self.services {
+                Some(url) => url.clone(),
+                None => EmulatorUrl::loopback(ports::choose(None, 1, &mut OsEntropy)?.start),
+            });
+        }
+        if serving.services.is_none() && (self.drop_in || self.strict) {
+            return Err(SpecError::NoEmulator);
+        }
+        serving.emulator.drop_in |= self.is_drop_in();
+        serving.emulator.strict |= self.strict;
+        Ok(())
+    }
+}
+
+impl Cluster {
+    /// Returns `None` without an emulator.
+    pub fn front_settings(&self) -> Option<FrontSettings> {
+        let plan = &self.serving.emulator;
+        Some(FrontSettings {
+            url: self.serving.services.clone()?,
+            secret: SECRET_ACCESS_KEY,
+            default_region: self.data_regions().next()?.name.clone(),
+            drop_in: plan.account,
+            is_strict: plan.strict,
+            shares_key_ids: !plan.is_run_by_owner,
+        })
+    }
+}
+
+/// Starts the emulator if the cluster has its command, with `front` as its own endpoint. Under
+/// `--drop-in`, waits for it and records its account.
+pub async fn start(
+    dir: &DataDir,
+    cluster: &mut Cluster,
+    front: &str,
+) -> Result<Option<EmulatorProcess>, Error> {
+    let Some(settings) = cluster
+        .front_settings()
+        .filter(|_| cluster.serving.emulator.drop_in)
+    else {
+        return Ok(None);
+    };
+    let log = dir.emulator_log();
+    private_dir(dir.root())?;
+    let command = cluster.serving.emulator.command.as_ref();
+    let mut process = command
+        .map(|it| EmulatorProcess::spawn(it, &settings, front, &log))
+        .transpose()?;
+    let deadline = Instant::now() + START_TIMEOUT;
+    let reason = loop {
+        let reason = match timeout_at(deadline, default_account(&settings.url)).await {
+            Ok(Ok(account)) => {
+                cluster.serving.emulator.account = Some(account);
+                return cluster.save(dir).map(|()| process);
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("{} does not respond", settings.url),
+        };
+        match process.as_mut().and_then(|it| it.child.try_wait().ok()?) {
+            Some(status) => break format!("its command ended with {status}"),
+            None if Instant::now() + POLL_INTERVAL > deadline => break reason,
+            None => sleep(POLL_INTERVAL).await,
+        }
+    };
+    let output = process.map(|_| {
+        format!(
+            ". It must stay in the foreground, and listen on {{port}}\n{}",
+            tail(&log, 20)
+        )
+    });
+    Err(ClusterError::EmulatorFailed(reason + &output.unwrap_or_default()).into())
+}
+
+impl EmulatorProcess {
+    fn spawn(text: &str, settings: &FrontSettings, front: &str, log: &Path) -> Result<Self, Error> {
+        let port = settings.url.local_port().unwrap_or_default();
+        // Otherwise another program would be taken for the emulator, and be reset.
+        if !ports::is_free(port) {
+            let remedy = "pass --emulator again to get another";
+            return Err(SpecError::PortTaken {
+                port,
+                what: "the emulator".into(),
+                remedy,
+            }
+            .into());
+        }
+        let port = port.to_string();
+        let words = split(&text.replace("{port}", &port))
+            .map_err(|it| ClusterError::EmulatorFailed(it.to_string()))?;
+        let program = Path::new(words.first().map_or("", String::as_str));
+        let mut environment = Environment::new(
+            front,
+            settings.default_region.as_str(),
+            (ACCESS_KEY_ID, SECRET_ACCESS_KEY),
+        );
+        environment.add_services(front);
+        let mut command = Command::new(program);
+        environment.apply(&mut command);
+        let output = File::create(log).map_err(io_error("create", log))?;
+        let child = command
+            .args(words.iter().skip(1))
+            .envs([
+                ("MOTO_PORT", &*port),
+                ("GATEWAY_PORT", &port),
+                ("BIND_HOST", "127.0.0.1"),
+            ])
+            .stdin(Stdio::null())
+            .stdout(output.try_clone().map_err(io_error("open", log))?)
+            .stderr(output)
+            .process_group(0)
+            .spawn()
+            .map_err(io_error("run the emulator", program))?;
+        let id = child
+            .id()
+            .ok_or_else(|| ClusterError::EmulatorFailed("it ended at once".into()))?;
+        let watchdog = Command::new("/bin/sh")
+            .args(["-c", WATCHDOG, &id.to_string()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0)
+            .spawn()
+            .map_err(io_error("run", Path::new("/bin/sh")))?;
+        Ok(Self {
+            child,
+            group: id.try_into().ok().and_then(Pid::from_raw),
+            watchdog,
+        })
+    }
+
+    /// Returns when the emulator has ended.
+    pub async fn stop(mut self) {
+        for signal in [Signal::TERM, Signal::KILL] {
+            // This fails only if the group has already ended.
+            let _ = self.group.map(|group| kill_process_group(group, signal));
+            let _ = timeout(STOP_TIMEOUT, self.child.wait()).await;
+        }
+        let _ = self.watchdog.kill().await;
+    }
+}
