@@ -121,6 +121,7 @@ PARTS = {
     "e2e-samples-busy": [*e2e("apptest_samples"), "-k", "busy", "--override-ini=faulthandler_timeout=1800"],
     "e2e-large": e2e("large"),
     "e2e-outside": e2e("helm", "kubernetes", "services", "services_front", "storage_recipes", "twin"),
+    "e2e-drop-in": e2e("services_differential", "services_drop_in"),
     "e2e-releases": e2e("interface", "interface_clients", "migrate", "recover", "stored_data", "upgrade"),
     "e2e-install": e2e("install"),
     "e2e-manual": e2e("manual_access", "manual_integrate", "manual_operate", "manual_testing"),

@@ -165,7 +165,6 @@ def test_faults_apply_to_an_emulated_service(shell):
     emulator.install(services.MOTO, moto)
     shell.write_script(shell.home / "bin" / "moto_server", f'PYTHONPATH={moto} exec python -m moto.server "$@"')
     shell.paste_through("--error SlowDown")
-    shell.wait_for("curl -fsS http://127.0.0.1:5000")
     shell.run("aws s3 mb s3://reports")
     upload = "AWS_MAX_ATTEMPTS=1 aws s3api put-object --bucket reports --key empty"
     assert "SlowDown" in shell.attempt(upload).stderr

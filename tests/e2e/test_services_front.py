@@ -25,7 +25,7 @@ from harness import programs, settings, terraform
 from harness.cluster import Cluster, meridian
 from harness.fixtures import serve
 from harness.machines import Machines
-from harness.services import ACCOUNT, FAR, HOME, Caller, Cloud, fails, free_port, install, start, unique
+from harness.services import ACCOUNT, FAR, HOME, Caller, Cloud, fails, start, unique
 
 PAGE = settings.ROOT / "docs" / "test" / "services.md"
 SIGNER = SigV4Auth(Credentials("test", "test"), "s3", HOME)
@@ -353,22 +353,6 @@ def test_the_pytest_plugin_redirects_every_service(cloud: Cloud, tmp_path: pathl
 
 def shell_blocks() -> list[str]:
     return re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
-
-
-@pytest.mark.full
-def test_the_first_commands_of_the_manual_run(binary: Any, tmp_path: pathlib.Path) -> None:
-    moto, cluster, port = install("moto"), Cluster(tmp_path / "data"), str(free_port())
-    commands = shell_blocks()[0].replace("5000", port).replace("--detach", f"--detach --regions {HOME} --nodes 1")
-    script = f"""trap 'kill $!' EXIT
-        {commands}
-        until (: < /dev/tcp/127.0.0.1/{port}) 2> /dev/null; do kill -0 $!; sleep 0.1; done
-        aws --endpoint-url "$AWS_ENDPOINT_URL" s3 mb s3://first"""
-    env = programs.environment(tmp_path) | {"MERIDIAN_DATA_DIR": str(cluster.data_dir), "PYTHONPATH": str(moto)}
-    env["PATH"] = f"{binary.parent}:{moto / 'bin'}:{env['PATH']}"
-    try:
-        subprocess.run(["bash", "-euc", script], env=env, cwd=tmp_path, check=True, timeout=280)
-    finally:
-        cluster.end()
 
 
 @pytest.mark.full

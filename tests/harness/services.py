@@ -4,6 +4,7 @@ import contextlib
 import functools
 import json
 import pathlib
+import shlex
 import socket
 import subprocess
 import sys
@@ -24,7 +25,12 @@ ACCOUNT, OTHER_ACCOUNT = "000000000000", "111111111111"
 MOTO = (
     "moto==5.2.7 blinker==1.9.0 certifi==2026.10.19.post1 charset-normalizer==3.5.3 click==8.5.1 docker==7.2.0 "
     "Flask==3.1.3 flask-cors==6.0.5 idna==3.22 itsdangerous==2.2.0 Jinja2==3.1.6 MarkupSafe==3.0.4 "
-    "py-partiql-parser==0.6.3 requests==2.34.2 responses==0.26.3 Werkzeug==3.1.9 xmltodict==1.1.1"
+    "py-partiql-parser==0.6.3 requests==2.34.2 responses==0.26.3 Werkzeug==3.1.9 xmltodict==1.1.1 "
+    # CloudFormation imports most other services.
+    "antlr4-python3-runtime==4.13.2 joserfc==1.8.0 jsonpath-ng==1.18.0 pyparsing==3.3.4 graphql-core==3.3.2 "
+    "openapi-spec-validator==0.9.0 openapi-schema-validator==0.9.0 jsonschema-path==0.5.0 pathable==0.6.0 "
+    "lazy-object-proxy==1.13.1 rfc3339-validator==0.1.4 pydantic==2.14.4 pydantic_core==2.50.5 "
+    "pydantic-settings==2.16.4 annotated-types==0.8.0 typing-inspection==0.4.5 python-dotenv==1.2.5"
 )
 
 
@@ -33,6 +39,14 @@ def install(name: str) -> pathlib.Path:
     directory = settings.ROOT / "target" / name
     emulator.install(MOTO if name == "moto" else emulator.PACKAGES, directory)
     return directory
+
+
+def emulator_command(name: str, home: pathlib.Path, **variables: str) -> str:
+    """Returns a value for `--emulator`."""
+    env = emulator.environment(home, 0) | {"PYTHONPATH": str(install(name))} | variables
+    del env["GATEWAY_PORT"]
+    module = "moto.server" if name == "moto" else name
+    return shlex.join(["env", *map("=".join, env.items()), sys.executable, "-m", module])
 
 
 class EmulatorProcess:

@@ -55,6 +55,10 @@ impl<'j, 'a> Examination<'j, 'a> {
         }
         if let Some(command) = &options.setup {
             say("Running the setup.");
+            // The setup may ask for a reset.
+            if job.proxy.drop_in().is_some() {
+                job.cluster.save().await?;
+            }
             let setup = job.execute(command, None).await?;
             require_correct("the setup", &setup)?;
             job.keys.settle(&setup.calls).await?;
@@ -207,6 +211,11 @@ impl<'j, 'a> Examination<'j, 'a> {
                 scenario,
                 Scenario::RegionDown(_) | Scenario::RegionSilent(_)
             );
+        if run.has_reset && (scenario.changes_keys() || *scenario == Scenario::StaleRead) {
+            return Ok(Judgement::doubt(
+                "the program reset the cluster, which ended the fault".to_owned(),
+            ));
+        }
         if !scenario.changes_keys() && !run.calls.iter().any(|call| call.is_faulted) {
             let has_timed_out = run
                 .calls

@@ -210,6 +210,7 @@ impl<'a> Job<'a> {
             output,
             failed_at_ms: seen.failed_at_ms,
             has_written: seen.has_written,
+            has_reset: seen.has_reset,
             ..Run::default()
         };
         self.is_cluster_changed |= run.has_written;

@@ -207,6 +207,10 @@ impl Shared {
         Ok(response.map(full))
     }
 
+    pub(crate) fn note_reset(&self) {
+        lock(&lock(&self.recording)).has_reset = true;
+    }
+
     /// Forwards a request of the front's own, which is not one of the program's.
     pub(crate) async fn forward_own(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
         let response = self.forward(request).await?;

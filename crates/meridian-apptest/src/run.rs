@@ -17,6 +17,8 @@ pub(crate) struct Run {
     pub(crate) failed_at_ms: Option<u64>,
     /// Whether it may have changed KMS or IAM.
     pub(crate) has_written: bool,
+    /// Whether it has reset the cluster, under `--drop-in`.
+    pub(crate) has_reset: bool,
     /// The user's check of what this run has left.
     pub(crate) check: Option<Box<Run>>,
     /// After a failure: the same command again, without the fault and without a reset.

@@ -73,12 +73,13 @@ impl meridian_services::Cluster for ProxyLink {
     /// The setup's keys stay, since the runs are judged by them.
     fn reset(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            match snapshot::exists(&self.cluster) {
-                true => snapshot::reset(&self.cluster)
-                    .await
-                    .map_err(io::Error::other),
-                false => Ok(()),
-            }
+            self.proxy
+                .upgrade()
+                .ok_or(io::ErrorKind::NotConnected)?
+                .note_reset();
+            snapshot::reset(&self.cluster)
+                .await
+                .map_err(io::Error::other)
         })
     }
 }

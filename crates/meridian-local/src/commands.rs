@@ -121,7 +121,7 @@ pub fn run(command: LocalCommand) -> BoxFuture<'static, Result<(), Error>> {
 
 async fn dispatch(command: &LocalCommand) -> Result<(), Error> {
     match command {
-        LocalCommand::Up(args) => up::run(*args).await,
+        LocalCommand::Up(args) => up::run(args).await,
         LocalCommand::Env(args) => env::run(args),
         LocalCommand::Status(args) => status::run(args).await,
         LocalCommand::Logs(args) => logs::run(args).await,

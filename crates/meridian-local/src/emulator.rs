@@ -1,7 +1,10 @@
 //! The emulator of the other AWS services: its flags, and its process under `--emulator`.
 
 use clap::Args;
-use kms_os::{file::private_dir, system::OsEntropy};
+use kms_os::{
+    file::{self, private_dir},
+    system::OsEntropy,
+};
 use kms_types::AccountId;
 use meridian_services::{FrontSettings, default_account};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -19,6 +22,7 @@ use crate::{
     layout::{Cluster, DataDir, Serving},
     ports,
     process::tail,
+    snapshot,
     user_command::{Environment, split},
 };
 
@@ -175,6 +179,33 @@ pub async fn start(
     Err(ClusterError::EmulatorFailed(reason + &output.unwrap_or_default()).into())
 }
 
+/// Takes a new snapshot if a reset would destroy a seed's keys, or those from before `--drop-in`.
+pub(crate) async fn keep_through_resets(
+    dir: &DataDir,
+    cluster: &Cluster,
+    seed: Option<&Path>,
+    is_new: bool,
+) -> Result<(), Error> {
+    let marker = dir.root().join("drop-in-seed.sha256");
+    let before = file::read(&marker).ok().map(|it| it.to_vec());
+    if !cluster.serving.emulator.drop_in {
+        return before.map_or(Ok(()), |_| file::remove(&marker).map_err(io_error("remove", &marker)));
+    }
+    let text = seed.map(|path| file::read(path).map_err(io_error("read", path)));
+    let digest = text
+        .transpose()?
+        .map(|text| kms_sigv4::sha256_hex(&text).into_bytes());
+    if digest.is_some() && digest != before || before.is_none() && !is_new {
+        snapshot::save(dir).await?;
+    } else if !is_new && cluster.serving.emulator.command.is_some() {
+        eprintln!("The cluster keeps its keys and roles. `meridian local reset` removes them.");
+    }
+    Ok(file::replace_private(
+        &marker,
+        &digest.or(before).unwrap_or_default(),
+    )?)
+}
+
 impl EmulatorProcess {
     fn spawn(text: &str, settings: &FrontSettings, front: &str, log: &Path) -> Result<Self, Error> {
         let port = settings.url.local_port().unwrap_or_default();
@@ -189,8 +220,17 @@ impl EmulatorProcess {
             .into());
         }
         let port = port.to_string();
-        let words = split(&text.replace("{port}", &port))
+        let mut words = split(&text.replace("{port}", &port))
             .map_err(|it| ClusterError::EmulatorFailed(it.to_string()))?;
+        // moto sends its functions and state machines to MOTO_PORT, even if it listens elsewhere.
+        let is_moto =
+            |word: &String| Path::new(word).ends_with("moto_server") || word == "moto.server";
+        let mut moto_port = front.rsplit(':').next().unwrap_or_default();
+        match (text.contains("{port}"), words.iter().any(is_moto)) {
+            (true, _) => {}
+            (false, true) => words.extend(["-p".to_owned(), port.clone()]),
+            (false, false) => moto_port = &port,
+        }
         let program = Path::new(words.first().map_or("", String::as_str));
         let mut environment = Environment::new(
             front,
@@ -204,7 +244,7 @@ impl EmulatorProcess {
         let child = command
             .args(words.iter().skip(1))
             .envs([
-                ("MOTO_PORT", &*port),
+                ("MOTO_PORT", moto_port),
                 ("GATEWAY_PORT", &port),
                 ("BIND_HOST", "127.0.0.1"),
             ])

@@ -89,8 +89,13 @@ impl Context {
 
     /// Stands in for whoever has made a resource past the front.
     pub(crate) fn as_root(&self) -> Self {
+        self.as_caller(&self.account.to_string())
+    }
+
+    /// `id` is one that nodes accept with the well-known secret.
+    pub(crate) fn as_caller(&self, id: &str) -> Self {
         let caller = Caller {
-            access_key_id: self.account.to_string(),
+            access_key_id: id.to_owned(),
             session_token: None,
         };
         Self {
@@ -202,18 +207,23 @@ impl Context {
         action: &str,
         parameters: &[(&str, &str)],
     ) -> Result<Element> {
-        let version = match self.service.as_str() {
-            "ec2" => "2016-11-15",
-            "rds" => "2014-10-31",
-            "cloudformation" => "2010-05-15",
-            "sns" => "2010-03-31",
-            _ => "2010-05-08",
-        };
         let mut form = Form::new(parameters);
         form.set("Action", action);
-        form.set("Version", version);
+        form.set("Version", api_version(&self.service));
         let request = Request::post("/").header("content-type", FORM_TYPE);
         Element::parse(self.fetch(request, form.to_string()).await?.body())
+    }
+}
+
+/// Returns the version of a Query service's API.
+pub(crate) fn api_version(service: &str) -> &'static str {
+    match service {
+        "cloudformation" => "2010-05-15",
+        "ec2" => "2016-11-15",
+        "rds" => "2014-10-31",
+        "sns" => "2010-03-31",
+        "sts" => "2011-06-15",
+        _ => "2010-05-08",
     }
 }
 

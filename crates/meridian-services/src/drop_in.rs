@@ -24,13 +24,13 @@ use tokio::{
 use crate::{
     Call, EmulatorUrl, Front,
     call::{Reply, remove_query_signature, reply},
-    context::{Caller, Context, own_request},
+    context::{Context, own_request},
     emulator::{Emulator, read_success},
     error::{Error, Result, ResultExt},
     full,
     headers::HeadersExt,
     protocol::{Credential, FORM_TYPE, new_uuid},
-    shared::adoption::Adoption,
+    shared::{access_keys, adoption::Adoption},
     xml::Element,
 };
 
@@ -193,13 +193,13 @@ impl Front {
             .region
             .parse()
             .unwrap_or(self.settings.default_region.clone());
+        let context = Context::new(self, service, &region, account.unwrap_or(default));
         if id == "second"
             || id.ends_with(".amazonaws.com")
             || self.is_issued(credential, &region).await?
         {
-            return Ok(None);
+            return access_keys::holder(&context, id).await;
         }
-        let context = Context::new(self, service, &region, account.unwrap_or(default));
         Ok(Some(match id.parse() {
             Ok(account) => context.in_account(account).as_root(),
             Err(_) => context.as_administrator(),
@@ -238,14 +238,13 @@ impl Front {
 
 impl Context {
     fn as_administrator(&self) -> Self {
-        let access_key_id = format!("{ADMINISTRATOR_ID}{}", self.account);
-        Self {
-            caller: Some(Caller {
-                access_key_id,
-                session_token: None,
-            }),
-            ..self.clone()
-        }
+        self.as_caller(&format!("{ADMINISTRATOR_ID}{}", self.account))
+    }
+
+    /// Returns `true` also for an account's root.
+    pub(crate) fn is_administrator(&self) -> bool {
+        let id = self.caller.as_ref().map_or("", |it| &it.access_key_id);
+        id.trim_start_matches(ADMINISTRATOR_ID) == self.account.to_string()
     }
 
     /// Returns when the Region knows the caller and all IAM changes, as an emulator does at once.
@@ -338,12 +337,19 @@ pub(crate) async fn reset(call: &Call) -> Reply {
             "Only programs on loopback may reset the cluster.",
         ));
     }
-    let response = call.exchange().await?;
+    let mut head = call.head.clone();
+    head.uri = head.uri.path().parse().map_err(Error::internal)?;
+    let response = call.exchange_edited(head, String::new()).await?;
     if !front.drop_in.is_unchanged.load(SeqCst) {
         front.cluster.reset().await.map_err(Error::internal)?;
     }
     front.forget_resources().await?;
-    Ok(response.map(full))
+    if call.head.uri.query().is_none() {
+        return Ok(response.map(full));
+    }
+    // MiniStack's `?init=1` runs scripts, whose work must not be reset again.
+    *front.adoption.lock().await = Adoption::default();
+    call.forward().await
 }
 
 /// Points the URLs in a response to the front. MiniStack puts its own port in them.

@@ -2,6 +2,7 @@
 //!
 //! Clients' changes go to both. Those that the emulator makes by itself are adopted afterwards.
 
+pub(crate) mod access_keys;
 pub(crate) mod adoption;
 mod iam;
 mod inventory;
@@ -13,11 +14,12 @@ use futures::future::BoxFuture;
 use http::{Request, Response, request::Parts};
 use kms_sigv4_verify::delegated::SignatureClaim;
 use serde_json::Value;
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
+use tokio::time::timeout;
 
 use crate::{
     Front, Peer,
-    context::{Context, parse_json},
+    context::{Context, api_version, parse_json},
     drop_in::{ISSUED, sign_again},
     error::{Error, KmsError, Result},
     form::Form,
@@ -31,6 +33,9 @@ use crate::{
 
 /// The prefix of the records that give the emulator's id of a key or an access key.
 const IDS: &str = "emulator-id/";
+
+/// KMS and IAM keep working while the emulator hangs.
+const EMULATOR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Sends a client's request to the cluster. An error ends the client's connection.
 type Sender<'a> =
@@ -64,7 +69,12 @@ impl Front {
                 &self.settings.default_region,
                 kms_types::AccountId::LOCAL,
             );
-            adoption::catch_up(placeholder.as_ref().unwrap_or(&anyone)).await;
+            // What is left stays pending.
+            let _ = timeout(
+                EMULATOR_TIMEOUT,
+                adoption::catch_up(placeholder.as_ref().unwrap_or(&anyone)),
+            )
+            .await;
             let service = Credential::of(&head).map(|it| it.service);
             let relay = Relay {
                 front: self,
@@ -125,6 +135,12 @@ impl Front {
 }
 
 impl Relay<'_> {
+    fn is_by_administrator(&self) -> bool {
+        self.placeholder
+            .as_ref()
+            .is_some_and(Context::is_administrator)
+    }
+
     async fn send(&self) -> Result<Response<Bytes>> {
         let mut request = Request::from_parts(self.head.clone(), self.body.clone());
         if let Some(
@@ -198,12 +214,7 @@ impl Context {
                 input.to_string(),
             )
         } else {
-            let version = if self.service == "sts" {
-                "2011-06-15"
-            } else {
-                "2010-05-08"
-            };
-            let mut form = Form::new(&[("Version", version)]);
+            let mut form = Form::new(&[("Version", api_version(&self.service))]);
             for (name, _) in input.as_object().into_iter().flatten() {
                 form.set(name, input.text(name));
             }
@@ -262,4 +273,10 @@ fn is_read(action: &str) -> bool {
 fn with_body(mut response: Response<Bytes>, body: String) -> Response<Bytes> {
     response.headers_mut().remove("content-length");
     response.map(|_| body.into())
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    timeout(EMULATOR_TIMEOUT, work)
+        .await
+        .map_err(Error::internal)?
 }

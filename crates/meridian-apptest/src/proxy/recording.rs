@@ -36,6 +36,7 @@ pub(crate) struct Recording {
     pub(crate) regions: BTreeSet<Region>,
     /// Whether a request may have changed the cluster.
     pub(crate) has_written: bool,
+    pub(crate) has_reset: bool,
     /// By the marker that leads to it.
     pub(super) unsent_pages: BTreeMap<String, RestOfList>,
     faults: CallFaults,
@@ -61,6 +62,7 @@ impl Recording {
             failed_at_ms: None,
             regions: BTreeSet::new(),
             has_written: false,
+            has_reset: false,
             unsent_pages: BTreeMap::new(),
             faults,
         }

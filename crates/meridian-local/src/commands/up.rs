@@ -24,7 +24,7 @@ use crate::{
     },
     console_address, control,
     control_api::Access,
-    emulator::EmulatorArgs,
+    emulator::{EmulatorArgs, keep_through_resets},
     error::{ClusterError, Error, SpecError, io_error},
     generate::wipe,
     identities,
@@ -331,10 +331,8 @@ async fn settled(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> R
     }
     if let Some(path) = &args.seed {
         Seed::read(path)?.apply(dir, cluster).await?;
-        if cluster.serving.emulator.drop_in && age == Age::New {
-            crate::snapshot::save(dir).await?;
-        }
     }
+    keep_through_resets(dir, cluster, args.seed.as_deref(), age == Age::New).await?;
     latency::apply(dir, &args.latency).await.map(drop)
 }
 

@@ -110,7 +110,7 @@ async fn adopt_or_count(context: &Context, scope: Scope) -> bool {
         })
 }
 
-async fn adopt(context: &Context, scope: Scope) -> Result<bool> {
+async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
     let Context {
         account, region, ..
     } = context;
@@ -121,6 +121,25 @@ async fn adopt(context: &Context, scope: Scope) -> Result<bool> {
         Err(Error::Emulator(_)) if scope != Scope::Everything => Vec::new(),
         stacks => stacks?,
     };
+    let mut statuses = stacks.iter().map(|stack| stack.text("StackStatus"));
+    let is_done = statuses.all(|it| !it.ends_with("_IN_PROGRESS") || it.starts_with("REVIEW"));
+    let running = format!("running-stack/{account}/{region}");
+    // Even a deleted stack stays in this list, unless the emulator has lost its state.
+    if scope == Scope::Everything
+        && context.store().get(&running)? == Some(true)
+        && cloudformation
+            .fetch_xml("ListStacks", &[])
+            .await?
+            .find_all("member")
+            .is_empty()
+    {
+        scope = Scope::Additions;
+    }
+    // First, so that no failure below leaves a resource looking unencrypted.
+    if scope != Scope::Nothing {
+        template::declare_keys(&cloudformation, &stacks).await?;
+        context.front.cache.remove_all("bucket ");
+    }
     apply(
         &iam,
         &format!("inventory/{account}"),
@@ -135,12 +154,11 @@ async fn adopt(context: &Context, scope: Scope) -> Result<bool> {
         scope,
     )
     .await?;
-    if scope != Scope::Nothing {
-        template::declare_keys(&cloudformation, &stacks).await?;
-        context.front.cache.remove_all("bucket ");
-    }
-    let mut statuses = stacks.iter().map(|stack| stack.text("StackStatus"));
-    Ok(statuses.all(|it| !it.ends_with("_IN_PROGRESS") || it.starts_with("REVIEW")))
+    context
+        .store()
+        .put(&running, &(!is_done).then_some(true))
+        .await?;
+    Ok(is_done)
 }
 
 async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) -> Result<()> {
@@ -160,7 +178,10 @@ async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) ->
     while !due.is_empty() {
         let mut refused = Vec::new();
         for &(entry, exists) in &due {
-            if let Err(error) = apply_entry(context, entry, exists).await.split_kms()? {
+            if let Err(error) = apply_entry(context, entry, exists, scope)
+                .await
+                .split_kms()?
+            {
                 refused.push(((entry, exists), Error::Kms(error)));
             }
         }
@@ -176,12 +197,13 @@ async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) ->
     context.store().put(record, &now).await
 }
 
-async fn apply_entry(context: &Context, entry: &Entry, exists: bool) -> Result<()> {
+async fn apply_entry(context: &Context, entry: &Entry, exists: bool, scope: Scope) -> Result<()> {
     let action = if exists { &entry.create } else { &entry.delete };
     match change(context, action, &entry.input).await.split_kms()? {
-        Err(error) if error.message.contains("already exists") => {
-            change(context, &entry.update, &entry.input).await
-        }
+        Err(error) if error.message.contains("already exists") => match scope {
+            Scope::Everything => change(context, &entry.update, &entry.input).await,
+            _ => Ok(()),
+        },
         Err(error) if exists || !["NoSuchEntity", "NotFoundException"].contains(&&*error.code) => {
             Err(Error::Kms(error))
         }

@@ -6,10 +6,11 @@
 use bytes::Bytes;
 use http::{Request, Response};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
-use super::{IDS, Relay, inventory, is_read, refusal, with_body};
+use super::{IDS, Relay, access_keys, in_time, inventory, is_read, refusal, with_body};
 use crate::{
-    context::Context,
+    context::{Context, api_version},
     error::{Error, Result, ResultExt},
     form::Form,
     json::JsonExt,
@@ -29,69 +30,106 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
         return relay.send().await;
     };
     let mut form = Form::default();
-    form.add_encoded(relay.head.uri.query().unwrap_or_default().as_bytes());
     form.add_encoded(&relay.body);
-    let action = form.text("Action");
-    let is_change = context.service == "iam" && !is_read(action);
     let prefers_emulator =
         context.service == "iam" && relay.front.is_drop_in() && !is_about_caller(relay, &form);
     // The cluster authorizes every caller but the administrator.
-    let ours = match prefers_emulator && relay.placeholder.is_some() {
-        true => None,
-        false => Some(relay.send().await?),
-    };
-    let is_applied = ours.as_ref().is_some_and(|it| it.status().is_success());
-    if is_change && is_applied {
-        context.note_iam_change().await;
-    }
-    if let Some(ours) = ours {
-        let is_lacking = match refusal(&ours).as_ref().map(|it| it.code.as_str()) {
-            Some("InvalidAction") => true,
-            Some("NoSuchEntity") => {
-                prefers_emulator
-                    || POLICY_PARAMETERS
-                        .iter()
-                        .any(|it| form.text(it).contains(AWS_POLICY))
+    if prefers_emulator && relay.is_by_administrator() {
+        form.add_encoded(relay.head.uri.query().unwrap_or_default().as_bytes());
+        return match emulator_first(context, &form).await {
+            // The cluster outlasts a restart of the emulator, and its snapshot a reset.
+            Err(Error::Emulator(theirs)) if theirs.status() == 404 => {
+                let ours = send_to_cluster(relay, context, &form).await?;
+                Ok(if ours.status().is_success() {
+                    ours
+                } else {
+                    *theirs
+                })
             }
-            Some(_) => false,
-            None => prefers_emulator && !is_change || EMPTY_LISTS.contains(&action),
+            result => result,
         };
-        if !is_lacking {
-            if is_change
-                && is_applied
-                && let Err(error) = repeat_in_emulator(context, &form, ours.body()).await
-            {
+    }
+    let ours = send_to_cluster(relay, context, &form).await?;
+    // The emulator must get exactly the request that the cluster has authorized.
+    let pairs = relay
+        .body
+        .split(|byte| *byte == b'&')
+        .filter(|it| !it.is_empty());
+    let names: BTreeSet<_> = form.pairs("").into_iter().map(|(name, _)| name).collect();
+    if form.text("Version") != api_version(&context.service) || names.len() != pairs.count() {
+        return Ok(ours);
+    }
+    let action = form.text("Action");
+    let names_aws_policy = POLICY_PARAMETERS
+        .iter()
+        .any(|it| form.text(it).contains(AWS_POLICY));
+    match refusal(&ours).as_ref().map(|it| it.code.as_str()) {
+        Some("InvalidAction") => {
+            let theirs = forward(context, &form).await?;
+            access_keys::note_session(context, form.text("RoleArn"), theirs.body()).await?;
+            return Ok(theirs);
+        }
+        Some("NoSuchEntity") if prefers_emulator || names_aws_policy => {
+            return emulator_first(context, &form).await;
+        }
+        None if is_change(context, &form) => {
+            if let Err(error) = in_time(repeat_in_emulator(context, &form, ours.body())).await {
                 relay.front.note_unshared(&format!("iam:{action}"), &error);
             }
-            let copies = format!("::{}:policy{COPIES}", context.account);
-            let body = String::from_utf8_lossy(ours.body()).replace(&copies, AWS_POLICY);
-            return Ok(with_body(ours, body));
         }
-        if is_applied {
-            // The cluster's snapshot may have what a reset has removed from the emulator.
-            return Ok(forward(context, &form).await.unwrap_or(ours));
+        None if prefers_emulator || EMPTY_LISTS.contains(&action) => {
+            return Ok(in_time(forward(context, &form)).await.unwrap_or(ours));
         }
+        _ => {}
     }
-    let theirs = forward(context, &form).await?;
-    if is_change {
-        match repeat_in_cluster(context, &form, theirs.body()).await {
+    Ok(ours)
+}
+
+async fn send_to_cluster(
+    relay: &Relay<'_>,
+    context: &Context,
+    form: &Form,
+) -> Result<Response<Bytes>> {
+    let ours = relay.send().await?;
+    if ours.status().is_success() && is_change(context, form) {
+        context.note_iam_change().await;
+    }
+    let copies = format!("::{}:policy{COPIES}", context.account);
+    let body = String::from_utf8_lossy(ours.body()).replace(&copies, AWS_POLICY);
+    Ok(with_body(ours, body))
+}
+
+async fn emulator_first(context: &Context, form: &Form) -> Result<Response<Bytes>> {
+    let theirs = forward(context, form).await?;
+    if is_change(context, form) {
+        match repeat_in_cluster(context, form, theirs.body())
+            .await
+            .split_kms()?
+        {
             Ok(Some(body)) => return Ok(with_body(theirs, body)),
             Ok(None) => {}
-            Err(Error::Kms(error)) if error.code == "InvalidAction" => {}
-            Err(error @ Error::Kms(_)) => {
-                relay.front.note_unshared(&format!("iam:{action}"), &error)
+            Err(error) if error.code == "InvalidAction" => {}
+            // The older entity would otherwise keep its permissions unnoticed.
+            Err(error) if error.code == "EntityAlreadyExists" => {
+                return Err(Error::api(409, &error.code, &error.message));
             }
-            Err(error) => return Err(error),
+            Err(error) => context
+                .front
+                .note_unshared(&format!("iam:{}", form.text("Action")), &Error::Kms(error)),
         }
     }
     Ok(theirs)
+}
+
+fn is_change(context: &Context, form: &Form) -> bool {
+    context.service == "iam" && !is_read(form.text("Action"))
 }
 
 /// The emulator sees neither who calls, nor when an access key is used.
 fn is_about_caller(relay: &Relay<'_>, form: &Form) -> bool {
     let action = form.text("Action");
     !form.has("UserName")
-        && (action.contains("AccessKey") || action == "GetUser" && relay.placeholder.is_none())
+        && (action.contains("AccessKey") || action == "GetUser" && !relay.is_by_administrator())
 }
 
 async fn forward(context: &Context, form: &Form) -> Result<Response<Bytes>> {

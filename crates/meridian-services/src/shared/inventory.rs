@@ -5,10 +5,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-use super::keys::{ID_TAG, STAND_IN};
+use super::{
+    access_keys,
+    keys::{ID_TAG, STAND_IN},
+};
 use crate::{
     context::Context,
-    error::{Result, ResultExt},
+    error::{Error, Result, ResultExt},
     json::JsonExt,
     xml::Element,
 };
@@ -69,6 +72,9 @@ pub(super) async fn of_iam(context: &Context) -> Result<Inventory> {
                 "GetAccountAuthorizationDetailsResult/{kind}DetailList"
             )) {
                 add_entity(&mut all, kind, entity);
+                if kind == "User" {
+                    access_keys::note_keys_of(context, entity.text("UserName")).await?;
+                }
             }
         }
     }
@@ -172,10 +178,23 @@ async fn add_key(
             json!({ "KeyId": theirs, "PolicyName": "default" }),
         )
     };
-    let key = get("DescribeKey")
+    let stored = get("GetKeyPolicy")
         .await?
-        .remove("KeyMetadata")
+        .remove("Policy")
         .unwrap_or_default();
+    let policy = stored.as_str().map_or_else(|| stored.to_string(), decoded);
+    let described = match get("DescribeKey").await {
+        // moto stores a template's policy in a form that it cannot evaluate.
+        Err(Error::Emulator(response)) if response.status().is_server_error() => {
+            let input = json!({ "KeyId": theirs, "PolicyName": "default", "Policy": policy });
+            context.fetch_json("PutKeyPolicy", input).await?;
+            get("DescribeKey").await
+        }
+        described => described,
+    };
+    // moto ignores the conditions of a Deny. Its stacks make only symmetric keys.
+    let described = described.optional()?.unwrap_or_default();
+    let key = described.member("KeyMetadata");
     if key.text("KeyState").ends_with("Deletion") {
         return Ok(());
     }
@@ -239,11 +258,6 @@ async fn add_key(
         add(format!("5 {id}"), ["Disable_", "", "Enable_"], json!({}));
     }
     // Last, because it may not allow the other requests.
-    let policy = get("GetKeyPolicy")
-        .await?
-        .remove("Policy")
-        .unwrap_or_default();
-    let policy = policy.as_str().map_or_else(|| policy.to_string(), decoded);
     add(
         format!("6 {id}"),
         ["Put_Policy", "", ""],

@@ -3,10 +3,8 @@
 use bytes::Bytes;
 use http::Response;
 use serde_json::{Value, json};
-use std::time::Duration;
-use tokio::time::timeout;
 
-use super::{IDS, Relay, adoption, is_read};
+use super::{IDS, Relay, adoption, in_time, is_read};
 use crate::{
     Call,
     call::{Reply, reply},
@@ -28,8 +26,6 @@ const SHARED: [&str; 6] = [
     "UntagResource",
     "UpdateAlias",
 ];
-/// KMS keeps working while the emulator hangs.
-const EMULATOR_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn relay(mut relay: Relay<'_>) -> Result<Response<Bytes>> {
     let operation = protocol::target(&relay.head).replace("TrentService.", "");
@@ -42,10 +38,14 @@ pub(super) async fn relay(mut relay: Relay<'_>) -> Result<Response<Bytes>> {
     let (Some(context), Ok(input)) = (relay.context().await, parse_json(&relay.body)) else {
         return relay.send().await;
     };
+    // A drop-in's nodes would accept this name, as those of a twin do.
+    if relay.front.is_drop_in() && operation == "CreateAlias" && input.text("AliasName").starts_with("alias/aws/") {
+        return Err(Error::client("NotAuthorizedException", ""));
+    }
     let mut stand_in = None;
     // An emulator takes no id, so the cluster takes the emulator's. That needs a new signature.
     if operation == "CreateKey"
-        && relay.placeholder.is_some()
+        && relay.is_by_administrator()
         && relay.front.settings.shares_key_ids
         && !input.is_true("MultiRegion")
     {
@@ -149,10 +149,4 @@ fn created_id(output: &Value) -> Result<String> {
     let id = output.member("KeyMetadata").non_empty("KeyId");
     id.map(str::to_owned)
         .ok_or_else(|| Error::Internal("CreateKey returned no id".into()))
-}
-
-async fn in_time<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    timeout(EMULATOR_TIMEOUT, work)
-        .await
-        .map_err(Error::internal)?
 }

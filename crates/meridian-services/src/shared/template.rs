@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::inventory::pages;
 use crate::{
     context::Context,
-    error::{Error, Result, ResultExt},
+    error::{Result, ResultExt},
     json::JsonExt,
     services::s3,
     settings::{DECLARED, UNKNOWN_KEY},
@@ -58,14 +58,10 @@ async fn read_stack(
     declared: &mut BTreeMap<String, String>,
 ) -> Result<()> {
     let name = [("StackName", stack.text("StackName"))];
-    let template = parse(
-        context
-            .fetch_xml("GetTemplate", &name)
-            .await?
-            .find_text("TemplateBody"),
-    );
-    let template =
-        template.ok_or_else(|| Error::Internal("its template is neither JSON nor YAML".into()))?;
+    let template = context.fetch_xml("GetTemplate", &name).await.ok();
+    let template = template
+        .and_then(|it| parse(it.find_text("TemplateBody")))
+        .unwrap_or_default();
     let pages = pages(context, "ListStackResources", &name, "NextToken").await?;
     let resources: Vec<_> = pages
         .iter()
@@ -93,7 +89,9 @@ async fn read_stack(
             .unwrap_or(resource.text("PhysicalResourceId").to_owned());
         let key = properties
             .pointer(key)
-            .map(|it| names.resolve(it).unwrap_or(UNKNOWN_KEY.to_owned()));
+            .map(|it| names.resolve(it).unwrap_or(UNKNOWN_KEY.to_owned()))
+            .or_else(|| is_computed(properties, key).then(|| UNKNOWN_KEY.to_owned()))
+            .or_else(|| template.is_null().then(|| UNKNOWN_KEY.to_owned()));
         if !["CREATE_IN_PROGRESS", "CREATE_FAILED", "DELETE_COMPLETE"]
             .contains(&resource.text("ResourceStatus"))
         {
@@ -101,6 +99,16 @@ async fn read_stack(
         }
     }
     Ok(())
+}
+
+/// Returns whether a function such as `Fn::If` stands on the way to a property.
+fn is_computed(properties: &Value, pointer: &str) -> bool {
+    let parents = pointer
+        .match_indices('/')
+        .filter_map(|(end, _)| properties.pointer(pointer.get(..end)?)?.as_object());
+    parents
+        .flatten()
+        .any(|(name, _)| name.starts_with("Fn::") || name == "!If")
 }
 
 /// Parses JSON or YAML. A short form such as `!Ref Key` becomes `{"!Ref": "Key"}`.

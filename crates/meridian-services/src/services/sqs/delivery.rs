@@ -7,6 +7,7 @@ use http::Response;
 use kms_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::VecDeque;
 
 use super::{MESSAGES, Queue, load, results};
 use crate::{
@@ -43,9 +44,12 @@ pub(crate) async fn publish(call: &Call) -> Reply {
         let delivery = attempt(context, topic, &endpoint.content).await?;
         for (name, message) in call.form.pairs("") {
             if name == "Message" || name.ends_with(".Message") {
+                let record = record_name(&endpoint.content, message);
+                let mut waiting: Vec<Value> = context.store().get(&record)?.unwrap_or_default();
+                waiting.push(json!(delivery));
                 context
                     .store()
-                    .put(&record_name(&endpoint.content, message), &delivery)
+                    .put(&record, &delivery.is_some().then_some(waiting))
                     .await?;
             }
         }
@@ -148,10 +152,16 @@ async fn delivery_of(
     let published = text("/TopicArn")
         .and(text("/Message"))
         .or(queue.key.as_ref().map(|_| body));
-    if let Some(message) = published
-        && let Some(delivery) = context.store().get(&record_name(arn, message))?
+    // Messages with the same text get their results in the order of publication.
+    if let Some(record) = published.map(|message| record_name(arn, message))
+        && let Some(mut waiting) = context.store().get::<VecDeque<Delivery>>(&record)?
     {
-        return Ok(Some(delivery));
+        let delivery = waiting.pop_front();
+        context
+            .store()
+            .put(&record, &Some(waiting).filter(|it| !it.is_empty()))
+            .await?;
+        return Ok(delivery);
     }
     // The emulator has sent it by itself, and perhaps before the queue had this key.
     let time = text("/Timestamp").or(text("/Records/0/eventTime"));
