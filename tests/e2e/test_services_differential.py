@@ -14,6 +14,7 @@ import uuid
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from botocore.parsers import ResponseParserError
 
 from harness import clients, settings
 from harness.cluster import Cluster, wait_until
@@ -25,8 +26,9 @@ from harness.stacks import USE_KEYS, assume, deploy, destroy, key_policy, resour
 # All permitted differences: AWS's behavior, and the errors that show it. The scenario says when one applies.
 UNUSABLE_KEY = "a service cannot use a key that is absent, disabled or pending deletion"
 NO_PERMISSION = "a role cannot use a key without a policy, and an absent role cannot be assumed"
-IN_USE = "a name cannot be taken twice, and an entity with policies or access keys cannot be deleted"
+NO_ROLE = "the instance profiles of an absent role cannot be listed"
 DIFFERENCES = {
+    NO_ROLE: ("NoSuchEntity",),
     UNUSABLE_KEY: (
         "KMS",
         "AccessDeniedException",
@@ -39,7 +41,6 @@ DIFFERENCES = {
         "ValidationException",
     ),
     NO_PERMISSION: ("AccessDenied",),
-    IN_USE: ("AlreadyExistsException", "DeleteConflict"),
 }
 STEPS = 120
 
@@ -55,6 +56,8 @@ def outcome(action, *arguments):
         return action(*arguments)
     except ClientError as error:
         return Refusal(error.response["Error"].get("Code"), str(error)[:300])
+    except ResponseParserError as error:
+        return Refusal("the emulator crashed", str(error))
 
 
 class PlainCaller(Caller):
@@ -86,7 +89,7 @@ class Scenario:
         # The keys that each existing resource has had, the current one last.
         self.resources = {}
         self.stack, self.removed, self.stack_count = None, [], 0
-        self.entitled = set()
+        self.entitled, self.logical_ids = set(), {}
 
     def both(self, what, action, reason=None):
         """Returns whether the request succeeded. What only AWS refuses is not repeated, so the sides stay equal."""
@@ -111,7 +114,9 @@ class Scenario:
 
         def create(side):
             tags = [{"TagKey": self.prefix, "TagValue": name}]
-            side.keys[name] = side.caller("kms").create_key(Policy=key_policy(side.account), Tags=tags)["KeyMetadata"]["Arn"]
+            side.keys[name] = side.caller("kms").create_key(Policy=key_policy(side.account), Tags=tags)["KeyMetadata"][
+                "Arn"
+            ]
 
         assert self.both(f"create {name}", create)
         self.keys.append(name)
@@ -143,7 +148,7 @@ class Scenario:
 
         action = self.random.choice([create, delete, resolve, find_by_tag])
         if key.startswith("key"):
-            self.both(f"{action.__name__} {alias} {key}", action, IN_USE)
+            self.both(f"{action.__name__} {alias} {key}", action)
 
     def use_resource(self):
         which = kind, name = self.random.choice(KINDS), self.name()
@@ -187,7 +192,10 @@ class Scenario:
             response = getattr(side.caller("iam"), verb)(**parameters)
             return {name: len(value) for name, value in response.items() if isinstance(value, list)}
 
-        if self.both(f"{verb} {list(parameters.values())[:2]}", action, IN_USE):
+        lacks_role = verb.endswith("for_role") and isinstance(
+            outcome(lambda: self.bare.caller("iam").get_role(**role)), Refusal
+        )
+        if self.both(f"{verb} {list(parameters.values())[:2]}", action, NO_ROLE if lacks_role else None):
             if verb == "put_role_policy":
                 self.entitled.add(role["RoleName"])
             elif verb in ("delete_role_policy", "delete_role"):
@@ -214,10 +222,14 @@ class Scenario:
             return
         verb, name = "create" if self.stack is None else "update", self.stack_name()
         members = {which: key for which, key in (self.stack or {}).items() if self.random.random() < 0.8}
+        if members:
+            members[self.random.choice(list(members))] = self.random.choice([name, "key0"])
         for kind in KINDS:
             which = kind, self.name()
             is_supported = kind.stack_type and (self.emulator, kind.service) != ("moto", "secretsmanager")
             if is_supported and which not in self.resources:
+                # moto does not create a resource whose logical id it has seen before.
+                self.logical_ids[which] = unique()
                 members[which] = self.random.choice([name, name, "key0", ""])
         self.remove_members(members)
         description = f"step {len(self.log)}"
@@ -232,7 +244,7 @@ class Scenario:
         self.keys += [name] * (verb == "create")
         self.entitled.add(name)
         self.stack = members
-        self.resources |= {which: [key] for which, key in members.items()}
+        self.resources |= {which: [*self.resources.get(which, []), key] for which, key in members.items()}
         self.remove_leftovers()
 
     def template(self, side, members):
@@ -248,7 +260,7 @@ class Scenario:
         }
         for (kind, member), key in members.items():
             properties = kind(side.caller, member).properties(own_key if key == name else side.keys[key])
-            resources[kind.__name__ + member[-1]] = resource(kind.stack_type, **properties)
+            resources[self.logical_ids[kind, member]] = resource(kind.stack_type, **properties)
         return {"Resources": resources, "Outputs": {"Key": {"Value": own_key}}}
 
     def remove_members(self, kept):

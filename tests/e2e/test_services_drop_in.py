@@ -13,6 +13,7 @@ import zipfile
 
 import pytest
 import urllib3
+from botocore.exceptions import ClientError
 
 from harness import programs, settings, terraform
 from harness.cluster import Cluster, meridian, wait_until
@@ -166,6 +167,27 @@ def test_a_cdk_stack_works_and_obeys_its_key(cloud):
         table.read()
 
 
+def test_properties_that_the_emulator_drops_come_from_the_template(cloud):
+    name, key = unique(), cloud.key()
+    cloud.caller("ssm").put_parameter(Name=name, Type="String", Value=key)
+    bucket, table, own_key = Bucket(cloud.caller, name), Table(cloud.caller, name), {"Fn::GetAtt": ["Key", "Arn"]}
+    role = {"RoleName": name, "AssumeRolePolicyDocument": json.loads(trust(cloud.root))}
+    resources = {
+        "Key": resource("AWS::KMS::Key", KeyPolicy=json.loads(key_policy(cloud.account))),
+        "Policy": resource("AWS::IAM::ManagedPolicy", PolicyDocument=json.loads(USE_KEYS)),
+        "Role": resource("AWS::IAM::Role", ManagedPolicyArns=[{"Ref": "Policy"}], **role),
+        "Bucket": resource(Bucket.stack_type, **bucket.properties("{{resolve:ssm:" + name + "}}")),
+        "Table": resource(Table.stack_type, **table.properties(own_key)),
+    }
+    deploy(cloud.caller, name, {"Resources": resources})
+    session = assume(cloud.caller, f"arn:aws:iam::{cloud.account}:role/{name}")
+    assert session("s3").put_object(Bucket=name, Key="a")["SSEKMSKeyId"] == key
+    resources["Key"]["Properties"]["Enabled"] = False
+    deploy(cloud.caller, name, {"Resources": resources}, "update")
+    with fails("ValidationException", "disabled"):
+        table.read()
+
+
 def test_the_emulator_finds_our_roles_and_keys(cloud):
     role, key, tag = cloud.role(cloud.root), cloud.key(), unique()
     cloud.kms.tag_resource(KeyId=key, Tags=[{"TagKey": tag, "TagValue": "a"}])
@@ -224,7 +246,9 @@ def test_a_function_calls_the_front_and_is_counted(cloud):
     with zipfile.ZipFile(code, "w") as archive:
         archive.writestr("app.py", FUNCTION)
     role, code = cloud.role("lambda.amazonaws.com")["Arn"], {"ZipFile": code.getvalue()}
-    client.create_function(FunctionName=name, Runtime="python3.11", Role=role, Handler="app.handler", Code=code, Timeout=50)
+    client.create_function(
+        FunctionName=name, Runtime="python3.11", Role=role, Handler="app.handler", Code=code, Timeout=50
+    )
 
     def invoke():
         return json.load(client.invoke(FunctionName=name, Payload=json.dumps({"name": name}))["Payload"])
@@ -284,6 +308,10 @@ def test_a_region_is_added_when_a_key_is_needed_there(cloud):
     assert cloud.caller("sqs", FAR).create_queue(QueueName=unique())
     assert cloud.cluster.data_regions() == [HOME]
     assert FAR in cloud.caller("kms", FAR).create_key()["KeyMetadata"]["Arn"]
+    cloud.cluster.kill(HOME)
+    with pytest.raises(ClientError, match=f"{HOME} is down"):
+        cloud.caller("kms", "ca-central-1").create_key()
+    assert cloud.reset() == 200 and cloud.key()
 
 
 def test_strict_mode_refuses_a_read_and_the_emulator_ends_with_the_cluster(binary, tmp_path):
@@ -307,6 +335,7 @@ def test_an_emulator_that_cannot_work_is_explained(binary, tmp_path):
         (["--emulator", "sh -c 'echo no such module; exit 3'"], "no such module"),
         (["--emulator", str(tmp_path / "absent")], "absent"),
         (["--drop-in"], "--services"),
+        (["--port", "5760", "--services", "http://127.0.0.1:5760"], "own port"),
     ):
         result = Cluster(tmp_path / unique()).local("up", "--detach", *flags, check=False)
         assert result.returncode and says in result.stderr, result.stderr

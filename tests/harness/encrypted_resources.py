@@ -178,7 +178,9 @@ class Parameter(Resource):
     service = "ssm"
 
     def create(self, key: str, text: str = "first", overwrite: bool = False) -> None:
-        self.client.put_parameter(Type="SecureString", **given(Name=self.name, Value=text, KeyId=key, Overwrite=overwrite))
+        self.client.put_parameter(
+            Type="SecureString", **given(Name=self.name, Value=text, KeyId=key, Overwrite=overwrite)
+        )
 
     def change_key(self, key: str) -> None:
         self.client.get_parameter(Name=self.name)

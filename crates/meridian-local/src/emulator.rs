@@ -1,25 +1,25 @@
-//! The emulator of the other AWS services: its flags, and its process under `--emulator`.
+//! The emulator of the other AWS services, and its process under `--emulator`.
 
-use clap::Args;
-use kms_os::{
-    file::{self, private_dir},
-    system::OsEntropy,
-};
-use kms_types::AccountId;
+use kms_os::file::{self, private_dir};
 use meridian_services::{FrontSettings, default_account};
 use rustix::process::{Pid, Signal, kill_process_group};
-use serde::{Deserialize, Serialize};
-use std::{fs::File, ops::Not, path::Path, process::Stdio, time::Duration};
+use std::{
+    fs::File,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    path::Path,
+    process::Stdio,
+    time::Duration,
+};
 use tokio::{
     process::{Child, Command},
     time::{Instant, sleep, timeout, timeout_at},
 };
 
+pub use crate::emulator_flags::{EmulatorArgs, checked_command};
 use crate::{
-    EmulatorUrl,
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     error::{ClusterError, Error, SpecError, io_error},
-    layout::{Cluster, DataDir, Serving},
+    layout::{Cluster, DataDir},
     ports,
     process::tail,
     snapshot,
@@ -33,91 +33,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Ends a process group once its own input does, which also happens if this process is killed.
 const WATCHDOG: &str = "read _; kill -TERM -$0 && sleep 2 && kill -KILL -$0";
 
-/// The flags of every command that can stand in front of an emulator.
-#[derive(Debug, Clone, Default, Args)]
-pub struct EmulatorArgs {
-    /// Forward the other AWS services to this emulator, such as moto at `http://127.0.0.1:5000`,
-    /// and make them obey their KMS keys. See docs/test/services.md.
-    #[arg(long, value_name = "URL")]
-    pub services: Option<EmulatorUrl>,
-    /// Like --services --drop-in, but start and stop the emulator: `moto_server`, `ministack`, or a
-    /// command with `{port}` in the place of its port.
-    #[arg(long, value_name = "COMMAND", conflicts_with = "services", value_parser = checked_command)]
-    pub emulator: Option<String>,
-    /// Behave like the emulator: unknown access keys from loopback are an administrator of its
-    /// account, and a reset of either side resets both.
-    #[arg(long)]
-    pub drop_in: bool,
-    /// Refuse a read from the emulator if its KMS key cannot be checked, instead of counting it.
-    #[arg(long)]
-    pub strict: bool,
-}
-
-/// How a cluster uses its emulator.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct EmulatorPlan {
-    /// The command of `--emulator`.
-    #[serde(rename = "emulator", skip_serializing_if = "Option::is_none")]
-    pub command: Option<String>,
-    /// Whether `--drop-in` applies.
-    #[serde(skip_serializing_if = "Not::not")]
-    pub drop_in: bool,
-    /// Whether `--strict` applies.
-    #[serde(skip_serializing_if = "Not::not")]
-    pub strict: bool,
-    /// The emulator's default account under `--drop-in`, once it has been asked.
-    #[serde(rename = "emulator_account", skip_serializing_if = "Option::is_none")]
-    pub account: Option<AccountId>,
-    /// The cluster's owner runs the emulator and the front, as `meridian test` does.
-    #[serde(skip)]
-    pub is_run_by_owner: bool,
-}
-
 /// A running emulator, which ends when this is dropped.
 pub struct EmulatorProcess {
     child: Child,
     group: Option<Pid>,
     watchdog: Child,
-}
-
-/// Refuses a command that would take the port on which clients expect Meridian.
-pub fn checked_command(text: &str) -> Result<String, String> {
-    let words = split(text).map_err(|error| error.to_string())?;
-    let is_port = |word: &String| word == "-p" || word.starts_with("--port");
-    match words.iter().any(is_port) && !text.contains("{port}") {
-        true => {
-            Err("write {port} for the emulator's port, and give yours to Meridian's --port".into())
-        }
-        false => Ok(text.to_owned()),
-    }
-}
-
-impl EmulatorArgs {
-    /// Returns `true` if these flags ask for `--drop-in`.
-    pub fn is_drop_in(&self) -> bool {
-        self.drop_in || self.emulator.is_some()
-    }
-
-    /// Changes what the flags name. Naming an emulator ends the earlier one's flags.
-    pub fn apply(&self, serving: &mut Serving) -> Result<(), SpecError> {
-        if self.emulator.is_some() || self.services.is_some() {
-            serving.emulator = EmulatorPlan {
-                command: self.emulator.clone(),
-                ..EmulatorPlan::default()
-            };
-            serving.services = Some(match &self.services {
-                Some(url) => url.clone(),
-                None => EmulatorUrl::loopback(ports::choose(None, 1, &mut OsEntropy)?.start),
-            });
-        }
-        if serving.services.is_none() && (self.drop_in || self.strict) {
-            return Err(SpecError::NoEmulator);
-        }
-        serving.emulator.drop_in |= self.is_drop_in();
-        serving.emulator.strict |= self.strict;
-        Ok(())
-    }
 }
 
 impl Cluster {
@@ -186,15 +106,20 @@ pub(crate) async fn keep_through_resets(
     seed: Option<&Path>,
     is_new: bool,
 ) -> Result<(), Error> {
-    let marker = dir.root().join("drop-in-seed.sha256");
+    let marker = dir.root().join("drop-in-seed.hash");
     let before = file::read(&marker).ok().map(|it| it.to_vec());
     if !cluster.serving.emulator.drop_in {
-        return before.map_or(Ok(()), |_| file::remove(&marker).map_err(io_error("remove", &marker)));
+        return before.map_or(Ok(()), |_| {
+            file::remove(&marker).map_err(io_error("remove", &marker))
+        });
     }
     let text = seed.map(|path| file::read(path).map_err(io_error("read", path)));
-    let digest = text
-        .transpose()?
-        .map(|text| kms_sigv4::sha256_hex(&text).into_bytes());
+    let digest = text.transpose()?.map(|text| {
+        BuildHasherDefault::<DefaultHasher>::new()
+            .hash_one(&*text)
+            .to_be_bytes()
+            .to_vec()
+    });
     if digest.is_some() && digest != before || before.is_none() && !is_new {
         snapshot::save(dir).await?;
     } else if !is_new && cluster.serving.emulator.command.is_some() {

@@ -97,6 +97,12 @@ pub enum SpecError {
     /// A flag that concerns the emulator is given without one.
     #[error("--drop-in and --strict need --services URL or --emulator COMMAND")]
     NoEmulator,
+    /// A Region cannot be added on demand.
+    #[error("the identity home {0} is down; start it, or name the new Region in --regions")]
+    HomeStopped(String),
+    /// Requests would be forwarded in a loop.
+    #[error("--services names Meridian's own port {0}; move the emulator, or use --emulator")]
+    EmulatorOnGateway(u16),
     /// The token in the environment is too short or not printable.
     #[error("MERIDIAN_CONTROL_TOKEN must have 16 to 256 printable characters without spaces")]
     ControlToken,

@@ -7,6 +7,7 @@ use kms_admin::{OperatorError, operator::Operator};
 use std::time::{Duration, Instant};
 
 use crate::{
+    control,
     error::Error,
     layout::{Cluster, DataDir, RegionPlan},
     operator::LocalOperator,
@@ -34,6 +35,27 @@ pub async fn everywhere(dir: &DataDir, cluster: &Cluster, limit: Duration) -> Re
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// Returns the identity home if all its nodes have ended. A new Region would wait for it in vain.
+pub(crate) async fn stopped_home(dir: &DataDir) -> Result<Option<String>, Error> {
+    let mut stopped = control::report(dir).await?.regions;
+    stopped.retain(|region| region.nodes.iter().all(|node| node.pid.is_none()));
+    if stopped.is_empty() {
+        return Ok(None);
+    }
+    let cluster = Cluster::open(dir)?;
+    let operator = Operator::of_cluster(dir)?;
+    let addresses: Vec<_> = cluster
+        .nodes()
+        .map(|(_, node)| node.cluster().to_string())
+        .collect();
+    let views = join_all(addresses.iter().map(|address| operator.status(address))).await;
+    let home = views
+        .into_iter()
+        .flatten()
+        .find_map(|view| view.identity.home);
+    Ok(home.filter(|home| stopped.iter().any(|it| it.name.as_str() == home)))
 }
 
 /// The Region's name, unless one of its nodes says that it is ready.

@@ -13,7 +13,6 @@ use std::{
 
 use crate::{
     EmulatorUrl,
-    emulator::EmulatorPlan,
     error::{ClusterError, Error, io_error},
     node_key::NodeKey,
 };
@@ -70,6 +69,27 @@ pub struct TwinOf {
     pub account: kms_types::AccountId,
     /// The condition keys that every call has there, such as `aws:PrincipalOrgID`.
     pub conditions: std::collections::BTreeMap<String, String>,
+}
+
+/// How a cluster uses its emulator.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EmulatorPlan {
+    /// The command of `--emulator`.
+    #[serde(rename = "emulator", skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// Whether `--drop-in` applies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drop_in: bool,
+    /// Whether `--strict` applies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strict: bool,
+    /// The emulator's default account under `--drop-in`, once it has been asked.
+    #[serde(rename = "emulator_account", skip_serializing_if = "Option::is_none")]
+    pub account: Option<kms_types::AccountId>,
+    /// The cluster's owner runs the emulator and the front, as `meridian test` does.
+    #[serde(skip)]
+    pub is_run_by_owner: bool,
 }
 
 impl Serving {

@@ -22,6 +22,7 @@ pub mod control_api;
 pub mod credentials;
 pub mod disturbance;
 pub mod emulator;
+mod emulator_flags;
 mod env_files;
 pub mod environment;
 pub mod error;

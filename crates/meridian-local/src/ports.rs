@@ -115,6 +115,15 @@ fn claim(block: &std::ops::Range<u16>) -> bool {
 /// Refuses a cluster any of whose ports is in use, naming the first.
 pub fn check(cluster: &Cluster) -> Result<(), SpecError> {
     let moved = "choose another with --gateway-port PORT";
+    if cluster
+        .serving
+        .services
+        .as_ref()
+        .and_then(|url| url.local_port())
+        == Some(cluster.gateway)
+    {
+        return Err(SpecError::EmulatorOnGateway(cluster.gateway));
+    }
     let fixed = "start another cluster with --data-dir DIR (its --port BASE chooses the ports)";
     let gateway = std::iter::once((cluster.gateway, "the gateway".to_owned(), moved));
     let regions = cluster

@@ -326,6 +326,8 @@ pub async fn ended(dir: &DataDir, nodes: &[NodeKey]) -> Result<(), Error> {
 pub(crate) async fn add_if_missing(dir: &DataDir, region: &Region) -> Result<(), Error> {
     if Cluster::open(dir)?.region(region).is_some() {
         return Ok(());
+    } else if let Some(home) = identities::stopped_home(dir).await? {
+        return Err(crate::error::SpecError::HomeStopped(home).into());
     }
     let newcomer = Newcomer {
         region: region.clone(),

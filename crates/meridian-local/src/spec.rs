@@ -3,7 +3,7 @@
 
 use kms_types::{NodeId, Region};
 
-use crate::{emulator::EmulatorArgs, error::SpecError};
+use crate::{emulator_flags::EmulatorArgs, error::SpecError};
 
 /// One machine should not be asked for more.
 const MOST_REGIONS: usize = 16;

@@ -7,7 +7,7 @@ mod logs;
 mod rds;
 pub(crate) mod s3;
 mod secrets_manager;
-mod sqs;
+pub(crate) mod sqs;
 mod ssm;
 
 use futures::FutureExt;

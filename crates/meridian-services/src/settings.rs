@@ -31,14 +31,15 @@ pub(crate) struct Settings {
 type Seen = (Settings, Option<String>);
 
 impl Settings {
-    /// Without a `key`, the resource has the one that its template declares.
+    /// A template's key comes before the emulator's `key`, which may have missed an update.
     pub(crate) fn new(
         context: &Context,
         name: &str,
         creation: Value,
         key: Option<&str>,
     ) -> Result<Self> {
-        let key = key.map(str::to_owned).or(declared_key(context, name)?);
+        let declared = declared_key(context, name)?.filter(|it| it != UNKNOWN_KEY || key.is_none());
+        let key = declared.or(key.map(str::to_owned));
         Ok(Self {
             record: format!("{SEEN}{}", context.arn("", name)),
             creation,

@@ -7,6 +7,7 @@ pub(crate) mod adoption;
 mod iam;
 mod inventory;
 pub(crate) mod keys;
+mod stacks;
 mod template;
 
 use bytes::Bytes;

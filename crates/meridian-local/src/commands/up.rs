@@ -365,7 +365,7 @@ fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {
         );
     }
     if let Some(url) = &cluster.serving.services {
-        say!("  {url}     serves the other AWS services, behind the same port");
+        say!("  {url}     is the emulator; clients that call it directly bypass their keys");
     }
     if !serving::hosts_lines(cluster).is_empty() {
         say!("  meridian local hosts {flag}     prints hosts file entries for AWS's names");

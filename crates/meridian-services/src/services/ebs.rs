@@ -68,6 +68,7 @@ async fn configure(call: &Call) -> Reply {
         "EnableEbsEncryptionByDefault" => defaults.encrypts = true,
         "DisableEbsEncryptionByDefault" => defaults.encrypts = false,
         "ResetEbsDefaultKmsKeyId" => defaults.key = None,
+        "ModifyEbsDefaultKmsKeyId" if call.form.text("KmsKeyId").is_empty() => defaults.key = None,
         "ModifyEbsDefaultKmsKeyId" => {
             // An invalid key is accepted, and makes later volumes fail.
             let key = call.form.text("KmsKeyId");

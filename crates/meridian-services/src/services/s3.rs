@@ -59,10 +59,13 @@ fn translate(error: &KmsError) -> Error {
 }
 
 async fn dispatch(call: &Call, location: &Location) -> Reply {
-    if matches!(
+    if call.operation == "PutBucketConfiguration" && call.form.has("logging") {
+        bucket::note_access_log(&call.context, &location.bucket);
+    } else if matches!(
         call.operation(),
         "PutObject" | "CopyObject" | "CreateMultipartUpload" | "PostObject"
-    ) {
+    ) && !bucket::has_new_access_log(&call.context, &location.bucket)
+    {
         bucket::refresh_encryption(&call.context, &location.bucket).await?;
     } else if call.operation == "PutBucketConfiguration" && call.form.has("notification") {
         super::sqs::delivery::check_notifications(call, &location.bucket).await?;

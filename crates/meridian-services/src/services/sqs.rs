@@ -60,7 +60,7 @@ pub(super) async fn handle(call: &Call) -> Reply {
             let response = call.exchange().await?;
             // Enabling SSE-SQS replaces the KMS key, but emulators keep both attributes.
             if call.operation == "SetQueueAttributes" && has_own_key {
-                remove_key(context, &url).await?;
+                set_key(context, &url, "").await?;
             }
             with_own_address(call, response)
         }
@@ -167,14 +167,14 @@ async fn delete(call: &Call) -> Reply {
     Ok(response.map(full))
 }
 
-async fn remove_key(context: &Context, url: &str) -> Result<()> {
+pub(crate) async fn set_key(context: &Context, url: &str, key: &str) -> Result<()> {
     let output = context
         .fetch_json(
             "GetQueueAttributes",
             json!({ "QueueUrl": url, "AttributeNames": ["All"] }),
         )
         .await?;
-    let mut attributes = json!({ "KmsMasterKeyId": "" });
+    let mut attributes = json!({ "KmsMasterKeyId": key });
     // moto drops the policy unless each change repeats it.
     if let Some(policy) = output.member("Attributes").non_empty("Policy") {
         attributes.set("Policy", policy);

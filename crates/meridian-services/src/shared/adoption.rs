@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 use super::{
     inventory::{self, Entry, Inventory},
-    is_read, template,
+    is_read,
+    stacks::{self, Declarations},
 };
 use crate::{
     Call,
@@ -116,7 +117,7 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
     } = context;
     let [iam, kms, cloudformation] =
         ["iam", "kms", "cloudformation"].map(|it| context.for_service(it));
-    let stacks = match template::stacks(&cloudformation).await {
+    let stacks = match stacks::list(&cloudformation).await {
         // moto serves CloudFormation only with further packages.
         Err(Error::Emulator(_)) if scope != Scope::Everything => Vec::new(),
         stacks => stacks?,
@@ -135,25 +136,30 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
     {
         scope = Scope::Additions;
     }
+    let declared = Declarations::read(&cloudformation, &stacks).await?;
     // First, so that no failure below leaves a resource looking unencrypted.
     if scope != Scope::Nothing {
-        template::declare_keys(&cloudformation, &stacks).await?;
+        declared.save_keys(&cloudformation).await?;
         context.front.cache.remove_all("bucket ");
     }
-    apply(
-        &iam,
-        &format!("inventory/{account}"),
-        inventory::of_iam(&iam).await?,
-        scope,
-    )
-    .await?;
-    apply(
-        &kms,
-        &format!("inventory/{account}/{region}"),
-        inventory::of_kms(&kms).await?,
-        scope,
-    )
-    .await?;
+    // IAM is global, and each Region has its own stacks.
+    let of_account = format!("declared-iam/{account}/");
+    context
+        .store()
+        .put(&format!("{of_account}{region}"), &declared.iam)
+        .await?;
+    let mut entities = inventory::of_iam(&iam).await?;
+    entities.extend(
+        context
+            .store()
+            .list::<Inventory>(&of_account)?
+            .into_iter()
+            .flat_map(|(_, it)| it),
+    );
+    apply(&iam, &format!("inventory/{account}"), entities, scope).await?;
+    let mut keys = inventory::of_kms(&kms).await?;
+    keys.extend(declared.kms);
+    apply(&kms, &format!("inventory/{account}/{region}"), keys, scope).await?;
     context
         .store()
         .put(&running, &(!is_done).then_some(true))
@@ -178,11 +184,11 @@ async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) ->
     while !due.is_empty() {
         let mut refused = Vec::new();
         for &(entry, exists) in &due {
-            if let Err(error) = apply_entry(context, entry, exists, scope)
-                .await
-                .split_kms()?
-            {
-                refused.push(((entry, exists), Error::Kms(error)));
+            match apply_entry(context, entry, exists, scope).await {
+                Err(error @ (Error::Kms(_) | Error::Emulator(_))) => {
+                    refused.push(((entry, exists), error))
+                }
+                result => result?,
             }
         }
         if refused.len() == due.len() {

@@ -24,6 +24,15 @@ const COPIES: &str = "/aws-managed-copy/";
 const POLICY_PARAMETERS: [&str; 2] = ["PolicyArn", "PermissionsBoundary"];
 /// The cluster responds to these with empty lists.
 const EMPTY_LISTS: [&str; 2] = ["ListAccountAliases", "ListInstanceProfilesForRole"];
+/// Terraform calls these before it deletes a user. If an emulator lacks one, its list is empty.
+const CREDENTIAL_LISTS: [(&str, &str); 3] = [
+    (
+        "ListServiceSpecificCredentials",
+        "ServiceSpecificCredentials",
+    ),
+    ("ListSigningCertificates", "Certificates"),
+    ("ListSSHPublicKeys", "SSHPublicKeys"),
+];
 
 pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
     let Some(context) = &relay.context().await else {
@@ -139,10 +148,30 @@ async fn forward(context: &Context, form: &Form) -> Result<Response<Bytes>> {
         let body = context.front.translate(response.body(), false);
         body.map(|body| with_body(response, body))
     };
+    let list = CREDENTIAL_LISTS
+        .iter()
+        .find(|(action, _)| *action == form.text("Action"));
     match context.fetch(request, body).await {
+        Err(Error::Emulator(response))
+            if let Some((action, list)) = list
+                && is_unimplemented(&response) =>
+        {
+            let result = Element::new(
+                &format!("{action}Result"),
+                &[(list, ""), ("IsTruncated", "false")],
+            );
+            Ok(Response::new(
+                format!("<{action}Response>{result}</{action}Response>").into(),
+            ))
+        }
         Err(Error::Emulator(response)) => Err(Error::Emulator(Box::new(translated(*response)?))),
         response => translated(response?),
     }
+}
+
+/// moto responds to an action that it lacks with 500.
+fn is_unimplemented(response: &Response<Bytes>) -> bool {
+    response.status() == 500 || refusal(response).is_some_and(|it| it.code == "InvalidAction")
 }
 
 async fn repeat_in_emulator(context: &Context, form: &Form, ours: &[u8]) -> Result<()> {

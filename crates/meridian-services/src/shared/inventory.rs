@@ -61,29 +61,78 @@ pub(super) async fn of_iam(context: &Context) -> Result<Inventory> {
             );
         }
     }
-    let kinds = [
-        ("Filter.member.1", "Group"),
-        ("Filter.member.2", "Role"),
-        ("Filter.member.3", "User"),
-    ];
-    for page in pages(context, "GetAccountAuthorizationDetails", &kinds, "Marker").await? {
-        for (_, kind) in kinds {
-            for entity in page.items(&format!(
-                "GetAccountAuthorizationDetailsResult/{kind}DetailList"
-            )) {
-                add_entity(&mut all, kind, entity);
-                if kind == "User" {
-                    access_keys::note_keys_of(context, entity.text("UserName")).await?;
-                }
+    for kind in ["Group", "Role", "User"] {
+        let list = format!("GetAccountAuthorizationDetailsResult/{kind}DetailList");
+        let entities = match pages(
+            context,
+            "GetAccountAuthorizationDetails",
+            &[("Filter.member.1", kind)],
+            "Marker",
+        )
+        .await
+        {
+            // moto fails here once a template has given a role an inline policy.
+            Err(Error::Emulator(_)) if kind == "Role" => roles_one_by_one(context).await?,
+            pages => pages?
+                .iter()
+                .flat_map(|page| page.items(&list))
+                .cloned()
+                .collect(),
+        };
+        for entity in &entities {
+            add_entity(&mut all, kind, entity);
+            if kind == "User" {
+                access_keys::note_keys_of(context, entity.text("UserName")).await?;
             }
         }
     }
     Ok(all)
 }
 
+/// Returns the roles in the form of GetAccountAuthorizationDetails.
+async fn roles_one_by_one(context: &Context) -> Result<Vec<Element>> {
+    let mut roles = Vec::new();
+    for page in pages(context, "ListRoles", &[], "Marker").await? {
+        for name in page.find_all("RoleName") {
+            let name = [("RoleName", &*name.content)];
+            let get = |action| context.fetch_xml(action, &name);
+            let mut role = get("GetRole")
+                .await?
+                .at("GetRoleResult/Role")
+                .cloned()
+                .unwrap_or_default();
+            let mut inline = Element::new("RolePolicyList", &[]);
+            for policy in get("ListRolePolicies").await?.find_all("member") {
+                let names = [name, [("PolicyName", &policy.content)]].concat();
+                inline.children.extend(
+                    context
+                        .fetch_xml("GetRolePolicy", &names)
+                        .await?
+                        .at("GetRolePolicyResult")
+                        .cloned(),
+                );
+            }
+            let mut attached = Element::new("AttachedManagedPolicies", &[]);
+            attached.children.extend(
+                get("ListAttachedRolePolicies")
+                    .await?
+                    .find_all("member")
+                    .into_iter()
+                    .cloned(),
+            );
+            role.children.extend([inline, attached]);
+            roles.push(role);
+        }
+    }
+    Ok(roles)
+}
+
 fn add_entity(all: &mut Inventory, kind: &str, entity: &Element) {
     let member = format!("{kind}Name");
     let name = entity.text(&member);
+    for policy in entity.items("AttachedManagedPolicies") {
+        add_attachment(all, kind, name, policy.text("PolicyArn"));
+    }
     let mut add = |rank: u8, part: &str, actions, mut input: Value| {
         input.set(&member, name);
         all.insert(
@@ -110,18 +159,6 @@ fn add_entity(all: &mut Inventory, kind: &str, entity: &Element) {
             json!({ "PolicyName": name, "PolicyDocument": decoded(policy.text("PolicyDocument")) });
         add(3, name, ["Put_Policy", "", "Delete_Policy"], input);
     }
-    for arn in entity
-        .items("AttachedManagedPolicies")
-        .iter()
-        .map(|it| it.text("PolicyArn"))
-    {
-        add(
-            4,
-            arn,
-            ["Attach_Policy", "", "Detach_Policy"],
-            json!({ "PolicyArn": arn }),
-        );
-    }
     for Element { content, .. } in entity.items("GroupList") {
         add(
             5,
@@ -146,6 +183,42 @@ fn add_entity(all: &mut Inventory, kind: &str, entity: &Element) {
             json!({ "PermissionsBoundary": boundary }),
         );
     }
+}
+
+pub(super) fn add_attachment(all: &mut Inventory, kind: &str, name: &str, arn: &str) {
+    let input = json!({ format!("{kind}Name"): name, "PolicyArn": arn });
+    all.insert(
+        format!("4 {kind} {name} {arn}"),
+        Entry::new(kind, ["Attach_Policy", "", "Detach_Policy"], input),
+    );
+}
+
+/// Adds the state and the policy from a key's template, to replace those that the emulator reports.
+pub(super) fn add_key_update(all: &mut Inventory, id: &str, properties: &Value) {
+    let enabled = properties.member("Enabled");
+    let action = if enabled == false || enabled == "false" {
+        "Disable_"
+    } else {
+        "Enable_"
+    };
+    all.insert(
+        format!("5 {id}"),
+        Entry::new("Key", [action, "", ""], json!({ "KeyId": id })),
+    );
+    add_key_policy(all, id, properties.member("KeyPolicy"));
+}
+
+/// It comes last, because it may not allow the other requests.
+fn add_key_policy(all: &mut Inventory, id: &str, policy: &Value) {
+    let input = json!({ "KeyId": id, "Policy": policy_text(policy), "BypassPolicyLockoutSafetyCheck": true });
+    all.insert(
+        format!("6 {id}"),
+        Entry::new("Key", ["Put_Policy", "", ""], input),
+    );
+}
+
+fn policy_text(policy: &Value) -> String {
+    policy.as_str().map_or_else(|| policy.to_string(), decoded)
 }
 
 pub(super) async fn of_kms(context: &Context) -> Result<Inventory> {
@@ -182,11 +255,11 @@ async fn add_key(
         .await?
         .remove("Policy")
         .unwrap_or_default();
-    let policy = stored.as_str().map_or_else(|| stored.to_string(), decoded);
     let described = match get("DescribeKey").await {
         // moto stores a template's policy in a form that it cannot evaluate.
         Err(Error::Emulator(response)) if response.status().is_server_error() => {
-            let input = json!({ "KeyId": theirs, "PolicyName": "default", "Policy": policy });
+            let input =
+                json!({ "KeyId": theirs, "PolicyName": "default", "Policy": policy_text(&stored) });
             context.fetch_json("PutKeyPolicy", input).await?;
             get("DescribeKey").await
         }
@@ -254,15 +327,15 @@ async fn add_key(
             json!({}),
         );
     }
-    if key.member("Enabled") == false && key.text("KeyState") != "PendingImport" {
-        add(format!("5 {id}"), ["Disable_", "", "Enable_"], json!({}));
+    if key.text("KeyState") != "PendingImport" {
+        let action = if key.member("Enabled") == false {
+            "Disable_"
+        } else {
+            "Enable_"
+        };
+        add(format!("5 {id}"), [action, "", ""], json!({}));
     }
-    // Last, because it may not allow the other requests.
-    add(
-        format!("6 {id}"),
-        ["Put_Policy", "", ""],
-        json!({ "Policy": policy, "BypassPolicyLockoutSafetyCheck": true }),
-    );
+    add_key_policy(all, &id, &stored);
     Ok(())
 }
 

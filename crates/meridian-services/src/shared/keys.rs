@@ -39,7 +39,10 @@ pub(super) async fn relay(mut relay: Relay<'_>) -> Result<Response<Bytes>> {
         return relay.send().await;
     };
     // A drop-in's nodes would accept this name, as those of a twin do.
-    if relay.front.is_drop_in() && operation == "CreateAlias" && input.text("AliasName").starts_with("alias/aws/") {
+    if relay.front.is_drop_in()
+        && operation == "CreateAlias"
+        && input.text("AliasName").starts_with("alias/aws/")
+    {
         return Err(Error::client("NotAuthorizedException", ""));
     }
     let mut stand_in = None;

@@ -1,108 +1,18 @@
-//! Finds the keys that templates give to resources. Each emulator drops some of these properties.
+//! Evaluates the common expressions of CloudFormation templates.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-use super::inventory::pages;
-use crate::{
-    context::Context,
-    error::{Result, ResultExt},
-    json::JsonExt,
-    services::s3,
-    settings::{DECLARED, UNKNOWN_KEY},
-    xml::Element,
-};
+use crate::{context::Context, xml::Element};
 
-const BUCKET_RULE: &str = "/BucketEncryption/ServerSideEncryptionConfiguration/0";
+/// The type and the physical id of each resource, by logical id.
+pub(super) type StackResources = BTreeMap<String, (String, String)>;
 
 /// The values of parameters, exports, resources and their attributes.
-struct Names(BTreeMap<String, String>);
-
-pub(super) async fn stacks(context: &Context) -> Result<Vec<Element>> {
-    let pages = pages(context, "DescribeStacks", &[], "NextToken").await?;
-    let all = pages
-        .iter()
-        .flat_map(|page| page.items("DescribeStacksResult/Stacks"));
-    Ok(all
-        .filter(|it| it.text("StackStatus") != "DELETE_COMPLETE")
-        .cloned()
-        .collect())
-}
-
-/// Replaces the records of the keys that the stacks of an account and Region declare.
-pub(super) async fn declare_keys(context: &Context, stacks: &[Element]) -> Result<()> {
-    let mut declared = BTreeMap::new();
-    for stack in stacks {
-        read_stack(context, stack, stacks, &mut declared)
-            .await
-            .optional()?;
-    }
-    let record = format!("{DECLARED}{}/{}", context.account, context.region);
-    let before: BTreeMap<String, String> = context.store().get(&record)?.unwrap_or_default();
-    for (name, key) in &declared {
-        let old = before.get(name);
-        if let Some(bucket) = name
-            .strip_prefix("s3/")
-            .filter(|_| old.map_or("", String::as_str) != key)
-        {
-            s3::declare_key(&context.for_service("s3"), bucket, old, key).await?;
-        }
-    }
-    context.store().put(&record, &declared).await
-}
-
-async fn read_stack(
-    context: &Context,
-    stack: &Element,
-    stacks: &[Element],
-    declared: &mut BTreeMap<String, String>,
-) -> Result<()> {
-    let name = [("StackName", stack.text("StackName"))];
-    let template = context.fetch_xml("GetTemplate", &name).await.ok();
-    let template = template
-        .and_then(|it| parse(it.find_text("TemplateBody")))
-        .unwrap_or_default();
-    let pages = pages(context, "ListStackResources", &name, "NextToken").await?;
-    let resources: Vec<_> = pages
-        .iter()
-        .flat_map(|page| page.find_all("member"))
-        .collect();
-    let names = Names::new(context, stack, stacks, &resources);
-    for resource in resources {
-        let properties = template
-            .member("Resources")
-            .member(resource.text("LogicalResourceId"))
-            .member("Properties");
-        let (service, name, key) = match resource.text("ResourceType") {
-            "AWS::DynamoDB::Table" => ("dynamodb", "TableName", "/SSESpecification/KMSMasterKeyId"),
-            "AWS::Lambda::Function" => ("lambda", "FunctionName", "/KmsKeyArn"),
-            "AWS::Logs::LogGroup" => ("logs", "LogGroupName", "/KmsKeyId"),
-            "AWS::S3::Bucket" => (
-                "s3",
-                "BucketName",
-                &*format!("{BUCKET_RULE}/ServerSideEncryptionByDefault/KMSMasterKeyID"),
-            ),
-            _ => continue,
-        };
-        let name = names
-            .resolve(properties.member(name))
-            .unwrap_or(resource.text("PhysicalResourceId").to_owned());
-        let key = properties
-            .pointer(key)
-            .map(|it| names.resolve(it).unwrap_or(UNKNOWN_KEY.to_owned()))
-            .or_else(|| is_computed(properties, key).then(|| UNKNOWN_KEY.to_owned()))
-            .or_else(|| template.is_null().then(|| UNKNOWN_KEY.to_owned()));
-        if !["CREATE_IN_PROGRESS", "CREATE_FAILED", "DELETE_COMPLETE"]
-            .contains(&resource.text("ResourceStatus"))
-        {
-            declared.insert(format!("{service}/{name}"), key.unwrap_or_default());
-        }
-    }
-    Ok(())
-}
+pub(super) struct Names(BTreeMap<String, String>);
 
 /// Returns whether a function such as `Fn::If` stands on the way to a property.
-fn is_computed(properties: &Value, pointer: &str) -> bool {
+pub(super) fn is_computed(properties: &Value, pointer: &str) -> bool {
     let parents = pointer
         .match_indices('/')
         .filter_map(|(end, _)| properties.pointer(pointer.get(..end)?)?.as_object());
@@ -119,7 +29,12 @@ pub(super) fn parse(text: &str) -> Option<Value> {
 }
 
 impl Names {
-    fn new(context: &Context, stack: &Element, stacks: &[Element], resources: &[&Element]) -> Self {
+    pub(super) fn new(
+        context: &Context,
+        stack: &Element,
+        stacks: &[Element],
+        resources: &StackResources,
+    ) -> Self {
         let mut names = BTreeMap::new();
         let mut add = |name: &str, value: &str| _ = names.insert(name.to_owned(), value.to_owned());
         add("AWS::AccountId", &context.account.to_string());
@@ -142,11 +57,15 @@ impl Names {
                 output.text("OutputValue"),
             );
         }
-        for resource in resources {
-            let [name, id, kind] = ["LogicalResourceId", "PhysicalResourceId", "ResourceType"]
-                .map(|it| resource.text(it));
+        for (name, (kind, id)) in resources {
             add(name, id);
-            if ["AWS::KMS::Key", "AWS::KMS::ReplicaKey"].contains(&kind) {
+            if kind == "AWS::IAM::Role" {
+                add(
+                    &format!("{name}.Arn"),
+                    &format!("arn:aws:iam::{}:role/{id}", context.account),
+                );
+            }
+            if ["AWS::KMS::Key", "AWS::KMS::ReplicaKey"].contains(&&**kind) {
                 add(&format!("{name}.KeyId"), id);
                 add(
                     &format!("{name}.Arn"),
@@ -157,8 +76,25 @@ impl Names {
         Self(names)
     }
 
+    /// Resolves every expression in a document.
+    pub(super) fn resolve_all(&self, document: &Value) -> Option<Value> {
+        let is_function =
+            |name: &String| name == "Ref" || name.starts_with("Fn::") || name.starts_with('!');
+        match document {
+            Value::Object(members) if members.keys().any(is_function) => {
+                self.resolve(document).map(Value::String)
+            }
+            Value::Object(members) => members
+                .iter()
+                .map(|(name, it)| Some((name, self.resolve_all(it)?)))
+                .collect(),
+            Value::Array(items) => items.iter().map(|it| self.resolve_all(it)).collect(),
+            other => Some(other.clone()),
+        }
+    }
+
     /// Returns `None` for an expression that needs more than these names, such as `Fn::If`.
-    fn resolve(&self, expression: &Value) -> Option<String> {
+    pub(super) fn resolve(&self, expression: &Value) -> Option<String> {
         if let Value::String(text) = expression {
             return Some(text.clone());
         }

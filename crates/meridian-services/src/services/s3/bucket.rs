@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Call,
+    cache::MINUTE_MS,
     call::Reply,
     context::{Context, parse_region},
     error::{Error, Result, ResultExt},
     full,
     headers::HeadersExt,
-    settings::UNKNOWN_KEY,
     xml::Element,
 };
 
@@ -131,6 +131,24 @@ pub(super) async fn configure(call: &Call, name: &str) -> Reply {
     Ok(response.map(full))
 }
 
+/// Trusts the record for a minute, because the front's own requests would appear in the log.
+pub(super) fn note_access_log(context: &Context, name: &str) {
+    for entry in [format!("bucket {name}"), format!("bucket {name} log")] {
+        context
+            .front
+            .cache
+            .insert(entry, &true, context.now.plus_millis(MINUTE_MS));
+    }
+}
+
+pub(super) fn has_new_access_log(context: &Context, name: &str) -> bool {
+    context
+        .front
+        .cache
+        .get(&format!("bucket {name} log"), context.now)
+        == Some(true)
+}
+
 pub(super) async fn refresh_encryption(context: &Context, name: &str) -> Result<()> {
     let Some(bucket) = Bucket::stored(context, name)? else {
         return Ok(());
@@ -141,14 +159,9 @@ pub(super) async fn refresh_encryption(context: &Context, name: &str) -> Result<
 }
 
 /// Applies a template's change of a bucket's key, unless the emulator has done so.
-pub(crate) async fn declare_key(
-    context: &Context,
-    name: &str,
-    old: Option<&String>,
-    new: &str,
-) -> Result<()> {
+pub(crate) async fn declare_key(context: &Context, name: &str, new: &str) -> Result<()> {
     let current = fetch_encryption(context, name).await?.0.map(|it| it.key);
-    if new == UNKNOWN_KEY || current.is_some() && current.as_ref() != old {
+    if current.as_deref() == Some(new) {
         return Ok(());
     }
     let uri = uri(name, "?encryption");
