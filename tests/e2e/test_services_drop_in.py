@@ -41,7 +41,7 @@ class DropIn:
         return self.iam.create_role(RoleName=unique(), AssumeRolePolicyDocument=trust(principal))["Role"]
 
     def reset(self, **headers):
-        return urllib3.request("POST", self.endpoint + RESET_PATHS[self.emulator], headers=headers).status
+        return urllib3.request("POST", self.endpoint + RESET_PATHS[self.emulator], headers=headers, timeout=120).status
 
     def unchecked(self):
         return self.cluster.status()["services"]["unchecked"]
