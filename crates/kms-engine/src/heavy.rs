@@ -1,9 +1,32 @@
-//! Decisions that compute for milliseconds to seconds, such as drawing an RSA key: on the blocking
-//! threads of the runtime, and never more of them at a time than leaves the node processors for
-//! everything else.
+//! Decisions that compute for milliseconds to seconds, such as drawing an RSA key. They may use
+//! every processor, on threads that yield to Raft and to other requests.
 
-use std::{num::NonZero, sync::Arc, thread};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::{
+    io,
+    num::NonZero,
+    sync::{Arc, LazyLock},
+    thread,
+};
+use tokio::{
+    runtime::{Builder, Runtime},
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
+
+/// Only its blocking threads are used. A thread cannot regain its priority, so they must not be
+/// those that write the log.
+static LOW_PRIORITY: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_current_thread()
+        .thread_name("heavy")
+        .on_thread_start(lower_priority)
+        .build()
+});
+
+/// Leaves the thread a third of the usual share, so that a busy node does not starve it.
+fn lower_priority() {
+    if let Err(error) = kms_os::priority::lower_thread(5) {
+        tracing::warn!(%error, "RSA operations run at the priority of all others");
+    }
+}
 
 /// Places for long computations.
 pub(crate) struct HeavyPool {
@@ -19,10 +42,9 @@ pub struct Place(OwnedSemaphorePermit);
 pub struct GivenUp;
 
 impl HeavyPool {
-    /// Half of the processors, and one at least.
     pub(crate) fn new() -> Self {
         let processors = thread::available_parallelism().map_or(1, NonZero::get);
-        Self::with_places((processors / 2).max(1))
+        Self::with_places(processors)
     }
 
     fn with_places(places: usize) -> Self {
@@ -49,7 +71,8 @@ impl Place {
         self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, GivenUp> {
-        let task = tokio::task::spawn_blocking(move || {
+        let threads = LOW_PRIORITY.as_ref().map_err(|_| GivenUp)?;
+        let task = threads.spawn_blocking(move || {
             let done = work();
             drop(self.0);
             done
@@ -71,6 +94,15 @@ mod tests {
         },
         time::Duration,
     };
+
+    #[tokio::test]
+    async fn only_the_computing_thread_loses_priority() {
+        let niceness = || rustix::process::getpriority_process(None).unwrap();
+        let before = niceness();
+        let place = HeavyPool::new().place().await.unwrap();
+        assert_eq!(place.run(niceness).await.unwrap(), (before + 5).min(19));
+        assert_eq!(tokio::task::spawn_blocking(niceness).await.unwrap(), before);
+    }
 
     /// On a runtime with a single thread, which a computation on it would stop.
     #[tokio::test]
