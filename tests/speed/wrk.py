@@ -49,7 +49,7 @@ class LoadResult(NamedTuple):
 
 
 def signed(address: str, operation: str, members: dict, credentials: dict = clients.CREDENTIALS) -> str:
-    body = json.dumps(members)
+    body, address = json.dumps(members), address.split("://")[-1]
     headers = {"Host": address, "Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": f"TrentService.{operation}"}
     request = AWSRequest("POST", f"http://{address}/", headers, body)
     SigV4Auth(Credentials(*credentials.values()), "kms", settings.REGIONS[0]).add_auth(request)
@@ -69,7 +69,7 @@ def run_script(address: str, lua: str, connections: int, seconds: int, may_fail:
         script.write(lua + SUMMARY)
         script.flush()
         command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}", "--timeout=30", "-s", script.name]
-        printed = subprocess.check_output([*command, f"http://{address}"], text=True)
+        printed = subprocess.check_output([*command, address if "://" in address else f"http://{address}"], text=True)
     responses, failed, socket_errors, took_us, median_us, p99_us = map(int, printed.splitlines()[-1].split())
     served = responses - failed
     if failed or socket_errors or not served:
