@@ -13,7 +13,9 @@ pub(crate) mod ml_dsa;
 pub(crate) mod ml_kem;
 pub(crate) mod rsa;
 
+use aws_lc_rs::{rsa::OaepPrivateDecryptingKey, signature::EcdsaKeyPair};
 use kms_types::{Entropy, KeySpec};
+use std::sync::OnceLock;
 use zeroize::Zeroizing;
 
 use crate::CryptoError;
@@ -27,6 +29,15 @@ pub(crate) enum Family {
     Ed25519,
     MlDsa,
     MlKem,
+}
+
+/// AWS-LC's objects for one private key, each made at its first use. They keep the values that the
+/// library precomputes, and it wipes them when they are dropped.
+#[derive(Default)]
+pub(crate) struct ParsedForms {
+    pub(crate) rsa_signer: OnceLock<Result<rsa::RsaSigner, CryptoError>>,
+    pub(crate) rsa_decrypter: OnceLock<Result<OaepPrivateDecryptingKey, CryptoError>>,
+    pub(crate) ecdsa: OnceLock<Result<EcdsaKeyPair, CryptoError>>,
 }
 
 impl Family {

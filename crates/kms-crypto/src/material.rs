@@ -2,12 +2,12 @@
 //! serializes the bytes.
 
 use kms_types::{Entropy, KeyId, KeySpec, MaterialId};
-use std::fmt;
+use std::{fmt, sync::OnceLock};
 use zeroize::Zeroizing;
 
 use crate::{
     Commitment, CryptoError,
-    asymmetric::{self, Family},
+    asymmetric::{self, Family, ParsedForms},
     primitives::{hmac_sha256, sha256},
     transcript::{Transcript, key_id_bytes},
 };
@@ -42,9 +42,22 @@ use crate::{
 pub struct KeyMaterial {
     spec: KeySpec,
     bytes: Zeroizing<Vec<u8>>,
+    parsed: OnceLock<Box<ParsedForms>>,
 }
 
 impl KeyMaterial {
+    fn new(spec: KeySpec, bytes: Zeroizing<Vec<u8>>) -> Self {
+        Self {
+            spec,
+            bytes,
+            parsed: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn parsed(&self) -> &ParsedForms {
+        self.parsed.get_or_init(Box::default)
+    }
+
     /// Fresh random material. RSA primes come from AWS-LC's own generator, everything else from
     /// `entropy`.
     ///
@@ -60,7 +73,7 @@ impl KeyMaterial {
             (None, Some(family)) => asymmetric::generate(&family, spec, entropy)?,
             (None, None) => return Err(CryptoError::UnsupportedSpec { spec }),
         };
-        Ok(Self { spec, bytes })
+        Ok(Self::new(spec, bytes))
     }
 
     /// Material that a customer brings [KMS:ImportKeyMaterial]: raw bytes of a shared secret,
@@ -82,7 +95,7 @@ impl KeyMaterial {
             (None, None) => return Err(CryptoError::UnsupportedSpec { spec }),
         };
         canonical
-            .map(|bytes| Self { spec, bytes })
+            .map(|bytes| Self::new(spec, bytes))
             .ok_or(CryptoError::InvalidKeyMaterial { spec })
     }
 
@@ -91,10 +104,10 @@ impl KeyMaterial {
     pub(crate) fn from_canonical(spec: KeySpec, bytes: Zeroizing<Vec<u8>>) -> Option<Self> {
         let fits = match spec {
             KeySpec::SymmetricDefault => bytes.len() == 32,
-            // Authenticated before; private keys are also parsed at every use (ADR 0007).
+            // Authenticated before; private keys are also parsed before use (ADR 0007).
             _ => !bytes.is_empty(),
         };
-        fits.then_some(Self { spec, bytes })
+        fits.then_some(Self::new(spec, bytes))
     }
 
     /// What kind of key this is material of.

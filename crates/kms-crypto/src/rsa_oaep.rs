@@ -45,11 +45,12 @@ pub fn decrypt(
     algorithm: EncryptionAlgorithm,
     ciphertext: &[u8],
 ) -> Result<Zeroizing<Vec<u8>>, CryptoError> {
-    rsa::oaep_decrypt(
-        material.expose(),
-        hash(material.spec(), algorithm)?,
-        ciphertext,
-    )
+    let hash = hash(material.spec(), algorithm)?;
+    let key = material
+        .parsed()
+        .rsa_decrypter
+        .get_or_init(|| rsa::decrypter(material.expose()));
+    rsa::oaep_decrypt_with(key.as_ref().map_err(Clone::clone)?, hash, ciphertext)
 }
 
 fn hash(spec: KeySpec, algorithm: EncryptionAlgorithm) -> Result<OaepHash, CryptoError> {

@@ -48,8 +48,25 @@ pub fn sign(
     let spec = material.spec();
     let key = material.expose();
     match check(spec, algorithm, message)? {
-        Family::Rsa => rsa::sign(key, algorithm, &digest_of(algorithm, message)?),
-        Family::Ec(curve) => ec::sign(curve, key, &digest_of(algorithm, message)?),
+        Family::Rsa => {
+            let signer = material
+                .parsed()
+                .rsa_signer
+                .get_or_init(|| rsa::RsaSigner::new(key));
+            rsa::sign(
+                signer.as_ref().map_err(Clone::clone)?,
+                algorithm,
+                &digest_of(algorithm, message)?,
+            )
+        }
+        Family::Ec(curve) => {
+            let pair = material.parsed().ecdsa.get_or_init(|| ec::pair(curve, key));
+            ec::sign(
+                curve,
+                pair.as_ref().map_err(Clone::clone)?,
+                &digest_of(algorithm, message)?,
+            )
+        }
         Family::Ed25519 if message.message_type == MessageType::PreHash => {
             ed25519::sign_hash(key, message.bytes)
         }

@@ -3,16 +3,17 @@
 //!
 //! The root-key provider is needed at start; running nodes serve without it (failure case 23).
 
-use kms_crypto::{DomainKey, RecipientId, RootKey, SigningKey};
+use kms_crypto::{DomainKey, KeyMaterial, RecipientId, RootKey, SigningKey};
 use kms_ops::KeyRing;
 use kms_rootkey::RootKeys;
 use kms_state::State;
+use kms_types::MaterialId;
 use std::{
     collections::BTreeMap,
     sync::{Arc, PoisonError, RwLock},
 };
 
-use crate::signing_keys::SigningKeys;
+use crate::{private_key_cache::PrivateKeyCache, signing_keys::SigningKeys};
 
 /// The domain keys that this node could open, and the signing key.
 pub struct RegionKeyRing {
@@ -24,6 +25,7 @@ pub struct RegionKeyRing {
     /// The one of them that the Region signs with.
     known: RwLock<Arc<SigningKey>>,
     opened: RwLock<BTreeMap<u32, Arc<DomainKey>>>,
+    private_keys: PrivateKeyCache,
 }
 
 impl RegionKeyRing {
@@ -35,7 +37,13 @@ impl RegionKeyRing {
             known: RwLock::new(signing.newest()),
             signing,
             opened: RwLock::default(),
+            private_keys: PrivateKeyCache::default(),
         }
+    }
+
+    /// Enables the cache of parsed private keys, and keeps expiring them.
+    pub async fn cache_private_keys(self: Arc<Self>) {
+        self.private_keys.run().await;
     }
 
     /// Opens the domain keys of `state` that are not open yet, and signs as its directory says.
@@ -115,6 +123,10 @@ impl RegionKeyRing {
 }
 
 impl KeyRing for RegionKeyRing {
+    fn parsed_copy(&self, id: MaterialId, material: KeyMaterial) -> Arc<KeyMaterial> {
+        self.private_keys.share(id, material)
+    }
+
     fn domain_key(&self, version: u32) -> Option<Arc<DomainKey>> {
         self.opened
             .read()

@@ -13,6 +13,7 @@ pub mod entropy;
 pub mod group;
 pub mod heavy;
 pub mod keyring;
+mod private_key_cache;
 pub mod region_driver;
 pub mod request_trace;
 pub mod rounds;

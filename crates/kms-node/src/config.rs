@@ -149,6 +149,10 @@ pub struct NodeConfig {
     /// Exports request traces to an OpenTelemetry collector. Disabled if absent.
     #[serde(default)]
     pub traces: Option<TracesConfig>,
+    /// Keeps RSA and ECDSA private keys in memory for up to two seconds after their use, which
+    /// makes signing and RSA decryption faster.
+    #[serde(default = "default_private_key_cache")]
+    pub private_key_cache: bool,
     /// Resource quotas. The defaults are those of AWS.
     #[serde(default)]
     pub quotas: Quotas,
@@ -171,6 +175,10 @@ pub struct NodeConfig {
 }
 
 fn default_audit_compress() -> bool {
+    true
+}
+
+fn default_private_key_cache() -> bool {
     true
 }
 

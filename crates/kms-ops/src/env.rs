@@ -1,8 +1,8 @@
 //! What a decision may use besides the call and the view: randomness and the Region's keys. No
 //! clock: time is Region time.
 
-use kms_crypto::{DomainKey, SigningKey};
-use kms_types::Entropy;
+use kms_crypto::{DomainKey, KeyMaterial, SigningKey};
+use kms_types::{Entropy, MaterialId};
 use std::sync::Arc;
 
 use crate::{Settings, key_stores::KeyStores};
@@ -31,6 +31,12 @@ pub trait KeyRing {
     /// That key first, and those before it: what was sealed to them is still about.
     fn signing_keys(&self) -> Vec<Arc<SigningKey>> {
         self.signing_key().into_iter().collect()
+    }
+
+    /// Returns `material`, or an earlier copy of it that is already parsed. The caller has had to
+    /// unwrap it, so no cache can supply material that the state no longer holds.
+    fn parsed_copy(&self, _id: MaterialId, material: KeyMaterial) -> Arc<KeyMaterial> {
+        Arc::new(material)
     }
 
     /// The keys in custom key stores; none on a thread that must not wait.

@@ -144,7 +144,7 @@ pub(super) fn from_pkcs8(curve: Curve, pkcs8: &[u8]) -> Option<Zeroizing<Vec<u8>
     )
 }
 
-fn pair(curve: Curve, canonical: &[u8]) -> Result<EcdsaKeyPair, CryptoError> {
+pub(crate) fn pair(curve: Curve, canonical: &[u8]) -> Result<EcdsaKeyPair, CryptoError> {
     EcdsaKeyPair::from_pkcs8(curve.signing(), canonical)
         .map_err(|_| broken("stored elliptic curve key"))
 }
@@ -162,10 +162,9 @@ pub(super) fn public_key(curve: Curve, canonical: &[u8]) -> Result<Vec<u8>, Cryp
 /// own generator, mixed with the key and the digest, so that a weak draw does not repeat a nonce.
 pub(crate) fn sign(
     curve: Curve,
-    canonical: &[u8],
+    pair: &EcdsaKeyPair,
     digest: &Digest,
 ) -> Result<Vec<u8>, CryptoError> {
-    let pair = pair(curve, canonical)?;
     let signature = pair.sign_digest(digest).map_err(|_| broken("ECDSA"))?;
     UnparsedPublicKey::new(curve.verification(), pair.public_key().as_ref())
         .verify_digest(digest, signature.as_ref())

@@ -10,7 +10,7 @@ use aws_lc_rs::{
         PublicEncryptingKey,
     },
     signature::{
-        KeyPair as _, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384,
+        KeyPair as _, ParsedPublicKey, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384,
         RSA_PKCS1_2048_8192_SHA512, RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512,
         RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512,
         RSA_PSS_SHA256, RSA_PSS_SHA384, RSA_PSS_SHA512, RsaParameters, RsaSignatureEncoding,
@@ -22,6 +22,7 @@ use pkcs8::{
     ObjectIdentifier, PrivateKeyInfoRef,
     der::{self, Decode, Reader, SliceReader, asn1::UintRef},
 };
+use std::sync::OnceLock;
 use zeroize::Zeroizing;
 
 use super::broken;
@@ -132,22 +133,41 @@ fn padding(
     }
 }
 
+/// A private key, and its public key for the algorithm that was used first.
+pub(crate) struct RsaSigner {
+    pair: KeyPair,
+    verifier: OnceLock<(SigningAlgorithm, Option<ParsedPublicKey>)>,
+}
+
+impl RsaSigner {
+    pub(crate) fn new(canonical: &[u8]) -> Result<Self, CryptoError> {
+        Ok(Self {
+            pair: pair(canonical)?,
+            verifier: OnceLock::new(),
+        })
+    }
+}
+
 /// Signs and verifies what it signed before it lets go of it: a fault in the arithmetic could give
 /// the key away (E4).
 pub(crate) fn sign(
-    canonical: &[u8],
+    RsaSigner { pair, verifier }: &RsaSigner,
     algorithm: SigningAlgorithm,
     digest: &Digest,
 ) -> Result<Vec<u8>, CryptoError> {
     let (encoding, parameters) = padding(algorithm).ok_or(broken("RSA padding"))?;
-    let pair = pair(canonical)?;
     let mut signature = vec![0; pair.public_modulus_len()];
     pair.sign_digest(encoding, digest, &mut signature)
         .map_err(|_| broken("RSA signature"))?;
     // AWS-LC has checked it as well; every algorithm is treated alike here (ADR 0007).
-    UnparsedPublicKey::new(parameters, pair.public_key().as_ref())
-        .verify_digest(digest, &signature)
-        .map_err(|_| broken("RSA signature"))?;
+    let public_key = UnparsedPublicKey::new(parameters, pair.public_key().as_ref());
+    match verifier.get_or_init(|| (algorithm, public_key.parse().ok())) {
+        (first, Some(parsed)) if *first == algorithm => {
+            parsed.verify_digest_sig(digest, &signature)
+        }
+        _ => public_key.verify_digest(digest, &signature),
+    }
+    .map_err(|_| broken("RSA signature"))?;
     Ok(signature)
 }
 
@@ -187,8 +207,19 @@ pub(crate) fn oaep_decrypt(
     hash: OaepHash,
     ciphertext: &[u8],
 ) -> Result<Zeroizing<Vec<u8>>, CryptoError> {
+    oaep_decrypt_with(&decrypter(canonical)?, hash, ciphertext)
+}
+
+pub(crate) fn decrypter(canonical: &[u8]) -> Result<OaepPrivateDecryptingKey, CryptoError> {
     let key = PrivateDecryptingKey::from_pkcs8(canonical).map_err(|_| broken("stored RSA key"))?;
-    let key = OaepPrivateDecryptingKey::new(key).map_err(|_| broken("stored RSA key"))?;
+    OaepPrivateDecryptingKey::new(key).map_err(|_| broken("stored RSA key"))
+}
+
+pub(crate) fn oaep_decrypt_with(
+    key: &OaepPrivateDecryptingKey,
+    hash: OaepHash,
+    ciphertext: &[u8],
+) -> Result<Zeroizing<Vec<u8>>, CryptoError> {
     let mut buffer = Zeroizing::new(vec![0; key.min_output_size()]);
     let plaintext = key
         .decrypt(hash.algorithm(), ciphertext, &mut buffer, None)

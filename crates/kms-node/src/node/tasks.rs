@@ -310,6 +310,9 @@ impl Node {
             settings: self.settings.clone(),
         };
         tasks.add_endless(rewrapping.run());
+        if self.config.private_key_cache {
+            tasks.add_endless(self.keyring.clone().cache_private_keys());
+        }
         tasks.add_endless(self.startup_records.clone().run());
         tasks.add_endless(self.key_stores.clone().upkeep());
         let audit_writer = AuditWriter {

@@ -61,6 +61,6 @@ pub(crate) fn open_asymmetric<P>(
     blob: &[u8],
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
     // RSA keys do not rotate (section 5.1), so the current material is the only one.
-    let material = material::unwrap_current(env, key)?;
+    let material = material::private_key(env, key)?;
     rsa_oaep::decrypt(&material, algorithm, blob).map_err(|_| Error::InvalidCiphertext)
 }

@@ -1,8 +1,9 @@
-//! Drawing, finding and unwrapping key material. Plaintext material lives only inside one decision.
+//! Drawing, finding and unwrapping key material.
 
 use kms_crypto::{CryptoError, KeyMaterial, SealRequest, ciphertext, commitment, material_id};
 use kms_state::{Key, MaterialInfo, MaterialStatus, NewMaterial};
 use kms_types::{EncryptionContext, KeyArn, KeyId, KeySpec, MaterialId};
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 use crate::{Env, Error, authorization::usable::Usable};
@@ -95,6 +96,17 @@ pub(crate) fn unwrap_current<P>(
         true => unwrap_key(env, key, arn, &id),
         false => Err(Error::KeyUnavailable { arn: arn.clone() }),
     }
+}
+
+/// Like [`unwrap_current`], for a private key whose parsed form is worth sharing (ADR 0015).
+pub(crate) fn private_key<P>(
+    env: &Env<'_>,
+    usable: &Usable<'_, P>,
+) -> Result<Arc<KeyMaterial>, Error> {
+    let material = unwrap_current(env, usable)?;
+    Ok(env
+        .keyring
+        .parsed_copy(current(usable.key(), usable.arn())?.id, material))
 }
 
 /// One material of the key, in the clear.

@@ -66,7 +66,7 @@ fn run(
     message_type: MessageType,
     env: &mut Env<'_>,
 ) -> Result<Response, Error> {
-    let material = material::unwrap_current(env, &key)?;
+    let material = material::private_key(env, &key)?;
     end_dry_run(request.dry_run)?;
     let signing_algorithm = request.signing_algorithm;
     let message = Message {
