@@ -176,9 +176,16 @@ def test_a_region_that_lost_everything_comes_back_as_a_new_incarnation(regions, 
 
     # The disk that was thought lost turns up, with the old incarnation.
     rebuilt.stop()
+    # Once a majority has told it of its successor, it sends nothing that could be refused.
+    regions.kill(SECOND)
     regions.start(THIRD)
     refused = wait_until(lambda: peer(regions, HOME, THIRD)["refused"], "its messages are refused")
     assert set(refused) <= {"removed", "unconfirmed"} and "removed" in refused
+    regions.kill(THIRD)
+    regions.start(SECOND)
+    regions.wait_ready(SECOND)
+    regions.start(THIRD)
+    wait_until(lambda: regions.logged("this Region was rolled back"), "it excludes itself")
     assert gateway(regions, HOME).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
 
 
