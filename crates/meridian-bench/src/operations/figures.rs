@@ -113,8 +113,8 @@ impl Figures {
 }
 
 const NOTES: &str = "
-library   the function of kms-crypto, with the material already unwrapped
-opening   unwrapping the material and parsing it: the most that a key cache could save
+library   the function of kms-crypto, with the material already unwrapped and used once
+opening   unwrapping the material and parsing it
 request   the latency of one client
 beside    request minus library
 ratio     request / library
