@@ -314,6 +314,15 @@ def test_a_region_is_added_when_a_key_is_needed_there(cloud):
     assert cloud.reset() == 200 and cloud.key()
 
 
+def test_an_emulator_that_loses_its_state_takes_no_key_with_it(cloud):
+    stack = {"Resources": {"Key": resource("AWS::KMS::Key", KeyPolicy=json.loads(key_policy(cloud.account)))}}
+    key = deploy(cloud.caller, unique(), stack | {"Outputs": {"Key": {"Value": {"Ref": "Key"}}}})["Key"]
+    cloud.caller("cloudformation").create_stack(StackName=unique(), TemplateBody=json.dumps(stack))
+    urllib3.request("POST", cloud.direct.endpoint + RESET_PATHS[cloud.emulator], timeout=120)
+    deploy(cloud.caller, unique(), stack)
+    assert cloud.kms.describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
+
+
 def test_strict_mode_refuses_a_read_and_the_emulator_ends_with_the_cluster(binary, tmp_path):
     with started("ministack", tmp_path, "--strict") as cloud:
         bucket = Bucket(cloud.caller, unique())

@@ -117,6 +117,13 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
     } = context;
     let [iam, kms, cloudformation] =
         ["iam", "kms", "cloudformation"].map(|it| context.for_service(it));
+    let iam_record = format!("inventory/{account}");
+    let kms_record = format!("inventory/{account}/{region}");
+    // If this inventory fails, an older one must not make anything look deleted.
+    if scope == Scope::Nothing {
+        context.store().remove(&iam_record).await?;
+        context.store().remove(&kms_record).await?;
+    }
     let stacks = match stacks::list(&cloudformation).await {
         // moto serves CloudFormation only with further packages.
         Err(Error::Emulator(_)) if scope != Scope::Everything => Vec::new(),
@@ -124,16 +131,7 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
     };
     let mut statuses = stacks.iter().map(|stack| stack.text("StackStatus"));
     let is_done = statuses.all(|it| !it.ends_with("_IN_PROGRESS") || it.starts_with("REVIEW"));
-    let running = format!("running-stack/{account}/{region}");
-    // Even a deleted stack stays in this list, unless the emulator has lost its state.
-    if scope == Scope::Everything
-        && context.store().get(&running)? == Some(true)
-        && cloudformation
-            .fetch_xml("ListStacks", &[])
-            .await?
-            .find_all("member")
-            .is_empty()
-    {
+    if stacks::has_lost_any(&cloudformation, &stacks).await? && scope == Scope::Everything {
         scope = Scope::Additions;
     }
     let declared = Declarations::read(&cloudformation, &stacks).await?;
@@ -156,14 +154,10 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
             .into_iter()
             .flat_map(|(_, it)| it),
     );
-    apply(&iam, &format!("inventory/{account}"), entities, scope).await?;
+    apply(&iam, &iam_record, entities, scope).await?;
     let mut keys = inventory::of_kms(&kms).await?;
     keys.extend(declared.kms);
-    apply(&kms, &format!("inventory/{account}/{region}"), keys, scope).await?;
-    context
-        .store()
-        .put(&running, &(!is_done).then_some(true))
-        .await?;
+    apply(&kms, &kms_record, keys, scope).await?;
     Ok(is_done)
 }
 
@@ -175,7 +169,9 @@ async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) ->
         .filter(|(name, _)| scope == Scope::Everything && !now.contains_key(*name));
     let changed = now
         .iter()
-        .filter(|(name, it)| scope != Scope::Nothing && before.get(*name) != Some(it));
+        .filter(|(name, it)| scope != Scope::Nothing && before.get(*name) != Some(it))
+        // A new key is enabled, unless a client has disabled it since an interrupted adoption.
+        .filter(|(name, it)| it.create != "EnableKey" || before.contains_key(*name));
     let mut due: Vec<_> = removed
         .map(|(_, it)| (it, false))
         .chain(changed.map(|(_, it)| (it, true)))

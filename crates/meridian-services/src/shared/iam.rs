@@ -69,9 +69,10 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
         return Ok(ours);
     }
     let action = form.text("Action");
-    let names_aws_policy = POLICY_PARAMETERS
-        .iter()
-        .any(|it| form.text(it).contains(AWS_POLICY));
+    let names_aws_policy = !is_about_caller(relay, &form)
+        && POLICY_PARAMETERS
+            .iter()
+            .any(|it| form.text(it).contains(AWS_POLICY));
     match refusal(&ours).as_ref().map(|it| it.code.as_str()) {
         Some("InvalidAction") => {
             let theirs = forward(context, &form).await?;

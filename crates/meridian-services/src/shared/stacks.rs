@@ -39,12 +39,34 @@ pub(super) async fn list(context: &Context) -> Result<Vec<Element>> {
         .collect())
 }
 
+/// Returns whether the emulator has lost its state since the last call.
+pub(super) async fn has_lost_any(context: &Context, stacks: &[Element]) -> Result<bool> {
+    let record = format!("stacks/{}/{}", context.account, context.region);
+    let ids: Vec<&str> = stacks.iter().map(|it| it.text("StackId")).collect();
+    let mut missing: Vec<String> = context.store().get(&record)?.unwrap_or_default();
+    missing.retain(|id| !ids.contains(&id.as_str()));
+    // Even a deleted stack stays in this list.
+    if !missing.is_empty() {
+        for page in pages(context, "ListStacks", &[], "NextToken").await? {
+            missing.retain(|id| page.find_all("StackId").iter().all(|it| it.content != *id));
+        }
+    }
+    context.store().put(&record, &ids).await?;
+    Ok(!missing.is_empty())
+}
+
 impl Declarations {
     pub(super) async fn read(context: &Context, stacks: &[Element]) -> Result<Self> {
-        let mut all = Self::default();
+        // An update of a key stays in force if a later template cannot be evaluated.
+        let record = format!("declared-kms/{}/{}", context.account, context.region);
+        let mut all = Self {
+            kms: context.store().get(&record)?.unwrap_or_default(),
+            ..Self::default()
+        };
         for stack in stacks {
             all.add_stack(context, stack, stacks).await.optional()?;
         }
+        context.store().put(&record, &all.kms).await?;
         Ok(all)
     }
 
@@ -97,7 +119,7 @@ impl Declarations {
                     inventory::add_attachment(&mut self.iam, "Role", id, &arn);
                 }
             } else if kind == "AWS::KMS::Key" && forgotten.contains(logical_id) {
-                match names.resolve_all(properties) {
+                match names.resolve_all(properties).filter(Value::is_object) {
                     Some(properties) => inventory::add_key_update(&mut self.kms, id, &properties),
                     None => context.front.note_unshared(
                         "an update of a key",
@@ -150,7 +172,7 @@ async fn resources(
 ) -> Result<(StackResources, Vec<String>)> {
     let record = format!("stack/{}", stack.text("StackId"));
     let mut all: StackResources = context.store().get(&record)?.unwrap_or_default();
-    all.retain(|logical_id, _| !templates.member(logical_id).is_null());
+    all.retain(|logical_id, _| templates.is_null() || !templates.member(logical_id).is_null());
     let mut forgotten: Vec<_> = all.keys().cloned().collect();
     for page in pages(
         context,
