@@ -275,8 +275,16 @@ impl Access {
                 Err(error) => silence = silence.or(Some(error)),
             }
         }
-        if views.is_empty() {
-            views = self.discovered_views(contact).await;
+        // A replaced node may run again at the listed address, while its successor has another.
+        let is_excluded = |view: &NodeView| {
+            let directory = view.directory.as_ref();
+            directory.is_some_and(|it| it.rolled_back_by.is_some())
+        };
+        if views.iter().all(is_excluded) {
+            let discovered = self.discovered_views(contact).await;
+            if views.is_empty() || !discovered.iter().all(is_excluded) {
+                views = discovered;
+            }
         }
         // The command would succeed in one copy, chosen by chance.
         check_one_copy(views.iter().filter(|view| view.ready == Some(true)))?;
