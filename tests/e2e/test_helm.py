@@ -1,6 +1,7 @@
 """A real API server accepts the Helm chart, and nodes run from what the chart renders."""
 
 import contextlib
+import datetime
 import json
 import os
 import re
@@ -12,7 +13,7 @@ import urllib.request
 import pytest
 import yaml
 
-from harness import conda, daemons, settings
+from harness import conda, daemons, releases, settings
 from harness.apiserver import ApiServer
 from harness.cluster import meridian, wait_until
 from harness.machines import Machines
@@ -20,7 +21,8 @@ from harness.sandbox import Sandbox
 
 pytestmark = pytest.mark.full
 
-RELEASE = ["meridian", settings.ROOT / "deploy/helm/meridian", "--namespace=kms", "--set=image.repository=meridian"]
+CHART = "deploy/helm/meridian"
+FLAGS = ["--namespace=kms", "--set=image.repository=meridian", "--values=-"]
 SERVICE = "meridian-api.kms.svc"
 PODS = {f"meridian-{index}.meridian.kms.svc": f"127.0.146.{index + 1}" for index in range(3)}
 EVERYTHING = {
@@ -37,8 +39,8 @@ EVERYTHING = {
 
 @pytest.fixture
 def helm(tmp_path):
-    def run(*words, values=None):
-        command = [conda.program("helm", "kubernetes-helm"), *words, *RELEASE, "--values=-"]
+    def run(*words, values=None, tree=settings.ROOT):
+        command = [conda.program("helm", "kubernetes-helm"), *words, "meridian", tree / CHART, *FLAGS]
         given = json.dumps(values or {})
         result = subprocess.run(command, input=given, env={"HOME": str(tmp_path)}, capture_output=True, text=True)
         assert result.returncode == 0 and not result.stderr, result.stderr
@@ -96,6 +98,85 @@ def test_an_empty_list_of_peers_closes_a_port_and_a_misspelled_value_is_rejected
     assert [rule["ports"] for rule in policy["spec"]["ingress"]] == [[{"port": 9101}], [{"port": 8102}]]
     with pytest.raises(AssertionError, match="storageclass"):
         helm("template", values={"persistence": {"storageclass": "ssd"}})
+
+
+def test_isolating_secrets_is_refused_where_the_cluster_cannot_do_it(helm):
+    with pytest.raises(AssertionError, match="does not serve MutatingAdmissionPolicy"):
+        helm("template", values={"isolateSecrets": True})
+
+
+@pytest.fixture
+def control_plane(tmp_path):
+    """An API server with the StatefulSet controller. Without a kubelet, a test makes pods ready itself."""
+    server = ApiServer(tmp_path / "server", "1.34")
+    policies = "--feature-gates=MutatingAdmissionPolicy=true", "--runtime-config=admissionregistration.k8s.io/v1beta1"
+    manager = [server.program.with_name("kube-controller-manager"), f"--kubeconfig={server.kubeconfig}"]
+    manager += ["--controllers=statefulset", "--leader-elect=false", "--secure-port=0"]
+    with server.running(*policies), daemons.running(tmp_path / "controller.log", *manager):
+        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+        server.call("POST", "/api/v1/namespaces", {"metadata": {"name": "kms", "labels": labels}})
+        yield server
+
+
+def wait_for_pod(server, index, replacing=None):
+    def find():
+        status, text = server.request("GET", f"/api/v1/namespaces/kms/pods/meridian-{index}")
+        return status == 200 and not (replacing and replacing["metadata"]["uid"] in text) and json.loads(text)
+
+    return wait_until(find, f"the controller creates pod {index}", timeout_s=120, every_s=0.5)
+
+
+def make_ready(server, pod, ago_s):
+    since = datetime.datetime.now(datetime.UTC).replace(microsecond=0) - datetime.timedelta(seconds=ago_s)
+    condition = {"type": "Ready", "status": "True", "lastTransitionTime": since.isoformat()}
+    status = pod["status"] | {"phase": "Running", "conditions": [condition]}
+    server.call("PUT", f"/api/v1/namespaces/kms/pods/{pod['metadata']['name']}/status", pod | {"status": status})
+    return since
+
+
+def assert_has_only_its_own_secret(pod, index):
+    spec = pod["spec"]
+    volumes = {volume["name"]: volume for volume in spec["volumes"]}
+    mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in spec["containers"][0]["volumeMounts"]}
+    own = mounts[f"/etc/meridian/meridian-{index}"]
+    assert own["secret"] == {"secretName": f"meridian-node-{index + 1}", "defaultMode": 0o440}
+    assert [volume for volume in spec["volumes"] if "secret" in volume] == [own]
+    assert mounts["/var/lib/meridian"]["persistentVolumeClaim"]["claimName"] == f"data-meridian-{index}"
+    assert not {"nodeName", "schedulingGates"} & set(spec)
+
+
+def test_each_pod_of_a_new_release_gets_only_its_own_secret(helm, control_plane):
+    values = EVERYTHING | {"isolateSecrets": True, "serviceMonitor": {}}
+    helm("install", f"--kubeconfig={control_plane.kubeconfig}", values=values)
+    for index in range(3):
+        assert_has_only_its_own_secret(wait_for_pod(control_plane, index), index)
+    # The policy does not apply in another namespace.
+    pod = control_plane.call("GET", "/apis/apps/v1/namespaces/kms/statefulsets/meridian")["spec"]["template"]
+    pod["metadata"]["name"] = "meridian-0"
+    status, text = control_plane.request("POST", "/api/v1/namespaces/default/pods", pod)
+    assert status == 422 and "until all schedulingGates have been cleared" in text
+
+
+def test_an_upgrade_of_the_previous_chart_pauses_between_pods_and_keeps_their_volumes(helm, control_plane, tmp_path):
+    chart = subprocess.check_output(["git", "archive", releases.COMMITS[releases.LATEST], CHART], cwd=settings.ROOT)
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=chart, check=True)
+    target = f"--kubeconfig={control_plane.kubeconfig}"
+    helm("install", target, tree=tmp_path)
+    pods = [wait_for_pod(control_plane, index) for index in range(3)]
+    for pod in pods:
+        make_ready(control_plane, pod, ago_s=3600)
+    for is_isolated in (True, False):
+        helm("upgrade", target, "--reuse-values", values={"isolateSecrets": is_isolated})
+        ready_since = None
+        for index in (2, 1, 0):
+            pod = pods[index] = wait_for_pod(control_plane, index, replacing=pods[index])
+            created = datetime.datetime.fromisoformat(pod["metadata"]["creationTimestamp"])
+            assert ready_since is None or (created - ready_since).total_seconds() >= 30
+            if is_isolated:
+                assert_has_only_its_own_secret(pod, index)
+            else:
+                assert sum("secret" in volume for volume in pod["spec"]["volumes"]) == 3
+            ready_since = make_ready(control_plane, pod, ago_s=20 if index == 2 else 3600)
 
 
 def secret_volume(source, volume, mode, group):

@@ -4,6 +4,13 @@
 # RELEASE-node-1. Changing this does not change the Region's members; see `meridian node`.
 replicas: 3
 
+# How long a restarted pod must stay ready before a rollout restarts the next one.
+minReadySeconds: 30
+
+# Gives each pod only its own node's Secret. This installs a MutatingAdmissionPolicy, so the cluster
+# must serve that API, and you need the right to create cluster-wide admission policies.
+isolateSecrets: false
+
 image:
   # Required: where you pushed the image that deploy/package builds.
   repository: ""

@@ -10,6 +10,8 @@ spec:
   replicas: {{ .Values.replicas }}
   # No node becomes ready without a majority, so pods cannot wait for each other to start.
   podManagementPolicy: Parallel
+  {{- /* `helm upgrade --reuse-values` does not add the defaults of new values. */}}
+  minReadySeconds: {{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 30 }}
   selector:
     matchLabels:
       {{- include "meridian.selector" . | nindent 6 }}
@@ -19,6 +21,13 @@ spec:
         {{- include "meridian.selector" . | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
+      {{- if .Values.isolateSecrets }}
+      # A pod that was created before the admission policy took effect would never get its Secret.
+      # A pod cannot have both of these fields, so its creation is retried until the policy removes them.
+      nodeName: awaiting-admission-policy
+      schedulingGates:
+        - name: awaiting-admission-policy
+      {{- end }}
       serviceAccountName: {{ .Values.serviceAccountName | quote }}
       automountServiceAccountToken: false
       # Service links would add MERIDIAN_* variables to the environment.
@@ -114,6 +123,12 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/meridian
+            {{- if .Values.isolateSecrets }}
+            # The admission policy completes this path, and the name of the volume's Secret.
+            - name: own-node
+              mountPath: /etc/meridian
+              readOnly: true
+            {{- else }}
             # All pods share this template, so each mounts every node's Secret. A subPath could
             # select one, but would not receive rotated keys and certificates.
             {{- range until (int .Values.replicas) }}
@@ -121,15 +136,23 @@ spec:
               mountPath: /etc/meridian/{{ $.Release.Name }}-{{ . }}
               readOnly: true
             {{- end }}
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
       volumes:
+        {{- if .Values.isolateSecrets }}
+        - name: own-node
+          secret:
+            secretName: {{ .Release.Name }}-node
+            defaultMode: 0440
+        {{- else }}
         {{- range until (int .Values.replicas) }}
         - name: node-{{ add1 . }}
           secret:
             secretName: {{ $.Release.Name }}-node-{{ add1 . }}
             defaultMode: 0440
+        {{- end }}
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
