@@ -1,4 +1,4 @@
-"""A disk that fills: calls are refused, the log keeps its room, and all is as before once there is some (ADR 0032).
+"""A disk that fills: calls are refused, the log keeps its room, and all is as before once there is some (ADR 0002).
 
 The disk is a small file system in memory, which takes the right to mount one.
 """

@@ -1,4 +1,4 @@
-//! Where backups are kept: a folder, or a bucket of S3 (docs/adr/0039-backups-by-themselves.md).
+//! Where backups are kept: a folder, or a bucket of S3 (docs/adr/0035-backups.md).
 //!
 //! ```text
 //! us-east-1-20261223T170000Z-48211.backup                           a whole state, by Region time and log entry

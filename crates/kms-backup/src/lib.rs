@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The first is a whole state. The second has what has changed since another backup, its base, and
-//! is of use with that one alone (docs/adr/0039-backups-by-themselves.md).
+//! is of use with that one alone (docs/adr/0035-backups.md).
 //!
 //! The header is readable by everybody, and proven once the content opens: it goes into the key
 //! that seals the content. What the content is, kms-raft decides (`snapshot_format.rs`,

@@ -254,7 +254,7 @@ fn deserted(bound: u8) -> Scenario {
     Scenario {
         name: "deserted",
         about: "A promotion stops midway, its leader dead or its Region lost; the others find the \
-                end of it (ADR 0024).",
+                end of it (ADR 0005).",
         budget: Budget::of(&[
             (Cost::Promote, 1),
             (Cost::Crash, 1),

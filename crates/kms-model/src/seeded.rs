@@ -63,7 +63,7 @@ kms_state::seeded_bugs! {
         HearOldIncarnation,
         /// A Region comes in although a key still lists it as a member (rule 12).
         MemberComesBack,
-        /// A voter keeps promises to candidates that did not finish to itself (docs/adr/0024).
+        /// A voter keeps promises to candidates that did not finish to itself (docs/adr/0005).
         SilentCandidate,
         /// A key is given up with its primary although another Region holds it (rule 12).
         GiveUpHeld,

@@ -166,7 +166,7 @@ pub struct NodeConfig {
     #[serde(default = "default_usage_interval")]
     pub usage_interval_s: u64,
     /// Set to false if the machine can be paused together with its clocks, as some hypervisors do.
-    /// A quorum then confirms every request (docs/adr/0057-serving-leases.md).
+    /// A quorum then confirms every request (docs/adr/0004-reads.md).
     #[serde(default = "default_serving_leases")]
     pub serving_leases: bool,
     /// The timing of leader elections.

@@ -1,4 +1,4 @@
-//! PKCS#11 tokens [PKCS11], each behind a process of its own (docs/adr/0050): a vendor's library
+//! PKCS#11 tokens [PKCS11], each behind a process of its own (docs/adr/0038): a vendor's library
 //! that hangs or crashes takes nothing with it, and never sees the memory of a node.
 //!
 //! ```text

@@ -1,5 +1,5 @@
 //! What leads from one applied state to a later one: the content of a backup that continues another
-//! (docs/adr/0039-backups-by-themselves.md).
+//! (docs/adr/0035-backups.md).
 //!
 //! ```text
 //! "MERIDCHG" ‖ length (u32) ‖ mark ‖ n × (length (u32) ‖ key ‖ length (u32) ‖ value) ‖ 0 (u32) ‖ SHA-256 of all before

@@ -1,5 +1,5 @@
 //! The applied state as stored: what has changed, one page after another, and the mark
-//! (docs/adr/0060-the-stored-state-only-grows.md).
+//! (docs/adr/0002-storage.md).
 //!
 //! ```text
 //! m            the mark: how far the state goes, and a sum over its pages

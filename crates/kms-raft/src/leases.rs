@@ -1,4 +1,4 @@
-//! Serving leases (invariant B1, docs/adr/0057-serving-leases.md): while a node holds one, no entry
+//! Serving leases (invariant B1, docs/adr/0004-reads.md): while a node holds one, no entry
 //! is committed that it does not know of. So it decides calls without asking anybody [PQL].
 //!
 //! ```text

@@ -1,5 +1,5 @@
 //! How far a node has come, and whether it was rolled back: its disk was set back to an earlier
-//! state (invariant A5, docs/adr/0021-admission.md).
+//! state (invariant A5, docs/adr/0019-histories.md).
 //!
 //! Compares only. Which node remembers what of which is in [`crate::NodePositions`].
 

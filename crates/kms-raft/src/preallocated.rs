@@ -1,5 +1,5 @@
 //! A file whose blocks are written before they are needed, so that most barriers write nothing but
-//! data (docs/adr/0062-barriers-over-written-blocks.md).
+//! data (docs/adr/0002-storage.md).
 
 use crate::disk::{DiskFile, is_full};
 use kms_os::write_monitor::{WriteFault, check_linked};

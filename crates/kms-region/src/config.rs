@@ -52,7 +52,7 @@ impl Default for Config {
             silence_ms: 3_000,
             handoff_ms: 30_000,
             // As long as a candidate may collect promises, so that the primary does not compete
-            // with one that is still at it (docs/adr/0024).
+            // with one that is still at it (docs/adr/0005).
             reclaim_ms: 10_000,
             alarm_ms: 60_000,
             leave_ms: 1_000,

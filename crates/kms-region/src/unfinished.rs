@@ -1,4 +1,4 @@
-//! Rule 7: promotions that nobody finishes (docs/adr/0024). A candidate that stops midway leaves
+//! Rule 7: promotions that nobody finishes (docs/adr/0005). A candidate that stops midway leaves
 //! promises behind: its own, and those of the voters that it asked. Each Region that holds one for
 //! long reports it to the key's primary, which takes the key back. That is also how an unfinished
 //! UpdatePrimaryRegion ends whose successor died after it had collected promises; one that died

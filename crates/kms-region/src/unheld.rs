@@ -1,5 +1,5 @@
 //! Rule 12: keys that no Region holds any more, because the last one that did has left the
-//! deployment (docs/adr/0025). Nobody can lead them, so a Region that has no part in them collects
+//! deployment (docs/adr/0018). Nobody can lead them, so a Region that has no part in them collects
 //! promises as a candidate does, and writes the tombstone instead of itself. Then no Region waits
 //! for them, their ids are never used again (D3), and the name of the Region that left may come
 //! back.

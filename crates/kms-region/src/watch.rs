@@ -1,6 +1,6 @@
 //! Rules 4, 5 and 8: the keys that need attention, because something is to be installed, handed
 //! over or adopted. They are few, unless a Region is away: then a pass looks at those of which
-//! something was heard, and at the others in turn (docs/adr/0067-many-keys-take-turns.md).
+//! something was heard, and at the others in turn (docs/adr/0005-region-protocol.md).
 
 use kms_state::{ControlRecord, Phase};
 use kms_types::{KeyId, MaterialId, RecordVersion, Timestamp};

@@ -3,7 +3,7 @@
 //!
 //! They are the provided methods of three traits, and all that ships follows them as they stand.
 //! The checkers give their states others, with one rule bent, to see that they notice
-//! (docs/adr/0058-known-bugs-live-with-the-checkers.md).
+//! (docs/adr/0012-model-checking.md).
 
 mod leader;
 mod stop;

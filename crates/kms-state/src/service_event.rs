@@ -1,4 +1,4 @@
-//! What the service did to keys by itself, until its audit record is durable (docs/adr/0009).
+//! What the service did to keys by itself, until its audit record is durable (docs/adr/0070).
 //!
 //! `apply` writes an event in the entry that has the effect, so that no leader change can lose it.
 //! The leader of the moment records it and then has it forgotten. A record that was written twice

@@ -1,5 +1,5 @@
 //! The stored form, byte for byte: one state that has a record in every table, as a snapshot holds
-//! it. A difference means that nodes of two builds cannot read each other's data (docs/adr/0006).
+//! it. A difference means that nodes of two builds cannot read each other's data (docs/adr/0040).
 
 #![expect(
     clippy::unwrap_used,

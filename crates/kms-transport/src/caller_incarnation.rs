@@ -1,5 +1,5 @@
 //! Which incarnation of its Region a caller belongs to: a header of every call between nodes
-//! (rules 12 and 13, docs/adr/0026-calls-name-the-history.md).
+//! (rules 12 and 13, docs/adr/0019-histories.md).
 //!
 //! A Region that lost everything begins again under its name, with node numbers, addresses and even
 //! log ids that its earlier incarnation had. A node of that one, which was only cut off, may still

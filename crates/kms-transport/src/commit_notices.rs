@@ -1,5 +1,5 @@
 //! An AppendEntries without entries, which only says how far the log is committed, waits a moment
-//! for one that says so too (docs/adr/0062-barriers-over-written-blocks.md). Of changes that follow
+//! for one that says so too (docs/adr/0001-consensus-library.md). Of changes that follow
 //! each other, each then takes half the messages.
 //!
 //! Consensus sees a message that is late, or lost before one that follows on the same entry.

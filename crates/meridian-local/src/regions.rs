@@ -70,7 +70,7 @@ pub async fn let_in(dir: &DataDir, newcomer: Newcomer) -> Result<RegionPlan, Err
     // Only a cluster that runs can be asked.
     control::report(dir).await?;
     // An invitation can be agreed on although its answer was lost. With other keys than those the
-    // Regions would have let in one whose key nobody has (ADR 0023).
+    // Regions would have let in one whose key nobody has (ADR 0016).
     let plan = match prepared(dir, &region)? {
         Some(plan) => plan,
         None => prepare(dir, &region, role, places)?,

@@ -1,5 +1,5 @@
 //! Lines in Zstandard's seekable format [RFC8878] [ZSTD:seekable]: `zstdcat` prints all of them,
-//! and one is read without those before it (docs/adr/0064-full-audit-files-are-compressed.md).
+//! and one is read without those before it (docs/adr/0045-records-are-found-where-they-lie.md).
 //!
 //! ```text
 //! file  = frame ‖ frame ‖ ... ‖ table                                          little endian

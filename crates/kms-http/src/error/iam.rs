@@ -50,7 +50,7 @@ impl From<&IamError> for ApiError {
                 "The security token included in the request is invalid.".into(),
             ),
             // The client has to go there itself: a signature is for one Region, so the request
-            // cannot be forwarded (ADR 0014).
+            // cannot be forwarded (ADR 0013).
             E::NotHome { home: Some(home) } => of(
                 503,
                 "ServiceUnavailable",

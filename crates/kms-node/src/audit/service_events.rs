@@ -1,5 +1,5 @@
 //! Audit records of what the service did to keys by itself, written by the Region's leader
-//! (docs/adr/0009).
+//! (docs/adr/0070).
 //!
 //! Events wait in the replicated state. A confirmed leader writes their records, durably, and then
 //! has them forgotten. A leader that ends in between leaves them to the next one, which writes them

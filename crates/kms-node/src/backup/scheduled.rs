@@ -1,4 +1,4 @@
-//! The backups that a Region makes by itself (docs/adr/0039-backups-by-themselves.md).
+//! The backups that a Region makes by itself (docs/adr/0035-backups.md).
 //!
 //! The leader makes them: a whole one when it begins to lead and from then on again and again, and
 //! in between whatever was changed, within a second or two. What is due, only time that has passed

@@ -4,7 +4,7 @@ use std::{num::NonZeroU32, path::PathBuf};
 
 use super::archive;
 
-/// Backups that a Region makes by itself (docs/adr/0039-backups-by-themselves.md).
+/// Backups that a Region makes by itself (docs/adr/0035-backups.md).
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupConfig {

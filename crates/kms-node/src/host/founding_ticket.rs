@@ -1,5 +1,5 @@
 //! The ticket with which a node from `meridian init` founds its Region without an operator
-//! (docs/adr/0068-history-ids.md).
+//! (docs/adr/0019-histories.md).
 //!
 //! It lies beside the configuration, because an empty data directory cannot tell a first start from
 //! a lost disk.

@@ -1,4 +1,4 @@
-//! Room on the node's disk (docs/adr/0032-membership-is-access.md).
+//! Room on the node's disk (docs/adr/0002-storage.md).
 //!
 //! ```text
 //! free space    │ all of it ──────── reserve ──── half of it ──── an eighth ──── nothing

@@ -1,4 +1,4 @@
-//! A root key file that PKCS#11 tokens open (docs/adr/0050): sealing it for them, and opening it,
+//! A root key file that PKCS#11 tokens open (docs/adr/0038): sealing it for them, and opening it,
 //! by an operator's command. A running node does the latter in `root_tokens/watch.rs`.
 
 mod watch;

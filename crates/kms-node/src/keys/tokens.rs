@@ -1,5 +1,5 @@
 //! This node's sessions with PKCS#11 tokens: made when they are needed and again when they are
-//! lost, and never with a PIN that was refused (docs/adr/0050).
+//! lost, and never with a PIN that was refused (docs/adr/0038).
 
 mod logins;
 

@@ -172,7 +172,7 @@ impl Node {
         });
 
         // After the cluster port: who is asked to admit this node calls it back there
-        // (docs/adr/0021-admission.md).
+        // (docs/adr/0019-histories.md).
         self.start_group_tasks(&mut tasks);
         tasks.add(region.task);
         tasks.add_endless(self.peer_histories.clone().run(region.handle.clone()));

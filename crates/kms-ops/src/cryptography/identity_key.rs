@@ -131,7 +131,7 @@ pub fn identity_replication(view: &State, env: &mut Env<'_>, node: NodeId) -> Op
 }
 
 /// A data Region that is no member. One that an operator evicted stays out for as long as it has
-/// the history that it had then: ADR 0014.
+/// the history that it had then: ADR 0013.
 fn missing_region<'a>(directory: &'a Directory, record: &ControlRecord) -> Option<&'a Region> {
     let evicted =
         |region: &Region, voter: &Voter| record.removed.get(region) == Some(&voter.incarnation);

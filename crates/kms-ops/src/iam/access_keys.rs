@@ -188,7 +188,7 @@ pub(super) fn delete(context: &IamContext<'_>) -> Result<Decided, IamError> {
     Ok(Decided::Change(change, None))
 }
 
-/// What this Region knows: each notes the uses of its own nodes, in batches (ADR 0014).
+/// What this Region knows: each notes the uses of its own nodes, in batches (ADR 0013).
 pub(super) fn last_used(context: &IamContext<'_>) -> Result<Decided, IamError> {
     let id = context.params().required("AccessKeyId", &ACCESS_KEY_ID)?;
     // Looked up before authorization, which is about the key's owner. Whether the key exists is

@@ -1,6 +1,6 @@
 //! A Region's own issuer: it lies on the Region's nodes, which renew their certificates with it
 //! long before they end, while the deployment's authority stays offline
-//! (docs/adr/0041-certificates.md).
+//! (docs/adr/0032-membership-is-access.md).
 //!
 //! It can make nobody: it renews for a key that has a certificate already, and for names of its
 //! Region alone. What a thief of it makes is no member, because members are known by their keys.

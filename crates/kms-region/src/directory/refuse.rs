@@ -62,7 +62,7 @@ pub(super) fn refused(
 }
 
 /// A key gets another primary before its own goes. One that no other Region holds cannot, and is
-/// lost (docs/adr/0025).
+/// lost (docs/adr/0018).
 fn refused_removal(
     cx: &Context,
     region: &Region,

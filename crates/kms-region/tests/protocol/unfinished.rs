@@ -1,4 +1,4 @@
-//! Promotions that nobody finishes end, whatever was lost (docs/adr/0024): while the primary and a
+//! Promotions that nobody finishes end, whatever was lost (docs/adr/0005): while the primary and a
 //! majority live, no register waits for ever.
 
 use kms_state::{Command, DirectoryChange, Phase};

@@ -3,7 +3,7 @@
 //!
 //! Set back are only nodes of which every other node of the Region durably remembers more than the
 //! earlier state holds. That is the whole limit: a node of which somebody that can admit it
-//! remembers nothing looks like one that was merely away (docs/adr/0021-admission.md).
+//! remembers nothing looks like one that was merely away (docs/adr/0019-histories.md).
 
 use super::{Context, Kind, Log, Needs, Target, start::start};
 use crate::address::Address;

@@ -148,7 +148,7 @@ pub(crate) fn destroyed(
     }
 }
 
-/// Nothing is given up that a Region of the deployment holds (D1, docs/adr/0025).
+/// Nothing is given up that a Region of the deployment holds (D1, docs/adr/0018).
 fn given_up(
     tombstone: &ControlRecord,
     last: &ControlRecord,

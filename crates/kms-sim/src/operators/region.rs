@@ -261,7 +261,7 @@ impl Rebuild {
             }
             Outcome::Losing(why) => {
                 log(format_args!("{step:?} {name}: {why}"));
-                // Only the lost Region held them, and nobody waits for it (docs/adr/0025).
+                // Only the lost Region held them, and nobody waits for it (docs/adr/0018).
                 self.losses = Losses::Accepted;
                 self.next_ms = now_ms + PAUSE_MS;
             }

@@ -1,4 +1,4 @@
-//! What the service did to keys by itself, until its audit record is durable (docs/adr/0009).
+//! What the service did to keys by itself, until its audit record is durable (docs/adr/0070).
 
 use kms_types::{AccountId, KeyId};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Where the newest lines are durable until the file that they were appended to is
-//! (docs/adr/0062-barriers-over-written-blocks.md).
+//! (docs/adr/0045-records-are-found-where-they-lie.md).
 //!
 //! A barrier behind an append also writes where the new blocks are and how long the file is. The
 //! journal has its blocks and its length once and for all, and is written over from its start.

@@ -1,6 +1,6 @@
 //! Admission: a node that starts takes part once a majority of its Region has nothing against it,
 //! and not while any node remembers a further position of it than its disk has now (invariant A5,
-//! docs/adr/0021-admission.md).
+//! docs/adr/0019-histories.md).
 //!
 //! ```text
 //! asking ──── a majority agrees, nobody remembers more ───► admitted ──── a node remembers more, or a newer start ──┐

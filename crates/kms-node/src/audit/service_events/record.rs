@@ -99,7 +99,7 @@ fn detailed<'a>(
         ),
         ServiceAct::Synchronized => {
             // Nobody made a request. The id follows from the event, so that another leader that
-            // writes the record again writes the same (docs/adr/0009).
+            // writes the record again writes the same (docs/adr/0070).
             let request = RequestId::from_random(id.request_bytes(&state.incarnation()?));
             record.request_id(request)
         }

@@ -38,7 +38,7 @@ impl State {
             }
             (None, Some(Membership::Joining(seed))) => self.put_key(replica(record, seed, now)),
             // A voter without a part in the key; or a rebuilt Region that is still listed as what
-            // it was, and gives the key up by itself (docs/adr/0025).
+            // it was, and gives the key up by itself (docs/adr/0018).
             (None, _) => {}
         }
         events::of_record(self, before.as_deref(), record, &region);

@@ -1,5 +1,5 @@
 //! What the service did by itself is noted once per Region, in the entry that has the effect
-//! (docs/adr/0009).
+//! (docs/adr/0070).
 
 use kms_types::{RotationType, Timestamp};
 

@@ -152,7 +152,7 @@ fn check_ending(state: &State, register: &Register, record: &ControlRecord) -> R
         .committed
         .as_ref()
         .is_some_and(|committed| committed.is_active_member(region));
-    // A rebuilt Region may still be listed as what it was, and has no copy (docs/adr/0025).
+    // A rebuilt Region may still be listed as what it was, and has no copy (docs/adr/0018).
     let holds = member && state.key(&record.key).is_some();
     let fits = if holds {
         !record.is_given_up()
