@@ -1,4 +1,7 @@
-"""The example configuration is one that the program accepts, up to the files that it names."""
+"""The example configuration is accepted up to the files that it names, and git ignores a deployment's secrets."""
+
+import shutil
+import subprocess
 
 from harness import settings
 from harness.cluster import meridian
@@ -28,3 +31,16 @@ def test_a_configuration_with_a_secret_that_others_can_read_is_refused(binary, t
     shared.chmod(0o644)
     result = meridian("server", "--config", shared, "--node-data-dir", tmp_path / "data", check=False, timeout_s=30)
     assert result.returncode == 1 and f"chmod 600 {shared}" in result.stderr, result.stderr
+
+
+def test_git_ignores_the_secrets_of_a_deployment_in_the_source_tree(binary, tmp_path):
+    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
+    shutil.copy(settings.ROOT / ".gitignore", tmp_path)
+    for name in ("deployment", "other"):
+        meridian("init", "--output", tmp_path / name, "--region=us-east-1=127.0.0.1")
+        # The output of earlier releases has none.
+        (tmp_path / name / ".gitignore").unlink(missing_ok=True)
+    command = ["git", "ls-files", "--others", "--exclude-standard"]
+    visible = subprocess.check_output(command, cwd=tmp_path, text=True).split()
+    public = [name for name in visible if name.startswith("other/") and name.endswith((".pem", ".pub", "nodes.json"))]
+    assert visible == [".gitignore", *public]
