@@ -1,4 +1,4 @@
-# Not run: this file has only been validated with `docker compose config`.
+# Runs the Node.js test against a cluster in another container:
 #
 #   MERIDIAN_CONTROL_TOKEN=$(openssl rand -hex 16) docker compose run --rm tests
 services:
@@ -16,6 +16,8 @@ services:
       - --no-console
       - --listen=0.0.0.0
       - --control-listen=0.0.0.0:7599
+    # `--wipe` refuses an existing cluster, which a killed container would leave on its disk.
+    tmpfs: [/tmp]
     environment:
       MERIDIAN_CONTROL_TOKEN: ${MERIDIAN_CONTROL_TOKEN:?set a token of at least 16 characters}
     healthcheck:
