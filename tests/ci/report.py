@@ -24,7 +24,8 @@ def installation_notice() -> str:
         f"     {dependency_cache.default_directory()}\n"
         "   * the Python packages of tests/requirements.txt into .venv, and AWS emulators into target/\n"
         "   * with npm, ESLint into tests/ci/eslint and AWS's SDKs into temporary directories\n"
-        "   * with --full, more programs from these registries and conda-forge into target/\n"
+        "   * with --full, more programs from these registries and conda-forge into target/,\n"
+        "     and as root a Debian system into target/debian\n"
         f"   * {system}"
     )
 

@@ -38,8 +38,6 @@ def test_git_ignores_the_secrets_of_a_deployment_in_the_source_tree(binary, tmp_
     shutil.copy(settings.ROOT / ".gitignore", tmp_path)
     for name in ("deployment", "other"):
         meridian("init", "--output", tmp_path / name, "--region=us-east-1=127.0.0.1")
-        # The output of earlier releases has none.
-        (tmp_path / name / ".gitignore").unlink(missing_ok=True)
     command = ["git", "ls-files", "--others", "--exclude-standard"]
     visible = subprocess.check_output(command, cwd=tmp_path, text=True).split()
     public = [name for name in visible if name.startswith("other/") and name.endswith((".pem", ".pub", "nodes.json"))]

@@ -33,6 +33,11 @@ RUN_ELSEWHERE = [
         4,
         "test_storage_recipes.py::test_a_luks_volume_is_copied_under_another_accounts_key",
     ),
+    (
+        "docs/operate/server.md#Run as a service",
+        3,
+        "test_installed.py::test_a_region_is_recovered_from_the_kit_on_a_new_machine",
+    ),
     # These tests have their own copy of the command, so the location spells it out.
     (
         "docs/start/install.md#:pip install pytest_meridian-*.whl\n",

@@ -29,7 +29,7 @@ def test_two_regions_and_a_witness_become_healthy(shell):
     assert key in shell.run("cat registers.jsonl")
 
 
-@runs("docs/operate/server.md", "docs/operate/upgrade.md", blocks=7)
+@runs("docs/operate/server.md#:meridian ", "docs/operate/upgrade.md", blocks=7)
 def test_a_node_is_founded_and_its_certificates_are_managed(shell):
     site = Deployment.generate(shell, {US: 1})
     shell.link("/etc/meridian", site.directory(US))
