@@ -188,6 +188,21 @@ def test_properties_that_the_emulator_drops_come_from_the_template(cloud):
         table.read()
 
 
+def test_a_read_under_a_computed_key_is_refused_or_counted(cloud):
+    queue, key = Queue(cloud.caller, unique()), cloud.key()
+    for verb, expression in (("create", ""), ("update", {"Fn::Select": [0, [key]]})):
+        resources = {"Queue": resource(Queue.stack_type, **queue.properties(expression))}
+        deploy(cloud.caller, queue.name, {"Resources": resources}, verb)
+    queue.write("secret")
+    cloud.kms.disable_key(KeyId=key)
+    cloud.cluster.advance_clock("6m")
+    before = cloud.unchecked().get("sqs:ReceiveMessage", 0)
+    # moto ignores the update of a queue's key.
+    with contextlib.nullcontext() if cloud.emulator == "moto" else fails("KMS.DisabledException"):
+        queue.read()
+        assert cloud.unchecked().get("sqs:ReceiveMessage", 0) > before
+
+
 def test_the_emulator_finds_our_roles_and_keys(cloud):
     role, key, tag = cloud.role(cloud.root), cloud.key(), unique()
     cloud.kms.tag_resource(KeyId=key, Tags=[{"TagKey": tag, "TagValue": "a"}])

@@ -15,6 +15,7 @@ use crate::{
     json::JsonExt,
     kms::DataKey,
     protocol::Protocol,
+    settings::{UNKNOWN_KEY, declared_key},
     xml::Element,
 };
 
@@ -111,6 +112,8 @@ async fn receive(call: &Call, url: &str, arn: &str) -> Reply {
     let Some(queue) = load(context, url, arn).await? else {
         return call.forward().await;
     };
+    let declared = declared_key(context, arn.rsplit(':').next().unwrap_or_default())?;
+    let has_unknown_key = declared.is_some_and(|it| it == UNKNOWN_KEY);
     let response = delivery::receive(call, url, arn, &queue).await?;
     let handles = results(call, response.body(), "ReceiptHandle")?;
     for (id, handle) in results(call, response.body(), "MessageId")?
@@ -125,7 +128,7 @@ async fn receive(call: &Call, url: &str, arn: &str) -> Reply {
                     .decrypt_cached(&data_key, queue.reuse_ms)
                     .await
             }
-            None if queue.key.is_some() => call.unchecked_read(),
+            None if queue.key.is_some() || has_unknown_key => call.unchecked_read(),
             None => continue,
         };
         if let Err(error) = checked {
