@@ -12,7 +12,7 @@ import urllib.parse
 import pytest
 from harness import settings
 from harness.browser import Browser
-from harness.clients import gateway, multi_region_key, refused, wait_primary
+from harness.clients import gateway, multi_region_key, node, refused, wait_primary
 from harness.cluster import Cluster, wait_until
 from harness.fixtures import serve
 from harness.identities import iam, keys_of, kms, policy
@@ -150,6 +150,44 @@ def test_a_region_is_killed_and_others_go_on(own, browser, payments):
     browser.is_titled("All three Regions are available.")
     # The page does not wait for one order before it takes the next.
     wait_primary(gateway(own, SECOND), payments, SECOND)
+
+
+def test_links_lie_between_their_regions_and_keys_name_theirs(own, browser, payments):
+    browser.open(browser.run("location.origin") + "/")
+    browser.sees("(primary)", "#keys")
+    browser.sees(THIRD, "#keys")
+    boxes = "[...document.querySelectorAll('%s')].map((it) => [it.innerText.split(/\\s+/), it.getBoundingClientRect().toJSON()])"
+    cards = {words[0]: box for words, box in browser.run(boxes % ".region")}
+    links = browser.run(boxes % ".link")
+    assert len(links) == 3
+    for words, box in links:
+        for region, end in ((words[0], "left"), (words[1], "right")):
+            assert cards[region]["left"] < box[end] < cards[region]["right"]
+
+
+@pytest.fixture
+def three_nodes(binary, tmp_path):
+    yield from serve(Cluster(tmp_path / "data", (FIRST,)))
+
+
+@pytest.mark.slow
+def test_denials_of_the_other_nodes_are_shown_while_one_is_down(three_nodes):
+    console, leader = three_nodes.status()["console"], three_nodes.region(FIRST)["leader"]
+    down, client = leader % 3 + 1, node(three_nodes, FIRST, leader)
+    allowed = {"Effect": "Allow", "Principal": {"AWS": settings.ACCOUNT}, "Action": "kms:*", "Resource": "*"}
+    statements = [allowed, {**allowed, "Effect": "Deny", "Action": "kms:GenerateDataKey"}]
+    key = client.create_key(Policy=json.dumps({"Statement": statements}))["KeyMetadata"]["KeyId"]
+    refused(lambda: client.generate_data_key(KeyId=key, NumberOfBytes=8), "AccessDeniedException")
+
+    def shows_denial():
+        page = ask(console, "/access", Cookie=cookie(console))[2].decode()
+        return "GenerateDataKey" in page and page
+
+    assert "may be incomplete" not in wait_until(shows_denial, "the denial is listed")
+    for lose in (three_nodes.pause, three_nodes.kill):
+        lose(f"{FIRST}/{down}")
+        page = wait_until(shows_denial, "the denial is still listed", timeout_s=60)
+        assert f"Node {down} did not respond" in page and '<th scope="col">Principal</th>' in page
 
 
 def test_a_link_is_cut_in_its_own_dialog(own, browser):

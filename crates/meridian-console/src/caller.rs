@@ -107,7 +107,8 @@ impl Caller {
         region: &Region,
         body: Value,
     ) -> Result<Value, Refusal> {
-        self.call(&CLOUDTRAIL, region, "LookupEvents", body, PATIENCE)
+        // The server itself waits ten seconds for a silent node.
+        self.call(&CLOUDTRAIL, region, "LookupEvents", body, 2 * PATIENCE)
             .await
     }
 

@@ -3,6 +3,8 @@
 use futures::future::join_all;
 use kms_types::{Region, Timestamp};
 use serde_json::{Value, json};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::Instant;
 
 use crate::caller::{Caller, Refusal, USER_AGENT};
 
@@ -13,6 +15,8 @@ const MOST_PAGES: usize = 8;
 const MOST_USERS: usize = 16;
 /// Enough to see who does what.
 const ENOUGH: usize = 20;
+/// Each page waits for a silent node, so an incomplete search stops paging after this time.
+const MAX_PARTIAL_SEARCH: Duration = Duration::from_secs(2);
 
 /// One call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,6 +53,8 @@ pub(crate) struct Search {
     pub(crate) events: Vec<Event>,
     /// Some records were not searched, so finding nothing does not mean that nothing happened.
     pub(crate) is_cut_off: bool,
+    /// One sentence for each node whose records may be missing.
+    pub(crate) warnings: BTreeSet<String>,
 }
 
 /// The last calls with this key, but for those by which this page looks at it.
@@ -91,8 +97,9 @@ async fn find(
 ) -> Result<Search, Refusal> {
     let mut found = Vec::new();
     let mut has_more = false;
-    let mut has_gaps = false;
-    let mut body = json!({ "MaxResults": PAGE });
+    let mut warnings = BTreeSet::new();
+    let began = Instant::now();
+    let mut body = json!({ "MaxResults": PAGE, "MeridianAllowPartial": "true" });
     if let (false, Some(body)) = (attributes.is_null(), body.as_object_mut()) {
         body.insert("LookupAttributes".into(), attributes.clone());
     }
@@ -103,9 +110,16 @@ async fn find(
         found.extend(events.filter(|event| is_wanted(event)));
         let next = answer.get("NextToken").filter(|token| token.is_string());
         has_more = next.is_some();
-        has_gaps |= answer.get("MeridianWarnings").is_some();
+        let listed = answer.get("MeridianWarnings").and_then(Value::as_array);
+        warnings.extend(
+            listed
+                .into_iter()
+                .flatten()
+                .filter_map(|it| Some(it.as_str()?.to_owned())),
+        );
+        let has_time = warnings.is_empty() || began.elapsed() < MAX_PARTIAL_SEARCH;
         match (next, body.as_object_mut()) {
-            (Some(next), Some(body)) if found.len() < ENOUGH => {
+            (Some(next), Some(body)) if found.len() < ENOUGH && has_time => {
                 body.insert("NextToken".into(), next.clone());
             }
             _ => break,
@@ -114,7 +128,8 @@ async fn find(
     found.truncate(ENOUGH);
     Ok(Search {
         events: found,
-        is_cut_off: has_more || has_gaps,
+        is_cut_off: has_more || !warnings.is_empty(),
+        warnings,
     })
 }
 

@@ -24,8 +24,11 @@ pub(crate) async fn look_up(
 ) -> Result<Tree, IamError> {
     let now_s = u32::try_from(now.as_millis() / 1000).unwrap_or(u32::MAX);
     let lookup = Lookup::read(params, account, now_s, keyring)?;
+    let allows_partial = params
+        .iter()
+        .any(|it| it == ("MeridianAllowPartial", "true"));
     let (found, warnings) = match question(&lookup, account) {
-        Some((filter, page)) => search(group, filter, page).await?,
+        Some((filter, page)) => search(group, filter, page, allows_partial).await?,
         None => Default::default(),
     };
     let last = found.events.last().filter(|_| found.is_cut);
@@ -84,19 +87,20 @@ fn question(lookup: &Lookup, account: AccountId) -> Option<(Filter, Page)> {
     (!lookup.insights).then_some((filter, Page { limit, before }))
 }
 
-/// Returns one page and its warnings. Fails if the page may lack records, because the API has no
-/// way to mark a page as incomplete.
+/// Returns one page and its warnings. Fails if the page may lack records, because AWS's clients
+/// show no warnings, unless the caller has asked for a partial result.
 async fn search(
     group: &Group,
     filter: Filter,
     page: Page,
+    allows_partial: bool,
 ) -> Result<(Events, Vec<Tree>), IamError> {
     let from_s = filter.from_s;
     let limit = page.limit;
     let before_s = page.before.as_ref().map(|before| before.time_s);
     let until_s = filter.until_s.into_iter().chain(before_s).min();
     let found = search_region(group, &Question::Events(filter, page)).await;
-    if !found.unseen.is_empty() {
+    if !found.unseen.is_empty() && !allows_partial {
         return Err(IamError::Unavailable(
             "The audit records of a node in this Region are temporarily unavailable. Retry.",
         ));
@@ -113,7 +117,12 @@ async fn search(
     let copied = found.copied.into_iter();
     let copied = copied.filter(|(_, newest_s)| until_s.is_none_or(|until_s| *newest_s <= until_s));
     let warnings = copied.map(|(node, newest_s)| describe_copy(node, newest_s));
-    Ok((events, warnings.collect()))
+    let unseen = found.unseen.iter().map(|node| {
+        Tree::Text(format!(
+            "Node {node} did not respond, so its records were not searched."
+        ))
+    });
+    Ok((events, warnings.chain(unseen).collect()))
 }
 
 fn describe_gap(gap: &Gap) -> String {

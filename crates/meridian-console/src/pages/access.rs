@@ -9,7 +9,7 @@ use crate::{
     events::Search,
     form::address,
     pages::{
-        key::calls,
+        key::{calls, search_warnings},
         layout::{Life, Page, Tab, short_name},
     },
 };
@@ -89,6 +89,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
         }
         section #denied {
             h2 { "Recent denials" }
+            (search_warnings(shown.denied.as_ref().ok()))
             div.card {
                 @match &shown.denied {
                     Ok(found) if !found.events.is_empty() => (calls(&found.events, shown.time, true)),

@@ -252,6 +252,14 @@ pub(crate) fn why(event: &Event) -> String {
 pub(crate) fn calls(events: &[Event], time: Timestamp, has_key: bool) -> Markup {
     html! {
         table.list {
+            thead {
+                tr {
+                    @for name in ["Time", "Principal", "Operation", "Result"] {
+                        th scope="col" { (name) }
+                    }
+                    th.wide-only scope="col" { "Source address" }
+                }
+            }
             tbody {
                 @for event in events {
                     tr {
@@ -288,6 +296,15 @@ pub(crate) fn calls(events: &[Event], time: Timestamp, has_key: bool) -> Markup 
     }
 }
 
+/// Names the records that a search could not read.
+pub(crate) fn search_warnings(search: Option<&crate::events::Search>) -> Markup {
+    html! {
+        @for warning in search.iter().flat_map(|search| &search.warnings) {
+            p.trouble { "This list may be incomplete. " (warning) }
+        }
+    }
+}
+
 fn used(details: &Details, time: Timestamp) -> Markup {
     html! {
         section #used {
@@ -295,6 +312,7 @@ fn used(details: &Details, time: Timestamp) -> Markup {
                 "Event history"
                 small { "in " (details.region) }
             }
+            (search_warnings(details.calls.as_ref().ok()))
             div.card {
                 @match &details.calls {
                     Ok(found) if !found.events.is_empty() => (calls(&found.events, time, false)),

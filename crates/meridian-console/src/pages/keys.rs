@@ -189,7 +189,7 @@ pub(crate) fn short(id: &str) -> String {
     }
 }
 
-/// A dot for each Region that has it, the primary with a ring.
+/// The Regions that have the key, each with a dot for its state there.
 pub(crate) fn dots(key: &Key, now: &Now) -> Markup {
     let members: Vec<(&RegionView, bool)> = now
         .view
@@ -202,20 +202,16 @@ pub(crate) fn dots(key: &Key, now: &Now) -> Markup {
             )
         })
         .collect();
-    let says: Vec<String> = members
-        .iter()
-        .map(|(region, is_primary)| match is_primary {
-            true => format!("{} (primary)", region.name),
-            false => region.name.to_string(),
-        })
-        .collect();
-    let says = says.join(", ");
     html! {
-        span.dots role="img" aria-label=(says) title=(says) {
+        span.dots {
             @for (region, is_primary) in members {
-                i   .primary[is_primary]
-                    .lost[Condition::of(region).is_lost()]
-                    .off[is_off(key.places.get(&region.name))] {}
+                span {
+                    i   .primary[is_primary]
+                        .lost[Condition::of(region).is_lost()]
+                        .off[is_off(key.places.get(&region.name))] {}
+                    (region.name)
+                    @if is_primary { " (primary)" }
+                }
             }
         }
     }

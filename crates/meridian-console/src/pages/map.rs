@@ -170,12 +170,17 @@ fn links(view: &View) -> Markup {
     let is_shown = |(link, ..): &&(Link, &RegionView, &RegionView)| {
         all.len() <= FEW_REGIONS || link.look != "whole"
     };
+    let column = |region: &RegionView| all.iter().take_while(|it| it.name != region.name).count();
     html! {
         @if !links.is_empty() {
-            section #links.links aria-label="Links between Regions" {
+            section #links.links.placed[all.len() <= FEW_REGIONS].{ "of-" (all.len()) }
+                aria-label="Links between Regions"
+            {
                 @for (link, a, b) in links.iter().filter(is_shown) {
                     a   .link
                         .(link.look)
+                        .{ "from-" (column(a)) }
+                        .{ "to-" (column(b)) }
                         href=[sheet(view, a.name.as_str(), Some(b.name.as_str()))]
                         data-sheet
                     {
@@ -428,10 +433,7 @@ fn keys(now: &Now) -> Markup {
     keys.sort_by_cached_key(|key| !looks(key));
     html! {
         section #keys {
-            h2 {
-                "Keys"
-                small { "the primary is ringed" }
-            }
+            h2 { "Keys" }
             div.card {
                 table.list {
                     tbody {
