@@ -65,6 +65,14 @@ def test_the_grouped_help_lists_every_command_once(binary):
     assert sorted(command[0] for command in walk() if len(command) == 1) == sorted(known - hidden)
 
 
+def test_the_local_commands_are_grouped_too(binary):
+    text = help_text("local")
+    assert "Disk fault commands:\n  disk-full " in text and "Other commands:" not in text
+    known = [name.split()[1:] for name in completions(meridian("completions", "zsh").stdout)]
+    known = [words[1] for words in known if len(words) == 2 and words[0] == "local"]
+    assert sorted(re.findall(r"(?m)^  ([a-z-]+)  ", text)) == sorted(known)
+
+
 def test_region_is_accepted_wherever_in_is(binary):
     commands = [command for command in walk() if re.search(r"(?m)^ +--in <", help_text(*command))]
     assert len(commands) > 25

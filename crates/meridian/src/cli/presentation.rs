@@ -24,8 +24,47 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Utility", &["completions", "man", "version"]),
 ];
 
+/// The sections of `local --help`.
+const LOCAL_GROUPS: [(&str, &[&str]); 8] = [
+    (
+        "Cluster",
+        &["up", "down", "env", "hosts", "add-region", "remove-region"],
+    ),
+    ("Inspection", &["status", "logs", "calls", "faults"]),
+    ("Test state", &["heal", "snapshot", "reset"]),
+    (
+        "Process fault",
+        &["kill", "stop", "start", "pause", "resume"],
+    ),
+    (
+        "Network fault",
+        &[
+            "partition",
+            "isolate",
+            "delay",
+            "loss",
+            "rate",
+            "latency",
+            "slow-replication",
+        ],
+    ),
+    (
+        "Disk fault",
+        &["disk-full", "disk-slow", "disk-hang", "disk-free"],
+    ),
+    ("Request fault", &["fail-calls", "eventual-consistency"]),
+    ("Time", &["clock", "skew"]),
+];
+
 /// Lists the subcommands by task. clap itself can only group flags.
 pub(super) fn group_by_task(command: Command) -> Command {
+    grouped(command, &GROUPS).mut_subcommands(|sub| match sub.get_name() {
+        "local" => grouped(sub, &LOCAL_GROUPS),
+        _ => sub,
+    })
+}
+
+fn grouped(command: Command, groups: &[(&str, &[&str])]) -> Command {
     let visible = || command.get_subcommands().filter(|sub| !sub.is_hide_set());
     let width = visible().map(|sub| sub.get_name().len()).max().unwrap_or(0);
     let header = command.get_styles().get_header();
@@ -43,13 +82,13 @@ pub(super) fn group_by_task(command: Command) -> Command {
         }
         listing.push('\n');
     };
-    for (title, names) in GROUPS {
+    for (title, names) in groups {
         let members = names
             .iter()
             .filter_map(|name| command.find_subcommand(name));
         add_section(title, members.collect());
     }
-    let is_grouped = |name| GROUPS.iter().any(|(_, names)| names.contains(&name));
+    let is_grouped = |name| groups.iter().any(|(_, names)| names.contains(&name));
     let others = visible().filter(|sub| !is_grouped(sub.get_name()));
     add_section("Other", others.collect());
     let template = format!(
