@@ -5,7 +5,6 @@
 
 use crate::disturbance::Disturbances;
 use kms_types::Timestamp;
-use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
 /// A clock that shows calendar time.
@@ -18,10 +17,9 @@ pub trait Clock: Send + Sync + 'static {
         self.now()
     }
 
-    /// Time that nobody sets, and that goes on while the machine is suspended: CLOCK_BOOTTIME.
+    /// Time that nobody sets, and that goes on while the machine is suspended.
     fn since_boot(&self) -> Duration {
-        let since = clock_gettime(ClockId::Boottime);
-        Duration::try_from(since).unwrap_or_default()
+        kms_os::platform::since_boot()
     }
 
     /// Time that stands still with the machine, for the known bug that goes by it.

@@ -23,7 +23,7 @@ static LOW_PRIORITY: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
 
 /// Leaves the thread a third of the usual share, so that a busy node does not starve it.
 fn lower_priority() {
-    if let Err(error) = kms_os::priority::lower_thread(5) {
+    if let Err(error) = kms_os::platform::lower_thread_priority(5) {
         tracing::warn!(%error, "RSA operations run at the priority of all others");
     }
 }

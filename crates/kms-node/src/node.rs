@@ -33,6 +33,7 @@ use kms_engine::{
 };
 use kms_http::ApiPort;
 use kms_ops::Settings;
+use kms_os::platform::{ServiceState, notify_service_manager};
 use kms_pki::{
     TlsError,
     api_tls::{ApiTls, ApiTlsError},
@@ -44,7 +45,7 @@ use kms_transport::{CurrentTls, ServeError, TonicRegionLink};
 use kms_types::{ModeMismatch, NodeId, RegionMode};
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, sync::mpsc};
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::{
     admin::invitation::{Invitation, InvitationError},
@@ -209,6 +210,7 @@ pub fn run_node(
         data_dir::check_writable(&config.data_dir)?;
         data_dir::check_persistent(&config)?;
         data_dir::make_private(&config.data_dir)?;
+        let extending = AbortOnDropHandle::new(tokio::spawn(extend_start_timeout()));
         // Before anything is opened: what is half written on a full disk looks damaged.
         tokio::select! {
             room = space::until_room(&config.data_dir) => room.map_err(|source| DataDirError::Io {
@@ -219,6 +221,7 @@ pub fn run_node(
         }
         data_dir::claim(&config)?;
         let opened = Node::open(config, disturbances).await;
+        drop(extending);
         if let Err(NodeError::Storage(error @ StorageError::Gap { .. })) = &opened {
             // Starting again brings nothing back: only another node has what is missing.
             tracing::error!(
@@ -232,6 +235,15 @@ pub fn run_node(
         let (node, inlets) = opened?;
         node.run(inlets, stop).await
     })
+}
+
+/// Loading a large state, or waiting for disk space, may outlast the service manager's timeout.
+async fn extend_start_timeout() {
+    const PERIOD: Duration = Duration::from_secs(10);
+    loop {
+        notify_service_manager(ServiceState::Starting(6 * PERIOD));
+        tokio::time::sleep(PERIOD).await;
+    }
 }
 
 /// What is open while a node runs, shared by its tasks.
@@ -304,11 +316,14 @@ impl Node {
         );
         let ending = Ending::default();
         let mut tasks = self.start(inlets, &ending);
+        // This cannot wait for a quorum: the other nodes may be started after this one.
+        notify_service_manager(ServiceState::Ready);
         let ended = tokio::select! {
             () = stop => Ok(()),
             error = self.create_region() => Err(error),
             error = tasks.first_end() => Err(error),
         };
+        notify_service_manager(ServiceState::Stopping);
         // New calls are sent elsewhere first, and those under way end with their answers. They need
         // the cluster port and, where this node leads, its lead: these go only then.
         self.readiness.refuse();

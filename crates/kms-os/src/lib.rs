@@ -8,7 +8,7 @@ pub mod error;
 pub mod file;
 pub mod interrupt;
 pub mod net;
-pub mod priority;
+pub mod platform;
 pub mod say;
 pub mod slots;
 pub mod span;

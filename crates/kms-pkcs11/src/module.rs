@@ -12,7 +12,7 @@ use cryptoki::{
     slot::Slot,
     types::AuthPin,
 };
-use rustix::process::{self, DumpableBehavior, Signal};
+use rustix::process::{self, Signal};
 use std::{
     io::{self, Read, Write},
     os::{fd::AsFd, unix::net::UnixStream},
@@ -37,7 +37,7 @@ const LOGOUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns only if it was started in another way.
 pub fn serve_module() -> io::Result<()> {
     // A library that crashes would leave PIN and plaintexts in a core file (F1).
-    process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    kms_os::platform::protect_memory()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // Fails for a terminal, a file or a pipe.
     socket.local_addr()?;

@@ -125,8 +125,7 @@ impl Drop for Token {
 
 fn start() -> io::Result<(Child, UnixStream)> {
     let (own, other) = StdStream::pair()?;
-    // The program that runs, also after an upgrade has replaced its file.
-    let child = Command::new("/proc/self/exe")
+    let child = Command::new(kms_os::platform::running_program()?)
         .arg0("meridian")
         .arg(MODULE_COMMAND)
         // Replies go through standard input as well: libraries print to standard output.

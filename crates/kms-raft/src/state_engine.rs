@@ -123,22 +123,16 @@ impl SledTree {
 /// sled starts seven threads that wake every second to find nothing, and has no setting for it.
 /// They inherit by how much the kernel may put off their timers (`PR_SET_TIMERSLACK`), as does the
 /// one that tidies up. Work wakes them as soon as ever.
-#[cfg(target_os = "linux")]
 fn with_timer_slack<T>(start_threads: impl FnOnce() -> T) -> T {
-    use rustix::thread::set_current_timer_slack;
+    use kms_os::platform::set_timer_slack;
     const SLACK_NS: u64 = 6_000_000_000;
 
     // Where a sandbox refuses it, they wake more often.
-    let _ = set_current_timer_slack(std::num::NonZeroU64::new(SLACK_NS));
+    let _ = set_timer_slack(SLACK_NS);
     let started = catch_unwind(AssertUnwindSafe(start_threads));
     // Also after a panic: this thread goes on to other work.
-    let _ = set_current_timer_slack(None);
+    let _ = set_timer_slack(0);
     started.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-#[cfg(not(target_os = "linux"))]
-fn with_timer_slack<T>(start_threads: impl FnOnce() -> T) -> T {
-    start_threads()
 }
 
 impl StateTree for SledTree {

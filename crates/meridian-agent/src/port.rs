@@ -15,7 +15,6 @@ use kms_os::{
     system::now,
 };
 use kms_types::{Operation, limits::MAX_REQUEST_BYTES};
-use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::json;
 use std::{convert::Infallible, rc::Rc, time::Duration};
 use tokio::{
@@ -49,12 +48,7 @@ pub(crate) struct Agent {
 /// Raises the limit of open files and returns how many connections fit into it. Each may need two
 /// more descriptors, for the intended Region and a fallback.
 fn max_connections() -> usize {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%error, "cannot raise the limit of open files");
-    }
-    let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let descriptors = kms_os::platform::raise_open_file_limit(u64::MAX);
     (descriptors / 3).clamp(1, MAX_CONNECTIONS) as usize
 }
 

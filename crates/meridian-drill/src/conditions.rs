@@ -1,7 +1,8 @@
 //! Under what conditions a drill ran: program, machine and load. Times without them say little.
 
+use kms_os::platform::{load_average, machine_details};
 use serde::Serialize;
-use std::{fs, num::NonZero, thread};
+use std::{num::NonZero, thread};
 
 use crate::definition::LoadPlan;
 
@@ -56,16 +57,12 @@ pub struct Machine {
 impl Machine {
     /// As it is now. What cannot be read is left out.
     pub fn now() -> Self {
-        let value = |path: &str, name: &str, separator: char| {
-            let text = fs::read_to_string(path).ok()?;
-            value_of(&text, name, separator)
-        };
-        let memory = value("/proc/meminfo", "MemTotal", ':');
+        let details = machine_details();
         Self {
             processors: thread::available_parallelism().map_or(1, NonZero::get),
-            processor: value("/proc/cpuinfo", "model name", ':'),
-            memory_mib: memory.and_then(|text| kib(&text)).map(|kib| kib / 1_024),
-            system: value("/etc/os-release", "PRETTY_NAME", '='),
+            processor: details.processor,
+            memory_mib: details.memory_mib,
+            system: details.system,
             load_average_before: load_average(),
             load_average_after: None,
         }
@@ -95,23 +92,6 @@ impl Machine {
         let more = [model, memory, system, load].into_iter().flatten();
         processors + &more.collect::<String>()
     }
-}
-
-/// The value of the first line with this name.
-fn value_of(text: &str, name: &str, separator: char) -> Option<String> {
-    let pairs = text.lines().filter_map(|line| line.split_once(separator));
-    let mut values = pairs.filter(|(key, _)| key.trim() == name);
-    let (_, value) = values.next()?;
-    Some(value.trim().trim_matches('"').to_owned())
-}
-
-fn kib(text: &str) -> Option<u64> {
-    text.split_whitespace().next()?.parse().ok()
-}
-
-fn load_average() -> Option<f64> {
-    let text = fs::read_to_string("/proc/loadavg").ok()?;
-    text.split_whitespace().next()?.parse().ok()
 }
 
 /// What clients did.
@@ -160,21 +140,6 @@ impl Load {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn values_are_found_by_their_names() {
-        let text = "processor\t: 0\nmodel name\t: A 9000: fast\nmodel name\t: B\n";
-        assert_eq!(
-            value_of(text, "model name", ':').as_deref(),
-            Some("A 9000: fast")
-        );
-        assert_eq!(
-            value_of("NAME=x\nPRETTY_NAME=\"Debian 12\"\n", "PRETTY_NAME", '=').as_deref(),
-            Some("Debian 12")
-        );
-        assert_eq!(value_of(text, "model", ':'), None);
-        assert_eq!(kib("32768 kB"), Some(32_768));
-    }
 
     #[test]
     fn what_is_not_known_is_left_out() {

@@ -4,8 +4,9 @@
 use kms_os::{
     error::{FileError, io_error},
     file::has_same_bytes,
+    platform::mounts::create_whiteout,
 };
-use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, mknodat};
+use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
 use std::{
     fs::{self, File, Metadata, Permissions},
     io,
@@ -49,10 +50,7 @@ pub fn mirror_except(from: &Path, to: &Path, skipped: &[PathBuf]) -> Result<(), 
         return present.map_or_else(|| symlink(target, to).map_err(failed), |_| Ok(()));
     }
     if is_whiteout(&wanted) {
-        let create = || mknodat(CWD, to, FileType::CharacterDevice, Mode::empty(), 0);
-        return present
-            .map_or_else(create, |_| Ok(()))
-            .map_err(|error| failed(error.into()));
+        return present.map_or_else(|| create_whiteout(to).map_err(failed), |_| Ok(()));
     }
     if wanted.is_dir() {
         fs::create_dir_all(to).map_err(&failed)?;

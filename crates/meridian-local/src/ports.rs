@@ -5,10 +5,7 @@
 use kms_types::Entropy;
 use std::{
     net::TcpListener,
-    os::{
-        linux::net::SocketAddrExt,
-        unix::net::{SocketAddr, UnixListener},
-    },
+    os::fd::OwnedFd,
     sync::{Mutex, PoisonError},
 };
 
@@ -91,18 +88,13 @@ const GROUP: u16 = 16;
 
 /// The claims of this process. They last as long as it does: until then its nodes have bound their
 /// ports.
-static CLAIMS: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
+static CLAIMS: Mutex<Vec<OwnedFd>> = Mutex::new(Vec::new());
 
-/// Claims the groups of `block` by abstract socket names, which one process at a time can hold, and
-/// which are as far visible as the ports are. False if another process, or a cluster of this one,
-/// has one of them.
+/// Claims the groups of `block`. Returns `false` if another cluster has one of them.
 fn claim(block: &std::ops::Range<u16>) -> bool {
     let groups = block.start / GROUP..=(block.end.saturating_sub(1)) / GROUP;
-    let bind = |group| {
-        let name = SocketAddr::from_abstract_name(format!("meridian-local-ports-{group}"))?;
-        UnixListener::bind_addr(&name)
-    };
-    let claimed: Result<Vec<UnixListener>, std::io::Error> = groups.map(bind).collect();
+    let bind = |group| kms_os::platform::lock_port_group(group, GROUP);
+    let claimed: Result<Vec<OwnedFd>, std::io::Error> = groups.map(bind).collect();
     // The names that were free are given back with the error.
     let Ok(claimed) = claimed else { return false };
     CLAIMS

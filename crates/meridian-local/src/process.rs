@@ -200,23 +200,17 @@ pub fn end_leftover(dir: &DataDir, node: &NodeKey) {
     let pid = fs::read_to_string(&path)
         .ok()
         .and_then(|text| text.trim().parse::<i32>().ok());
+    // Process ids are reused; command lines with our configuration file are not.
+    let is_ours = |pid: &Pid| kms_os::platform::has_argument(*pid, dir.node_config(node).as_ref());
     if let Some(pid) = pid
-        .filter(|pid| runs_config(*pid, &dir.node_config(node)))
+        .filter(|pid| *pid > 0)
         .and_then(Pid::from_raw)
+        .filter(is_ours)
     {
         tracing::warn!(%node, "killing a node that outlived its supervisor");
         let _ = kill_process(pid, Signal::KILL);
     }
     let _ = fs::remove_file(&path);
-}
-
-/// True if the process is one of ours: process ids are reused, command lines with our configuration
-/// file are not.
-fn runs_config(pid: i32, config: &Path) -> bool {
-    use std::os::unix::ffi::OsStrExt;
-    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    line.split(|byte| *byte == 0)
-        .any(|argument| argument == config.as_os_str().as_bytes())
 }
 
 /// The last `lines` lines of what the node's last process wrote.

@@ -203,9 +203,9 @@ pub fn is_supervised(dir: &DataDir) -> bool {
 /// This very program. On Linux by its link, which works even after the file was replaced by a new
 /// build.
 pub fn own_program() -> Result<PathBuf, Error> {
-    let link = PathBuf::from("/proc/self/exe");
-    let path = std::env::current_exe().map_err(io_error("find", &link))?;
-    if path.exists() { Ok(path) } else { Ok(link) }
+    let path = std::env::current_exe().ok().filter(|path| path.exists());
+    let path = path.map_or_else(kms_os::platform::running_program, Ok);
+    Ok(path.map_err(io_error("find", "meridian".as_ref()))?)
 }
 
 impl Running {

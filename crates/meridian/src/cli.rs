@@ -156,6 +156,7 @@ enum Command {
 
 /// Runs the program; the exit code is 0, 1 for a failure, 2 for a wrong command line.
 pub fn main() -> ExitCode {
+    kms_os::platform::prepare_process();
     let matches = command_tree().get_matches();
     let cli = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut command_tree()).exit());

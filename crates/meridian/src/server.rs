@@ -15,9 +15,9 @@ use kms_node::{
     },
     run_node,
 };
-use kms_os::stdin::stdin_ended;
+use kms_os::{platform, stdin::stdin_ended};
 use kms_rootkey::FileProvider;
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use rustix::process::Signal;
 use std::{
     error::Error,
     io::{self, IsTerminal},
@@ -221,15 +221,10 @@ pub async fn run(
             |error: &_| tracing::warn!(%error, "the recovery kit is not registered from here");
         config.kit_registration = public::read(&public_kit).inspect_err(warn).ok();
     }
-    raise_descriptor_limit();
+    // Unauthenticated clients could use up the usual 1,024 before the port reaches its own limit.
+    platform::raise_open_file_limit(65_536);
     // A core file would have domain keys and PINs in it (F1), under a service manager or not.
-    setrlimit(
-        Resource::Core,
-        Rlimit {
-            current: Some(0),
-            maximum: Some(0),
-        },
-    )?;
+    platform::disable_core_files()?;
     // A file that may not grow is an error of the write, as a full disk is, and not the end of the
     // process by SIGXFSZ.
     let _caught = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()))?;
@@ -267,21 +262,6 @@ fn set_passphrase(
     };
     root_key.passphrase = passphrase.map(Passphrase);
     Ok(())
-}
-
-/// A shell gives a program 1,024 descriptors and lets it have more: strangers could take those up
-/// long before the port of the API is at its limit of connections.
-fn raise_descriptor_limit() {
-    const ENOUGH: u64 = 65_536;
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    // Without a number there is no limit.
-    let wanted = maximum.map_or(ENOUGH, |most| most.min(ENOUGH));
-    if current.is_some_and(|current| current < wanted) {
-        let current = Some(wanted);
-        if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, maximum }) {
-            tracing::warn!(%error, "cannot raise the limit of file descriptors");
-        }
-    }
 }
 
 /// What standard input says to a node of a local cluster, and when it ends, where that matters.

@@ -102,7 +102,7 @@ const LAYERS: &[Layer] = &[
         "kms-archive",
         &["kms-types", "kms-os", "kms-sigv4", "kms-client"],
     ),
-    layer("kms-pkcs11", &[]),
+    layer("kms-pkcs11", &["kms-os"]),
     layer(
         "kms-xks",
         &[

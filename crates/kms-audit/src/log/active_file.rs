@@ -51,7 +51,7 @@ use scan::Scan;
 use tail::Published;
 
 const START: &str = "start";
-const INDEXING_NICENESS: i32 = 10;
+const INDEXING_NICENESS: u8 = 10;
 /// How many files of one name are tried before giving up.
 const MOST_SIBLINGS: u32 = 10_000;
 
@@ -355,8 +355,7 @@ fn index_full_files(files: Vec<PathBuf>, reserve_bytes: u64) {
         return;
     }
     let work = move || {
-        // Of this thread alone, as Linux counts.
-        let _ = rustix::process::nice(INDEXING_NICENESS);
+        let _ = kms_os::platform::lower_thread_priority(INDEXING_NICENESS);
         for path in files.iter().rev() {
             if let Err(error) = index_full_file(path, reserve_bytes) {
                 tracing::debug!(%error, path = %path.display(), "cannot index an audit file");

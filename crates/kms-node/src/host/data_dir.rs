@@ -4,7 +4,7 @@
 //! opened (invariant A5).
 
 use kms_types::{DeploymentId, Incarnation, NodeId, Region, RegionMode};
-use rustix::fs::{Access, access, statfs};
+use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
@@ -24,8 +24,6 @@ const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 /// Any permission of group or others.
 const OTHERS: u32 = 0o077;
-/// The `statfs` types of tmpfs and ramfs.
-const MEMORY_FILE_SYSTEMS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// Whose data a directory holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +78,13 @@ pub enum DataDirError {
         .0.display()
     )]
     Volatile(PathBuf),
+    /// It is unknown whether the directory is kept in memory.
+    #[error(
+        "cannot check that `{}` survives a reboot ({}). If it does, or for a test, pass \
+         --allow-volatile-data-dir",
+        .0.display(), .1
+    )]
+    UnknownStorage(PathBuf, io::Error),
     /// The directory cannot be created or written.
     #[error(
         "the data directory `{}` is not writable ({cause}). Check its owner, or choose another \
@@ -127,11 +132,8 @@ pub(crate) fn check_persistent(config: &NodeConfig) -> Result<(), DataDirError> 
     if config.local.is_some() || config.allow_volatile_data_dir {
         return Ok(());
     }
-    let file_system = statfs(nearest_existing(dir)).map_err(|errno| DataDirError::Io {
-        path: dir.clone(),
-        source: errno.into(),
-    })?;
-    if MEMORY_FILE_SYSTEMS.contains(&(file_system.f_type as u32)) {
+    let is_in_memory = kms_os::platform::is_in_memory(nearest_existing(dir));
+    if is_in_memory.map_err(|cause| DataDirError::UnknownStorage(dir.clone(), cause))? {
         if !dir.join(FILE_NAME).exists() {
             return Err(DataDirError::Volatile(dir.clone()));
         }

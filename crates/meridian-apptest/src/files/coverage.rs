@@ -14,7 +14,10 @@ use std::{
 use super::{is_within, outermost, walk};
 
 /// A command that names a path in these reads it, or it is no file.
-const SYSTEM_DIRECTORIES: [&str; 14] = [
+const SYSTEM_DIRECTORIES: [&str; 17] = [
+    "/System",
+    "/Library/Frameworks",
+    "/opt/homebrew/Cellar",
     "/proc",
     "/sys",
     "/bin",
@@ -300,11 +303,13 @@ fn is_command(path: &Path) -> bool {
 }
 
 fn is_binary(path: &Path) -> bool {
+    // ELF, and 64-bit and universal Mach-O.
+    const FORMATS: [&[u8; 4]; 3] = [b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe"];
     let mut magic = [0; 4];
     File::open(path)
         .and_then(|mut file| file.read_exact(&mut magic))
         .is_ok()
-        && magic == *b"\x7fELF"
+        && FORMATS.contains(&&magic)
 }
 
 #[cfg(test)]

@@ -3,22 +3,17 @@
 //! Linux 5.11 allows that without privileges, unless user namespaces are turned off.
 
 use clap::Args;
-use kms_os::error::{FileError, io_error};
-use meridian_local::mirror::set_opaque;
-use rustix::{
-    fs::{Mode, OFlags},
-    mount::{MountFlags, MountPropagationFlags, mount, mount_bind_recursive, mount_change},
-    process::{getegid, geteuid},
-    thread::UnshareFlags,
+use kms_os::{
+    error::{FileError, io_error},
+    platform::mounts,
 };
+use meridian_local::mirror::set_opaque;
+use rustix::process::geteuid;
 use std::{
     env,
-    ffi::{CString, OsString},
-    fs, io,
-    os::{
-        fd::{AsRawFd, OwnedFd},
-        unix::{fs::FileTypeExt, process::CommandExt},
-    },
+    ffi::OsString,
+    fs,
+    os::{fd::OwnedFd, unix::process::CommandExt},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -47,12 +42,7 @@ pub(super) fn mount_points(
     coverage: &Coverage,
     covers_home: bool,
 ) -> Result<Vec<PathBuf>, PathBuf> {
-    let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
-    let table = String::from_utf8_lossy(&table);
-    let mounted = table.lines().filter_map(|line| line.split(' ').nth(4));
-    let mounted: Vec<PathBuf> = mounted
-        .map(|path| path.replace("\\040", " ").into())
-        .collect();
+    let mounted = mounts::mount_points();
     // An overlay would hide the mounts below it.
     let is_suitable = |path: &&Path| {
         path.is_dir()
@@ -100,7 +90,7 @@ impl EnterArgs {
         let here = env::current_dir().map_err(io_error("find", Path::new(".")))?;
         set_opaque(&self.scratch)
             .map_err(io_error("set an extended attribute on", &self.scratch))?;
-        enter_namespace().map_err(io_error("create a mount namespace for", &here))?;
+        mounts::enter_namespace().map_err(io_error("create a mount namespace for", &here))?;
         // Everything is opened first, because a mount may hide the paths of the next one.
         let mut layers = Vec::new();
         for (number, point) in self.mount.iter().enumerate() {
@@ -116,7 +106,7 @@ impl EnterArgs {
             ));
         }
         // A socket does not connect through an overlay. One may vanish at any time.
-        let sockets = listening_sockets()
+        let sockets = outermost(mounts::listening_sockets())
             .into_iter()
             .filter(|path| is_within(path, &self.mount));
         let sockets: Vec<_> = sockets
@@ -124,20 +114,21 @@ impl EnterArgs {
             .collect();
         let tree = open(&self.tree)?;
         for (point, layer) in layers {
-            mount_overlay(point, &layer).map_err(io_error("mount an overlay on", point))?;
+            mounts::mount_overlay(point, &layer).map_err(io_error("mount an overlay on", point))?;
         }
         for (socket, path) in sockets {
             let _ = bind(&socket, &path);
         }
-        let in_tree = |name| open(&Path::new(&path_of(&tree)).join(name));
+        let in_tree = |name: &str| {
+            mounts::open(Some(&tree), name.as_ref()).map_err(io_error("open", name.as_ref()))
+        };
         // With TMPDIR in a covered directory, the program would come across its own layers.
         if let Some(job) = self
             .tree
             .parent()
             .filter(|it| is_within(it, &self.mount) && it.exists())
         {
-            mount("meridian", job, "tmpfs", MountFlags::empty(), None)
-                .map_err(|error| io_error("hide", job)(error.into()))?;
+            mounts::mount_empty(job).map_err(io_error("hide", job))?;
             for name in ["home", "tmp"]
                 .into_iter()
                 .filter(|_| !self.command.is_empty())
@@ -163,62 +154,10 @@ impl EnterArgs {
     }
 }
 
-#[expect(deprecated, reason = "it is unsafe only with the flag FILES")]
-fn enter_namespace() -> io::Result<()> {
-    let user = geteuid().as_raw();
-    let group = getegid().as_raw();
-    // In a user namespace, root would lose its access to other users' files.
-    if rustix::thread::unshare(UnshareFlags::NEWNS).is_err() {
-        rustix::thread::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
-        fs::write("/proc/self/setgroups", "deny")?;
-        fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
-        fs::write("/proc/self/gid_map", format!("{group} {group} 1"))?;
-    }
-    // Otherwise the mounts could appear outside the namespace.
-    Ok(mount_change(
-        "/",
-        MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
-    )?)
-}
-
-fn mount_overlay(point: &Path, layer: &[OwnedFd; 3]) -> io::Result<()> {
-    let [lower, upper, work] = layer.each_ref().map(path_of);
-    // Without `volatile`, the end of each command would flush the whole file system.
-    let options =
-        format!("lowerdir={lower},upperdir={upper},workdir={work},userxattr,volatile,index=off");
-    Ok(mount(
-        "meridian",
-        point,
-        "overlay",
-        MountFlags::empty(),
-        CString::new(options)?.as_c_str(),
-    )?)
-}
-
-fn listening_sockets() -> Vec<PathBuf> {
-    let table = fs::read("/proc/net/unix").unwrap_or_default();
-    let table = String::from_utf8_lossy(&table);
-    let paths = table
-        .lines()
-        .filter_map(|line| line.splitn(7, ' ').last()?.trim_start().split_once(' '));
-    let paths = paths.flat_map(|(_, path)| fs::canonicalize(path));
-    outermost(
-        paths
-            .filter(|path| path.metadata().is_ok_and(|it| it.file_type().is_socket()))
-            .collect(),
-    )
-}
-
 fn open(path: &Path) -> Result<OwnedFd, FileError> {
-    rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
-        .map_err(|error| io_error("open", path)(error.into()))
+    mounts::open(None, path).map_err(io_error("open", path))
 }
 
 fn bind(source: &OwnedFd, target: &Path) -> Result<(), FileError> {
-    mount_bind_recursive(path_of(source), target)
-        .map_err(|error| io_error("mount", target)(error.into()))
-}
-
-fn path_of(file: &OwnedFd) -> String {
-    format!("/proc/self/fd/{}", file.as_raw_fd())
+    mounts::bind(source, target).map_err(io_error("mount", target))
 }

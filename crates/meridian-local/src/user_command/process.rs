@@ -2,8 +2,7 @@
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::{
-    fs, io,
-    os::unix::ffi::OsStrExt,
+    io,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     thread,
@@ -127,29 +126,17 @@ pub fn output_end(output: &[u8]) -> String {
 pub(super) fn kill_marked(id: &Path) {
     // Repeated, because a process may fork between the search and the signal.
     for _ in 0..500 {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let marked: Vec<Pid> = entries
-            .filter_map(|entry| pid_if_marked(&entry, id))
-            .collect();
+        let mut marked = kms_os::platform::processes_with_variable(MARKER);
+        marked.retain(|(_, value)| Path::new(value).starts_with(id));
         if marked.is_empty() {
             break;
         }
-        for pid in marked {
+        for (pid, _) in marked {
             let _ = kill_process_group(pid, Signal::KILL);
             let _ = kill_process(pid, Signal::KILL);
         }
         thread::sleep(Duration::from_millis(2));
     }
-}
-
-fn pid_if_marked(entry: &fs::DirEntry, id: &Path) -> Option<Pid> {
-    let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-    let variables = fs::read(entry.path().join("environ")).ok()?;
-    let mut variables = variables.split(|byte| *byte == 0);
-    let value = variables.find_map(|it| it.strip_prefix(MARKER.as_bytes())?.strip_prefix(b"="))?;
-    Path::new(std::ffi::OsStr::from_bytes(value))
-        .starts_with(id)
-        .then_some(pid)
 }
 
 fn failed(program: &str) -> impl Fn(io::Error) -> CommandError {
