@@ -210,7 +210,6 @@ pub fn run_node(
         data_dir::check_writable(&config.data_dir)?;
         data_dir::check_persistent(&config)?;
         data_dir::make_private(&config.data_dir)?;
-        let extending = AbortOnDropHandle::new(tokio::spawn(extend_start_timeout()));
         // Before anything is opened: what is half written on a full disk looks damaged.
         tokio::select! {
             room = space::until_room(&config.data_dir) => room.map_err(|source| DataDirError::Io {
@@ -220,6 +219,7 @@ pub fn run_node(
             () = &mut stop => return Ok(()),
         }
         data_dir::claim(&config)?;
+        let extending = AbortOnDropHandle::new(tokio::spawn(extend_start_timeout()));
         let opened = Node::open(config, disturbances).await;
         drop(extending);
         if let Err(NodeError::Storage(error @ StorageError::Gap { .. })) = &opened {
@@ -229,7 +229,10 @@ pub fn run_node(
                 "this node cannot rebuild its state: remove it from its Region, empty its data \
                  directory, and add it again"
             );
-            stop.await;
+            // A service manager that waits for the start must learn that it has failed.
+            if std::env::var_os("NOTIFY_SOCKET").is_none() {
+                stop.await;
+            }
             return opened.map(drop);
         }
         let (node, inlets) = opened?;
@@ -237,7 +240,7 @@ pub fn run_node(
     })
 }
 
-/// Loading a large state, or waiting for disk space, may outlast the service manager's timeout.
+/// Loading a large state may outlast the service manager's timeout.
 async fn extend_start_timeout() {
     const PERIOD: Duration = Duration::from_secs(10);
     loop {
