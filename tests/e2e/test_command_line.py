@@ -1,6 +1,7 @@
 """The commands and spellings that a new user tries first."""
 
 import json
+import os
 import re
 import subprocess
 import uuid
@@ -70,7 +71,15 @@ def test_the_local_commands_are_grouped_too(binary):
     assert "Disk fault commands:\n  disk-full " in text and "Other commands:" not in text
     known = [name.split()[1:] for name in completions(meridian("completions", "zsh").stdout)]
     known = [words[1] for words in known if len(words) == 2 and words[0] == "local"]
-    assert sorted(re.findall(r"(?m)^  ([a-z-]+)  ", text)) == sorted(known)
+    assert sorted(re.findall(r"(?m)^  ([a-z-]+)  ", text)) == sorted(set(known) - {"supervise", "clean-up"})
+
+
+def test_a_closed_standard_error_does_not_change_the_exit_code(binary, tmp_path):
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "wb") as unread:
+        command = [settings.BINARY, "status", "--data-dir", tmp_path / "none"]
+        assert subprocess.run(command, stderr=unread, check=False).returncode == 1
 
 
 def test_region_is_accepted_wherever_in_is(binary):

@@ -54,7 +54,7 @@ impl ConfirmArgs {
     pub fn of_or_assumed(&self, cost: &Cost) -> Result<(), ConfirmError> {
         if self.confirm.is_none() && env::var_os(ASSUME_YES).is_some_and(|value| value == "1") {
             for loss in &cost.losses {
-                eprintln!("meridian: {loss}; accepted because {ASSUME_YES}=1");
+                kms_os::say_err!("meridian: {loss}; accepted because {ASSUME_YES}=1");
             }
             return Ok(());
         }
@@ -124,7 +124,7 @@ impl ConfirmError {
 
 fn ask(cost: &Cost) -> String {
     for loss in &cost.losses {
-        eprintln!("{loss}.");
+        kms_os::say_err!("{loss}.");
     }
     eprint!("Type `{}` to confirm: ", cost.name);
     let _ = io::stderr().flush();

@@ -20,6 +20,18 @@ macro_rules! say {
     ($($text:tt)*) => { $crate::say::line(format_args!($($text)*)) };
 }
 
+/// `eprintln!` that does not panic when its reader is gone.
+#[macro_export]
+macro_rules! say_err {
+    () => { $crate::say_err!("") };
+    ($($text:tt)*) => { $crate::say::error_line(format_args!($($text)*)) };
+}
+
+/// Writes one line to standard error. A failure has nowhere to be reported.
+pub fn error_line(text: fmt::Arguments<'_>) {
+    let _ = writeln!(io::stderr(), "{text}");
+}
+
 /// The answer of a command: with `--json` one JSON value for programs, or else words for people.
 pub fn answer(as_json: bool, value: &impl Serialize, in_words: impl FnOnce()) {
     match as_json {

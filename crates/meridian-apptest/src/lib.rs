@@ -62,7 +62,7 @@ async fn run_to_exit_code(args: TestArgs) -> ExitCode {
             Err(error) => (error, NO_VERDICT),
         },
     };
-    eprintln!("meridian: {}", explain(&error));
+    kms_os::say_err!("meridian: {}", explain(&error));
     code.into()
 }
 

@@ -117,7 +117,7 @@ async fn compare_all(api: &KmsApi, from: Option<&str>) -> Result<DiffReport, Err
                 Err(error) => _ = report.unchecked.insert(id.clone(), explain(&error)),
             }
             if count.is_multiple_of(KEYS_PER_PROGRESS_LINE) {
-                eprintln!("Compared {count} of {} keys in {region}.", ids.len());
+                kms_os::say_err!("Compared {count} of {} keys in {region}.", ids.len());
             }
         }
     }

@@ -215,7 +215,7 @@ async fn confirm(api: &KmsApi, args: &SyncArgs, name: &str, plan: &SyncPlan) -> 
 fn print_targets(api: &KmsApi, plan: &SyncPlan) -> Result<(), Error> {
     let regions: BTreeSet<_> = plan.changes.iter().map(|change| &change.region).collect();
     for region in regions {
-        eprintln!("meridian: target: {region} at {}", api.endpoint(region)?);
+        kms_os::say_err!("meridian: target: {region} at {}", api.endpoint(region)?);
     }
     Ok(())
 }
@@ -239,11 +239,11 @@ async fn apply(api: &KmsApi, plan: &mut SyncPlan) -> usize {
         };
         change.status = match result.map_err(|error| explain(&error)) {
             Ok(()) => {
-                eprintln!("{region}: {operation} succeeded.");
+                kms_os::say_err!("{region}: {operation} succeeded.");
                 ChangeStatus::Applied
             }
             Err(reason) => {
-                eprintln!("{region}: {operation} failed: {}", escape_text(&reason));
+                kms_os::say_err!("{region}: {operation} failed: {}", escape_text(&reason));
                 failures += 1;
                 if operation == "CreateGrant" {
                     lacks_grant_in = Some(region);

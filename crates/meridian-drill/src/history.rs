@@ -103,7 +103,7 @@ fn collect(folder: &Path, depth: usize, all: &mut Vec<Past>) -> Result<(), Error
         match run {
             Ok(run) => all.push(run),
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                eprintln!(
+                kms_os::say_err!(
                     "warning: the run in `{}` is left out: {error}",
                     path.display()
                 );

@@ -154,7 +154,7 @@ impl Clocks {
             if let Err(error) =
                 control::request(&self.dir, &Request::CheckServiceKeys { regions }).await
             {
-                eprintln!("warning: cannot check the keys of tables and databases: {error}");
+                kms_os::say_err!("warning: cannot check the keys of tables and databases: {error}");
             }
         }
         let asked = self

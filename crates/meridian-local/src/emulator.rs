@@ -123,7 +123,9 @@ pub(crate) async fn keep_through_resets(
     if digest.is_some() && digest != before || before.is_none() && !is_new {
         snapshot::save(dir).await?;
     } else if !is_new && cluster.serving.emulator.command.is_some() {
-        eprintln!("The cluster keeps its keys and roles. `meridian local reset` removes them.");
+        kms_os::say_err!(
+            "The cluster keeps its keys and roles. `meridian local reset` removes them."
+        );
     }
     Ok(file::replace_private(
         &marker,

@@ -87,7 +87,7 @@ pub(crate) enum FaultSpec {
     /// Simulate full disks: none of the nodes' files can grow.
     #[command(after_help = examples::DISK)]
     DiskFull(NodeArgs),
-    /// Simulate slow disks: each write to the Raft log or the audit log takes longer.
+    /// Simulate slow disks: writes to the Raft and audit logs take longer.
     #[command(after_help = examples::DISK)]
     DiskSlow {
         #[command(flatten)]

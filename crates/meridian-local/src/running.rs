@@ -205,7 +205,7 @@ pub fn is_supervised(dir: &DataDir) -> bool {
 pub fn own_program() -> Result<PathBuf, Error> {
     let path = std::env::current_exe().ok().filter(|path| path.exists());
     let path = path.map_or_else(kms_os::platform::running_program, Ok);
-    Ok(path.map_err(io_error("find", "meridian".as_ref()))?)
+    path.map_err(io_error("find", "meridian".as_ref()))
 }
 
 impl Running {

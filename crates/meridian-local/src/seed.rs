@@ -165,7 +165,7 @@ impl SeedKey {
                     serde_json::from_slice(&bytes).map_err(damaged(&path))?;
                 for (field, digest) in &digests {
                     if recorded.get(*field) != Some(digest) {
-                        eprintln!(
+                        kms_os::say_err!(
                             "meridian: the seed file's `{field}` has changed for key {id}, which \
                              exists and is left as it is; {REMEDY}"
                         );
@@ -173,7 +173,7 @@ impl SeedKey {
                 }
                 return Ok(());
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => eprintln!(
+            Err(error) if error.kind() == io::ErrorKind::NotFound => kms_os::say_err!(
                 "meridian: key {id} exists already, and may differ from the seed file; {REMEDY}"
             ),
             Err(error) => return Err(io_error("read", &path)(error)),
@@ -254,8 +254,10 @@ fn allow_existing(called: Called) -> Result<(), kms_client::CallFailure> {
 async fn warn_of_other_target(kms: &KmsClient, region: &Region, alias: &str, id: &str) {
     match kms.call("DescribeKey", json!({ "KeyId": alias })).await {
         Ok(key) if key.pointer("/KeyMetadata/KeyId") == Some(&id.into()) => {}
-        Ok(_) => eprintln!("meridian: `{alias}` in {region} names another key than {id}; {REMEDY}"),
-        Err(error) => eprintln!("meridian: cannot check `{alias}` in {region}: {error}"),
+        Ok(_) => kms_os::say_err!(
+            "meridian: `{alias}` in {region} names another key than {id}; {REMEDY}"
+        ),
+        Err(error) => kms_os::say_err!("meridian: cannot check `{alias}` in {region}: {error}"),
     }
 }
 

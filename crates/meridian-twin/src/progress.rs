@@ -19,7 +19,7 @@ impl Progress {
     pub(crate) fn show(&self, text: fmt::Arguments<'_>) {
         if self.0.get().elapsed() >= INTERVAL {
             self.0.set(Instant::now());
-            eprintln!("{text}");
+            kms_os::say_err!("{text}");
         }
     }
 }

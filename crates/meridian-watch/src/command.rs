@@ -93,7 +93,7 @@ pub async fn run(
     }
     let RuleSet { rules, warnings } = rules::load(args.rules.as_deref())?;
     for warning in &warnings {
-        eprintln!("warning: {}", escape_text(warning));
+        kms_os::say_err!("warning: {}", escape_text(warning));
     }
     if args.check {
         let names: Vec<&str> = rules.iter().map(|rule| rule.name.as_str()).collect();
@@ -135,7 +135,7 @@ pub async fn run(
         (None, Err(reason)) => return Err(Error::Unreachable(reason.clone())),
     };
     file.save(&checkpoint)?;
-    eprintln!(
+    kms_os::say_err!(
         "Watching the audit log, {origin} checkpoint `{}`.",
         args.checkpoint.display()
     );

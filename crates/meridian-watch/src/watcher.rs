@@ -207,7 +207,7 @@ impl Watcher {
             (Err(ReadFailure { reason, .. }), Some(log)) => {
                 // The end of this log has been reported as a gap.
                 let LogSource { region, node, .. } = source;
-                eprintln!(
+                kms_os::say_err!(
                     "Cannot read the copy of node {} on {region}/{node}: {reason}",
                     log.node
                 );

@@ -68,7 +68,7 @@ impl Webhook {
         let host = &self.endpoint;
         let id = text_at(alert, "/id");
         while let Err((status, reason)) = self.post_with_retries(alert).await {
-            eprintln!("The webhook at {host} refused alert {id}: {reason}.");
+            kms_os::say_err!("The webhook at {host} refused alert {id}: {reason}.");
             // Otherwise a caller could hide a request by making its alert too large.
             let text = format!("alert {id} is in the dead-letter file ({})", summary(alert));
             let notice = StatusAlert::Refused(&text).event(text_at(alert, "/region"), None);
@@ -82,9 +82,11 @@ impl Webhook {
                     break;
                 }
             } else if !is_announced {
-                eprintln!("The webhook also refused a short notice; check --webhook-format.");
+                kms_os::say_err!(
+                    "The webhook also refused a short notice; check --webhook-format."
+                );
                 if self.unannounced.fetch_add(1, Relaxed) >= MAX_UNANNOUNCED {
-                    eprintln!(
+                    kms_os::say_err!(
                         "It refuses every alert, so they now wait. Retrying in {MAX_RETRY_PAUSE:?}."
                     );
                     sleep(MAX_RETRY_PAUSE).await;
@@ -92,10 +94,10 @@ impl Webhook {
                 }
             }
             while let Err(error) = dead_letters::append(&self.dead_letters, alert, &reason) {
-                eprintln!("Retrying in {MAX_RETRY_PAUSE:?}: {}.", explain(&error));
+                kms_os::say_err!("Retrying in {MAX_RETRY_PAUSE:?}: {}.", explain(&error));
                 sleep(MAX_RETRY_PAUSE).await;
             }
-            eprintln!("The alert is in `{}`.", self.dead_letters.display());
+            kms_os::say_err!("The alert is in `{}`.", self.dead_letters.display());
             break;
         }
     }
@@ -117,13 +119,13 @@ impl Webhook {
                 Err(error) => (error.to_string(), None),
             };
             let pause = backoff.max(requested.unwrap_or_default());
-            eprintln!("The webhook at {host} failed: {reason}. Retrying in {pause:?}.");
+            kms_os::say_err!("The webhook at {host} failed: {reason}. Retrying in {pause:?}.");
             sleep(pause).await;
             backoff = (backoff * 2).min(MAX_RETRY_PAUSE);
         }
         self.unannounced.store(0, Relaxed);
         if backoff > FIRST_RETRY_PAUSE {
-            eprintln!("The webhook at {host} accepts alerts again.");
+            kms_os::say_err!("The webhook at {host} accepts alerts again.");
         }
         Ok(())
     }

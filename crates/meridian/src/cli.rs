@@ -200,7 +200,7 @@ fn write_man_pages(directory: &Path) -> Result<(), Failure> {
 }
 
 fn report(failure: &Failure) -> ExitCode {
-    eprintln!("meridian: {}", failure.explain());
+    kms_os::say_err!("meridian: {}", failure.explain());
     ExitCode::FAILURE
 }
 

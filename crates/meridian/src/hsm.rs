@@ -94,7 +94,7 @@ pub async fn run(HsmCommand::Check(args): HsmCommand) -> Result<(), HsmError> {
         if args.feature.is_none_or(|only| only == arg) {
             let suffix = (&mut OsEntropy as &mut dyn Entropy).array::<8>();
             let key = format!("meridian-check-{}", hex::encode(suffix));
-            eprintln!("Checking {name} with the temporary key `{key}`...");
+            kms_os::say_err!("Checking {name} with the temporary key `{key}`...");
             features.insert(name, token.check(feature, &key).await);
         }
     }

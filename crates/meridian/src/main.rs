@@ -14,7 +14,9 @@ fn main() -> ExitCode {
     let Some(error) = kms_os::say::write_error() else {
         return code;
     };
-    eprintln!("meridian: cannot write to standard output, so the output is incomplete: {error}");
+    kms_os::say_err!(
+        "meridian: cannot write to standard output, so the output is incomplete: {error}"
+    );
     match code == ExitCode::SUCCESS {
         true => ExitCode::FAILURE,
         false => code,

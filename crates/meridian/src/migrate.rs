@@ -87,7 +87,7 @@ pub(crate) fn run(args: &MigrateArgs) -> Result<(), Failure> {
     let result = execute(args, &mut warnings);
     // Also after a failure, which they may explain.
     for warning in &warnings {
-        eprintln!("warning: {warning}");
+        kms_os::say_err!("warning: {warning}");
     }
     result
 }
@@ -132,7 +132,7 @@ fn execute(args: &MigrateArgs, warnings: &mut Vec<String>) -> Result<(), Failure
     } else {
         let mut reports = Vec::new();
         for (region, source) in migrated.iter().zip(&stopped) {
-            eprintln!("writing and verifying {}", source.name());
+            kms_os::say_err!("writing and verifying {}", source.name());
             reports.push(region.write(&staging, warnings)?);
         }
         if let Some(cluster) = &cluster {
@@ -159,7 +159,7 @@ fn read(
     staging: &Staging,
     warnings: &mut Vec<String>,
 ) -> Result<StoppedRegion, Error> {
-    eprintln!("reading {}", files.region);
+    kms_os::say_err!("reading {}", files.region);
     StoppedRegion::read(files, staging, warnings)
 }
 

@@ -132,7 +132,7 @@ pub fn ask(question: &str) -> Result<Zeroizing<String>, Failure> {
     let mut typed = Zeroizing::new(String::with_capacity(1_024));
     let read = input.lock().read_line(&mut typed);
     let restored = tcsetattr(&input, OptionalActions::Flush, &shown);
-    eprintln!();
+    kms_os::say_err!();
     read.map_err(failed)?;
     restored.map_err(failed)?;
     Ok(Zeroizing::new(typed.trim_end_matches('\n').to_owned()))

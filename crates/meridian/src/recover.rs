@@ -39,12 +39,12 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<(), Failure> {
     let earlier = args.output.as_deref().map(|dir| Journal::read(dir, &args));
     if let Some((dir, journal)) = args.output.as_ref().zip(earlier.transpose()?.flatten()) {
         if dir.join(VERIFIED).exists() {
-            eprintln!(
+            kms_os::say_err!(
                 "This recovery has finished, and is only checked. A new one needs another --output."
             );
             return check(&args, &kit, dir, &journal, RECHECK_LIMIT).await;
         }
-        eprintln!(
+        kms_os::say_err!(
             "Continuing the recovery of {}. A new one needs another --output.",
             journal.written_at
         );
@@ -102,15 +102,15 @@ async fn finish(
     dir: &Path,
     journal: &Journal,
 ) -> Result<(), Failure> {
-    eprintln!(
+    kms_os::say_err!(
         "Copy each directory to its host, and run `meridian server --config DIR/meridian.toml`:"
     );
     for (name, address) in journal.nodes() {
-        eprintln!("  {}  to {address}", dir.join(name).display());
+        kms_os::say_err!("  {}  to {address}", dir.join(name).display());
     }
     if args.no_wait {
         answer(args, &journal.plan, "written", None);
-        eprintln!(
+        kms_os::say_err!(
             "Nothing is verified yet. When the nodes run, repeat the command without --no-wait."
         );
         return Ok(());

@@ -197,7 +197,7 @@ fn begin(file: &ConfigFile, config: &NodeConfig) -> Result<UnfinishedRestore, Re
     // A configuration may be read-only. The marker protects this directory in any case.
     if let Err(error) = file.disable_bootstrap() {
         let error = explain(&error);
-        eprintln!("warning: {error}\nSet `bootstrap = false` in it yourself.");
+        kms_os::say_err!("warning: {error}\nSet `bootstrap = false` in it yourself.");
     }
     target
 }
@@ -300,7 +300,7 @@ fn advise(error: RestoreError, config: &Path, has_peers: bool) -> Failure {
     let command = match &error {
         RestoreError::SameIncarnation(old) => {
             if has_peers {
-                eprintln!(
+                kms_os::say_err!(
                     "The command below splits the deployment unless all other Regions are lost for \
                      good. `meridian recover` handles both cases."
                 );

@@ -91,8 +91,7 @@ impl Admin {
         let keys: Vec<_> = keys.collect::<Reply<_>>()?;
         if keys.is_empty() {
             return Err(AdminError::Invalid(
-                "a backup needs a recipient: create one with `meridian backup key --output \
-                 backup.key`"
+                "a backup needs a recipient: create one with `meridian backup key backup.key`"
                     .into(),
             ));
         }

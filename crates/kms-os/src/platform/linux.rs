@@ -26,8 +26,8 @@ use std::{
 
 use super::{MachineDetails, ServiceState, variable_value};
 
-/// The highest soft limit of open files that the kernel accepts below the hard limit.
-pub const MAX_OPEN_FILES: u64 = u64::MAX;
+/// The highest limit of open files that is requested: the default of `fs.nr_open`.
+pub const MAX_OPEN_FILES: u64 = 1 << 20;
 
 /// Adjusts the defaults of a new process. Those of Linux are sufficient.
 pub fn prepare_process() {}

@@ -396,7 +396,7 @@ impl Runner<'_> {
                 }
                 Err(failure) => self.not_begun(seed, &observer, &run, failure)?,
             };
-            eprintln!(
+            kms_os::say_err!(
                 "run {} of {times}: {} {}",
                 number + 1,
                 report.word(),

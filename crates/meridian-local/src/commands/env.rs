@@ -93,7 +93,7 @@ pub(super) fn run(args: &EnvArgs) -> Result<(), Error> {
         .for_each(|(name, value)| say!("{}", line(args.shell, name, value)));
     if !is_supervised(&dir) {
         // On standard error: a shell evaluates what is on standard output.
-        eprintln!("meridian: the cluster is not running; start it with `meridian local up`");
+        kms_os::say_err!("meridian: the cluster is not running; start it with `meridian local up`");
     }
     Ok(())
 }

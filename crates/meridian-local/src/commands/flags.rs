@@ -45,7 +45,7 @@ impl DirArgs {
         if !self.is_selection() || !is_taken(&named) || is_taken(&default) {
             return Ok(named);
         }
-        eprintln!(
+        kms_os::say_err!(
             "meridian: using `{DEFAULT_DIR}`; other commands act on `{}` until you evaluate \
              `meridian local env` again",
             named.root().display()
@@ -72,7 +72,7 @@ impl DirArgs {
             false => self.data_dir()?,
         };
         if dir.root() != self.data_dir()?.root() {
-            eprintln!(
+            kms_os::say_err!(
                 "meridian: using `{DEFAULT_DIR}`; for the selected cluster, add --data-dir \"${DATA_DIR_VARIABLE}\""
             );
         }

@@ -45,7 +45,7 @@ impl Journal {
             .map(|entry| (entry.question, entry.answer))
             .collect();
         if !answers.is_empty() {
-            eprintln!(
+            kms_os::say_err!(
                 "resuming from {} saved responses in `{}`",
                 answers.len(),
                 path.display()

@@ -41,7 +41,7 @@ impl Reader {
             journal: None,
         };
         let caller = reader.identify(regions).await?;
-        eprintln!("reading as {}", caller.text("Arn"));
+        kms_os::say_err!("reading as {}", caller.text("Arn"));
         Ok((reader, caller.text("Account").parse()?))
     }
 

@@ -80,7 +80,7 @@ impl Lookup {
         tally.traffic.sources.total = region_count;
         let mut failure = None;
         while let Some(slice) = checkpoint.remaining.pop() {
-            eprintln!(
+            kms_os::say_err!(
                 "{}: reading the event history; {} time ranges remaining",
                 slice.region,
                 checkpoint.remaining.len()

@@ -49,7 +49,7 @@ pub(super) async fn start(
         conditions: account.organization.conditions.clone(),
     });
     cluster.save(dir)?;
-    eprintln!("starting a cluster in `{}`", dir.root().display());
+    kms_os::say_err!("starting a cluster in `{}`", dir.root().display());
     let program = running::own_program()?;
     let mut up = Command::new(&program);
     up.args(["local", "up", "--detach", "--data-dir"])

@@ -130,7 +130,7 @@ async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failur
     };
     let place = archive.location().to_string();
     if unproven > 0 {
-        eprintln!(
+        kms_os::say_err!(
             "warning: --keep leaves {unproven} backups in `{place}` alone, because this one does \
              not provably continue them; `meridian backup show` lists them"
         );
@@ -189,7 +189,7 @@ fn preserve(path: &Path) -> Result<(), Failure> {
     if bytes > 0 {
         let kept = path.with_added_extension(format!("replaced-{}", now().as_millis()));
         rename(path, &kept)?;
-        eprintln!(
+        kms_os::say_err!(
             "warning: the new backup does not provably continue `{}`, which is kept as `{}`",
             path.display(),
             kept.display()
@@ -208,7 +208,7 @@ fn progress() -> impl FnMut(u64) {
     move |bytes| {
         if told.elapsed() > PATIENCE && io::stderr().is_terminal() {
             told = Instant::now();
-            eprintln!("{} MiB so far", bytes >> 20);
+            kms_os::say_err!("{} MiB so far", bytes >> 20);
         }
     }
 }

@@ -49,7 +49,7 @@ pub(crate) async fn newest(
     let began = Instant::now();
     let progress = |path: &str| {
         if began.elapsed() > PROGRESS_AFTER && io::stderr().is_terminal() {
-            eprintln!("reading {path:?}");
+            kms_os::say_err!("reading {path:?}");
         }
     };
     let found = Recovered::from_backups(&selection, &Arc::new(key), &progress).await?;
@@ -63,7 +63,7 @@ pub(crate) async fn newest(
             .filter(|name| *name.region() == about.region && name.log_index() > about.log_index)
             .max_by_key(BackupName::log_index);
         if let Some(later) = later {
-            eprintln!(
+            kms_os::say_err!(
                 "note: `{}` also holds `{later}`, which has a higher log position; name the \
                  location instead of a file to use the newest state",
                 archive.location()

@@ -107,7 +107,7 @@ async fn problems(
         && registered.iter().any(|it| it.kit == kit.kit)
         && ![&recipient, ""].contains(&view.reply.recovery_key.as_str())
     {
-        eprintln!(
+        kms_os::say_err!(
             "note: {} uses a key from `region recovery-key`, which a failover needs unless it is in the kit",
             view.region
         );

@@ -308,7 +308,7 @@ pub(crate) fn write_credentials(
             text.extend(["[", name, "]\naws_access_key_id = ", id]);
             text.extend(["\naws_secret_access_key = ", secret, "\n"]);
         } else {
-            eprintln!(
+            kms_os::say_err!(
                 "warning: `credentials` lacks {}, whose secret is unknown",
                 id.escape_debug()
             );

@@ -174,7 +174,7 @@ async fn trust_both(args: &ReplaceArgs, old: &Kit) -> Result<(), Failure> {
     root.replaced_recipients
         .extend(abandoned.map(|it| it.recipient.id()));
     let registration = leaders.deliver(&root, old).await?;
-    eprintln!(
+    kms_os::say_err!(
         "From now on, only the new kit opens new backups.\n{}",
         args.seal.advice(&path)
     );

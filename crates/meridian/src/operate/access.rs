@@ -215,7 +215,7 @@ impl Access {
         if contacts != *known
             && let Err(error) = Contact::write_all(folder, &contacts)
         {
-            eprintln!("warning: {}", kms_os::error::explain(&error));
+            kms_os::say_err!("warning: {}", kms_os::error::explain(&error));
         }
     }
 

@@ -320,7 +320,7 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
 /// For who reads no table with the gaps below it: on standard error, those that were not told.
 fn warn(gaps: &[String], told: &[String]) {
     for gap in gaps.iter().filter(|gap| !told.contains(gap)) {
-        eprintln!("{}", escape_text(gap));
+        kms_os::say_err!("{}", escape_text(gap));
     }
 }
 

@@ -111,7 +111,7 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
     let reply = node.explain(request).await?;
     say::answer(question.json, &as_json(&reply), || print(&reply));
     if question.event_id.is_some() && reply.allowed {
-        eprintln!(
+        kms_os::say_err!(
             "note: the recorded request was denied. Either the policies or the request differ now, \
              or the cause is not in its record, such as a session policy."
         );
@@ -135,7 +135,7 @@ impl Question {
             if name.contains(':') {
                 typed.push((name.clone(), value.clone()));
             } else {
-                eprintln!(
+                kms_os::say_err!(
                     "note: `{name}` is not a condition key, so it is read as --encryption-context"
                 );
                 typed.push((encryption_context_key(name), value.clone()));

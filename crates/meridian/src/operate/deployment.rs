@@ -143,7 +143,7 @@ pub(crate) async fn announce_nodes(
     access.remember_nodes(&status.region, &next);
     if Level::from(status.level) < Level::DEPLOYMENT_ORDERS {
         if !status.peer_regions.is_empty() {
-            eprintln!(
+            kms_os::say_err!(
                 "note: below feature level 6, tell the other Regions with `meridian region link`"
             );
         }

@@ -270,6 +270,6 @@ fn print(keys: &[ListedKey], errors: &[String]) {
     }
     say!("{}", table.to_string().trim_end());
     for error in errors {
-        eprintln!("cannot list {}", escape_text(error));
+        kms_os::say_err!("cannot list {}", escape_text(error));
     }
 }

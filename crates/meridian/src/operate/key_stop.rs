@@ -112,7 +112,7 @@ pub(super) async fn run(command: &KeyStopCommand) -> Result<(), Failure> {
     let (report, last_uses) = match tokio::time::timeout(PROGRESS_DELAY, &mut work).await {
         Ok(result) => result?,
         Err(_) => {
-            eprintln!(
+            kms_os::say_err!(
                 "Waiting for Regions that have not responded (--timeout {:?})",
                 args.timeout
             );

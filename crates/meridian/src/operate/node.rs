@@ -135,7 +135,9 @@ impl RegionArgs {
         // The change has happened, so the command must not report a failure.
         if let Err(error) = announce_nodes(&access, before).await {
             let error = error.explain();
-            eprintln!("warning: tell the other Regions with `meridian region link`: {error}");
+            kms_os::say_err!(
+                "warning: tell the other Regions with `meridian region link`: {error}"
+            );
         }
         Ok(reply)
     }
@@ -224,7 +226,9 @@ async fn replace(args: &RemoveArgs) -> Result<messages::ChangeReply, Failure> {
         api: member.api,
     };
     region.add(request).await.inspect_err(|_| {
-        eprintln!("node {node} is not a voter now: fix the cause below, and repeat this command");
+        kms_os::say_err!(
+            "node {node} is not a voter now: fix the cause below, and repeat this command"
+        );
     })?;
     region.promote(*node).await
 }

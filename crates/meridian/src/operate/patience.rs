@@ -11,6 +11,6 @@ pub(crate) async fn patiently<T>(work: impl Future<Output = T>, why: &str) -> T 
     if let Ok(done) = tokio::time::timeout(PATIENCE, &mut work).await {
         return done;
     }
-    eprintln!("{why}");
+    kms_os::say_err!("{why}");
     work.await
 }

@@ -188,7 +188,9 @@ fn prepare(path: &Path, file: &FileProvider, as_json: bool) -> Result<(), Failur
     let name = next_key(file)?;
     let path = path.display();
     if is_under_way {
-        eprintln!("No key was added: `{path}` has a rotation that `retire` has not finished.");
+        kms_os::say_err!(
+            "No key was added: `{path}` has a rotation that `retire` has not finished."
+        );
     }
     if as_json {
         say!(
@@ -286,7 +288,7 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
     };
     let tokens = args.new_tokens.as_deref().map(read_tokens).transpose()?;
     for token in tokens.iter().flatten() {
-        eprintln!("Creating a key in token `{}`...", token.label);
+        kms_os::say_err!("Creating a key in token `{}`...", token.label);
         recipients
             .tokens
             .push(root_tokens::new_recipient(token).await?);

@@ -190,9 +190,7 @@ impl Report {
         if let Some(since) = since(&found.uses.coverage) {
             say!("  records go back to {since}");
         }
-        say!(
-            "This statement in its key policy refuses the deletion of the key while it is in use:"
-        );
+        say!("To refuse the deletion of the key while it is in use, add this to its key policy:");
         say!(
             "{}",
             serde_json::to_string_pretty(&statement(self.unused_for)).unwrap_or_default()

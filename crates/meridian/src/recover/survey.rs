@@ -138,7 +138,7 @@ async fn open_configured(
         // The error may differ each time, and would change the plan's id.
         let listed = source.archive.list().await;
         listed
-            .inspect_err(|error| eprintln!("{}", explain(error)))
+            .inspect_err(|error| kms_os::say_err!("{}", explain(error)))
             .map_err(|_| "they cannot be listed")?;
     }
     Ok(sources)
@@ -174,7 +174,7 @@ impl Survey {
             history: None,
         };
         for region in selection.regions().await? {
-            eprintln!("Reading the backups of {region}...");
+            kms_os::say_err!("Reading the backups of {region}...");
             selection.region = Some(region.clone());
             let histories = match selection.histories(&keys, &|_| {}).await {
                 Err(error @ RestoreError::Unusable { .. }) => {
@@ -263,7 +263,8 @@ impl Survey {
             Some((operator.status(&address).await, address))
         });
         for (status, address) in join_all(asked).await.into_iter().flatten() {
-            let Ok(view) = status.inspect_err(|error| eprintln!("{}", explain(error))) else {
+            let Ok(view) = status.inspect_err(|error| kms_os::say_err!("{}", explain(error)))
+            else {
                 self.unchecked.insert(format!(
                     "{address}, which accepts connections but does not respond to this kit: a node may be running there"
                 ));
@@ -276,7 +277,7 @@ impl Survey {
                 && !args.is_lost(&region)
                 && self.leader(&region).is_none()
             {
-                eprintln!("Reading the state of {region}...");
+                kms_os::say_err!("Reading the state of {region}...");
                 let read = kit
                     .read_region(&mut operator.connect(&address).await?)
                     .await;

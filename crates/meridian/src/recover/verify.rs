@@ -46,7 +46,7 @@ pub(super) async fn run(
         }
         if told_at.elapsed() >= PROGRESS_EVERY {
             told_at = Instant::now();
-            eprintln!("Waiting for:\n  {}", problems.join("\n  "));
+            kms_os::say_err!("Waiting for:\n  {}", problems.join("\n  "));
         }
         sleep(PAUSE).await;
     }

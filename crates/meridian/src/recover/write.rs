@@ -133,7 +133,7 @@ pub(super) async fn run(
     );
     let mut regions = BTreeMap::new();
     for (lost, identity) in plan.lost.iter().zip(&identities) {
-        eprintln!("Writing the nodes of {}...", lost.region);
+        kms_os::say_err!("Writing the nodes of {}...", lost.region);
         let root_keys = (!lost.is_witness)
             .then(|| FileProvider::new(identity.dir.join("root.key")).root_keys());
         let rebuilt = rebuild.region(&lost.region, root_keys.transpose()?.as_ref())?;
@@ -263,7 +263,7 @@ async fn renew(
     let proposer = plan.proposer().map(|it| it.region().clone());
     require_silence(&mut access.leader(proposer.as_ref()).await?, plan).await?;
     for (lost, NewIdentity { voter, .. }) in plan.lost.iter().zip(identities) {
-        eprintln!("Admitting the new incarnation of {}...", lost.region);
+        kms_os::say_err!("Admitting the new incarnation of {}...", lost.region);
         let request = messages::RegionInviteRequest {
             region: lost.region.to_string(),
             role: if lost.is_witness { "witness" } else { "data" }.into(),

@@ -69,7 +69,7 @@ impl ConfigFile {
         let ticket = FoundingTicket::beside(&self.0);
         if let Err(error) = ticket.discard() {
             let path = ticket.path().display();
-            eprintln!("warning: cannot delete `{path}`: {error}\nDelete it yourself.");
+            kms_os::say_err!("warning: cannot delete `{path}`: {error}\nDelete it yourself.");
         }
     }
 

@@ -58,7 +58,7 @@ impl KeyFiles {
         self.check_related(&seeds, status)?;
         let journal = match self.read_journal()? {
             Some(journal) => {
-                eprintln!("Continuing the rekey that began at {}.", journal.began_at);
+                kms_os::say_err!("Continuing the rekey that began at {}.", journal.began_at);
                 journal
             }
             None => self.begin_journal(&seeds, status)?,
