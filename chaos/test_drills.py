@@ -35,3 +35,13 @@ def test_rotations_under_random_partitions(binary, tmp_path):
     assert report["checkpoints"][-1]["sweep"]["failed"] == 0
     counts = report["counts"]
     print(f"{len(report['faults'])} cuts, {counts['encrypts']} ciphertexts, {counts['cross_region_decrypts']} decrypts")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["backup-restore", "majority-lost"])
+def test_the_recovery_drills_decrypt_everything(binary, tmp_path, name):
+    flags = ["--quick", "--json", "--store", tmp_path / "store"]
+    result = meridian("drill", "run", name, *flags, timeout_s=900, check=False)
+    assert result.returncode == 0, result.stdout[-4000:] + result.stderr[-4000:]
+    sweep = json.loads(result.stdout)["checkpoints"][-1]["sweep"]
+    assert sweep["ciphertexts"] > 0 and sweep["failed"] == 0

@@ -125,6 +125,7 @@ PARTS = {
     "e2e-releases": e2e("interface", "interface_clients", "migrate", "recover", "stored_data", "upgrade"),
     "e2e-install": e2e("install"),
     "e2e-installed": [*e2e("installed"), "--override-ini=faulthandler_timeout=1800"],
+    "e2e-platforms": [*e2e("platforms"), "--override-ini=faulthandler_timeout=3600"],
     "e2e-manual": e2e("manual_access", "manual_integrate", "manual_operate", "manual_testing"),
     "e2e-builds-program": [*e2e("manual_builds"), "-k", "readme or fips"],
     "e2e-builds-checkers": [*e2e("manual_builds"), "-k", "seeded"],

@@ -10,7 +10,7 @@ import pytest
 from harness import settings
 
 
-def program(name: str, package: str) -> pathlib.Path:
+def program(name: str, package: str, *companions: str) -> pathlib.Path:
     """Returns the path of a program of `package`, which may name a version: `etcd=3.5`."""
     home = settings.ROOT / "target" / "conda" / package.replace("=", "-")
     with open(__file__) as lock:
@@ -18,5 +18,6 @@ def program(name: str, package: str) -> pathlib.Path:
         if not (home / "bin" / name).exists():
             if not shutil.which("micromamba"):
                 pytest.skip(f"installing {package} needs micromamba")
-            subprocess.run(["micromamba", "create", "-y", "-q", "-p", home, "-c", "conda-forge", package], check=True)
+            packages = [package, *companions]
+            subprocess.run(["micromamba", "create", "-y", "-q", "-p", home, "-c", "conda-forge", *packages], check=True)
     return home / "bin" / name
