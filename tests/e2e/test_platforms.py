@@ -46,6 +46,8 @@ def cargo():
     def run(verb, target, *packages):
         command = [tools / "cargo-zigbuild", verb, "--locked", "--release", "--ignore-rust-version", "--target", target]
         command += [f"--package={package}" for package in packages]
+        # mimalloc's C code needs a header that only Apple's SDK has, so its build script is left out there.
+        command += ["--config", f'target.{APPLE}.mimalloc.rustc-link-lib=["mimalloc"]']
         return subprocess.run(command, cwd=settings.ROOT, env=environment, check=False).returncode
 
     return run
