@@ -8,7 +8,8 @@ use zeroize::Zeroizing;
 use crate::{
     Commitment, CryptoError,
     asymmetric::{self, Family, ParsedForms},
-    primitives::{hmac_sha256, sha256},
+    primitives::hmac_sha256,
+    sha256,
     transcript::{Transcript, key_id_bytes},
 };
 

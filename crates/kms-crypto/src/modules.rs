@@ -75,7 +75,7 @@ pub const ALGORITHMS: &[Algorithm] = &[
         .but("uses the interface for external nonces"),
     primitive("HKDF-SHA-2", "hkdf", "per-message keys, grant tokens"),
     primitive("HMAC-SHA-256", "hmac", "SigV4, material ids, markers"),
-    primitive("SHA-256", "sha2", "SigV4, contexts in custom key stores, XKS"),
+    aws_lc("SHA-256", "SigV4, contexts in custom key stores, XKS, audit trees, snapshots"),
     aws_lc("HMAC-SHA-2", "GenerateMac, VerifyMac"),
     aws_lc("RSA PSS, PKCS#1", "Sign, Verify").but("the message is hashed in a separate call"),
     aws_lc("RSA OAEP", "Encrypt, Decrypt, ImportKeyMaterial, Recipient")
@@ -94,6 +94,6 @@ pub const ALGORITHMS: &[Algorithm] = &[
     other("ML-KEM", "ml-kem", "Encapsulate, Decapsulate"),
     other("HPKE", "hpke", "material between Regions, sessions, backups"),
     other("Argon2id, Shamir", "argon2, vsss-rs", "sealed root keys"),
-    other("SHA-256", "sha2", "audit trees, snapshots, pins, votes of Regions"),
+    other("SHA-256", "sha2", "ids, pins, votes of Regions"),
     other("random bytes", "the kernel", "CreateKey except RSA, data keys, GenerateRandom"),
 ];

@@ -1,10 +1,10 @@
-//! AES-256-GCM, SHA-256, HMAC and HKDF for our own formats, from RustCrypto. With the feature
+//! AES-256-GCM, HMAC and HKDF for our own formats, from RustCrypto. With the feature
 //! `fips` `primitives_fips.rs` takes the place of this file; the bytes are the same.
 
 use aes_gcm::{Aes256Gcm, Key, Nonce, aead::AeadInOut};
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
-use sha2::{Digest, Sha256, Sha512};
+use sha2::{Sha256, Sha512};
 use zeroize::Zeroizing;
 
 /// Encrypts `buffer` in place and returns the tag [SP800-38D §7.1].
@@ -33,13 +33,6 @@ pub(crate) fn gcm_open(
 
 fn cipher(key: &[u8; 32]) -> Aes256Gcm {
     Aes256Gcm::new(<&Key<Aes256Gcm>>::from(key))
-}
-
-/// SHA-256 of the parts, one after the other [FIPS180-4 §6.2].
-pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
-    let mut hash = Sha256::new();
-    parts.iter().for_each(|part| hash.update(part));
-    hash.finalize().into()
 }
 
 /// HMAC-SHA-256 of the parts, one after the other [RFC2104].

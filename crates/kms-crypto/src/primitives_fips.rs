@@ -3,7 +3,7 @@
 
 use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
-    digest, hkdf, hmac,
+    hkdf, hmac,
 };
 use zeroize::Zeroizing;
 
@@ -38,15 +38,6 @@ fn cipher(key: &[u8; 32]) -> Option<LessSafeKey> {
     UnboundKey::new(&AES_256_GCM, key)
         .ok()
         .map(LessSafeKey::new)
-}
-
-/// SHA-256 of the parts, one after the other [FIPS180-4 §6.2].
-pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
-    let mut hash = digest::Context::new(&digest::SHA256);
-    parts.iter().for_each(|part| hash.update(part));
-    let mut bytes = [0; 32];
-    bytes.copy_from_slice(hash.finish().as_ref());
-    bytes
 }
 
 /// HMAC-SHA-256 of the parts, one after the other [RFC2104].

@@ -20,7 +20,6 @@ use crate::rules;
 use crate::state_engine::{StateBatch, StateEngine, StateRecord, StateTree};
 use kms_state::{Change, DecodeError, State};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::collections::HashSet;
 use std::ops::Range;
 use std::path::Path;
@@ -204,12 +203,8 @@ impl RecordSum {
 }
 
 fn record_hash(key: &[u8], value: &[u8]) -> u128 {
-    let mut hash = Sha256::new();
     // The length tells `ab`, `c` from `a`, `bc`.
-    hash.update((key.len() as u64).to_le_bytes());
-    hash.update(key);
-    hash.update(value);
-    let hash: [u8; 32] = hash.finalize().into();
+    let hash = kms_crypto::sha256(&[&(key.len() as u64).to_le_bytes(), key, value]);
     hash.first_chunk::<16>()
         .map_or(0, |half| u128::from_le_bytes(*half))
 }

@@ -8,8 +8,8 @@
 
 use crate::applied::{Applied, AppliedMark};
 use crate::decoder::decode_while;
+use kms_crypto::Sha256;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::io::{self, Read, Write};
 
 const MAGIC: &[u8; 8] = b"MERIDSNP";
@@ -80,7 +80,7 @@ pub(crate) fn verify(mut input: impl Read, len_bytes: u64) -> Result<(), Snapsho
     let content = len_bytes
         .checked_sub(HASH_BYTES)
         .ok_or(SnapshotError::Malformed("it is too short"))?;
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     let mut buffer = vec![0; 64 << 10];
     let mut content_input = (&mut input).take(content);
     loop {
@@ -162,7 +162,7 @@ pub(crate) struct Hashing<W> {
 
 impl<W: Write> Hashing<W> {
     pub(crate) fn new(inner: W) -> Self {
-        let hash = Sha256::new();
+        let hash = Sha256::default();
         Self { inner, hash }
     }
 
@@ -194,7 +194,7 @@ pub(crate) struct HashingReader<R> {
 
 impl<R: Read> HashingReader<R> {
     pub(crate) fn new(inner: R) -> Self {
-        let hash = Sha256::new();
+        let hash = Sha256::default();
         Self { inner, hash }
     }
 

@@ -37,7 +37,7 @@ pub(crate) use proposals::Remembered;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};
 pub(crate) use table::{Record, StoredTable, changes_between};
 
-use sha2::{Digest, Sha256};
+use kms_crypto::Sha256;
 use std::{
     collections::BTreeMap,
     ops::{Deref, DerefMut},
@@ -251,14 +251,14 @@ impl State {
 /// Returns the hash and the number of the records.
 fn hash_records(records: &mut dyn Iterator<Item = Record>) -> ([u8; 32], u64) {
     let mut count = 0;
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     for (key, value) in records {
         count += 1;
         // Lengths first: no two lists of records give the same bytes.
         for part in [&key, &value] {
-            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(&(part.len() as u64).to_be_bytes());
             hash.update(part);
         }
     }
-    (hash.finalize().into(), count)
+    (hash.finalize(), count)
 }

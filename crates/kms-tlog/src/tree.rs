@@ -1,23 +1,18 @@
 //! The Merkle tree of RFC 6962 over SHA-256 [RFC6962 §2.1]. Leaves and inner nodes are hashed
 //! apart, so that none can pass for the other.
 
-use sha2::{Digest, Sha256};
+use kms_crypto::sha256;
 
 /// SHA-256 of a leaf or of a subtree.
 pub type Hash = [u8; 32];
 
 /// A record as it counts in the tree.
 pub fn leaf(record: &[u8]) -> Hash {
-    let hash = Sha256::new_with_prefix([0]);
-    hash.chain_update(record).finalize().into()
+    sha256(&[&[0], record])
 }
 
 fn node(left: &Hash, right: &Hash) -> Hash {
-    let hash = Sha256::new_with_prefix([1]);
-    hash.chain_update(left)
-        .chain_update(right)
-        .finalize()
-        .into()
+    sha256(&[&[1], left, right])
 }
 
 /// The leaves of the left half of a tree of `size` leaves, of which there are at least two: the
@@ -69,7 +64,7 @@ impl Frontier {
     pub fn root(&self) -> Hash {
         let mut peaks = self.peaks.iter().rev();
         let Some(last) = peaks.next() else {
-            return Sha256::digest([]).into();
+            return sha256(&[]);
         };
         peaks.fold(*last, |right, left| node(left, &right))
     }
@@ -190,7 +185,7 @@ mod tests {
     /// As RFC 6962 writes it: slow, and evidently right.
     fn root(leaves: &[Hash]) -> Hash {
         match leaves {
-            [] => Sha256::digest([]).into(),
+            [] => sha256(&[]),
             [one] => *one,
             several => {
                 let middle = usize::try_from(split(several.len() as u64)).unwrap();

@@ -8,7 +8,8 @@ use aws_lc_rs::{
 use crate::{
     aead, cms,
     import::key_unwrap,
-    primitives::{hkdf_sha512, hmac_sha256, sha256},
+    primitives::{hkdf_sha512, hmac_sha256},
+    sha256,
 };
 
 /// The GCM specification's test case 16 [GCM §B], also in NIST's validation set.
