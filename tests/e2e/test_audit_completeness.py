@@ -6,6 +6,7 @@ import shutil
 
 import pytest
 from botocore.config import Config
+from speed import wrk
 
 from harness import audit, identities, settings
 from harness.clients import CREDENTIALS, NONE, client, gateway, node, refused
@@ -84,6 +85,26 @@ def test_safe_to_delete_succeeds_only_for_a_key_that_is_safe(cluster):
         in_words, in_json = (run(cluster, "key", "safe-to-delete", key, *flags) for flags in [(), ("--json",)])
         assert (in_words.returncode, in_json.returncode) == (code, code), in_words.stdout
         assert in_words.stdout.startswith(verdict) and json.loads(in_json.stdout)["verdict"] == verdict
+
+
+@pytest.fixture
+def three(binary, tmp_path):
+    yield from serve(Cluster(tmp_path / "data", (HOME,)))
+
+
+def test_each_change_of_a_burst_has_one_record_after_the_loss_of_the_audit_log(three):
+    """Some records are acknowledged after early copies, and the last ones are still in the outbox."""
+    created = wrk.each(three.api(HOME, 1).removeprefix("http://"), [("CreateKey", {})] * 600, 32)
+    three.kill(f"{HOME}/1")
+    shutil.rmtree(three.data_dir / HOME / "node-1" / "data" / "audit")
+    three.start(f"{HOME}/1")
+    three.wait_ready()
+
+    def recorded():
+        events = as_json(three, "audit", "tail", "--event", "CreateKey", "--limit", 2000)["events"]
+        return len(events) >= len(created) and sorted(event["resources"][0]["ARN"] for event in events)
+
+    assert wait_until(recorded, "all are recovered", every_s=1) == sorted(it["KeyMetadata"]["Arn"] for it in created)
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ use kms_types::{
     RotationType, Timestamp, limits,
 };
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
-use std::{cell::Cell, collections::BTreeMap};
+use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use crate::{
     AuditDraft, AuditEventId, Automatic, ControlRecord, Directory, Enablement, GrantTerms, History,
@@ -575,8 +575,8 @@ pub enum Command {
     /// A caller's change with its audit record, which stays in the audit outbox until it is
     /// acknowledged. Needs [`Level::AUDIT_OUTBOX`].
     Audited {
-        /// The record.
-        draft: Box<AuditDraft>,
+        /// The record. Shared, because the log clones an entry for each follower and for applying.
+        draft: Arc<AuditDraft>,
         /// The change; never a command that holds another.
         #[serde(deserialize_with = "read_inner")]
         command: Box<Command>,

@@ -503,7 +503,7 @@ fn the_commands_and_tables_of_level_5_are_golden() {
             events: vec![event],
         },
         Command::Audited {
-            draft: Box::new(draft),
+            draft: draft.into(),
             command: Box::new(Command::ForgetServiceEvents { events: Vec::new() }),
         },
     ];

@@ -251,12 +251,12 @@ impl ActiveFile {
             self.file.sync_data()?;
             self.journal.rewind();
         }
-        let mut tree = self.lock_tree();
-        leaves.iter().for_each(|leaf| tree.push(*leaf));
-        drop(tree);
         let time_s = u32::try_from(first.as_millis() / 1000).unwrap_or(u32::MAX);
         self.watermark.note_time(time_s, self.length_bytes == 0);
         self.length_bytes += lines.len() as u64;
+        // Under one lock: whoever has read the new count must find these lines in the tail.
+        let mut tree = self.lock_tree();
+        leaves.iter().for_each(|leaf| tree.push(*leaf));
         self.publish_tail(first);
         Ok(())
     }

@@ -80,7 +80,7 @@ impl<T> ChangeRecorder<T> for ChangeAudit<'_, T> {
                 json: (self.drafter)(details)?,
             };
             proposal.command = Command::Audited {
-                draft: Box::new(draft),
+                draft: draft.into(),
                 command: Box::new(proposal.command),
             };
             let claim = || outbox.claim(self.event);

@@ -8,9 +8,9 @@ use kms_audit::{ActiveTail, AuditLog};
 use kms_engine::{group::Group, rounds::next_round};
 use kms_raft::{NodeIncarnation, blocking};
 use kms_types::NodeId;
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -32,6 +32,8 @@ pub(crate) struct AuditMirror {
     group: Group,
     /// Every record that was durable before this time has a copy, or there is no other node.
     copied: watch::Sender<Instant>,
+    /// Asks for a copy before the interval is over.
+    wanted: Arc<Notify>,
     last: Option<LastCopy>,
 }
 
@@ -44,11 +46,12 @@ struct LastCopy {
 }
 
 impl AuditMirror {
-    pub(crate) fn new(audit: AuditLog, group: Group) -> Self {
+    pub(crate) fn new(audit: AuditLog, group: Group, wanted: Arc<Notify>) -> Self {
         Self {
             audit,
             group,
             copied: watch::Sender::new(Instant::now()),
+            wanted,
             last: None,
         }
     }
@@ -60,20 +63,25 @@ impl AuditMirror {
     /// Runs until `stop`, and then copies once more.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         stop.run_until_cancelled(self.copy_forever()).await;
-        if !matches!(timeout(FINAL_COPY_TIMEOUT, self.copy()).await, Ok(Ok(()))) {
+        if !matches!(timeout(FINAL_COPY_TIMEOUT, self.copy()).await, Ok(Ok(true))) {
             tracing::info!("the newest audit records are on this node only");
         }
     }
 
     async fn copy_forever(&mut self) {
         let mut has_warned = false;
+        let mut is_failing = false;
         loop {
-            next_round(INTERVAL).await;
+            tokio::select! {
+                () = next_round(INTERVAL) => {}
+                () = self.wanted.notified(), if !is_failing => {}
+            }
             let began = Instant::now();
             let copied = self.copy().await;
+            is_failing = copied.is_err();
             task_alarms::observe("copy new audit records to another node", &copied);
             match copied {
-                Ok(()) => {
+                Ok(true) => {
                     self.copied.send_replace(began);
                     has_warned = false;
                 }
@@ -81,12 +89,13 @@ impl AuditMirror {
                     tracing::warn!(%error, "no other node has a copy of the newest audit records");
                     has_warned = true;
                 }
-                Err(_) => {}
+                Ok(false) | Err(_) => {}
             }
         }
     }
 
-    async fn copy(&mut self) -> io::Result<()> {
+    /// Returns `false` during a rotation, when the end of the previous file may still lack a copy.
+    async fn copy(&mut self) -> io::Result<bool> {
         let mut holders = audit_copy_holders(&self.group);
         let records = self.audit.record_count();
         let mut chosen_at = Instant::now();
@@ -95,7 +104,7 @@ impl AuditMirror {
             && (rank == 0 || last.chosen_at.elapsed() < FALLBACK_PERIOD)
         {
             if last.records == records {
-                return Ok(());
+                return Ok(true);
             }
             if rank > 0 {
                 chosen_at = last.chosen_at;
@@ -103,12 +112,12 @@ impl AuditMirror {
             }
         }
         if holders.is_empty() || records == 0 {
-            return Ok(());
+            return Ok(true);
         }
         let audit = self.audit.clone();
         let tail = blocking(move || audit.active_tail()).await;
         let Some(tail) = tail.map_err(io::Error::other)?? else {
-            return Ok(());
+            return Ok(false);
         };
         let mut result = Ok(());
         for holder in holders {
@@ -123,7 +132,7 @@ impl AuditMirror {
                 break;
             }
         }
-        result
+        result.map(|()| true)
     }
 
     async fn copy_to(&self, node: NodeId, tail: &ActiveTail) -> io::Result<()> {

@@ -19,12 +19,15 @@ use serde_json::{Value, json};
 use std::{
     collections::HashMap,
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout},
+    sync::{Notify, watch},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -32,8 +35,11 @@ use crate::audit::search::search_region;
 use crate::telemetry::task_alarms;
 
 const RECOVERY_TASK: &str = "recover the audit records of some changes";
-/// The pause between rounds while the outbox has entries.
+/// The length of a round while the outbox has entries.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// A copy is requested after so many records. Every node keeps the outbox in memory and writes it
+/// into each snapshot, where a second's worth of entries can outweigh the keys.
+const RECORDS_PER_COPY: u64 = 256;
 /// A record is acknowledged after this time even without a copy, which bounds the outbox.
 const MAX_WAIT_FOR_COPY: Duration = Duration::from_secs(60);
 /// How long the record of a failed request waits for the outcome of its proposal.
@@ -53,6 +59,9 @@ pub(crate) struct AuditOutbox {
     pub(crate) audit: AuditLog,
     /// The requests that have proposed a change and have no record yet.
     pub(crate) requests: TaskTracker,
+    /// Notified when many entries wait for the copy of their records.
+    pub(crate) copy_wanted: Arc<Notify>,
+    written_records: AtomicU64,
     search: Arc<Search>,
     claims: Mutex<HashMap<AuditEventId, Progress>>,
     stopping: CancellationToken,
@@ -88,6 +97,10 @@ impl Claim {
     /// The request has written its record.
     pub(crate) fn written(self) {
         self.outbox.mark_written([self.event]);
+        let count = self.outbox.written_records.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_multiple_of(RECORDS_PER_COPY) {
+            self.outbox.copy_wanted.notify_one();
+        }
     }
 
     /// For a request that failed without knowing whether its change was committed. Writes the
@@ -124,6 +137,8 @@ impl AuditOutbox {
             group,
             audit,
             requests: TaskTracker::new(),
+            copy_wanted: Arc::default(),
+            written_records: AtomicU64::default(),
             search,
             claims: Mutex::default(),
             stopping: CancellationToken::new(),
@@ -149,7 +164,7 @@ impl AuditOutbox {
     }
 
     /// Runs until it is dropped. Records that were durable before `copied` are on a second node.
-    pub(crate) async fn run(self: Arc<Self>, copied: watch::Receiver<Instant>) {
+    pub(crate) async fn run(self: Arc<Self>, mut copied: watch::Receiver<Instant>) {
         let mut has_warned = false;
         loop {
             let (index, is_empty) = {
@@ -173,9 +188,20 @@ impl AuditOutbox {
                 }
                 Err(_) => {}
             }
-            let copied_until = *copied.borrow();
+            self.acknowledge_for_a_round(&mut copied).await;
+        }
+    }
+
+    /// Acknowledges now, and again after each copy.
+    async fn acknowledge_for_a_round(&self, copied: &mut watch::Receiver<Instant>) {
+        let end = Instant::now() + ROUND_PAUSE;
+        while Instant::now() < end {
+            let copied_until = *copied.borrow_and_update();
             self.acknowledge(copied_until).await;
-            sleep(ROUND_PAUSE).await;
+            tokio::select! {
+                Ok(()) = copied.changed() => {}
+                () = sleep_until(end) => {}
+            }
         }
     }
 
@@ -362,7 +388,10 @@ mod tests {
             json: record.to_string(),
         };
         let outcome = Outcome::Applied;
-        OutboxEntry { draft, outcome }
+        OutboxEntry {
+            draft: draft.into(),
+            outcome,
+        }
     }
 
     #[test]

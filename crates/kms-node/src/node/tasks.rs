@@ -208,7 +208,11 @@ impl Node {
         // The API comes last: what calls need is running by now.
         let service = Arc::new(self.service(region.handle, access_keys.configured.clone()));
         let outbox = service.outbox.clone();
-        let mirror = AuditMirror::new(self.audit.clone(), self.group.clone());
+        let mirror = AuditMirror::new(
+            self.audit.clone(),
+            self.group.clone(),
+            outbox.copy_wanted.clone(),
+        );
         tasks.add_endless(outbox.clone().run(mirror.subscribe()));
         tasks.add(mirror.run(ends.calls_ended.clone()));
         let reporter = service.clone();
@@ -312,6 +316,8 @@ impl Node {
         tasks.add_endless(rewrapping.run());
         if self.config.private_key_cache {
             tasks.add_endless(self.keyring.clone().cache_private_keys());
+        } else {
+            tracing::info!("the cache of parsed private keys is off");
         }
         tasks.add_endless(self.startup_records.clone().run());
         tasks.add_endless(self.key_stores.clone().upkeep());

@@ -35,7 +35,7 @@ pub struct AuditDraft {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxEntry {
     /// The record.
-    pub draft: AuditDraft,
+    pub draft: Arc<AuditDraft>,
     /// The result of the change; never a refusal.
     pub outcome: Outcome,
 }
@@ -62,7 +62,7 @@ impl State {
     }
 
     /// Stores the record of a change, unless the change was refused.
-    pub(crate) fn add_to_audit_outbox(&mut self, draft: &AuditDraft, outcome: &Outcome) {
+    pub(crate) fn add_to_audit_outbox(&mut self, draft: &Arc<AuditDraft>, outcome: &Outcome) {
         if matches!(outcome, Outcome::Refused(_)) {
             return;
         }
@@ -104,7 +104,7 @@ mod tests {
             json: "{}".to_owned(),
         };
         Command::Audited {
-            draft: Box::new(draft),
+            draft: draft.into(),
             command: Box::new(command),
         }
     }
