@@ -1,7 +1,7 @@
 //! Key states as one table (section 3): which of them let an operation through, and in which words
 //! the others refuse it. Which state a key is in is derived in `kms-state/src/key_state.rs`.
 
-use kms_state::{KeyAccess, State};
+use kms_state::{Key, KeyAccess, MaterialStatus, State};
 use kms_types::{KeyArn, KeyOrigin, KeyState, KeyStates, Operation};
 use std::fmt;
 
@@ -105,6 +105,25 @@ pub(crate) fn check_restrictions(
         KeyAccess::Allowed => Ok(()),
         KeyAccess::Stopped => Err(Error::Disabled { arn: arn.clone() }),
         KeyAccess::LeaseExpired => Err(Error::KeyUnavailable { arn: arn.clone() }),
+    }
+}
+
+/// Refuses imported material past its `ValidTo`. A background task deletes it only afterwards.
+pub(crate) fn check_expiry(
+    operation: Operation,
+    view: &State,
+    key: &Key,
+    arn: &KeyArn,
+) -> Result<(), Error> {
+    let has_expired = key.expiring().any(|(id, valid_to)| {
+        valid_to <= view.calendar_time()
+            && key
+                .material(&id)
+                .is_some_and(|it| it.status == MaterialStatus::Active)
+    });
+    match has_expired && operation.key_states() == KeyStates::Cryptography {
+        true => check(operation, KeyState::PendingImport, arn),
+        false => Ok(()),
     }
 }
 

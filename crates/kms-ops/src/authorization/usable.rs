@@ -51,6 +51,7 @@ impl<'a, P: Permission> Authorized<'a, P> {
         let view = self.view;
         let (key, arn, grant) = self.into_parts();
         key_states::check(P::OPERATION, view.key_state(key, &arn.region), &arn)?;
+        key_states::check_expiry(P::OPERATION, view, key, &arn)?;
         key_states::check_restrictions(P::OPERATION, view, &arn)?;
         Ok(Usable {
             key,

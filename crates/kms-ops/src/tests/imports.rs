@@ -338,7 +338,13 @@ fn expiry_is_checked_and_carried_out() {
     );
     f.pass_days(9);
     assert_eq!(expire(&mut f), 0);
+    f.call(encrypt(&now.arn, b"x")).unwrap();
     f.pass_days(1);
+    assert_eq!(
+        f.call(encrypt(&now.arn, b"x")).unwrap_err(),
+        Error::invalid_state(&now.arn, KeyState::PendingImport),
+        "refused before it is deleted"
+    );
     assert_eq!(expire(&mut f), 1);
     assert_eq!(expire(&mut f), 0);
     let gone = shown(&mut f, &key);
@@ -545,6 +551,8 @@ fn a_pending_material_that_expires_is_forgotten() {
         "it does not belong to the key yet"
     );
     f.pass_days(2);
+    let arn = shown(&mut f, &key).arn;
+    f.call(encrypt(&arn, b"x")).unwrap();
     assert_eq!(expire(&mut f), 1);
     assert_eq!(rotations(&mut f, &key).len(), 1);
     assert_eq!(shown(&mut f, &key).key_state, KeyState::Enabled);
