@@ -1,5 +1,7 @@
 """The cache of parsed private keys, and the threads of RSA operations."""
 
+import pathlib
+import signal
 import time
 
 import pytest
@@ -9,6 +11,7 @@ from harness import clients, imports, settings
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.load import Load
+from harness.machines import Machines
 
 HOME = settings.REGIONS[0]
 MESSAGE = {"Message": b"x", "SigningAlgorithm": "RSASSA_PSS_SHA_256"}
@@ -40,6 +43,72 @@ def test_a_key_in_constant_use_stops_signing_at_once(region, end):
             kms.sign(KeyId=key, **MESSAGE)
 
 
+@pytest.mark.slow
+def test_material_that_expired_while_the_region_was_down_never_signs(binary, tmp_path, request, monkeypatch):
+    monkeypatch.setenv("MERIDIAN_PRIVATE_KEY_CACHE", "false")
+    cluster = Cluster(tmp_path / "data", [HOME], nodes=1)
+    request.addfinalizer(cluster.end)
+    cluster.up()
+    kms = clients.node(cluster, HOME, 1)
+    key = imports.external_key(kms, KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")
+    material = imports.pkcs8(rsa.generate_private_key(65537, 2048))
+    expiry = {"ExpirationModel": "KEY_MATERIAL_EXPIRES", "ValidTo": int(time.time()) + 10}
+    imports.import_material(kms, key, material, "RSA_AES_KEY_WRAP_SHA_256", **expiry)
+    cluster.kill(HOME)
+    time.sleep(max(0, expiry["ValidTo"] + 1 - time.time()))
+    with Load(lambda *_: kms.sign(KeyId=key, **MESSAGE), workers=1, tolerate=True) as load:
+        cluster.start(HOME)
+        cluster.wait_ready()
+        with pytest.raises(kms.exceptions.KMSInvalidStateException):
+            kms.sign(KeyId=key, **MESSAGE)
+    assert load.calls == 0
+    assert "cache of parsed private keys is off" in (cluster.data_dir / HOME / "node-1/log/node.log").read_text()
+
+
+def is_in_memory(pid, secret):
+    with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
+        for line in pathlib.Path(f"/proc/{pid}/maps").read_text().splitlines():
+            addresses, access = line.split()[:2]
+            start, end = (int(it, 16) for it in addresses.split("-"))
+            if access == "rw-p":
+                memory.seek(start)
+                # The allocator reserves a gibibyte, of which an empty node uses the beginning.
+                if secret in memory.read(min(end - start, 192 << 20)):
+                    return True
+    return False
+
+
+@pytest.mark.slow
+def test_a_private_key_leaves_memory_within_seconds_or_at_once_without_the_cache(binary, tmp_path, request):
+    machines, node = Machines(tmp_path / "deployment", "--region", f"{HOME}=127.0.145.30"), f"{HOME}-node-1"
+    request.addfinalizer(machines.end)
+    machines.start(node)
+    machines.wait_ready()
+    kms, private = machines.kms(node, attempts=5), rsa.generate_private_key(65537, 2048)
+    key = imports.external_key(kms, KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")
+    imports.import_material(kms, key, imports.pkcs8(private), "RSA_AES_KEY_WRAP_SHA_256")
+
+    def has_key():
+        process = machines.running[node]
+        process.send_signal(signal.SIGSTOP)
+        try:
+            # As it is encoded, and as the library computes with it.
+            forms = [private.private_numbers().d.to_bytes(256, order) for order in ("big", "little")]
+            return any(is_in_memory(process.pid, form) for form in forms)
+        finally:
+            process.send_signal(signal.SIGCONT)
+
+    wait_until(lambda: kms.sign(KeyId=key, **MESSAGE) and has_key(), "the search finds a cached key")
+    wait_until(lambda: not has_key(), "the key is wiped", timeout_s=20, every_s=1)
+    machines.stop(node)
+    file = machines.configuration(node)
+    file.write_text(f"private_key_cache = false\n{file.read_text()}")
+    machines.start(node)
+    machines.wait_ready()
+    kms.sign(KeyId=key, **MESSAGE)
+    assert not has_key() and "cache of parsed private keys is off" in machines.log(node)
+
+
 @pytest.mark.full
 def test_a_region_that_is_saturated_with_signing_keeps_its_leader_and_serves(region):
     nodes = [clients.node(region, HOME, number) for number in (1, 2, 3)]
@@ -55,4 +124,6 @@ def test_a_region_that_is_saturated_with_signing_keeps_its_leader_and_serves(reg
             rounds += 1
     print(f"{load.calls} signatures beside {rounds} rounds of Encrypt, DisableKey and EnableKey")
     assert not load.failures, load.failures[0]
-    assert load.calls and region.region(HOME)["term"] == term
+    # Far below any working machine: this tells progress from starvation, and measures no speed.
+    assert load.calls > 200 and rounds > 20
+    assert region.region(HOME)["term"] == term

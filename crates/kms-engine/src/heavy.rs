@@ -4,7 +4,7 @@
 use std::{
     io,
     num::NonZero,
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, Once},
     thread,
 };
 use tokio::{
@@ -24,7 +24,10 @@ static LOW_PRIORITY: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
 /// Leaves the thread a third of the usual share, so that a busy node does not starve it.
 fn lower_priority() {
     if let Err(error) = kms_os::platform::lower_thread_priority(5) {
-        tracing::warn!(%error, "RSA operations run at the priority of all others");
+        static WARNED: Once = Once::new();
+        WARNED.call_once(
+            || tracing::warn!(%error, "RSA operations run at the priority of all others"),
+        );
     }
 }
 

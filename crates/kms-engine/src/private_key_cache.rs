@@ -13,15 +13,35 @@ const MAX_KEYS: usize = 256;
 
 /// Keeps nothing until [`Self::run`] has started. An id is a hash of the key's id and its material.
 #[derive(Default)]
-pub(crate) struct PrivateKeyCache(Mutex<Option<BTreeMap<MaterialId, Arc<KeyMaterial>>>>);
+pub(crate) struct PrivateKeyCache(Mutex<Option<Keys>>);
+
+type Keys = BTreeMap<MaterialId, Arc<KeyMaterial>>;
+
+/// Switches the cache off when its task ends, because nothing would expire the keys any more.
+struct Running<'a>(&'a PrivateKeyCache);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.replace(None);
+    }
+}
 
 impl PrivateKeyCache {
     /// Empties the cache at an interval, so that an idle node wipes its keys too.
     pub(crate) async fn run(&self) {
+        let _running = Running(self);
         loop {
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(BTreeMap::new());
+            self.replace(Some(Keys::new()));
             tokio::time::sleep(LIFETIME).await;
         }
+    }
+
+    /// Returns the old keys, so that they are wiped outside the lock.
+    fn replace(&self, keys: Option<Keys>) -> Option<Keys> {
+        std::mem::replace(
+            &mut self.0.lock().unwrap_or_else(PoisonError::into_inner),
+            keys,
+        )
     }
 
     pub(crate) fn share(&self, id: MaterialId, material: KeyMaterial) -> Arc<KeyMaterial> {
@@ -66,7 +86,10 @@ mod tests {
             assert_eq!(alive(), MAX_KEYS);
             sleep(LIFETIME).await;
             assert_eq!(alive(), 0);
+            add()
         };
-        let _ = tokio::join!(timeout(LIFETIME * 2, cache.run()), check);
+        let (_, last) = tokio::join!(timeout(LIFETIME * 7 / 4, cache.run()), check);
+        assert_eq!(last.strong_count(), 0, "its task has ended");
+        assert_eq!(add().strong_count(), 0);
     }
 }

@@ -11,7 +11,7 @@ use meridian_agent::commands as agent;
 use meridian_files::commands;
 use meridian_kubernetes::plugin;
 use std::{
-    io::{self, IsTerminal, Write},
+    io::{self, IsTerminal},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -178,7 +178,7 @@ pub fn main() -> ExitCode {
     // A person must see the target before a confirmation. Programs such as the control API show
     // the standard error of a failed command as its reason, so they get the target after success.
     let mut target = operate::target::Target::to_announce(&matches);
-    let announce = |target: &_| drop(writeln!(io::stderr(), "meridian: target: {target}"));
+    let announce = |target: &_| kms_os::say_err!("meridian: target: {target}");
     target
         .take_if(|_| io::stderr().is_terminal())
         .inspect(announce);
@@ -223,6 +223,14 @@ fn refuse_legacy_data(matches: &ArgMatches) -> Result<(), Failure> {
 }
 
 fn execute(command: Command) -> Result<(), Failure> {
+    // A core file would contain keys, PINs or plaintext (F1). The exceptions start the user's own
+    // programs, which would inherit the limit.
+    if !matches!(
+        command,
+        Command::Local(_) | Command::Drill(_) | Command::Twin(_)
+    ) {
+        kms_os::platform::disable_core_files().map_err(|error| Failure::Server(error.into()))?;
+    }
     match command {
         Command::Server(args) => serve(args),
         Command::Init(args) => init::run(&args),

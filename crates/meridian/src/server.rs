@@ -136,6 +136,9 @@ pub struct ServerArgs {
     /// to `false` on a virtual machine that may be paused, saved or migrated; overrides the file.
     #[arg(long, value_name = "BOOL", env = "MERIDIAN_SERVING_LEASES")]
     pub serving_leases: Option<bool>,
+    /// Keep parsed RSA and ECDSA private keys in memory for up to two seconds; overrides the file.
+    #[arg(long, value_name = "BOOL", env = "MERIDIAN_PRIVATE_KEY_CACHE")]
+    pub private_key_cache: Option<bool>,
     /// Audit log retention by size, in MiB; overrides the file. There is no size limit by default.
     #[arg(long, value_name = "MIB", env = "MERIDIAN_AUDIT_KEEP_MIB")]
     pub audit_keep_mib: Option<u64>,
@@ -223,8 +226,6 @@ pub async fn run(
     }
     // Unauthenticated clients could use up the usual 1,024 before the port reaches its own limit.
     platform::raise_open_file_limit(65_536);
-    // A core file would have domain keys and PINs in it (F1), under a service manager or not.
-    platform::disable_core_files()?;
     // A file that may not grow is an error of the write, as a full disk is, and not the end of the
     // process by SIGXFSZ.
     let _caught = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()))?;
@@ -293,6 +294,7 @@ fn override_settings(
     args: &ServerArgs,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     config.serving_leases = args.serving_leases.unwrap_or(config.serving_leases);
+    config.private_key_cache = args.private_key_cache.unwrap_or(config.private_key_cache);
     // A variable of the environment that is set to nothing arrives as one empty text.
     for quota in args.quota.iter().filter(|text| !text.is_empty()) {
         config.quotas.set(quota)?;
