@@ -3,6 +3,8 @@
 import datetime
 import json
 import pathlib
+import re
+import resource
 import shutil
 import socket
 import ssl
@@ -103,6 +105,35 @@ def test_systemd_accepts_the_unit(binary, tmp_path):
     unit.write_text(UNIT.read_text().replace("/usr/local/bin/meridian", str(binary)))
     result = subprocess.run([debian.program("systemd-analyze", "systemd"), "verify", unit], capture_output=True)
     assert result.returncode == 0 and b"meridian" not in result.stderr, result.stderr
+
+
+@pytest.mark.parametrize("protection", ["nothing", "sealing", "scheduled backups"])
+def test_only_a_backup_recipient_ends_the_alarm_about_disaster_recovery(deploy, tmp_path, monkeypatch, protection):
+    (tmp_path / "backups").mkdir()
+    has_backups = protection == "scheduled backups"
+    machines = deploy("127.0.145.10", *(["--backup-to", tmp_path / "backups"] if has_backups else []))
+    file = machines.configuration(NODE)
+    file.write_text(re.sub(r"(?m)^backup_recipients = .*", "", file.read_text()))
+    file.with_name("kit.pub").unlink()
+    if protection == "sealing":
+        passphrase = tmp_path / "passphrase"
+        passphrase.touch(0o600)
+        passphrase.write_text("correct horse battery staple")
+        meridian("root-key", "seal", "--file", file.with_name("root.key"), "--new-passphrase-file", passphrase)
+        monkeypatch.setenv("MERIDIAN_ROOT_KEY_PASSPHRASE", passphrase.read_text())
+    machines.start(NODE)
+    machines.wait_ready()
+    (view,) = json.loads(machines.operator("region", "status", "--json", check=False).stdout)
+    assert any("NO DISASTER RECOVERY" in alarm for alarm in view["alarms"]) != has_backups
+
+
+def test_the_agent_writes_no_core_file(binary, request):
+    aws = {"AWS_ENDPOINT_URL": "http://127.0.0.1:9", "AWS_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true"}
+    aws |= {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+    agent = subprocess.Popen([binary, "agent", "--region=us-east-1", "--listen=127.0.145.11:0"], env=aws)
+    request.addfinalizer(agent.wait)
+    request.addfinalizer(agent.kill)
+    wait_until(lambda: resource.prlimit(agent.pid, resource.RLIMIT_CORE) == (0, 0), "the limit is set", timeout_s=10)
 
 
 def test_an_existing_node_keeps_its_data_directory(deploy, tmp_path, monkeypatch):

@@ -99,24 +99,17 @@ impl KeyFiles {
         Ok(())
     }
 
-    /// True while nobody but who has the nodes' files could open the Region, as far as is known
-    /// here.
-    fn is_clear(&self) -> bool {
-        self.file()
-            .is_some_and(|file| file.is_sealed().is_ok_and(|is_sealed| !is_sealed))
-    }
-
     /// What an operator has to know of the root key, if anything.
     pub(crate) fn alarm(&self, state: &State, config: &NodeConfig) -> Option<String> {
-        let is_lost_with_the_nodes =
-            || config.local.is_none() && config.backup_recipients.is_empty() && self.is_clear();
+        let has_backup_recipient = !config.backup_recipients.is_empty()
+            || config.backup.is_some()
+            || state.trust_root().is_some();
         let of_file = alarm(state, &self.keyring).or_else(|| lacking_alarm(state, &self.keyring));
         of_file.or_else(|| {
-            (self.root_key.is_some() && is_lost_with_the_nodes()).then(|| {
+            (self.root_key.is_some() && config.local.is_none() && !has_backup_recipient).then(|| {
                 format!(
                     "NO DISASTER RECOVERY FOR `{}`: if its nodes' disks are lost, so are its keys. \
-                     Set `backup_recipients` and take backups, or seal the root key with a \
-                     passphrase or shares (`meridian root-key seal`)",
+                     Configure `[backup]`, or set `backup_recipients` and take backups",
                     config.region
                 )
             })
