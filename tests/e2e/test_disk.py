@@ -11,8 +11,9 @@ import subprocess
 import pytest
 from botocore.exceptions import ClientError
 from harness.clients import NONE, kms
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
+from speed import wrk
 
 REGION = "us-east-1"
 SIZE_MIB = 96
@@ -131,3 +132,16 @@ def test_a_stored_state_that_sled_panics_on_is_rebuilt_by_the_same_start(alone, 
             return
         stop(alone)
     pytest.fail("sled has never panicked")
+
+
+@pytest.mark.full
+def test_a_start_under_a_service_manager_fails_if_the_state_cannot_be_rebuilt(alone, tmp_path):
+    folder = alone.data_dir / REGION / "node-1"
+    # Enough for two snapshots, after which the first files of the log are deleted.
+    wrk.each(node(alone)["api"], [("CreateKey", {"Description": "d" * 3_000})] * 14_000, 32)
+    stop(alone)
+    for name in ("state", "snapshots"):
+        shutil.rmtree(folder / "data" / name)
+    (config,) = folder.glob("*.toml")
+    result = meridian("server", "--config", config, env={"NOTIFY_SOCKET": str(tmp_path / "notify")}, check=False)
+    assert result.returncode == 1 and "cannot rebuild its state" in result.stderr, result.stderr

@@ -4,7 +4,7 @@
 use clap::Args;
 use std::{
     env,
-    io::{self, BufRead, IsTerminal, Write},
+    io::{self, BufRead, IsTerminal},
 };
 
 use crate::{
@@ -126,8 +126,7 @@ fn ask(cost: &Cost) -> String {
     for loss in &cost.losses {
         kms_os::say_err!("{loss}.");
     }
-    eprint!("Type `{}` to confirm: ", cost.name);
-    let _ = io::stderr().flush();
+    kms_os::say::prompt(&format!("Type `{}` to confirm: ", cost.name));
     let mut line = String::new();
     // What cannot be read is no confirmation.
     let _ = io::stdin().lock().read_line(&mut line);

@@ -230,7 +230,7 @@ pub fn run_node(
                  directory, and add it again"
             );
             // A service manager that waits for the start must learn that it has failed.
-            if std::env::var_os("NOTIFY_SOCKET").is_none() {
+            if !kms_os::platform::is_start_awaited() {
                 stop.await;
             }
             return opened.map(drop);
@@ -240,13 +240,17 @@ pub fn run_node(
     })
 }
 
-/// Loading a large state may outlast the service manager's timeout.
+/// Loading a large state may outlast the service manager's timeout. A load that hangs must
+/// still fail the start, so this ends after half an hour.
 async fn extend_start_timeout() {
     const PERIOD: Duration = Duration::from_secs(10);
-    loop {
+    for _ in 0..180 {
         notify_service_manager(ServiceState::Starting(6 * PERIOD));
         tokio::time::sleep(PERIOD).await;
     }
+    tracing::warn!(
+        "still loading the state; under systemd, raise `TimeoutStartSec=` to wait longer"
+    );
 }
 
 /// What is open while a node runs, shared by its tasks.

@@ -32,6 +32,11 @@ pub fn error_line(text: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
+/// Writes a prompt or a progress line to standard error, without a line break.
+pub fn prompt(text: &str) {
+    let _ = io::stderr().write_all(text.as_bytes());
+}
+
 /// The answer of a command: with `--json` one JSON value for programs, or else words for people.
 pub fn answer(as_json: bool, value: &impl Serialize, in_words: impl FnOnce()) {
     match as_json {

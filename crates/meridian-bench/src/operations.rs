@@ -139,13 +139,18 @@ struct Progress {
 impl Progress {
     fn show(&self, at: usize, plan: &Plan) {
         if self.shown {
-            eprint!("\r\x1b[K{} of {}  {}", at + 1, self.of, plan.name());
+            kms_os::say::prompt(&format!(
+                "\r\x1b[K{} of {}  {}",
+                at + 1,
+                self.of,
+                plan.name()
+            ));
         }
     }
 
     fn done(&self) {
         if self.shown {
-            eprint!("\r\x1b[K");
+            kms_os::say::prompt("\r\x1b[K");
         }
     }
 }

@@ -128,7 +128,7 @@ pub fn ask(question: &str) -> Result<Zeroizing<String>, Failure> {
     let mut hidden = shown.clone();
     hidden.local_modes.remove(LocalModes::ECHO);
     tcsetattr(&input, OptionalActions::Flush, &hidden).map_err(failed)?;
-    eprint!("{question}");
+    kms_os::say::prompt(question);
     let mut typed = Zeroizing::new(String::with_capacity(1_024));
     let read = input.lock().read_line(&mut typed);
     let restored = tcsetattr(&input, OptionalActions::Flush, &shown);

@@ -92,7 +92,13 @@ pub fn processes_with_variable(name: &str) -> Vec<(Pid, OsString)> {
                 .to_owned(),
         ))
     };
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let warn =
+        |error: &_| tracing::warn!(%error, "cannot list /proc: some processes may be left running");
+    let entries = fs::read_dir("/proc")
+        .inspect_err(warn)
+        .into_iter()
+        .flatten()
+        .flatten();
     entries.filter_map(read).collect()
 }
 
@@ -117,6 +123,11 @@ pub fn machine_details() -> MachineDetails {
 pub fn load_average() -> Option<f64> {
     let text = fs::read_to_string("/proc/loadavg").ok()?;
     text.split_whitespace().next()?.parse().ok()
+}
+
+/// Returns `true` if a service manager waits for [`ServiceState::Ready`].
+pub fn is_start_awaited() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
 }
 
 /// Informs systemd, if it started this process with `Type=notify`.

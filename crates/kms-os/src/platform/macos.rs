@@ -93,6 +93,10 @@ pub fn load_average() -> Option<f64> {
     Some((System::load_average().one * 100.0).round() / 100.0)
 }
 
+pub fn is_start_awaited() -> bool {
+    false
+}
+
 /// launchd has no such protocol.
 pub fn notify_service_manager(_state: ServiceState) {}
 

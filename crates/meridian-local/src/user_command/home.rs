@@ -9,7 +9,6 @@ use kms_os::{
 use std::{
     collections::BTreeMap,
     env, fs,
-    io::{self, Write},
     os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
@@ -67,7 +66,7 @@ pub fn move_new_entries(home: &Path) -> Result<(), FileError> {
                 to.display(),
                 spare.display()
             );
-            let _ = writeln!(io::stderr(), "{}", escape_text(&line));
+            kms_os::say_err!("{}", escape_text(&line));
             match to.is_dir() {
                 true => to = spare,
                 false => fs::rename(&to, &spare).map_err(io_error("rename", &to))?,
