@@ -81,6 +81,30 @@ def test_placeholders_are_an_administrator_of_the_emulators_account(cloud):
         assert "assumed-role" in assume(caller, role)("sts").get_caller_identity()["Arn"]
 
 
+def test_a_denial_of_a_services_call_is_explained(cloud):
+    through = {"StringEquals": {"kms:ViaService": f"secretsmanager.{HOME}.amazonaws.com"}}
+    key = cloud.key(allow("*", "GenerateDataKey") | {"Effect": "Deny", "Condition": through})
+    with pytest.raises(ClientError):
+        cloud.caller("secretsmanager").create_secret(Name=unique(), SecretString="x", KmsKeyId=key)
+    target = ("--data-dir", cloud.cluster.data_dir)
+    newest = json.loads(meridian("audit", "denied", "--json", *target).stdout)["events"][0]
+    assert meridian("authz", "explain", newest["eventID"], *target, check=False).stdout.startswith("denied")
+
+
+@pytest.mark.slow
+def test_a_secret_that_is_read_as_a_parameter_obeys_its_key_and_a_wipe_leaves_nothing(binary, tmp_path):
+    with started("moto", tmp_path, "--strict") as cloud:
+        key, ssm = cloud.key(), cloud.caller("ssm")
+        cloud.caller("secretsmanager").create_secret(Name="db", SecretString="x", KmsKeyId=key)
+        request = {"Name": "/aws/reference/secretsmanager/db", "WithDecryption": True}
+        assert ssm.get_parameter(**request)["Parameter"]["Value"] == "x"
+        cloud.kms.disable_key(KeyId=key)
+        with pytest.raises(ClientError, match="DecryptionFailure"):
+            ssm.get_parameter(**request)
+        cloud.cluster.local("down", "--wipe", "--confirm", "data")
+        assert not cloud.cluster.data_dir.exists()
+
+
 def test_an_issued_key_is_never_a_placeholder(cloud):
     user = cloud.iam.create_user(UserName=unique())["User"]["UserName"]
     key = cloud.iam.create_access_key(UserName=user)["AccessKey"]

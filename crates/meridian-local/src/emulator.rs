@@ -106,7 +106,7 @@ pub(crate) async fn keep_through_resets(
     seed: Option<&Path>,
     is_new: bool,
 ) -> Result<(), Error> {
-    let marker = dir.root().join("drop-in-seed.hash");
+    let marker = dir.drop_in_seed_hash();
     let before = file::read(&marker).ok().map(|it| it.to_vec());
     if !cluster.serving.emulator.drop_in {
         return before.map_or(Ok(()), |_| {

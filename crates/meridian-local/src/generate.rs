@@ -264,6 +264,7 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         dir.lock_file(),
         dir.supervisor_log(),
         dir.emulator_log(),
+        dir.drop_in_seed_hash(),
         dir.console_file(),
         dir.control_file(),
         socket,

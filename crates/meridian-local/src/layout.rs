@@ -426,6 +426,11 @@ impl DataDir {
         }
     }
 
+    /// Identifies the seed that the snapshot of a drop-in was taken with.
+    pub fn drop_in_seed_hash(&self) -> PathBuf {
+        self.0.join("drop-in-seed.hash")
+    }
+
     /// The output of the command of `--emulator`.
     pub fn emulator_log(&self) -> PathBuf {
         self.0.join("emulator.log")

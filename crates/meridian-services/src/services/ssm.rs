@@ -153,6 +153,7 @@ async fn decrypt(call: &Call, parameter: &mut Value) -> Result<()> {
     let context = &call.context;
     // A name under /aws/reference/secretsmanager/ returns a secret.
     if let Ok(secret) = serde_json::from_str(parameter.text("SourceResult")) {
+        let secret = with_current_version(secret);
         return secrets_manager::check_read(&context.for_service("secretsmanager"), &secret).await;
     }
     let stored = stored_bytes(parameter);
@@ -184,6 +185,17 @@ async fn decrypt(call: &Call, parameter: &mut Value) -> Result<()> {
         String::from_utf8(plaintext).map_err(Error::internal)?,
     );
     Ok(())
+}
+
+/// moto describes the whole secret, and not the version that it has returned.
+fn with_current_version(mut secret: Value) -> Value {
+    let stages = secret.member("VersionIdsToStages");
+    let mut versions = stages.as_object().into_iter().flat_map(|it| it.keys());
+    let found = versions.find(|id| stages.items(id).iter().any(|it| it == "AWSCURRENT"));
+    if let Some(version) = found.cloned() {
+        secret.set("VersionId", version);
+    }
+    secret
 }
 
 /// Names the record that holds a key's ARN. A ciphertext has only the id, and not the account.

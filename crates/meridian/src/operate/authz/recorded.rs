@@ -117,9 +117,19 @@ impl RecordedRequest {
         .map(|name| format!("/requestParameters/{name}"));
         let alias = text(&key_id).and_then(|id| id.get(id.find("alias/")?..));
         let is_tls = record.get("tlsDetails").is_some().to_string();
+        // A service that calls as itself has no ARN, and needs none of these.
+        let service = text("/userIdentity/arn").and(text("/userIdentity/invokedBy"));
+        let region = text("/awsRegion")?;
+        let host =
+            service.map(|name| name.replace(".amazonaws.", &format!(".{region}.amazonaws.")));
         let conditions = CONDITIONS.map(|(field, name)| (name, text(field)));
         let conditions = conditions.into_iter().chain([
             ("kms:EncryptionAlgorithm", text(&algorithm)),
+            ("kms:ViaService", host.as_deref()),
+            ("aws:ViaAWSService", service.and(Some("true"))),
+            ("aws:CalledVia", service),
+            ("aws:CalledViaFirst", service),
+            ("aws:CalledViaLast", service),
             ("kms:RequestAlias", alias),
             ("aws:SecureTransport", Some(is_tls.as_str())),
         ]);
@@ -137,7 +147,7 @@ impl RecordedRequest {
                 .to_owned(),
             action: action.to_owned(),
             key: key.map(str::to_owned),
-            region: text("/awsRegion")?.parse().ok(),
+            region: region.parse().ok(),
             context: context.collect(),
         })
     }
