@@ -76,13 +76,10 @@ pub(crate) async fn denied(caller: &Caller, region: &Region) -> Result<Search, R
         find(caller, region, &attribute, Event::is_denied).await
     });
     let events = &mut found.events;
-    events.extend(
-        join_all(asked)
-            .await
-            .into_iter()
-            .flatten()
-            .flat_map(|search| search.events),
-    );
+    for search in join_all(asked).await.into_iter().flatten() {
+        events.extend(search.events);
+        found.warnings.extend(search.warnings);
+    }
     events.sort_by(|a, b| b.at_ms.cmp(&a.at_ms).then_with(|| a.who.cmp(&b.who)));
     events.dedup();
     events.truncate(ENOUGH);
