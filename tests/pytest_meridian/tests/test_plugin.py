@@ -123,7 +123,7 @@ def test_a_cluster_of_its_own_may_lose_its_primary_and_grow_old(pytester, nothin
             chaos.undo()
             scheduled = europe.create_key()["KeyMetadata"]["KeyId"]
             europe.schedule_key_deletion(KeyId=scheduled, PendingWindowInDays=7)
-            chaos.advance_clock(8)
+            chaos.advance_clock(7.5)
             with pytest.raises(europe.exceptions.NotFoundException):
                 europe.describe_key(KeyId=scheduled)
         """
@@ -192,3 +192,10 @@ def test_a_killed_test_run_takes_its_cluster_along(pytester, nothing_left):
         os.kill(run.pid, signal.SIGKILL)
         run.wait()
     wait_until(lambda: not nothing_left() and not directories(), "nothing is left", timeout_s=30)
+
+
+def test_an_emulator_that_no_test_uses_is_pointed_out(pytester):
+    pytester.makepyfile("def test_nothing(): pass")
+    flags = ["--collect-only", "--meridian-emulator=moto_server"]
+    assert "no test uses Meridian" in pytester.runpytest_subprocess(*flags).stdout.str()
+    assert "no test uses Meridian" not in pytester.runpytest_subprocess(*flags, "-o", "usefixtures=kms_env").stdout.str()

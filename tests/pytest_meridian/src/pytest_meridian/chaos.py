@@ -156,11 +156,11 @@ class Chaos:
         """Ends every fault of the network between two targets; without targets, everything but kills and pauses."""
         self.cluster.command("local", "heal", *(target for target in (one, other) if target))
 
-    def advance_clock(self, days: int):
+    def advance_clock(self, days: float):
         """Moves the time of every Region forward; returns when what fell due has happened. It does not go back."""
         # The clock of a test is moved to have keys deleted, too.
         name = pathlib.Path(self.cluster.data_dir).name
-        self.cluster.command("local", "clock", "advance", f"{days}d", "--confirm", name)
+        self.cluster.command("local", "clock", "advance", f"{round(float(days) * 86_400)}s", "--confirm", name)
 
     def promote(self, lost: str, region: str):
         """Makes `region` primary of every multi-Region key whose primary was in the Region `lost`."""

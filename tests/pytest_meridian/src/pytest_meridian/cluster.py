@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 import subprocess
+import sysconfig
 import tempfile
 import threading
 from collections.abc import Sequence
@@ -73,8 +74,10 @@ class Cluster:
         command += ["--strict"] if strict else []
         command += [] if keep else ["--wipe"]
         pipe = subprocess.PIPE
+        # The emulator may be in a virtual environment that is not activated.
+        path = os.pathsep.join([*os.get_exec_path(), sysconfig.get_path("scripts")])
         self._up = subprocess.Popen(
-            command, stdin=pipe, stdout=pipe, stderr=pipe, text=True, env={**os.environ, **(env or {})}
+            command, stdin=pipe, stdout=pipe, stderr=pipe, text=True, env={**os.environ, "PATH": path, **(env or {})}
         )
         self._errors = collections.deque(maxlen=KEPT_LINES)
         self._reader = threading.Thread(target=self._errors.extend, args=(self._up.stderr,), daemon=True)

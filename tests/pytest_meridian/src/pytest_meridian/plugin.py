@@ -55,6 +55,16 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(FaultRunner(config, asked["meridian"], flags))
 
 
+def pytest_report_collectionfinish(config: pytest.Config, items: list[pytest.Item]) -> list[str]:
+    """Without a fixture no cluster starts, and a suite would pass against whatever its environment names."""
+    used = {name for item in items for name in getattr(item, "fixturenames", ())}
+    is_wrapped = config.getoption("--meridian-faults") or config.getoption(SELECTION)
+    if is_wrapped or used & {"kms_cluster", "kms_fresh", "kms_new_cluster"}:
+        return []
+    given = [flag for flag in ("--meridian-emulator", "--meridian-services") if config.getoption(flag)]
+    return [f"WARNING: no test uses Meridian, so {flag} has no effect. Add `-o usefixtures=kms_env`." for flag in given]
+
+
 def _asked_for(config) -> dict:
     def wanted(name):
         return config.getoption(f"--meridian-{name}") or config.getini(f"meridian_{name.replace('-', '_')}") or None
