@@ -72,6 +72,21 @@ def test_invalid_options_are_refused_before_anything_runs(binary, tmp_path, word
     assert not (tmp_path / "ran").exists()
 
 
+def test_a_key_of_another_account_gets_advice(binary, tmp_path):
+    program = ENCRYPT.replace("alias/a", "arn:aws:kms:us-east-1:111122223333:alias/a")
+    assert "pass --account 111122223333" in run(tmp_path, "--", "sh", "-c", program, expect=3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_careful", [False, True])
+def test_a_pass_warns_of_an_emptied_backup_and_of_an_untested_alias_move(binary, tmp_path, is_careful):
+    write = f"echo text | {SEAL} -o - >"
+    careful = f"{settings.BINARY} decrypt -o - <backup >/dev/null && {write}new && mv new backup"
+    flags = [*SEED, *DENIED, "--only", "alias-moved", "--setup", f"sh -c '{write}backup'"]
+    output = run(tmp_path, *flags, "--", "sh", "-c", careful if is_careful else f"{write}backup", expect=0)
+    assert [text in output for text in ("none during an outage", "from before the move")] == [not is_careful] * 2
+
+
 def test_the_users_credentials_are_replaced(binary, tmp_path):
     real = {
         name: "real-credential"

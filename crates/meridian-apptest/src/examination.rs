@@ -8,7 +8,7 @@ use crate::{
     error::Error,
     files::{Isolation, sandbox::Checkpoint},
     job::{Job, require_correct, stopped},
-    judge::{Judgement, Reference, disclosure::SecretFinder, judge},
+    judge::{Judgement, Reference, caveats, disclosure::SecretFinder, judge},
     progress, replicas,
     report::RunEntry,
     run::Run,
@@ -200,7 +200,13 @@ impl<'j, 'a> Examination<'j, 'a> {
                     .found
                     .retain(|it| !it.weakness.depends_on_timing() || earlier.has(it.weakness)),
             }
-            return Ok(Ok(self.entry(scenario.to_string(), judgement, Some(&run))));
+            let has_lost_data =
+                judgement.has(Weakness::DataLoss) || judgement.has(Weakness::BreaksOnAliasMove);
+            let mut entry = self.entry(scenario.to_string(), judgement, Some(&run));
+            if !has_lost_data {
+                entry.warnings.extend(caveats::find(scenario, &run));
+            }
+            return Ok(Ok(entry));
         }
     }
 

@@ -24,6 +24,7 @@ use crate::{
     record::TestRecord,
     run::{Ending, Run},
     scenario::Scenario,
+    trace::Outcome,
 };
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
@@ -274,8 +275,24 @@ pub(crate) fn stopped(subject: &str, run: &Run) -> Error {
         true => "; if it needs a profile that you do not have, pass --profile NAME",
         false => "",
     };
+    let calls = run.with_followers().flat_map(|it| &it.calls);
+    let mut denied =
+        calls.filter(|it| it.outcome == Outcome::Error("AccessDeniedException".into()));
+    let account = denied.find_map(|it| {
+        it.key_name
+            .as_ref()?
+            .split(':')
+            .nth(4)?
+            .parse::<AccountId>()
+            .ok()
+    });
+    let account = account
+        .filter(|it| *it != AccountId::LOCAL)
+        .map_or_else(String::new, |it| {
+            format!("; if its keys belong in account {it}, pass --account {it}")
+        });
     Error::Stopped(
-        format!("{subject} {run}{advice}\n{output}")
+        format!("{subject} {run}{advice}{account}\n{output}")
             .trim_end()
             .to_owned(),
     )

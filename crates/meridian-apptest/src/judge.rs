@@ -3,6 +3,7 @@
 //! [`judge_ending`] is the table of fault and ending. The submodules look for what any run can
 //! show. Nothing here reads a clock or a file.
 
+pub(crate) mod caveats;
 pub(crate) mod disclosure;
 mod effects;
 mod recovery;
@@ -135,8 +136,12 @@ fn judge_ending(
     blamed: Option<&Call>,
 ) -> Judgement {
     use Expectation::{FailsOver, IsUnaffected, MayFail, Retries};
-    let shows = |weakness: Weakness, call| {
-        Judgement::found([weakness.at(call, format!("the program {run}"))])
+    let shows = |weakness: Weakness, call: Option<&Call>| {
+        let happened = match call.filter(|it| !it.is_faulted).map(|it| &it.outcome) {
+            Some(Outcome::Error(code)) => format!("the program {run}; KMS had returned {code}"),
+            _ => format!("the program {run}"),
+        };
+        Judgement::found([weakness.at(call, happened)])
     };
     match (outcome(run), expectation(scenario)) {
         (RunOutcome::Correct, FailsOver(_) | Retries(_) | IsUnaffected(_) | MayFail) => {

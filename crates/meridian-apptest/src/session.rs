@@ -192,7 +192,9 @@ async fn test_in<'a>(
         .map(|(number, job)| Examination::begin(job, number == 0));
     let begun = try_join_all(begun).await;
     if matches!(begun, Err(Error::Stopped(_))) && test.isolation == Isolation::Overlay {
-        report.warn("if the command works outside the test, try --copy or --in-place".into());
+        report.warn(
+            "if the command failed on a file that it can use outside the test, try --copy".into(),
+        );
     }
     let is_suite = options.command.iter().any(|it| it.ends_with("pytest"))
         && !options

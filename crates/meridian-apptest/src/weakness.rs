@@ -116,7 +116,7 @@ impl Weakness {
         match self {
             Self::NoFailover => {
                 "Send the request to a replica's Region when the first Region fails, or \
-                 run the program behind `meridian agent`."
+                 run the program behind `meridian agent`, with --alias for each alias that it uses."
             }
             Self::SingleRegionKey => {
                 "Use a multi-Region key with a replica, or encrypt each data key under \
@@ -137,7 +137,7 @@ impl Weakness {
             }
             Self::Hang => {
                 "Set connect and read timeouts of a few seconds on the KMS client, and \
-                 limit its attempts."
+                 limit its attempts. If you cannot change it, run it behind `meridian agent`."
             }
             Self::FailsWhenSlow => "Raise the client's timeout, or retry after a timeout.",
             Self::NoRetry => {
@@ -165,11 +165,11 @@ impl Weakness {
             }
             Self::BreaksOnAliasMove => {
                 "Decrypt with the key ARN that encryption returned, or without a KeyId. \
-                 An alias names only the current key."
+                 An alias names only the current key, so configure such a program with a key ARN."
             }
             Self::DataLoss => {
                 "Remove or replace the input only after the result is stored: write to a new \
-                 file and rename it, or use a transaction."
+                 file and rename it if every step has succeeded, or use a transaction."
             }
             Self::PlaintextLeak => {
                 "Never fall back to plaintext, and keep requests, responses and data keys out \

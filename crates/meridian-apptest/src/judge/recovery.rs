@@ -102,7 +102,7 @@ pub(super) fn lost_file<'a>(run: &'a Run, rerun: &Run, baseline: &Run) -> Option
 }
 
 /// Returns `true` for the kinds of files that a program starts afresh in every run.
-fn is_disposable(file: &FileChange) -> bool {
+pub(super) fn is_disposable(file: &FileChange) -> bool {
     let kind = file
         .path
         .extension()
@@ -111,6 +111,6 @@ fn is_disposable(file: &FileChange) -> bool {
     ["pid", "lock"].iter().any(|it| kind == *it) || kind == "log" && file.after.is_some()
 }
 
-fn length(content: &Option<FileContent>) -> u64 {
+pub(super) fn length(content: &Option<FileContent>) -> u64 {
     content.as_ref().map_or(0, |it| it.length)
 }
