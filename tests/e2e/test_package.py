@@ -7,6 +7,7 @@ import pathlib
 import subprocess
 import sys
 import time
+import zipfile
 
 import pytest
 from harness import debian, settings
@@ -64,6 +65,7 @@ def test_the_debian_package_is_one(made, tmp_path):
     run("dpkg-deb", "--extract", package, tmp_path)
     assert run(tmp_path / "usr/bin/meridian", "version").startswith("meridian ")
     assert ".TH " in run("zcat", tmp_path / "usr/share/man/man1/meridian-local-up.1.gz")
+    assert (tmp_path / "usr/share/doc/meridian/THIRD-PARTY-LICENSES").is_file()
     unit = (tmp_path / "usr/lib/systemd/system/meridian.service").read_text()
     assert "ExecStart=/usr/bin/meridian server" in unit
     service = Service(tmp_path, "127.0.144.1")
@@ -73,6 +75,16 @@ def test_the_debian_package_is_one(made, tmp_path):
 
 def test_the_tarball_has_man_pages(made):
     assert "/man/man1/meridian.1\n" in run("tar", "tf", one(made, "*-linux.tar.gz"))
+
+
+def test_the_licenses_of_all_dependencies_are_shipped(made):
+    text = run("tar", "xOf", one(made, "*-linux.tar.gz"), "--wildcards", "*/THIRD-PARTY-LICENSES")
+    own = {path.name for path in (settings.ROOT / "crates").iterdir()}
+    for crate in json.loads(one(made, "*.cdx.json").read_text())["components"]:
+        assert crate["name"] in own or f"\n{crate['name']} {crate['version']}: " in text
+    assert ": aws-lc/LICENSE" in text and "Permission is hereby granted" in text
+    with zipfile.ZipFile(one(made, "*.whl")) as wheel:
+        assert [wheel.read(name).decode() for name in wheel.namelist() if "THIRD-PARTY" in name] == [text]
 
 
 def test_the_image_has_all_that_the_program_needs(made, tmp_path):
@@ -86,6 +98,7 @@ def test_the_image_has_all_that_the_program_needs(made, tmp_path):
     load = lambda entry: image / "blobs" / entry["digest"].replace(":", "/")  # noqa: E731
     manifest = json.loads(load(index["manifests"][0]).read_text())
     run("tar", "xf", load(manifest["layers"][0]), "--no-same-owner", "-C", root)
+    assert (root / "usr/share/doc/meridian/THIRD-PARTY-LICENSES").is_file()
     # With its own loader and libraries, as in a container.
     loader = next(path for path in root.rglob("ld-linux*") if path.is_file())
     libraries = os.pathsep.join({str(path.parent) for path in root.rglob("lib*.so*")})
