@@ -5,10 +5,13 @@ import concurrent.futures
 import configparser
 import contextlib
 import functools
+import json
+import os
 import pathlib
 import statistics
 import subprocess
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -52,6 +55,7 @@ def operations(kms: Any, peer: vault.VaultNode) -> dict[str, tuple[tuple[str, di
 
 def spread(nodes: list[NodeLoad], connections: int, seconds: int) -> float:
     """Returns the rate of all nodes together. A single connection visits them in turn."""
+    wait_for_idle_cpu()
     if connections == 1:
         return statistics.harmonic_mean([load(1, seconds) for load in nodes])
     shares = [len(range(first, connections, len(nodes))) for first in range(len(nodes))]
@@ -59,18 +63,33 @@ def spread(nodes: list[NodeLoad], connections: int, seconds: int) -> float:
         return sum(pool.map(lambda load, share: load(share, seconds), nodes, shares))
 
 
+def wait_for_idle_cpu() -> None:
+    """Lets snapshots and indexing of the previous turn end. Gives up after three seconds on a busy machine."""
+
+    def idle_s() -> float:
+        return float(pathlib.Path("/proc/uptime").read_text().split()[1])
+
+    for _ in range(15):
+        before = idle_s()
+        time.sleep(0.2)
+        if idle_s() - before > 0.2 * ((os.cpu_count() or 1) - 0.4):
+            return
+
+
 def measure(
     kms: Any, addresses: list[str], credentials: dict, seconds: int, turns: int
 ) -> Iterator[tuple[str, list[list[float]]]]:
     """Yields each row's name, and Vault's and Meridian's rate in each turn."""
 
-    def our_rate(address: str, call: tuple, connections: int, seconds: int) -> float:
-        return wrk.run(address, [(*call, credentials)], connections, seconds).rate
+    def our_rate(address: str, call: tuple[str, dict], connections: int, seconds: int) -> float:
+        # With the callback that Vault's load needs, because it costs the load generator time.
+        script = wrk.ROUND_ROBIN % json.dumps(wrk.signed(address, *call, credentials)) + wrk.COUNT_REDIRECTS
+        return wrk.run_script(address, script, connections, seconds).rate
 
-    with vault.running(as_deployed=len(addresses) > 1) as peers:
-        print(f"Vault {peers[0].call('sys/health')['version']}")
-        for name, ((path, members), call) in operations(kms, peers[0]).items():
-            theirs: list[NodeLoad] = [functools.partial(it.rate, f"transit/{path}", members) for it in peers]
+    with vault.running(as_deployed=len(addresses) > 1) as peer:
+        print(f"Vault {peer.call('sys/health')['version']}")
+        for name, ((path, members), call) in operations(kms, peer).items():
+            theirs: list[NodeLoad] = [functools.partial(peer.rate, f"transit/{path}", members)]
             ours: list[NodeLoad] = [functools.partial(our_rate, it, call) for it in addresses]
             for connections in (1, 64):
                 rates = [[spread(side, connections, seconds) for side in (theirs, ours)] for _ in range(turns)]

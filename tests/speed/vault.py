@@ -94,8 +94,11 @@ def self_signed(path: pathlib.Path) -> pathlib.Path:
 
 
 @contextlib.contextmanager
-def running(as_deployed: bool) -> Iterator[list[VaultNode]]:
-    """Yields the leader with the root token, or all nodes with TLS and a token that has a policy."""
+def running(as_deployed: bool) -> Iterator[VaultNode]:
+    """Yields the leader with the root token, or with TLS and a token that has a policy.
+
+    Standby nodes only forward requests, so sending any to them would slow Vault down.
+    """
     program = conda.program("vault", PACKAGE)
     urls = free_urls(6)
     with tempfile.TemporaryDirectory() as root, contextlib.ExitStack() as processes:
@@ -118,7 +121,5 @@ def running(as_deployed: bool) -> Iterator[list[VaultNode]]:
         leader.call("sys/mounts/transit", {"type": "transit"})
         if as_deployed:
             leader.call("sys/policy/app", {"policy": 'path "transit/*" { capabilities = ["create", "update"] }'})
-            token = leader.call("auth/token/create", {"policies": ["app"]})["auth"]["client_token"]
-            for node in nodes:
-                node.token = token
-        yield nodes if as_deployed else [leader]
+            leader.token = leader.call("auth/token/create", {"policies": ["app"]})["auth"]["client_token"]
+        yield leader
