@@ -9,6 +9,7 @@ from harness import settings
 from harness.clients import gateway, key_state, refused
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
+from harness.production import Production
 from harness.restored import Restored
 from harness.s3 import S3
 
@@ -135,6 +136,24 @@ def test_backups_are_kept_in_s3_and_read_from_there(cluster, restored, key, monk
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
         wrong = meridian("backup", "show", place, check=False)
         assert wrong.returncode == 1 and "SignatureDoesNotMatch" in wrong.stderr
+
+
+@pytest.mark.full
+def test_the_leader_reports_and_replaces_a_damaged_full_backup(tmp_path):
+    with Production(tmp_path, {REGION: 1}) as site:
+        site.create_key(REGION)
+        site.wait_for_backups()
+        [damaged] = site.backups.glob("*.backup")
+        with damaged.open("r+b") as file:
+            file.seek(-40, os.SEEK_END)
+            file.write(bytes(8))
+        verify = ["backup", "verify", site.backups, "--key", site.authority / "backup.key"]
+        site.fails(*verify)
+        wait_until(lambda: set(site.backups.glob("*.backup")) - {damaged}, "a new full backup", timeout_s=90)
+        site.wait_for_backups()
+        assert site.json(*verify)["about"]["keys"] == 1
+        [log] = tmp_path.glob("*.log")
+        assert f"`{damaged.name}` failed verification" in log.read_text()
 
 
 @pytest.mark.full

@@ -77,3 +77,8 @@ def test_what_an_operator_must_keep_is_on_no_node(binary, tmp_path):
         assert all(path.stat().st_mode & 0o077 == 0 for path in folder.iterdir())
     again = meridian("init", "--output", machines.output, "--region", f"{HOME}=127.0.77.1", check=False)
     assert again.returncode != 0, "nothing is written over"
+
+
+def test_init_says_that_the_backup_directory_must_exist(binary, tmp_path):
+    done = meridian("init", "--output", tmp_path / "deployment", *SITES, "--backup-to", tmp_path / "backups")
+    assert f"`{tmp_path / 'backups'}` must exist" in done.stdout

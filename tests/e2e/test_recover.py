@@ -135,6 +135,60 @@ def test_a_rehearsal_touches_nothing_and_two_histories_need_a_choice(tmp_path):
 
 
 @pytest.mark.slow
+def test_a_rehearsal_proves_only_the_named_locations(tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        empty, stale = tmp_path / "empty", tmp_path / "stale"
+        empty.mkdir()
+        stale.mkdir()
+        site.run("backup", "create", "--output", stale)
+        site.create_key(EAST)
+        site.wait_for_backups()
+        site.kill(EAST)
+        rehearse = ["recover", "--kit", site.kit, "--rehearse"]
+        for named in ([empty], [empty, site.backups]):
+            assert f"`{empty}` has no readable backups" in site.fails(*rehearse, *named)
+        done = site.run(*rehearse, stale)
+        assert f"Read from `{stale}`" in done.stdout and done.stdout.endswith("passed.\n")
+        assert "has no keys" in done.stderr and "Waiting for" not in done.stderr
+        result = site.json(*rehearse)
+        assert (result["plan"]["lost"][0]["locations"], result["warnings"]) == ([str(site.backups)], [])
+        plan = site.fails("recover", empty, "--kit", site.kit, "--lost", EAST)
+        assert f"`{empty}` has no readable backups" in plan and f"Read from `{site.backups}`" in plan
+
+
+@pytest.mark.slow
+def test_the_plan_names_a_later_incarnation_whose_backups_are_missing(tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
+        for region in (EAST, WEST):
+            back_up(site, region)
+        site.kill(EAST, WEST)
+        site.recover(EAST, WEST)
+        back_up(site, WEST)
+        site.kill(EAST, WEST)
+        assert f"{WEST} knows a later incarnation of {EAST}" in site.fails(*site.recover_command(), "--rehearse")
+        missing = {it for it in findings(site.recover(EAST, WEST)) if it[1] == "missing"}
+        assert missing == {(EAST, "missing", "backups")}
+        warnings = site.json(*site.recover_command(), "--output", site.operator.parent)["warnings"]
+        assert ["makes no backups" in it for it in warnings] == [True, True]
+
+
+@pytest.mark.slow
+def test_a_recovery_warns_until_the_region_can_back_up(tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        site.wait_for_backups()
+        site.kill(EAST)
+        configured, site.backups = site.backups, site.backups.rename(tmp_path / "offsite")
+        site.recover(EAST)
+        check = [*site.recover_command(), "--output", site.operator.parent]
+        done = site.run(*check)
+        assert f"WARNING: {EAST} cannot back up" in done.stderr and str(configured) in done.stderr
+        assert "unsealed keys. Keep any that a node runs from" in done.stdout
+        configured.mkdir()
+        site.wait_for_backups()
+        assert site.json(*check)["warnings"] == []
+
+
+@pytest.mark.slow
 def test_restore_uses_a_sealed_root_key_and_looks_at_other_backups(tmp_path):
     with Production(tmp_path, {EAST: 1, WEST: 1}) as site:
         key, [node] = site.create_key(EAST, WEST), site.of(EAST)
@@ -169,6 +223,8 @@ def test_only_the_registered_kit_rescues_a_key_and_replaces_a_lost_operator(tmp_
         assert (site.operator / "credentials").read_text() == credentials
         site.wait_for_backups()
         site.run("kit", "check")
+        assert "kit unpack" in site.fails("backup", "verify", site.backups, "--key", site.kit)
+        assert site.json("backup", "verify", site.backups, "--kit", site.kit)["about"]["keys"] == 1
 
         foreign, second = tmp_path / "foreign.kit", tmp_path / "second.kit"
         site.run("kit", "create", "--backup-key", site.authority / "backup.key", "--output", foreign)

@@ -22,7 +22,7 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use crate::{aws, failure::Failure};
+use crate::{aws, failure::Failure, kit::file::KitOpenerArgs};
 
 pub use create::CreateArgs;
 pub(crate) use describe::{describe, left_out, text};
@@ -54,7 +54,7 @@ Any one recipient can decrypt it. For scheduled backups, add [backup] to the nod
     #[command(after_help = "Examples:
   meridian backup verify us-east-1.backup --key backup.key
   meridian backup verify /backups --in us-east-1 --key backup.key      the newest one there
-  meridian backup verify s3://backups/kms --key backup.key
+  meridian backup verify s3://backups/kms --kit recovery.kit
 It chooses the state that `meridian restore` would choose.")]
     Verify(VerifyArgs),
 }
@@ -94,8 +94,13 @@ pub struct VerifyArgs {
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     /// The private key of one of the backup's recipients.
-    #[arg(long, value_name = "FILE")]
-    key: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "kit")]
+    key: Option<PathBuf>,
+    /// The recovery kit, instead of --key.
+    #[arg(long, value_name = "FILE", conflicts_with = "key")]
+    kit: Option<PathBuf>,
+    #[command(flatten)]
+    kit_opener: KitOpenerArgs,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -197,8 +202,14 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         (None, Some(place)) => Some(only_region(&place.archive).await?),
         (region, _) => region.clone(),
     };
-    let key = read_key(&args.key)?;
-    let backup = select::newest(sources, region, args.history.clone(), key).await?;
+    let mut keys = Vec::new();
+    if let Some(path) = &args.kit {
+        keys = args.kit_opener.open(path)?.backup_keys()?;
+    }
+    if let Some(path) = &args.key {
+        keys.push(read_key(path)?.into());
+    }
+    let backup = select::newest_with_keys(sources, region, args.history.clone(), &keys).await?;
     let materials = backup.open_materials()?;
     match args.json {
         true => say!(

@@ -206,8 +206,9 @@ pub enum Failure {
     /// Neither a lost Region nor a key was named.
     #[error("pass --lost REGION or --key KEY_ID")]
     NothingToPromote,
-    /// A file that `region recovery-key` has not written.
-    #[error("`{}` is not a recovery key; use the file that `meridian region recovery-key` wrote", .0.display())]
+    /// A file that holds no private backup or recovery key.
+    #[error("`{}` is not a backup or recovery key. If it is a recovery kit, pass it with --kit where \
+         the command has that, or get its backup.key with `meridian kit unpack`", .0.display())]
     NoRecoveryKey(std::path::PathBuf),
     /// A deployment that cannot be as it was described.
     #[error("{0}")]

@@ -442,6 +442,9 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
     if args.seal.seals() {
         say!("The other files in `authority` are not sealed: delete them.");
     }
+    if let Some(dir) = args.backup.directory() {
+        say!("`{dir}` must exist on each data node before it starts, and be writable by the node.");
+    }
     if args.backup.table().is_none() {
         say!("No backups are configured (--backup-to). Without one, lost disks mean lost keys.");
     }

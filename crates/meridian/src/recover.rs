@@ -19,7 +19,7 @@ mod write;
 pub(crate) use args::{EXAMPLES, RecoverArgs};
 
 use kms_admin::confirm::{ConfirmArgs, Cost};
-use kms_os::say;
+use kms_os::{say, table::escape_text};
 use serde_json::{Value, json};
 use std::{path::Path, time::Duration};
 
@@ -56,8 +56,8 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<(), Failure> {
     if !args.json {
         plan.print();
     }
-    let dir =
-        confirm(&args, &plan).inspect_err(|_| answer(&args, &plan.as_json(), "planned", None))?;
+    let dir = confirm(&args, &plan)
+        .inspect_err(|_| answer(&args, &plan.as_json(), "planned", None, &[]))?;
     let journal = write::run(
         &OutputDir::lock(dir)?,
         &kit,
@@ -109,7 +109,7 @@ async fn finish(
         kms_os::say_err!("  {}  to {address}", dir.join(name).display());
     }
     if args.no_wait {
-        answer(args, &journal.plan, "written", None);
+        answer(args, &journal.plan, "written", None, &[]);
         kms_os::say_err!(
             "Nothing is verified yet. When the nodes run, repeat the command without --no-wait."
         );
@@ -126,17 +126,19 @@ async fn check(
     limit: Duration,
 ) -> Result<(), Failure> {
     let limit = limit.min(Duration::from_millis(args.timeout.as_ms()));
-    let problems = verify::run(kit, journal, limit).await?;
+    let problems = verify::run(kit, journal, limit, verify::PROGRESS_EVERY).await?;
     if !problems.is_empty() {
-        answer(args, &journal.plan, "not verified", None);
+        answer(args, &journal.plan, "not verified", None, &[]);
         return Err(RecoveryError::NotVerified(problems).into());
     }
     kms_os::file::replace_private(&dir.join(VERIFIED), &[])?;
+    let warnings = verify::backup_warnings(kit, journal).await?;
     answer(
         args,
         &journal.plan,
         "verified",
         Some(journal.ciphertext_count()),
+        &warnings,
     );
     if !args.json {
         say!("Recovered. {}", verify::summary(journal));
@@ -144,13 +146,35 @@ async fn check(
             "Use `{}` as your operator directory.",
             dir.join("operator").display()
         );
-        say!("Delete your copies of the nodes' `data` directories. Never start the old nodes.");
+        say!(
+            "The node directories in `{}` hold unsealed keys. Keep any that a node runs from, and \
+             delete those that you have copied to their hosts.",
+            dir.display()
+        );
+        say!("Never start the old nodes.");
+    }
+    for warning in &warnings {
+        kms_os::say_err!("\nWARNING: {}", escape_text(warning));
+    }
+    if !warnings.is_empty() {
+        kms_os::say_err!("New keys and changes are at risk until `meridian kit check` passes.");
     }
     Ok(())
 }
 
-fn answer(args: &RecoverArgs, plan: &Value, status: &str, decrypted: Option<usize>) {
-    let answer =
-        json!({ "status": status, "plan": plan, "output": args.output, "decrypted": decrypted });
+fn answer(
+    args: &RecoverArgs,
+    plan: &Value,
+    status: &str,
+    decrypted: Option<usize>,
+    warnings: &[String],
+) {
+    let answer = json!({
+        "status": status,
+        "plan": plan,
+        "output": args.output,
+        "decrypted": decrypted,
+        "warnings": warnings,
+    });
     say::answer(args.json, &answer, || {});
 }

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt, stream};
 use kms_archive::{Archive, ArchiveError, BackupName, Stored};
-use kms_backup::{About, BackupId, Base, SealedBackup};
+use kms_backup::{About, BackupError, BackupId, Base, SealedBackup};
 use kms_os::error::explain;
 use kms_raft::blocking;
 use kms_types::Region;
@@ -11,7 +11,7 @@ use std::{
     io::{self, Read},
 };
 
-use crate::backup::restore::RestoreError;
+use crate::backup::{content, restore::RestoreError};
 
 /// Maximum number of headers that are read at the same time.
 const CONCURRENT_READS: usize = 16;
@@ -164,11 +164,23 @@ impl BackupFile {
         read(&self.archive, &self.name, self.bytes, decode).await
     }
 
+    /// Returns the file's directory or S3 prefix.
+    pub(super) fn location(&self) -> String {
+        self.archive.location().to_string()
+    }
+
     /// Returns the file's path or S3 URL.
     pub fn path(&self) -> String {
-        let location = self.archive.location().to_string();
-        format!("{}/{}", location.trim_end_matches('/'), self.name)
+        format!("{}/{}", self.location().trim_end_matches('/'), self.name)
     }
+}
+
+/// Reads a whole file, and returns its SHA-256.
+pub(super) async fn digest(archive: &Archive, file: &Stored) -> Result<[u8; 32], FileError> {
+    read(archive, &file.name, file.bytes, |input| {
+        Ok(content::digest(input).map_err(BackupError::from)?)
+    })
+    .await
 }
 
 /// Runs `decode` on a file, and tells a failure of the location from a failure of the content.

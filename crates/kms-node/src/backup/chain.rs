@@ -22,6 +22,8 @@ pub(super) struct Link {
     pub(super) id: BackupId,
     pub(super) applied: Arc<Applied>,
     pub(super) bytes: u64,
+    /// The SHA-256 of the file as it was written.
+    pub(super) digest: [u8; 32],
 }
 
 impl Link {
@@ -118,6 +120,7 @@ mod tests {
                 ..Applied::default()
             }),
             bytes: 1,
+            digest: [0; 32],
         }
     }
 

@@ -4,7 +4,8 @@ use kms_backup::{BackupId, SealedBackup};
 use kms_crypto::backup::BackupKey;
 use kms_engine::entropy::OsEntropy;
 use kms_raft::{Applied, AppliedChanges};
-use std::io::{Read, Write};
+use sha2::{Digest, Sha256};
+use std::io::{self, Read, Write};
 
 use super::{BoxError, Content, Source};
 
@@ -13,6 +14,8 @@ pub(super) struct NewBackup {
     written: Option<(BackupKey, BackupId)>,
     /// By what later ones continue it, once it is whole.
     pub(super) id: Option<BackupId>,
+    /// The SHA-256 of the file, once it is written.
+    pub(super) digest: [u8; 32],
 }
 
 impl NewBackup {
@@ -21,13 +24,16 @@ impl NewBackup {
             source,
             written: None,
             id: None,
+            digest: [0; 32],
         }
     }
 }
 
 impl Content for NewBackup {
     fn write(&mut self, out: &mut dyn Write) -> Result<(), BoxError> {
-        self.written = Some(self.source.write(&mut OsEntropy, out)?);
+        let mut out = HashingWriter(out, Sha256::new());
+        self.written = Some(self.source.write(&mut OsEntropy, &mut out)?);
+        self.digest = out.1.finalize().into();
         Ok(())
     }
 
@@ -50,5 +56,26 @@ impl Content for NewBackup {
         }
         self.id = Some(id);
         Ok(())
+    }
+}
+
+/// Returns the SHA-256 of a stored file.
+pub(super) fn digest(input: &mut dyn Read) -> io::Result<[u8; 32]> {
+    let mut out = HashingWriter(io::sink(), Sha256::new());
+    io::copy(input, &mut out)?;
+    Ok(out.1.finalize().into())
+}
+
+struct HashingWriter<W>(W, Sha256);
+
+impl<W: Write> Write for HashingWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write_all(bytes)?;
+        self.1.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }

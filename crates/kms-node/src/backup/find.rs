@@ -4,7 +4,7 @@ use kms_archive::{Archive, BackupName};
 use kms_backup::SealedBackup;
 use kms_crypto::RecoveryKey;
 use kms_raft::Applied;
-use kms_types::Region;
+use kms_types::{DeploymentId, Region};
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
@@ -45,14 +45,10 @@ impl Recovered {
     /// because it may hold a newer state.
     pub async fn from_backups(
         selection: &Selection,
-        key: &Arc<RecoveryKey>,
+        keys: &[Arc<RecoveryKey>],
         progress: &dyn Fn(&str),
     ) -> Result<Self, RestoreError> {
-        selection.choose(
-            selection
-                .histories(std::slice::from_ref(key), progress)
-                .await?,
-        )
+        selection.choose(selection.histories(keys, progress).await?)
     }
 
     /// Reads one full backup.
@@ -64,6 +60,7 @@ impl Recovered {
             applied: Applied::read_from(&mut reader)?,
             domain_keys: domain_keys.map(|key| (key.version(), key)).collect(),
             left_out: Vec::new(),
+            locations: BTreeSet::new(),
             other_incarnations: BTreeSet::new(),
         })
     }
@@ -155,6 +152,14 @@ impl Selection {
 }
 
 impl BackupSource {
+    /// Returns the deployments of all files whose header can be read.
+    pub async fn deployments(&self) -> Result<Vec<DeploymentId>, RestoreError> {
+        let mut catalog = Catalog::new(self.archive.clone());
+        let files = self.files(&mut catalog, None).await?;
+        let headers = files.into_iter().filter_map(|file| file.header.ok());
+        Ok(headers.map(|header| header.about.deployment).collect())
+    }
+
     async fn files(
         &self,
         catalog: &mut Catalog,

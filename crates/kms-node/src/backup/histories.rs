@@ -279,6 +279,11 @@ impl<'a> ChainReader<'a> {
         if self.chains_read.contains(&whole_header.id) {
             return Ok(None);
         }
+        let locations = links
+            .iter()
+            .chain([&whole])
+            .map(|it| it.location())
+            .collect();
         // The changes come first: a running Region replaces them within seconds.
         let mut changes = Vec::new();
         let mut newest_keys = None;
@@ -302,6 +307,7 @@ impl<'a> ChainReader<'a> {
             applied,
             domain_keys: keys.map(|key| (key.version(), key)).collect(),
             left_out: Vec::new(),
+            locations,
             other_incarnations: BTreeSet::new(),
         };
         Ok(Some((header.id, state)))

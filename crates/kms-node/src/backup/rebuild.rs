@@ -173,6 +173,7 @@ impl Rebuild<'_> {
             applied,
             domain_keys: BTreeMap::from([(1, DomainKey::generate(1, &mut OsEntropy))]),
             left_out: Vec::new(),
+            locations: BTreeSet::new(),
             other_incarnations: BTreeSet::new(),
         })
     }

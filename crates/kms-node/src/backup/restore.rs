@@ -261,6 +261,7 @@ pub struct Recovered {
     pub(crate) applied: Applied,
     pub(crate) domain_keys: BTreeMap<u32, DomainKey>,
     pub(crate) left_out: Vec<LeftOut>,
+    pub(crate) locations: BTreeSet<String>,
     /// The incarnations of all backups that were found beside this state.
     pub(crate) other_incarnations: BTreeSet<Incarnation>,
 }
@@ -289,6 +290,7 @@ impl Recovered {
             applied,
             domain_keys,
             left_out: Vec::new(),
+            locations: BTreeSet::new(),
             other_incarnations: BTreeSet::new(),
         })
     }
@@ -296,6 +298,11 @@ impl Recovered {
     /// What it is a state of.
     pub fn about(&self) -> &About {
         &self.about
+    }
+
+    /// Returns the backup locations from which the state was read.
+    pub fn locations(&self) -> &BTreeSet<String> {
+        &self.locations
     }
 
     /// Later backups that do not open: what only they have is missing.

@@ -33,6 +33,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const QUIET_FOR: Duration = Duration::from_secs(60);
 /// Between two searches of the location for files of other histories.
 const INSPECT_EVERY: Duration = Duration::from_secs(60);
+/// The shortest time between two verifications of the current chain.
+const VERIFY_EVERY: Duration = Duration::from_secs(60);
+/// A large chain is verified less often, so that no more than this is read on average.
+const VERIFY_BYTES_PER_S: u64 = 256 * 1024;
 /// After a failure.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
@@ -99,6 +103,7 @@ struct Series {
     whole_at: Instant,
     changes_at: Instant,
     inspect_at: Instant,
+    last_verified: Instant,
     /// When the states of the writer's chain were taken.
     whole_taken: Instant,
     newest_taken: Instant,
@@ -122,6 +127,7 @@ impl Series {
             whole_at: now,
             changes_at: now,
             inspect_at: now,
+            last_verified: now,
             whole_taken: now,
             newest_taken: now,
         }
@@ -134,6 +140,13 @@ impl Series {
             !applied
                 .state
                 .has_lasting_changes_since(&newest.applied.state)
+        })
+    }
+
+    fn is_verification_due(&self) -> bool {
+        self.writer.chain().is_some_and(|chain| {
+            let by_size = Duration::from_secs(chain.bytes() / VERIFY_BYTES_PER_S);
+            self.last_verified.elapsed() >= VERIFY_EVERY.max(by_size)
         })
     }
 
@@ -173,6 +186,12 @@ impl ScheduledBackups {
                 self.plan.watch.begin(now);
                 Series::begin(&self.plan, &recipients, now)
             });
+            if series.is_verification_due() {
+                if let Err(error) = series.writer.verify_chain().await {
+                    self.failed(series, &error.into());
+                }
+                series.last_verified = Instant::now();
+            }
             self.work(series).await;
             if Instant::now() >= series.inspect_at {
                 self.inspect(series).await;
@@ -217,12 +236,7 @@ impl ScheduledBackups {
         };
         match result {
             Ok(()) => self.succeeded(series),
-            Err(error) => {
-                if let NoBackup::Write(WriteError::ChainBroken(_)) = &error {
-                    series.whole_at = began;
-                }
-                self.failed(&error);
-            }
+            Err(error) => self.failed(series, &error),
         }
     }
 
@@ -236,7 +250,12 @@ impl ScheduledBackups {
         }
     }
 
-    fn failed(&self, error: &NoBackup) {
+    fn failed(&self, series: &mut Series, error: &NoBackup) {
+        if let NoBackup::Write(WriteError::ChainBroken(_) | WriteError::NotVerified(..)) = error {
+            series.whole_at = Instant::now();
+            series.inspect_at = Instant::now();
+            self.plan.watch.lost();
+        }
         let why = explain(error);
         if self.plan.watch.failed(&why) {
             tracing::warn!(
@@ -254,6 +273,7 @@ impl ScheduledBackups {
         let applied = self.group.applied();
         let keys = domain_keys(&self.keyring, &applied.state)?;
         series.writer.write_whole(applied, keys).await?;
+        series.last_verified = Instant::now();
         series.whole_taken = taken;
         series.newest_taken = taken;
         Ok(())

@@ -66,7 +66,7 @@ async fn read_newest(
         region: Some(region()),
         history,
     };
-    Recovered::from_backups(&selection, &recovery_key(), &|_| {}).await
+    Recovered::from_backups(&selection, &[recovery_key()], &|_| {}).await
 }
 
 impl Log {
@@ -181,6 +181,7 @@ impl Site {
             id: kept.content.id.unwrap(),
             applied: self.log.applied(),
             bytes: kept.bytes,
+            digest: kept.content.digest,
         }
     }
 
@@ -420,4 +421,27 @@ async fn a_backup_from_after_a_rollback_has_the_mode_of_its_history() {
     assert_eq!(recovered.about().log_index, site.log.index);
     let mode = recovered.about().provenance().mode;
     assert_eq!(mode, Some(kms_types::RegionMode::Production));
+}
+
+#[tokio::test]
+async fn a_chain_is_abandoned_if_any_of_its_files_is_damaged() {
+    for position in 0..2 {
+        let mut site = Site::new();
+        let mut writer = site.writer();
+        let written = writer.write_whole(site.log.applied(), new_domain_keys());
+        written.await.unwrap();
+        site.create_key();
+        let written = writer.write_changes(site.log.applied(), new_domain_keys());
+        written.await.unwrap();
+        writer.verify_chain().await.unwrap();
+
+        let link = writer.chain().unwrap().links().nth(position).unwrap();
+        let name = link.name.clone();
+        site.damage(&name);
+        let error = writer.verify_chain().await.unwrap_err();
+        assert!(matches!(error, WriteError::NotVerified(..)), "{error}");
+        assert!(writer.chain().is_none());
+        let report = writer.inspect(&region(), || site.log.applied()).await;
+        assert_eq!(report.unwrap().unwrap().unreadable[0].0, name.to_string());
+    }
 }

@@ -26,7 +26,7 @@ pub(crate) struct LastBackup {
 pub(crate) struct LocationReport {
     /// Files of another deployment, incarnation or history.
     pub(crate) foreign: Vec<String>,
-    /// Files whose header could not be read, each with the reason.
+    /// Files that are damaged or whose header could not be read, each with the reason.
     pub(crate) unreadable: Vec<(String, String)>,
 }
 
@@ -34,6 +34,8 @@ pub(crate) struct LocationReport {
 struct Watched {
     began: Instant,
     last: Option<LastBackup>,
+    /// `true` if `last` is `None` because its files became unusable.
+    is_lost: bool,
     failure: Option<String>,
     report: LocationReport,
 }
@@ -106,6 +108,10 @@ impl BackupWatch {
     fn alarm(&self, now: Instant) -> Option<String> {
         let watched = self.change(|watched| watched.clone())?;
         let problem = match watched.last {
+            None if watched.is_lost => format!(
+                "the newest backup in `{}` is unusable, and is not replaced yet",
+                self.place
+            ),
             // The first backup of a leader is in progress, and has as long as any other.
             None if watched.failure.is_none() => self.overdue(&watched, now)?,
             None => format!(
@@ -147,6 +153,7 @@ impl BackupWatch {
             *watched = Some(Watched {
                 began,
                 last: None,
+                is_lost: false,
                 failure: None,
                 report: LocationReport::default(),
             });
@@ -169,7 +176,18 @@ impl BackupWatch {
         self.change(|watched| {
             if let Some(watched) = watched {
                 watched.last = Some(last);
+                watched.is_lost = false;
                 watched.failure = None;
+            }
+        });
+    }
+
+    /// Stops reporting the last backup, whose files are missing, damaged or unreadable.
+    pub(super) fn lost(&self) {
+        self.change(|watched| {
+            if let Some(watched) = watched {
+                watched.last = None;
+                watched.is_lost = true;
             }
         });
     }
@@ -246,6 +264,11 @@ mod tests {
             alarm.contains("full backup in `/backups` is 90 minutes old"),
             "{alarm}"
         );
+        watch.lost();
+        assert_eq!(watch.last(), None);
+        assert!(watch.alarm(began).unwrap().contains("is unusable"));
+        watch.succeeded(backup(began));
+        assert_eq!(watch.alarm(began), None);
         watch.end();
         assert_eq!(watch.last(), None);
     }

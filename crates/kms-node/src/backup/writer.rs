@@ -6,15 +6,17 @@ use kms_crypto::{DomainKey, RecoveryPublic};
 use kms_os::error::explain;
 use kms_raft::Applied;
 use kms_types::{Region, RegionMode};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Catalog, FileError, Source, UnfitState, about, about_new,
+    Catalog, FileError, Source, UnfitState, about, about_new, catalog,
     chain::{Chain, Link},
     content::NewBackup,
     retention,
     watch::LocationReport,
 };
+
+const DAMAGED: &str = "it differs from what was written";
 
 /// Why a backup was not written.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +26,9 @@ pub(super) enum WriteError {
     /// The next backup has to be a whole one.
     #[error("`{0}`, the base of the next incremental backup, is missing")]
     ChainBroken(BackupName),
+    /// The next backup has to be a whole one, too.
+    #[error("`{0}` failed verification: {1}")]
+    NotVerified(BackupName, String),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
 }
@@ -36,6 +41,8 @@ pub(super) struct ChainWriter {
     retention: Retention,
     mode: RegionMode,
     chain: Option<Chain>,
+    /// The files that failed verification because their content has changed.
+    damaged: BTreeSet<String>,
 }
 
 impl ChainWriter {
@@ -51,6 +58,7 @@ impl ChainWriter {
             retention,
             mode,
             chain: None,
+            damaged: BTreeSet::new(),
         }
     }
 
@@ -89,7 +97,7 @@ impl ChainWriter {
                 let mut recipients = file.header.iter().flat_map(|it| &it.recipients);
                 recipients.any(|it| root.replaced_recipients.contains(it))
             });
-            let kept: std::collections::BTreeSet<_> = of_old_kit
+            let kept: BTreeSet<_> = of_old_kit
                 .filter_map(|file| Some(file.parsed_name()?.of_whole()))
                 .collect();
             expired.retain(|name| !kept.contains(&name.of_whole()));
@@ -129,6 +137,37 @@ impl ChainWriter {
         Ok(())
     }
 
+    /// Compares each file of the chain with the digest of what was written, and abandons the chain
+    /// unless all match. It is kept if the location cannot be listed, as during an outage.
+    pub(super) async fn verify_chain(&mut self) -> Result<(), WriteError> {
+        let Some(chain) = &self.chain else {
+            return Ok(());
+        };
+        let archive = self.catalog.archive();
+        let stored = archive
+            .list_prefix(&chain.whole().name.chain_prefix())
+            .await?;
+        let links: Vec<Link> = chain.links().cloned().collect();
+        for link in links {
+            let name = link.name.to_string();
+            let Some(file) = stored.iter().find(|file| file.name == name) else {
+                self.chain = None;
+                return Err(WriteError::ChainBroken(link.name));
+            };
+            let why = match catalog::digest(archive, file).await {
+                Ok(digest) if digest == link.digest => continue,
+                Ok(_) => {
+                    self.damaged.insert(name);
+                    DAMAGED.to_owned()
+                }
+                Err(error) => error.to_string(),
+            };
+            self.chain = None;
+            return Err(WriteError::NotVerified(link.name, why));
+        }
+        Ok(())
+    }
+
     /// Looks for foreign and unreadable files. Returns `None` before the Region is bootstrapped.
     ///
     /// `current` is called after the listing, so that no manual backup is ahead of its result.
@@ -144,6 +183,11 @@ impl ChainWriter {
         };
         let mut report = LocationReport::default();
         for file in self.catalog.files_of(region) {
+            if self.damaged.contains(&file.name) {
+                let why = format!("{DAMAGED}; move it away");
+                report.unreadable.push((file.name.clone(), why));
+                continue;
+            }
             let lineage = file.header.as_ref().map(|header| {
                 own.lineage(&header.about, |position| {
                     applied.state.has_been_at(position)
@@ -187,6 +231,7 @@ impl ChainWriter {
         let unread = || ArchiveError::Content("the stored backup was not verified".into());
         Ok(Link {
             id: content.id.ok_or_else(unread)?,
+            digest: content.digest,
             name,
             applied,
             bytes,

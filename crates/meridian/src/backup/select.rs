@@ -37,6 +37,16 @@ pub(crate) async fn newest(
     history: Option<String>,
     key: RecoveryKey,
 ) -> Result<Recovered, Failure> {
+    newest_with_keys(sources, region, history, &[Arc::new(key)]).await
+}
+
+/// Like [`newest`], for backups that any of `keys` decrypts.
+pub(super) async fn newest_with_keys(
+    sources: Vec<BackupSource>,
+    region: Option<Region>,
+    history: Option<String>,
+    keys: &[Arc<RecoveryKey>],
+) -> Result<Recovered, Failure> {
     let single_file = match sources.as_slice() {
         [source] if source.name.is_some() => Some(source.archive.clone()),
         _ => None,
@@ -52,7 +62,7 @@ pub(crate) async fn newest(
             kms_os::say_err!("reading {path:?}");
         }
     };
-    let found = Recovered::from_backups(&selection, &Arc::new(key), &progress).await?;
+    let found = Recovered::from_backups(&selection, keys, &progress).await?;
     if let Some(archive) = single_file {
         let about = found.about();
         let stored = archive.list().await?;

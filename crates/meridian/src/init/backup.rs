@@ -10,8 +10,8 @@ use crate::operate::access::BACKUP_RECIPIENT;
 /// Flags of `init` about continuous backups. The fields are named as in the table.
 #[derive(Debug, Args, Serialize)]
 pub(super) struct BackupArgs {
-    /// Back up each data Region continuously, to an absolute path on the nodes or to
-    /// s3://BUCKET/PREFIX. The systemd unit can write to /var/backups/meridian.
+    /// Back up each data Region continuously, to s3://BUCKET/PREFIX or to the absolute path of a
+    /// directory that must exist on the nodes. The systemd unit can write to /var/backups/meridian.
     #[arg(long = "backup-to", value_name = "DIR|S3", value_parser = location)]
     to: Option<String>,
     /// Seconds between full backups [default: 3600].
@@ -45,6 +45,10 @@ impl BackupArgs {
             }
             _ => Ok(()),
         }
+    }
+
+    pub(super) fn directory(&self) -> Option<&str> {
+        self.to.as_deref().filter(|to| !to.starts_with("s3://"))
     }
 
     /// Returns `None` unless backups were requested.

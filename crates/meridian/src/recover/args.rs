@@ -20,7 +20,8 @@ waits for you to start them, and checks that they decrypt. If it is interrupted,
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// Backup files or locations, in addition to those that the Regions were configured with.
+    /// Backup files or locations, in addition to those that the Regions were configured with. A
+    /// rehearsal reads the configured ones only if none is named.
     #[arg(value_name = "FILE|DIR|S3")]
     pub(super) backups: Vec<Location>,
     #[command(flatten)]

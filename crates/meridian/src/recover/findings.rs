@@ -2,7 +2,7 @@
 
 use kms_node::backup::{merge::Sources, restore::Recovered};
 use kms_state::{ControlRecord, Key, KeyAccess, Lifecycle, MaterialStatus, Register, State};
-use kms_types::{AccountId, KeyId, Region};
+use kms_types::{AccountId, Incarnation, KeyId, Region};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -182,6 +182,42 @@ impl Findings {
                     key.id,
                     format!("{name} has material of it that this state lacks"),
                 );
+            }
+        }
+    }
+
+    /// Reports if another Region knows a successor of `own` that is not among `accounted_for`.
+    pub(super) fn add_missing_incarnation(
+        &mut self,
+        own: &Recovered,
+        sources: &Sources<'_>,
+        accounted_for: &[Incarnation],
+    ) {
+        let region = &own.about().region;
+        let incarnation = own.about().incarnation;
+        let earlier = own.state().directory().map(|it| &it.removed);
+        let is_missing = |it: &Incarnation| {
+            *it != incarnation
+                && !accounted_for.contains(it)
+                && earlier.is_none_or(|earlier| !earlier.contains_key(it))
+        };
+        for other in &sources.0 {
+            let Some(directory) = other.state().directory() else {
+                continue;
+            };
+            let current = directory.voters.get(region).map(|it| &it.incarnation);
+            let removed = directory
+                .removed
+                .iter()
+                .filter(|(_, it)| it.region == *region);
+            let mut known = removed.map(|(id, _)| id).chain(current);
+            if directory.removed.contains_key(&incarnation) && known.any(is_missing) {
+                let detail = format!(
+                    "{} knows a later incarnation of {region}, whose backups were not found; name \
+                     their location, or lose its changes",
+                    other.about().region
+                );
+                self.add(FindingKind::Missing, "backups", detail);
             }
         }
     }

@@ -3,12 +3,14 @@
 //! Everything is built under `.unfinished`, where no node can have used it. Writing `recovery.json`
 //! commits the result; after that, directories are only moved into place.
 
+use kms_admin::node_file::Member;
 use kms_crypto::Envelope;
 use kms_node::Hex;
 use kms_os::{
     error::{damaged, io_error},
     file::{private_dir, rename, write_private},
 };
+use kms_state::{Voter, decode, encode};
 use kms_types::{Incarnation, NodeId, Region};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -29,6 +31,8 @@ use crate::{
 
 const FILE: &str = "recovery.json";
 const WORK: &str = ".unfinished";
+/// The file in an [`identity_dir`] that holds the public part.
+pub(super) const VOTER: &str = "voter";
 
 /// The confirmed plan, and what is left to do when the nodes run. It contains no secret in clear.
 #[derive(Serialize, Deserialize)]
@@ -162,4 +166,21 @@ impl OutputDir {
     fn staged(&self) -> PathBuf {
         self.work().join("staged")
     }
+}
+
+/// Returns the directory for the keys and the incarnation of a recovered Region.
+pub(super) fn identity_dir(work: &Path, region: &Region, nodes: &[Member]) -> PathBuf {
+    let digest = kms_crypto::sha256(&[&encode(&(region, nodes))]);
+    work.join(hex::encode(digest))
+}
+
+/// Returns the incarnation that an interrupted run with this output directory has created.
+pub(super) fn unfinished_incarnation(
+    output: &Path,
+    region: &Region,
+    nodes: &[Member],
+) -> Option<Incarnation> {
+    let dir = identity_dir(&output.join(WORK), region, nodes);
+    let voter: Voter = decode(&fs::read(dir.join(VOTER)).ok()?).ok()?;
+    Some(voter.incarnation)
 }

@@ -14,7 +14,8 @@ use super::{
     args::{LostRegion, RecoverArgs},
     choose::{Choice, choose},
     findings::{FindingKind, Findings, keys_only_in},
-    survey::{Candidate, Survey},
+    journal::unfinished_incarnation,
+    survey::{Candidate, Survey, describe_empty},
 };
 use crate::{
     directories::permitted_names,
@@ -36,6 +37,7 @@ pub(super) struct Plan {
     pub(super) authorities: String,
     pub(super) keys_disabled: bool,
     pub(super) options: BTreeSet<String>,
+    pub(super) empty_locations: BTreeSet<String>,
     unchecked: BTreeSet<String>,
     /// Sources that are not used, with the keys whose material only they have.
     unused: BTreeMap<String, Vec<KeyId>>,
@@ -47,6 +49,8 @@ pub(super) struct RegionPlan {
     pub(super) is_witness: bool,
     pub(super) nodes: Vec<Member>,
     source: Option<String>,
+    /// The backup locations from which `source` was read.
+    locations: BTreeSet<String>,
     /// The Region's own changes after this time are lost.
     state_at_ms: Option<u64>,
     backup_to: Option<String>,
@@ -67,7 +71,9 @@ impl Plan {
         let authorities = survey.authorities(kit);
         let choice = choose(args, std::mem::take(&mut survey.candidates))?.ok_or_else(|| {
             let unreadable = survey.unreadable.iter().map(|(.., why)| why);
-            RecoveryError::NoSource(unreadable.chain(&survey.unchecked).cloned().collect())
+            let reasons = unreadable.chain(&survey.unchecked).cloned();
+            let empty = describe_empty(&survey.empty_locations);
+            RecoveryError::NoSource(empty.chain(reasons).collect())
         })?;
         let Choice {
             chosen,
@@ -92,6 +98,7 @@ impl Plan {
             authorities,
             keys_disabled: args.keys_disabled,
             options: args.planned_options(),
+            empty_locations: survey.empty_locations.clone(),
             unchecked: survey.unchecked.clone(),
             unused: BTreeMap::new(),
         };
@@ -124,6 +131,7 @@ impl Plan {
             let mut region = plan.place(args, kit, lost)?;
             if !region.is_witness {
                 plan.assess(args, kit, &survey, &passed_over, &mut region)?;
+                plan.check_incarnation(args, &passed_over, &mut region);
             }
             plan.others.remove(&lost.region);
             plan.lost.push(region);
@@ -212,6 +220,9 @@ impl Plan {
                 Some((source, at_ms)) => {
                     let age = Span::from_ms(now().as_millis().saturating_sub(at_ms) / 1000 * 1000);
                     say!("  Newest state, {age} old: {}", escape_text(source));
+                    for location in &lost.locations {
+                        say!("  Read from `{}`.", escape_text(location));
+                    }
                     say!(
                         "  Later changes that no other source has are lost, including revocations."
                     );
@@ -233,6 +244,7 @@ impl Plan {
                 .iter()
                 .for_each(|to| say!("  It backs up to {}.", escape_text(to)));
         }
+        describe_empty(&self.empty_locations).for_each(|it| say!("{}.", escape_text(&it)));
         self.unchecked
             .iter()
             .for_each(|it| say!("Could not check {}.", escape_text(it)));
@@ -267,6 +279,7 @@ impl Plan {
             "running": self.running,
             "unsafe": self.decides_alone(),
             "keys_disabled": self.keys_disabled,
+            "empty_locations": self.empty_locations,
             "unchecked": self.unchecked,
             "unused": self.unused,
             "level": self.level().number(),
@@ -434,6 +447,9 @@ impl Plan {
             is_witness,
             nodes,
             source: own.map(Candidate::describe),
+            locations: own
+                .map(|it| it.data.locations().clone())
+                .unwrap_or_default(),
             state_at_ms: own.map(|own| own.data.about().region_time.as_millis()),
             backup_to: profile.backup("to").map(str::to_owned),
             findings: Findings::default(),
@@ -466,7 +482,8 @@ impl Plan {
             .filter(|(of, it, _)| of == region && !it.iter().any(is_earlier));
         let unreadable: Vec<_> = unreadable.map(|(.., why)| why.clone()).collect();
         if own.is_none() && !args.without_backup.contains(region) {
-            return Err(RecoveryError::NoOwnSource(region.clone(), unreadable).into());
+            let reasons = describe_empty(&self.empty_locations).chain(unreadable);
+            return Err(RecoveryError::NoOwnSource(region.clone(), reasons.collect()).into());
         }
         unreadable
             .iter()
@@ -563,6 +580,25 @@ impl Plan {
             );
         }
         Ok(())
+    }
+
+    fn check_incarnation(
+        &self,
+        args: &RecoverArgs,
+        passed_over: &[Candidate],
+        lost: &mut RegionPlan,
+    ) {
+        let Some(own) = self.source(&lost.region) else {
+            return;
+        };
+        // Running Regions may have admitted this recovery's own incarnation, which never served.
+        let output = args.output.as_deref();
+        let unfinished =
+            output.and_then(|dir| unfinished_incarnation(dir, &lost.region, &lost.nodes));
+        let found = passed_over.iter().map(|it| it.data.about().incarnation);
+        let accounted_for: Vec<_> = found.chain(unfinished).collect();
+        lost.findings
+            .add_missing_incarnation(&own.data, &self.sources(), &accounted_for);
     }
 
     fn check_hosts(&mut self, kit: &mut Kit) -> Result<(), Failure> {

@@ -32,6 +32,9 @@ use crate::{
     recovery_error::RecoveryError,
 };
 
+/// Nodes report problems while they start, so those are shown only if they last.
+const QUIET_FOR: Duration = Duration::from_secs(60);
+
 pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure> {
     let began = Instant::now();
     let survey = survey::run(args, &kit).await?;
@@ -62,6 +65,7 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
     let dir = dir.map_err(io_error("write to", &parent))?;
     let journal = write::run(&OutputDir::lock(dir.path())?, &kit, &verifier, &mut plan).await?;
     let written = began.elapsed();
+    kms_os::say_err!("Starting and checking the nodes...");
     drop(reserved);
     let mut nodes = start_nodes(dir.path(), &journal)?;
     // `wait` would close these, which stops the nodes.
@@ -74,8 +78,9 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
         let log = fs::read_to_string(dir.path().join(&name).join("log")).unwrap_or_default();
         format!("{name} exited: {}", log.lines().last().unwrap_or_default())
     });
+    let limit = Duration::from_millis(args.timeout.as_ms());
     let problems = tokio::select! {
-        problems = verify::run(&kit, &journal, Duration::from_millis(args.timeout.as_ms())) => problems,
+        problems = verify::run(&kit, &journal, limit, QUIET_FOR) => problems,
         (exit, ..) = select_all(ends.map(Box::pin)) => Ok(vec![exit]),
         _ = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => Ok(vec!["it was interrupted".into()]),
     };
@@ -88,6 +93,11 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
     let findings = plan.lost.iter().flat_map(|lost| &lost.findings.0);
     let missing = findings.filter(|it| it.kind == FindingKind::Missing);
     problems.extend(missing.map(|it| format!("{}: {}", it.item, it.detail)));
+    problems.extend(survey::describe_empty(&plan.empty_locations));
+    let warnings = warnings(&plan);
+    for warning in &warnings {
+        kms_os::say_err!("WARNING: {warning}");
+    }
 
     let [read, write, start, total] =
         [read, written - read, total - written, total].map(|it| it.as_secs_f64());
@@ -95,6 +105,7 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
         "status": if problems.is_empty() { "verified" } else { "not verified" },
         "plan": journal.plan,
         "decrypted": problems.is_empty().then(|| journal.ciphertext_count()),
+        "warnings": warnings,
         "seconds": { "read": read, "write": write, "start": start, "total": total },
     });
     say::answer(args.json, &answer, || {
@@ -103,12 +114,22 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
                 "Rehearsed in {total:.1} s: {read:.1} s to read, {write:.1} s to write, {start:.1} s to start and check."
             );
             say!("{}", verify::summary(&journal));
+            say!("The rehearsal passed.");
         }
     });
     match problems.is_empty() {
         true => Ok(()),
         false => Err(RecoveryError::RehearsalFailed(problems).into()),
     }
+}
+
+fn warnings(plan: &Plan) -> Vec<String> {
+    let data_regions = plan.lost.iter().filter(|it| !it.is_witness);
+    let sources = data_regions.filter_map(|it| plan.source(&it.region));
+    sources
+        .filter(|it| it.data.about().keys == 0)
+        .map(|it| format!("the newest state of {} has no keys", it.region()))
+        .collect()
 }
 
 /// Returns the sockets that keep the chosen ports free.

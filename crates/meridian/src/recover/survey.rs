@@ -52,6 +52,8 @@ pub(super) struct Survey {
     pub(super) unreadable: Vec<(Region, Option<Incarnation>, String)>,
     /// Locations and addresses that could not be checked.
     pub(super) unchecked: BTreeSet<String>,
+    /// Named locations without a readable backup of this deployment.
+    pub(super) empty_locations: BTreeSet<String>,
 }
 
 pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure> {
@@ -71,8 +73,16 @@ pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure
     for location in &args.backups {
         // A named bucket is usually in the store that the Regions were configured with.
         let profile = kit.profiles.values().find(|it| it.backup("to").is_some());
-        sources.extend(open(args, location, profile)?);
+        for source in open(args, location, profile)? {
+            let found = source.deployments().await?;
+            if !found.iter().any(|it| kit.check_deployment(*it, "").is_ok()) {
+                survey.empty_locations.insert(location.to_string());
+            }
+            sources.push(source);
+        }
     }
+    // A configured location would hide that the rehearsed copy is stale or incomplete.
+    let reads_configured = !args.rehearse || args.backups.is_empty();
     let mut locations: BTreeSet<_> = args.backups.iter().map(Location::to_string).collect();
     let mut asked = BTreeSet::new();
     let mut read_sources = 0;
@@ -81,7 +91,7 @@ pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure
         for profile in survey.known_profiles(kit) {
             if let Some(to) = profile
                 .backup("to")
-                .filter(|to| locations.insert((*to).to_owned()))
+                .filter(|to| reads_configured && locations.insert((*to).to_owned()))
             {
                 match open_configured(args, to, &profile).await {
                     Ok(found) => sources.extend(found),
@@ -104,6 +114,12 @@ pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure
         }
         survey.ask_nodes(args, kit, addresses).await?;
     }
+}
+
+pub(super) fn describe_empty(locations: &BTreeSet<String>) -> impl Iterator<Item = String> {
+    locations
+        .iter()
+        .map(|it| format!("`{it}` has no readable backups of this deployment"))
 }
 
 fn open(

@@ -1,7 +1,10 @@
 //! Waits for the recovered nodes, and checks that each one decrypts and authenticates.
 
 use futures::future::join_all;
-use kms_admin::{admin_messages::CheckRecoveryRequest, operator::Operator};
+use kms_admin::{
+    admin_messages::CheckRecoveryRequest,
+    operator::{NodeView, Operator},
+};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -9,20 +12,22 @@ use super::journal::{Journal, WrittenRegion};
 use crate::{directories::node_name, failure::Failure, kit::keys::Kit, operate::access::Access};
 
 const PAUSE: Duration = Duration::from_millis(250);
-const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+const FIRST_BACKUP_LIMIT: Duration = Duration::from_secs(15);
 
-/// Returns the problems that are left when the time is up.
+/// Returns the problems that are left when the time is up. Shows them after `quiet_for`.
 pub(super) async fn run(
     kit: &Kit,
     journal: &Journal,
     limit: Duration,
+    quiet_for: Duration,
 ) -> Result<Vec<String>, Failure> {
     let access = Access::new(
         kit.operator(&journal.authorities)?,
         journal.contacts.clone(),
     );
     let began = Instant::now();
-    let mut told_at = began;
+    let mut progress_at = began + quiet_for;
     let mut has_secrets = false;
     loop {
         let mut problems = Vec::new();
@@ -44,8 +49,8 @@ pub(super) async fn run(
         if problems.is_empty() || began.elapsed() >= limit {
             return Ok(problems);
         }
-        if told_at.elapsed() >= PROGRESS_EVERY {
-            told_at = Instant::now();
+        if Instant::now() >= progress_at {
+            progress_at = Instant::now() + PROGRESS_EVERY;
             kms_os::say_err!("Waiting for:\n  {}", problems.join("\n  "));
         }
         sleep(PAUSE).await;
@@ -54,10 +59,48 @@ pub(super) async fn run(
 
 pub(super) fn summary(journal: &Journal) -> String {
     format!(
-        "Nodes that serve and accept their access keys: {}. Test ciphertexts that decrypt: {}.",
+        "Nodes that serve and accept their access keys: {}. Test ciphertexts that decrypt, \
+         including those of internal keys: {}.",
         journal.nodes().count(),
         journal.ciphertext_count()
     )
+}
+
+/// Returns a warning for each recovered data Region that is not known to have a new backup.
+pub(super) async fn backup_warnings(kit: &Kit, journal: &Journal) -> Result<Vec<String>, Failure> {
+    let operator = kit.operator(&journal.authorities)?;
+    let checks = journal.regions.iter().map(async |(region, written)| {
+        let problem = wait_for_backup(&operator, written).await.err()?;
+        Some(format!("{region} {problem}"))
+    });
+    Ok(join_all(checks).await.into_iter().flatten().collect())
+}
+
+async fn wait_for_backup(operator: &Operator, written: &WrittenRegion) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        let views = join_all(written.nodes.values().map(|it| operator.status(it))).await;
+        let pending = match views.into_iter().flatten().find(NodeView::is_leader) {
+            None => "could not be checked for backups: no leader responds",
+            Some(leader) => {
+                let is_witness = leader.domain_keys.is_empty();
+                if is_witness || leader.backup.is_some() {
+                    return Ok(());
+                }
+                if leader.backups_configured == Some(false) {
+                    return Err("makes no backups: add [backup] to its configuration".into());
+                }
+                if let Some(alarm) = leader.alarms.iter().find(|it| it.starts_with("no backup")) {
+                    return Err(format!("cannot back up: {alarm}"));
+                }
+                "has not finished a backup yet"
+            }
+        };
+        if began.elapsed() >= FIRST_BACKUP_LIMIT {
+            return Err(pending.into());
+        }
+        sleep(PAUSE).await;
+    }
 }
 
 /// Returns the node's first problem.

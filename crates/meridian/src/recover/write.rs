@@ -35,7 +35,7 @@ use toml::Table;
 
 use super::{
     findings::FindingKind,
-    journal::{Journal, OutputDir, WrittenRegion},
+    journal::{Journal, OutputDir, VOTER, WrittenRegion, identity_dir},
     plan::{Plan, RegionPlan},
 };
 use crate::{
@@ -216,8 +216,7 @@ pub(super) async fn run(
 impl NewIdentity {
     /// An interrupted run may already have announced an identity, so that one is used again.
     fn ensure(work: &Path, lost: &RegionPlan) -> Result<Self, Failure> {
-        let place = kms_crypto::sha256(&[&encode(&(&lost.region, &lost.nodes))]);
-        let dir = work.join(hex::encode(place));
+        let dir = identity_dir(work, &lost.region, &lost.nodes);
         let unusable = || cannot_create(format!("the identity of {}", lost.region));
         if !dir.exists() {
             directories::create(&dir, |dir| {
@@ -232,10 +231,10 @@ impl NewIdentity {
                     ),
                     role: root_key.map_or(RegionRole::Witness, |_| RegionRole::Data),
                 };
-                Ok(write_private(&dir.join("voter"), &encode(&voter))?)
+                Ok(write_private(&dir.join(VOTER), &encode(&voter))?)
             })?;
         }
-        let bytes = std::fs::read(dir.join("voter")).map_err(io_error("read", &dir))?;
+        let bytes = std::fs::read(dir.join(VOTER)).map_err(io_error("read", &dir))?;
         Ok(Self {
             voter: decode(&bytes).map_err(cannot_create("a Region's identity"))?,
             dir,
