@@ -114,7 +114,10 @@ impl Overrun {
                 .saturating_sub(stall.from_ms.max(self.from_ms));
             stall.lost_ms * overlap_ms / (stall.to_ms - stall.from_ms).max(1)
         };
-        let lost_ms: u64 = stalls.iter().map(lost_in).sum();
+        // A stall that begins after the limit has passed cannot be why it was missed.
+        let limit_ms = self.to_ms.saturating_sub(self.excess_ms.unwrap_or(0));
+        let in_time = stalls.iter().filter(|stall| stall.from_ms <= limit_ms);
+        let lost_ms: u64 = in_time.map(lost_in).sum();
         let disruptive_ms = DISRUPTIVE_MS.max(self.to_ms.saturating_sub(self.from_ms) / 20);
         (lost_ms >= self.excess_ms.unwrap_or(u64::MAX).clamp(1, disruptive_ms)).then_some(lost_ms)
     }
@@ -181,5 +184,8 @@ mod tests {
         assert_eq!(excused(2_000, 10_200, Some(200)), None);
         assert_eq!(excused(0, 90_000, None), None);
         assert_eq!(excused(15_000, 30_000, None), Some(2_000));
+        // The limit passes just before the second stall begins, and just after.
+        assert_eq!(excused(10_000, 30_000, Some(10_001)), None);
+        assert_eq!(excused(10_000, 30_000, Some(9_999)), Some(2_000));
     }
 }
