@@ -160,6 +160,8 @@ ELSEWHERE = {
     # tests/e2e/test_drill_site.py fails these two.
     "the drill's keys are scheduled for deletion",
     "what the drill broke is mended",
+    # tests/e2e/test_drill_runbooks.py fails this one.
+    "the runbook promotes every key of {region}",
 }
 
 

@@ -1,6 +1,7 @@
 //! `meridian drill list|show|run|trend|region-loss`.
 
 mod again;
+mod programs;
 mod run;
 
 use clap::{Args, Subcommand};

@@ -19,6 +19,7 @@ use crate::{
     conditions::Run,
     definition::{Definition, Place, StopConditions},
     error::{Error, SetupError},
+    failover::RegionOutage,
     figures::{Figures, Measure, Rpo, Stretches},
     ground::Ground,
     in_force::InForce,
@@ -29,6 +30,7 @@ use crate::{
     recovery::{Disturbance, Kind, Moment},
     report::{Checkpoint, StepRun},
     succession::Succession,
+    wording::counted,
 };
 
 /// The state of an experiment under way.
@@ -79,6 +81,10 @@ pub struct Context<'a> {
     pub last_command: Option<(u64, u64)>,
     /// The start of a command whose effects are not known yet, and the newest fault before it.
     pub unfinished_command: Option<(u64, FaultId)>,
+    /// When each key was first seen with a new primary while the newest command ran.
+    pub moved_at_ms: BTreeMap<String, u64>,
+    /// The periods in which a Region was unavailable.
+    pub region_outages: Vec<RegionOutage>,
     /// The drill's seed.
     pub seed: u64,
     /// Chance.
@@ -100,6 +106,8 @@ pub struct Context<'a> {
 pub struct Findings {
     /// What was promised, and whether it held.
     pub checks: Checks,
+    /// Findings that do not change the verdict.
+    pub warnings: Vec<String>,
     /// Times that the steps have measured.
     pub stretches: Stretches,
     /// What clients felt of each fault.
@@ -181,8 +189,8 @@ impl<'a> Context<'a> {
             keys::make_keys(&callers, &regions, &leader, definition.load.keys.max(1)).await?;
         let multi_region = keys.all().iter().filter(|key| key.multi_region).count();
         observer.event(format!(
-            "{multi_region} multi-Region keys Enabled in {} Regions",
-            regions.len()
+            "{multi_region} multi-Region keys Enabled in {}",
+            counted(regions.len(), "Region")
         ));
         Ok(Self {
             environment,
@@ -208,6 +216,8 @@ impl<'a> Context<'a> {
             fault_steps: Vec::new(),
             last_command: None,
             unfinished_command: None,
+            moved_at_ms: BTreeMap::new(),
+            region_outages: Vec::new(),
             seed,
             // Steps, changes and clients draw from streams of their own: one more draw here does
             // not change what the others choose.

@@ -161,6 +161,7 @@ impl Context<'_> {
             self.begin_step(&written, steps);
             self.carry_out(written.step).await?;
             self.update_faults(self.observer.now_ms()).await?;
+            self.track_region_outages();
             self.watch_catching_up();
             self.end_step(StepOutcome::Done);
         }
@@ -285,6 +286,7 @@ impl Context<'_> {
             stalls: self.observer.stalls(),
             passed: verdict == RunStatus::Passed,
             checks,
+            warnings: self.findings.warnings,
             stopped,
             steps: self.findings.steps,
             faults: self.faults.windows().to_vec(),

@@ -149,6 +149,14 @@ pub enum SetupError {
     /// The file has a `run` step in this line.
     #[error("line {0} runs a command; read the file, and then add --allow-commands")]
     CommandsNotAllowed(usize),
+    /// A `run` step names a program that cannot be started.
+    #[error("line {line}: `{program}` is missing or not executable; check its path and mode")]
+    NoProgram {
+        /// Line of the definition, from 1.
+        line: usize,
+        /// The first word of the command.
+        program: String,
+    },
 }
 
 /// A key of the drill that cannot be made or replicated.

@@ -103,6 +103,7 @@ fn header(report: &Report) -> Markup {
                 (undecryptable) " undecryptable; " (report.rpo.acknowledged)
                 " changes acknowledged, " (report.rpo.missing()) " missing."
                 @if let Some(reason) = &report.stopped { p { "Stopped early: " (reason) } }
+                @for warning in &report.warnings { p { b { "Warning: " } (warning) } }
                 @if !report.passed {
                     ul {
                         @for check in report.failed() {

@@ -3,8 +3,13 @@
 
 use kms_types::Region;
 use meridian_local::{
-    fault::FaultRecord, layout::Cluster, links::LinkFault, node_fault::NodeFault,
-    node_key::NodeKey, report::Report,
+    call_fault::{CallFault, Outcome, Selection},
+    fault::{Fault, FaultRecord},
+    layout::{Cluster, RegionPlan},
+    links::LinkFault,
+    node_fault::NodeFault,
+    node_key::NodeKey,
+    report::Report,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +51,8 @@ pub struct InForce {
     /// Full or hung.
     bad_disks: BTreeSet<NodeKey>,
     cut: BTreeSet<Link>,
+    /// The links of `cut` that are cut for every node.
+    fully_cut: BTreeSet<Link>,
 }
 
 impl InForce {
@@ -103,6 +110,12 @@ impl InForce {
             .links
             .iter()
             .filter(|link| link.fault == LinkFault::Partition);
+        let whole = cut
+            .clone()
+            .filter(|link| !link.from.contains('/') && !link.to.contains('/'));
+        self.fully_cut = whole
+            .filter_map(|link| Some(Link::between(&region(&link.from)?, &region(&link.to)?)))
+            .collect();
         let cut =
             cut.filter_map(|link| Some(Link::between(&region(&link.from)?, &region(&link.to)?)));
         self.cut = cut.filter(|link| link.0 != link.1).collect();
@@ -164,6 +177,43 @@ impl InForce {
             .collect()
     }
 
+    /// Returns since when a Region cannot act as a primary: it has lost its quorum, reaches no
+    /// majority of Regions, or fails every request.
+    pub fn unavailable_since(&self, plan: &RegionPlan, cluster: &Cluster) -> Option<u64> {
+        let region = &plan.name;
+        let nodes = plan.nodes.iter().map(|node| NodeKey::new(region, node.id));
+        let has_quorum = nodes.filter(|node| self.is_well(node)).count() * 2 > plan.nodes.len();
+        let links = cluster
+            .regions
+            .iter()
+            .map(|it| Link::between(region, &it.name));
+        let reachable = links.filter(|link| !self.fully_cut.contains(link)).count();
+        let has_majority = reachable * 2 > cluster.regions.len();
+        let open = self
+            .windows
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.to_ms.is_none());
+        let causes =
+            open.filter(
+                |(number, window)| match window.fault.as_ref().map(|it| &it.fault) {
+                    None => {
+                        let mut ill = self.nodes.iter();
+                        !has_quorum
+                            && ill.any(|(node, (_, of))| node.region == *region && of == number)
+                    }
+                    Some(Fault::Node { nodes, .. } | Fault::Process { nodes, .. }) => {
+                        !has_quorum && nodes.iter().any(|node| node.region == *region)
+                    }
+                    Some(Fault::Link { fault, .. }) => {
+                        !has_majority && *fault == LinkFault::Partition
+                    }
+                    Some(Fault::Call(fault)) => fails_every_request(fault, region),
+                },
+            );
+        causes.map(|(_, window)| window.from_ms).max()
+    }
+
     /// The links between Regions over which nothing arrives, at least in one direction or between
     /// some nodes.
     pub fn cut(&self) -> BTreeSet<Link> {
@@ -201,6 +251,19 @@ impl InForce {
     pub fn windows(&self) -> &[FaultWindow] {
         &self.windows
     }
+}
+
+fn fails_every_request(fault: &CallFault, region: &Region) -> bool {
+    let whole_regions = Selection {
+        regions: fault.calls.regions.clone(),
+        ..Selection::default()
+    };
+    matches!(
+        fault.outcome,
+        Outcome::Error { .. } | Outcome::Disconnect | Outcome::Silence
+    ) && fault.share_ppm == 1_000_000
+        && fault.calls == whole_regions
+        && fault.calls.regions.contains(region)
 }
 
 #[cfg(test)]

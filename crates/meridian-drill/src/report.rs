@@ -74,6 +74,9 @@ pub struct Report {
     pub checkpoints: Vec<Checkpoint>,
     /// Every check.
     pub checks: Vec<Check>,
+    /// Findings that do not change the verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The result in one word.
     pub verdict: RunStatus,
     /// The worst outcome of any check. Unlike `verdict`, it can be inconclusive.
@@ -223,6 +226,7 @@ impl Report {
             checkpoints: Vec::new(),
             outcome: check.outcome,
             checks: vec![check],
+            warnings: Vec::new(),
             not_judged: Vec::new(),
             stalls,
             verdict,

@@ -5,6 +5,7 @@ mod calling;
 mod checking;
 mod clock_jump;
 mod disks;
+mod failover;
 mod faults;
 mod final_checks;
 mod key_stop;
@@ -28,6 +29,8 @@ use crate::{
     definition::{Condition, Step, WaitUntil},
     error::Error,
 };
+
+pub(crate) use runbook::search_path;
 
 impl Context<'_> {
     /// Does what `step` says.

@@ -22,7 +22,7 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::again::again;
+use super::{again::again, programs::check_programs};
 use crate::{
     conditions::Run,
     definition::{ApplicationPlan, Definition, Part, Step, Targets, Time},
@@ -41,6 +41,7 @@ use crate::{
     store::RunDir,
     terminal::Paint,
     verdict::RunStatus,
+    wording::counted,
 };
 
 /// What `hold` steps are multiplied by in quick form, and how many keys there are.
@@ -297,6 +298,9 @@ pub(super) async fn run(
         clap::Error::raw(ErrorKind::ArgumentConflict, conflict).exit();
     }
     let definition = args.apply(definition)?;
+    if !args.dry_run {
+        check_programs(&definition)?;
+    }
     if let Some(path) = &args.on {
         let site = Site::read(path, aws)?;
         let plan = Plan::new(&definition, &site)?;
@@ -492,8 +496,9 @@ impl Runner<'_> {
         let all = Vec::from_iter(spec.regions.iter().chain(&spec.witness).cloned());
         parts::check(self.definition, &spec.regions, &all)?;
         observer.event(format!(
-            "starting {} Regions of {nodes} nodes",
-            spec.regions.len(),
+            "starting {} of {}",
+            counted(spec.regions.len(), "Region"),
+            counted(nodes, "node"),
         ));
         let environment =
             Environment::temporary(dir, &spec, Carriage::Supervisor, self.interrupt).await?;

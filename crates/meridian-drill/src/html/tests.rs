@@ -50,6 +50,7 @@ pub(crate) fn report() -> Report {
         promoted: None,
         application: None,
         failing_clients: Vec::new(),
+        warnings: Vec::new(),
         figures: Figures::default(),
         measures: vec![Measure {
             name: "crypto RTO",

@@ -14,6 +14,7 @@ use crate::{
     report::Report,
     terminal::{Colour, Paint},
     verify::Sweep,
+    wording::counted,
 };
 
 impl Report {
@@ -21,6 +22,7 @@ impl Report {
     pub fn text(&self) -> String {
         let mut text = format!("{} {}\n", self.word(), self.drill);
         let _ = writeln!(text, "{}", wrapped(&self.headline(), ""));
+        self.write_warnings(&mut text, Paint::Plain);
         for (name, value) in self.about() {
             let _ = writeln!(text, "{name:<9}{value}");
         }
@@ -56,6 +58,7 @@ impl Report {
         let length = self.end_ms as f64 / 1_000.0;
         let mut text = format!("{word}  {}, {length:.1} s\n", self.drill);
         let _ = writeln!(text, "{}", wrapped(&self.headline(), ""));
+        self.write_warnings(&mut text, paint);
         self.write_figures(&mut text, paint);
         if !self.passed {
             let _ = writeln!(text);
@@ -77,9 +80,9 @@ impl Report {
         let cluster = match self.cluster.regions.as_slice() {
             [] => String::new(),
             regions => format!(
-                "{} of {} nodes{witness}",
+                "{} of {}{witness}",
                 regions.join(", "),
-                self.cluster.nodes_per_region
+                counted(self.cluster.nodes_per_region, "node")
             ),
         };
         let parts: Vec<String> = self
@@ -122,7 +125,11 @@ impl Report {
         let all: Vec<&Disturbance> = self.disturbances.iter().filter(of_phase).collect();
         let one = |word: &str, Disturbance { moment, .. }: &Disturbance| {
             let at = moment.at_ms as f64 / 1_000.0;
-            format!("{word}, at {at:.1} s: {}", moment.what)
+            let what = &moment.what;
+            match moment.kind {
+                Kind::Return => format!("{word}, at {at:.1} s: end of the fault \"{what}\""),
+                Kind::Fault | Kind::Planned => format!("{word}, at {at:.1} s: {what}"),
+            }
         };
         match (phase, all.as_slice()) {
             (Phase::Throughout, _) => "Whole run".to_owned(),
@@ -132,6 +139,15 @@ impl Report {
             (Phase::Return, [only]) => one("Healed", only),
             (Phase::Fault, all) => format!("Faults and changes, the longest of {}", all.len()),
             (Phase::Return, all) => format!("Healed, the longest of {}", all.len()),
+        }
+    }
+
+    fn write_warnings(&self, text: &mut String, paint: Paint) {
+        let word = "WARNING";
+        let mark = Colour::Doubtful.paint(paint, word);
+        for warning in &self.warnings {
+            let lines = wrapped(&format!("{word} {warning}"), "  ");
+            let _ = writeln!(text, "{}", lines.replacen(word, &mark, 1));
         }
     }
 

@@ -12,6 +12,7 @@ use crate::{
     ledger::Missing,
     report::Checkpoint,
     verify::sweep,
+    wording::counted,
 };
 
 impl Context<'_> {
@@ -29,9 +30,9 @@ impl Context<'_> {
         }
         let sealed = self.observer.every_sealed();
         let text = format!(
-            "{name}: decrypting {} ciphertexts in {} Regions",
+            "{name}: decrypting {} ciphertexts in {}",
             sealed.len(),
-            live.len()
+            counted(live.len(), "Region")
         );
         let at_ms = self.observer.event(text);
         let found = sweep(&self.callers, sealed, &live).await;

@@ -15,6 +15,7 @@ use crate::{
     context::Context,
     definition::{JumpClocks, Time},
     error::{Error, StepError},
+    wording::counted,
 };
 
 const POLL: Duration = Duration::from_millis(200);
@@ -51,8 +52,8 @@ impl Context<'_> {
         self.inject(what, skew(by.ms), None).await?;
         let jumped = self.falls_due(&region, wanted.within).await?;
         self.observer.event(format!(
-            "{region} reports the skewed time; {} keys would become due",
-            jumped.falls_due_count
+            "{region} reports the skewed time; {} would become due",
+            counted(jumped.falls_due_count, "key")
         ));
         tokio::time::sleep(LONG_ENOUGH).await;
         let after = self.region_clock(&region).await?;

@@ -17,6 +17,7 @@ use crate::{
     in_force::Ill,
     keys::DrillKey,
     steps::replacement::snapshots,
+    wording::counted,
 };
 
 const START_TIMEOUT: Time = Time::from_ms(90_000);
@@ -107,8 +108,10 @@ impl Context<'_> {
                 tokio::time::sleep(POLL).await;
             }
         }
-        self.observer
-            .event(format!("{region} is evicted from {} keys", keys.len()));
+        self.observer.event(format!(
+            "{region} is evicted from {}",
+            counted(keys.len(), "key")
+        ));
         Ok(())
     }
 

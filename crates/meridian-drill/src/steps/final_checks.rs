@@ -117,6 +117,7 @@ impl Context<'_> {
 
     async fn recover(&mut self) -> Result<(), Error> {
         self.mend().await?;
+        self.track_region_outages();
         for region in self.remaining() {
             let whole = tokio::time::timeout(PATIENCE.duration(), self.prober.whole(&region)).await;
             let since = whole.map_err(|_| StepError::RegionNotServing {
@@ -202,6 +203,7 @@ impl Context<'_> {
             });
         }
         self.findings.disturbances = recovery::felt(moments, &self.observer.successes(), end_ms);
+        self.measure_failovers(end_ms);
         self.findings.outages = self
             .observer
             .longest_gaps(from_ms, end_ms)
@@ -306,6 +308,7 @@ impl Context<'_> {
             .checks
             .extend(activity.map(|check| check.unless_stalled(whole_run, &stalls)));
         self.judge_hits();
+        self.judge_failovers();
         if let Some(application) = &self.findings.application {
             application.judge(&mut self.findings.checks);
         }

@@ -15,6 +15,7 @@ use crate::{
     figures::{Stretch, keep_longest},
     ground::Ground,
     keys::DrillKey,
+    wording::counted,
 };
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -54,24 +55,42 @@ impl Context<'_> {
             ""
         };
         let to_ms = self.observer.event(format!(
-            "{to} is primary: {how}{} keys in {attempts} attempts",
-            keys.len()
+            "{to} is primary: {how}{} in {}",
+            counted(keys.len(), "key"),
+            counted(attempts, "attempt")
         ));
-        self.promoted(to, self.is_failback(from, to), from_ms, to_ms);
-        self.took_over(from, to, keys).await
+        let promotion = self.promoted(to, self.is_failback(from, to), from_ms, to_ms);
+        for outage in self
+            .region_outages
+            .iter_mut()
+            .filter(|it| it.region == *from)
+        {
+            for key in &keys {
+                outage.record_move(&key.id, &promotion, false);
+            }
+        }
+        self.took_over(from, to, keys).await?;
+        self.follow_identity_home(from_ms).await
     }
 
     /// Counted from the command: when it is given is up to whoever wrote the steps.
-    pub(super) fn promoted(&mut self, to: &Region, is_failback: bool, from_ms: u64, to_ms: u64) {
+    pub(super) fn promoted(
+        &mut self,
+        to: &Region,
+        is_failback: bool,
+        from_ms: u64,
+        to_ms: u64,
+    ) -> Stretch {
         let stretch = Stretch {
             from: format!("{to} is asked to take over"),
             from_ms,
             to_ms,
         };
         match is_failback {
-            true => keep_longest(&mut self.findings.stretches.failback, stretch),
-            false => keep_longest(&mut self.findings.stretches.promotion, stretch),
+            true => keep_longest(&mut self.findings.stretches.failback, stretch.clone()),
+            false => keep_longest(&mut self.findings.stretches.promotion, stretch.clone()),
         }
+        stretch
     }
 
     /// Whether keys return to the Region that they were taken from, and not because of a new loss.

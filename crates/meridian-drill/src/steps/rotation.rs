@@ -11,6 +11,7 @@ use crate::{
     definition::{BeginRotations, RotateStep},
     error::{Error, StepError},
     keys::DrillKey,
+    wording::counted,
 };
 
 impl Context<'_> {
@@ -45,7 +46,8 @@ impl Context<'_> {
             match result.unwrap_or_else(|error| Err(error.to_string())) {
                 Ok(()) => {
                     self.observer.event(format!(
-                        "{share} rotations are requested in {region}, and one has begun"
+                        "{} requested in {region}, and one has begun",
+                        counted(share, "rotation")
                     ));
                     tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..10))).await;
                     return Ok(());
@@ -91,7 +93,13 @@ impl Context<'_> {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let took = format!("in {} ms", begin.elapsed().as_millis());
-        let fine = acknowledged(rotated, keys.len(), &took);
+        let fine = match keys.len() {
+            0 => format!(
+                "{region} is primary of no key; {}",
+                self.describe_primaries()
+            ),
+            count => acknowledged(rotated, count, &took),
+        };
         self.observer
             .event(format!("rotations in {region}: {fine}"));
         if !problems.is_empty() {
@@ -103,6 +111,14 @@ impl Context<'_> {
             fine,
         );
         Ok(())
+    }
+
+    fn describe_primaries(&self) -> String {
+        let primaries = self.regions.iter().filter_map(|region| {
+            let count = self.keys.led_by(region).len();
+            (count > 0).then(|| format!("{region} is primary of {}", counted(count, "key")))
+        });
+        Vec::from_iter(primaries).join(", ")
     }
 
     async fn rotate_one(
@@ -126,9 +142,11 @@ impl Context<'_> {
 /// What became of every key. One without a new rotation has one already.
 fn acknowledged(rotated: usize, keys: usize, took: &str) -> String {
     match keys.saturating_sub(rotated) {
+        0 if keys == 1 => format!("1 key, {took}"),
         0 => format!("all {keys} keys, {took}"),
         pending => format!(
-            "{rotated} keys, {took}; the other {pending} already had a rotation in progress"
+            "{}, {took}; the other {pending} already had a rotation in progress",
+            counted(rotated, "key")
         ),
     }
 }
@@ -140,6 +158,7 @@ mod tests {
     #[test]
     fn every_key_is_accounted_for() {
         assert_eq!(acknowledged(4, 4, "in 9 ms"), "all 4 keys, in 9 ms");
+        assert_eq!(acknowledged(1, 1, "in 9 ms"), "1 key, in 9 ms");
         let some = acknowledged(3, 5, "in 9 ms");
         assert!(
             some.starts_with("3 keys") && some.contains("the other 2"),

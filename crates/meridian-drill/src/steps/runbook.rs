@@ -13,8 +13,10 @@ use meridian_local::{
     running::own_program,
     user_command::{CommandError, Environment, Process, Workspace, split},
 };
-use std::{env, os::unix::fs::symlink, time::Duration};
-use tokio::time::timeout;
+use std::{
+    collections::BTreeMap, env, ffi::OsString, os::unix::fs::symlink, pin::pin, time::Duration,
+};
+use tokio::time::{sleep, timeout};
 
 use crate::{
     catch_up,
@@ -27,6 +29,16 @@ use crate::{
 
 /// The wait for a silent Region between two steps would count as part of its outage.
 const BRIEF_WAIT: Duration = Duration::from_millis(150);
+/// The wait for a Region's response where a missed promotion would change a measurement.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two queries about a key grows with the number of keys, to limit the load.
+const POLL_PER_KEY: Duration = Duration::from_millis(50);
+const MAX_POLL: Duration = Duration::from_secs(1);
+
+/// Returns the directories that are searched for a command's program, unless it is `meridian`.
+pub(crate) fn search_path() -> OsString {
+    env::var_os("PATH").unwrap_or("/usr/bin:/bin".into())
+}
 
 impl Context<'_> {
     pub(super) async fn run_command(&mut self, run: &RunCommand) -> Result<(), Error> {
@@ -35,7 +47,7 @@ impl Context<'_> {
         let programs = tempfile::tempdir().map_err(io_error("write in", &env::temp_dir()))?;
         let link = programs.path().join("meridian");
         symlink(own_program()?, &link).map_err(io_error("create", &link))?;
-        let path = env::var_os("PATH").unwrap_or("/usr/bin:/bin".into());
+        let path = search_path();
         environment.set(
             "PATH",
             &format!("{}:{}", programs.path().display(), path.display()),
@@ -57,6 +69,7 @@ impl Context<'_> {
             kms_os::table::escape_text(&run.command)
         ));
         self.unfinished_command = Some((self.observer.now_ms(), newest_fault));
+        self.moved_at_ms.clear();
         let result = self.execute(run, &mut environment).await;
         let followed = self.follow_command().await;
         result.map_err(StepError::from)??;
@@ -74,10 +87,13 @@ impl Context<'_> {
         }
         self.unfinished_command = None;
         self.last_command = Some((from_ms, to_ms));
-        self.follow_primaries(BRIEF_WAIT).await
+        self.track_region_outages();
+        self.follow_primaries(BRIEF_WAIT).await?;
+        self.follow_identity_home(from_ms).await
     }
 
-    /// Notes the keys whose primary a command has moved. Waits at most `limit` for each Region.
+    /// Notes the keys whose primary a command has moved. Waits `limit` for each Region, or longer
+    /// for the keys of an unavailable one.
     pub(super) async fn follow_primaries(&mut self, limit: Duration) -> Result<(), Error> {
         let Some((from_ms, to_ms)) = self.last_command else {
             return Ok(());
@@ -88,7 +104,15 @@ impl Context<'_> {
             let Some(to) = to else { continue };
             self.observer
                 .event(format!("{to} is primary of `{}`", key.id));
-            self.promoted(&to, self.is_failback(&key.primary, &to), from_ms, to_ms);
+            let at_ms = self.moved_at_ms.remove(&key.id).unwrap_or(to_ms);
+            let promotion = self.promoted(&to, self.is_failback(&key.primary, &to), from_ms, at_ms);
+            for outage in self
+                .region_outages
+                .iter_mut()
+                .filter(|it| it.region == key.primary)
+            {
+                outage.record_move(&key.id, &promotion, true);
+            }
             self.took_over(&key.primary.clone(), &to, vec![key]).await?;
         }
         Ok(())
@@ -102,7 +126,9 @@ impl Context<'_> {
         let workspace = Workspace::create(environment)?;
         let from_ms = self.observer.now_ms();
         let mut process = Process::start(&split(&run.command)?, environment, &workspace)?;
-        let ended = timeout(run.within.duration(), process.wait()).await;
+        let command = timeout(run.within.duration(), process.wait());
+        let (ended, moved_at_ms) = self.watch_primaries(command).await;
+        self.moved_at_ms = moved_at_ms;
         let took_ms = self.observer.now_ms() - from_ms;
         let output = environment.redact(process.finish().await);
         for line in output.lines() {
@@ -121,6 +147,33 @@ impl Context<'_> {
             true => Ok(()),
             false => Err(StepError::WrongExitCode(status, run.exit_code)),
         })
+    }
+
+    /// Awaits `command`, and also returns when each key was first seen with a new primary.
+    async fn watch_primaries<T>(
+        &self,
+        command: impl Future<Output = T>,
+    ) -> (T, BTreeMap<String, u64>) {
+        let mut keys = self.keys.all();
+        keys.retain(|key| key.multi_region);
+        let pause = MAX_POLL.min(POLL_PER_KEY * keys.len() as u32);
+        let watches = keys.into_iter().map(|key| async move {
+            loop {
+                sleep(pause).await;
+                if self.new_primary(&key, QUERY_TIMEOUT).await.is_some() {
+                    return (key.id, self.observer.now_ms());
+                }
+            }
+        });
+        let mut watches = FuturesUnordered::from_iter(watches);
+        let mut command = pin!(command);
+        let mut moved_at_ms = BTreeMap::new();
+        loop {
+            tokio::select! {
+                ended = &mut command => return (ended, moved_at_ms),
+                Some((id, at_ms)) = watches.next() => moved_at_ms.insert(id, at_ms),
+            };
+        }
     }
 
     async fn follow_faults(
@@ -161,7 +214,7 @@ impl Context<'_> {
         self.update_faults(now_ms).await
     }
 
-    async fn new_primary(&self, key: &DrillKey, limit: Duration) -> Option<Region> {
+    async fn new_primary(&self, key: &DrillKey, mut limit: Duration) -> Option<Region> {
         let callers = self.callers.uncounted();
         // A Region that has lost the key may not know that yet.
         let deposed = self
@@ -169,7 +222,11 @@ impl Context<'_> {
             .iter()
             .find(|it| it.key.id == key.id)
             .map(|it| &it.from);
-        let live = self.live();
+        let mut live = self.live();
+        if self.is_unavailable(&key.primary) {
+            live.retain(|region| *region != key.primary);
+            limit = limit.max(QUERY_TIMEOUT);
+        }
         let regions = live
             .iter()
             .filter(|it| key.multi_region && Some(*it) != deposed);
@@ -185,6 +242,16 @@ impl Context<'_> {
                 return found;
             }
         }
-        None
+        // An unavailable primary cannot confirm that the key went back, so all the others must.
+        let former = deposed.filter(|it| {
+            self.is_unavailable(&key.primary) && !self.is_unavailable(it) && live.contains(it)
+        })?;
+        for region in &live {
+            let seen = timeout(limit, catch_up::shared(&callers, region, key)).await;
+            if seen.ok()??.primary != former.as_str() {
+                return None;
+            }
+        }
+        Some(former.clone())
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     error::{Error, StepError},
     figures::{Stretch, keep_longest},
     keys::DrillKey,
+    wording::counted,
 };
 
 const POLL: Duration = Duration::from_millis(100);
@@ -165,9 +166,9 @@ impl Context<'_> {
         let from_ms = self.observer.now_ms();
         let seen = catch_up::step_down(&self.callers, region, &keys, within.duration()).await;
         self.observer.event(format!(
-            "{region} is a replica for {} of {} keys",
+            "{region} is a replica for {} of {}",
             seen.stepped_down.len(),
-            keys.len()
+            counted(keys.len(), "key")
         ));
         let fine = "no shared change was acknowledged by it".to_owned();
         self.findings.checks.none(
@@ -180,7 +181,9 @@ impl Context<'_> {
             "the old primary shows itself as a replica and refuses",
             all,
             match (all, seen.last_words.first()) {
-                (true, Some(words)) => format!("{} keys, the first with {words}", keys.len()),
+                (true, Some(words)) => {
+                    format!("{}, the first with {words}", counted(keys.len(), "key"))
+                }
                 _ => seen.last_words.join("; "),
             },
         );

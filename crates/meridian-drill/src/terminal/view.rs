@@ -5,6 +5,7 @@ use kms_types::Region;
 use std::cmp::Reverse;
 
 use super::{Colour, Line, stamp};
+use crate::wording::counted;
 
 /// Of the narrowest terminal that anybody uses.
 pub(super) const COLUMNS: usize = 79;
@@ -60,10 +61,10 @@ impl RegionView {
             Some(_) => format!("its clients: {} calls served per second", self.served),
         };
         let text = format!(
-            "{state:<7} {:<15} {} of {} nodes  {clients}",
+            "{state:<7} {:<15} {} of {}  {clients}",
             self.name.as_str(),
             self.ready,
-            self.nodes
+            counted(self.nodes, "node")
         );
         let colour = if self.is_unserved() {
             Colour::Bad
