@@ -81,7 +81,7 @@ def test_a_key_of_another_account_gets_advice(binary, tmp_path):
 @pytest.mark.parametrize("is_careful", [False, True])
 def test_a_pass_warns_of_an_emptied_backup_and_of_an_untested_alias_move(binary, tmp_path, is_careful):
     write = f"echo text | {SEAL} -o - >"
-    careful = f"{settings.BINARY} decrypt -o - <backup >/dev/null && {write}new && mv new backup"
+    careful = f"{settings.BINARY} decrypt --any-key -o - <backup >/dev/null && {write}new && mv new backup"
     flags = [*SEED, *DENIED, "--only", "alias-moved", "--setup", f"sh -c '{write}backup'"]
     output = run(tmp_path, *flags, "--", "sh", "-c", careful if is_careful else f"{write}backup", expect=0)
     assert [text in output for text in ("none during an outage", "from before the move")] == [not is_careful] * 2

@@ -1,4 +1,4 @@
-//! SHA-256 from AWS-LC. Audit records, requests and snapshots all pass through it, and on processors
+//! SHA-256 from AWS-LC. Audit records, requests and snapshots pass through it, and on processors
 //! without SHA instructions AWS-LC's vector code is faster than the portable code of `sha2`.
 
 use aws_lc_rs::digest::{Context, SHA256};

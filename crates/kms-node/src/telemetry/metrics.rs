@@ -426,7 +426,7 @@ fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
     );
     page.gauge(
         "meridian_backup_succeeded",
-        "1 when a backup has succeeded since this node became the leader.",
+        "1 when this leader has made a backup, and has not found it unusable since.",
         flag(watch.last().is_some()),
     );
     let report = watch.report();
@@ -437,7 +437,7 @@ fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
     );
     page.gauge(
         "meridian_backup_unreadable_files",
-        "Files of this Region in the backup location whose header cannot be read.",
+        "Files of this Region in the backup location that are known to be unreadable or damaged.",
         whole(report.unreadable.len() as u64),
     );
     let Some(last) = watch.last() else {
