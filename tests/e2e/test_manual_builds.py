@@ -108,7 +108,7 @@ def test_the_measurements_can_be_repeated(shell):
     shell.replace("--turns 3", "--turns 1")
     shell.replace("--seconds 0.2", "--seconds 0.02")
     shell.replace("AUDIT_FILES=7", "AUDIT_FILES=1")
-    shell.replace("--repeat 100", "--repeat 2")
+    shell.replace("--repeat 25", "--repeat 2")
     assert "Meridian against Vault" in shell.paste_through("calls vault")
     assert "1 passed" in shell.paste_through("ten_million")
     shell.paste_rest()
