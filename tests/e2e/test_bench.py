@@ -22,3 +22,9 @@ def test_another_server_gets_the_same_calls(cluster, tmp_path):
     assert keys() > before
     wrong = meridian("bench", "--against", "https://127.0.0.1:1", "--data-dir", tmp_path, check=False)
     assert wrong.returncode == 1 and "http://HOST:PORT" in wrong.stderr
+
+
+def test_an_operation_that_outlasts_the_period_is_still_measured(binary, tmp_path):
+    flags = ["--only", "GenerateDataKeyPair RSA_2048", "--seconds", 0.02, "--data-dir", tmp_path, "--json"]
+    (row,) = json.loads(meridian("bench", "operations", *flags).stdout)["rows"]
+    assert row["request_ns"] > 0

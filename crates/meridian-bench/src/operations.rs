@@ -111,7 +111,17 @@ async fn all(
         of: plans.len(),
         shown: std::io::stderr().is_terminal(),
     };
-    let request = |case| measure(case, vec![leader], region.clone(), 1, time);
+    let request = async |case: Case| {
+        // A request that outlasts the period is not counted, and no sample would show as 0 ns.
+        let mut time = time;
+        loop {
+            let measured = measure(case.clone(), vec![leader], region.clone(), 1, time).await?;
+            if measured.per_second > 0.0 {
+                return Ok::<_, Error>(measured);
+            }
+            time = time * 2 + Duration::from_millis(100);
+        }
+    };
     let mut figures = Figures::new(args.seconds, request(Case::Health).await?.p50);
     for (at, plan) in plans.iter().enumerate() {
         progress.show(at, plan);
