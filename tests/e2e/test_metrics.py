@@ -143,6 +143,8 @@ def test_messages_of_an_old_disk_are_refused_and_counted(regions, tmp_path):
         wait_state(rebuilt.client(), key)
     finally:
         rebuilt.stop()
+    # Once a majority has told the old disk of its successor, it sends nothing that could be refused.
+    regions.kill(SECOND)
     regions.start(THIRD)
     counted = wait_until(
         lambda: scrape(regions, HOME).value("meridian_region_peer_messages_refused_total", **labels), "its messages are refused"
