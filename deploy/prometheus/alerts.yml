@@ -143,7 +143,7 @@ groups:
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianBackupUnreadableFiles"}) and on (job, instance) up == 0)
         for: 15m
         labels: {severity: ticket}
-        annotations: {summary: The backup location has files whose header cannot be read.}
+        annotations: {summary: The backup location has damaged or unreadable files.}
       - alert: MeridianBackupOverdue
         expr: |
           meridian_backup_overdue == 1

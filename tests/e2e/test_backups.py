@@ -152,6 +152,7 @@ def test_the_leader_reports_and_replaces_a_damaged_full_backup(tmp_path):
         wait_until(lambda: set(site.backups.glob("*.backup")) - {damaged}, "a new full backup", timeout_s=90)
         site.wait_for_backups()
         assert site.json(*verify)["about"]["keys"] == 1
+        wait_until(lambda: damaged.name in site.alarms(), "the alarm names the file", timeout_s=90)
         [log] = tmp_path.glob("*.log")
         assert f"`{damaged.name}` failed verification" in log.read_text()
 

@@ -93,7 +93,14 @@ impl ManualBackup {
         // Each counts, however soon after another it was taken.
         let retention = Retention { keep, every_s: 0 };
         let has_been_at = |position: &_| self.has_been_at(position);
-        let expired = retention::expired(catalog, name, &self.about, has_been_at, retention);
+        let expired = retention::expired(
+            catalog,
+            name,
+            &self.about,
+            has_been_at,
+            retention,
+            &[].into(),
+        );
         for name in &expired {
             catalog.archive().remove(&name.to_string()).await?;
         }

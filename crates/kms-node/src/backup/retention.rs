@@ -11,13 +11,15 @@ use super::{BackupFile, Catalog, FileError};
 /// in which to delete them.
 ///
 /// A chain is considered only if `newest` provably continues each of its files, and each has the
-/// trigger of `newest`. `has_been_at` is [`kms_state::State::has_been_at`] of the new backup.
+/// trigger of `newest`. `has_been_at` is [`kms_state::State::has_been_at`] of the new backup. A
+/// chain with a `damaged` file is kept, and does not count towards the retention.
 pub(super) fn expired(
     catalog: &Catalog,
     name: &BackupName,
     newest: &About,
     has_been_at: impl Fn(&RegionPosition) -> bool,
     retention: Retention,
+    damaged: &BTreeSet<String>,
 ) -> Vec<BackupName> {
     let trigger = newest.provenance().trigger;
     let is_superseded = |file: &BackupFile| {
@@ -33,7 +35,7 @@ pub(super) fn expired(
             continue;
         };
         // Another spelling of a name must not cause the deletion of the file with the usual one.
-        if is_superseded(file) && name.to_string() == file.name {
+        if is_superseded(file) && name.to_string() == file.name && !damaged.contains(&file.name) {
             names.push(name);
         } else if file.header != Err(FileError::Removed) {
             protected.insert(name.of_whole());

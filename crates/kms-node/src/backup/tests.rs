@@ -441,6 +441,9 @@ async fn a_chain_is_abandoned_if_any_of_its_files_is_damaged() {
         let error = writer.verify_chain().await.unwrap_err();
         assert!(matches!(error, WriteError::NotVerified(..)), "{error}");
         assert!(writer.chain().is_none());
+        site.create_key();
+        let replaced = writer.write_whole(site.log.applied(), new_domain_keys());
+        replaced.await.unwrap();
         let report = writer.inspect(&region(), || site.log.applied()).await;
         assert_eq!(report.unwrap().unwrap().unreadable[0].0, name.to_string());
     }

@@ -89,8 +89,14 @@ impl ChainWriter {
             return Ok(());
         }
         let has_been_at = |position: &_| applied.state.has_been_at(position);
-        let mut expired =
-            retention::expired(&self.catalog, &name, &about, has_been_at, self.retention);
+        let mut expired = retention::expired(
+            &self.catalog,
+            &name,
+            &about,
+            has_been_at,
+            self.retention,
+            &self.damaged,
+        );
         // The new kit may have no offline copy yet.
         if let Some(root) = applied.state.trust_root() {
             let of_old_kit = self.catalog.files().filter(|file| {
