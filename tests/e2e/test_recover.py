@@ -154,6 +154,9 @@ def test_a_rehearsal_proves_only_the_named_locations(tmp_path):
         assert (result["plan"]["lost"][0]["locations"], result["warnings"]) == ([str(site.backups)], [])
         plan = site.fails("recover", empty, "--kit", site.kit, "--lost", EAST)
         assert f"`{empty}` has no readable backups" in plan and f"Read from `{site.backups}`" in plan
+        site.backups.rename(tmp_path / "away")
+        site.backups.touch()
+        assert "could not check the backups" in site.fails(*rehearse, "--disk", site.nodes[0].directory)
 
 
 @pytest.mark.slow

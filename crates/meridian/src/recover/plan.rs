@@ -38,7 +38,7 @@ pub(super) struct Plan {
     pub(super) keys_disabled: bool,
     pub(super) options: BTreeSet<String>,
     pub(super) empty_locations: BTreeSet<String>,
-    unchecked: BTreeSet<String>,
+    pub(super) unchecked: BTreeSet<String>,
     /// Sources that are not used, with the keys whose material only they have.
     unused: BTreeMap<String, Vec<KeyId>>,
 }

@@ -94,6 +94,11 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
     let missing = findings.filter(|it| it.kind == FindingKind::Missing);
     problems.extend(missing.map(|it| format!("{}: {}", it.item, it.detail)));
     problems.extend(survey::describe_empty(&plan.empty_locations));
+    problems.extend(
+        plan.unchecked
+            .iter()
+            .map(|it| format!("could not check {it}")),
+    );
     let warnings = warnings(&plan);
     for warning in &warnings {
         kms_os::say_err!("WARNING: {warning}");
