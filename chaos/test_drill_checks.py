@@ -161,7 +161,7 @@ ELSEWHERE = {
     "the drill's keys are scheduled for deletion",
     "what the drill broke is mended",
     # tests/e2e/test_drill_runbooks.py fails this one.
-    "the runbook promotes every key of {region}",
+    "the runbook promotes every drill key of {region}",
 }
 
 

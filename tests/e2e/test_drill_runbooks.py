@@ -1,5 +1,6 @@
 """A drill judges a failover runbook by every key of the lost Region."""
 
+import subprocess
 import sys
 
 import pytest
@@ -9,7 +10,7 @@ from harness.cluster import meridian
 from harness.drills import drill, held, measure, write_drill
 
 HOME, OTHER, THIRD = settings.REGIONS
-EVERY_KEY = f"the runbook promotes every key of {HOME}"
+EVERY_KEY = f"the runbook promotes every drill key of {HOME}"
 HOLD = {"hold": "1s"}
 # Moves one key and prints the others. After a HOLD, the longest rotation period marks the key that the
 # drill's change prober follows, whose promotion hides the others from it.
@@ -77,6 +78,18 @@ def test_a_failover_in_several_steps_lasts_until_its_last_key(tmp_path, move_one
 
 
 @pytest.mark.slow
+def test_a_failover_that_a_command_only_triggers_is_timed_until_its_last_key(tmp_path, move_one):
+    wait = "for _ in $(seq 1200); do [ -s trigger ] && break; sleep 0.1; done; sleep 2"
+    promote = f'{settings.BINARY} region promote --lost {HOME} --to {THIRD} --data-dir "$(cat trigger)"'
+    trigger = {"run": f"sh -c 'echo $MERIDIAN_DATA_DIR > {tmp_path}/trigger'"}
+    with subprocess.Popen(["sh", "-c", f"{wait}; [ -s trigger ] && {promote}"], cwd=tmp_path):
+        report = rehearse(tmp_path, HOLD, {"kill": HOME}, move_one, trigger, {"hold": "10s"})
+    *_, command, hold = report["steps"]
+    assert command["from_ms"] + 2000 < measure(report, "promotion", "fault")["until_ms"] < hold["from_ms"] + 10_000
+    assert held(report, EVERY_KEY) and "warnings" not in report
+
+
+@pytest.mark.slow
 def test_a_runbook_may_fail_over_to_a_former_primary(binary, tmp_path):
     steps = [
         {"update-primary": {"from": HOME, "to": OTHER}},
@@ -87,7 +100,7 @@ def test_a_runbook_may_fail_over_to_a_former_primary(binary, tmp_path):
         {"start": OTHER},
         {"run": "true"},
     ]
-    assert held(rehearse(tmp_path, *steps), f"promotes every key of {OTHER}")
+    assert held(rehearse(tmp_path, *steps), f"promotes every drill key of {OTHER}")
 
 
 @pytest.mark.slow

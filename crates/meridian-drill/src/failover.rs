@@ -95,7 +95,7 @@ impl RegionOutage {
             0 => "each has a new primary".to_owned(),
             count => format!("{} left behind: {}", counted(count, "key"), ids.join(", ")),
         };
-        let name = format!("the runbook promotes every key of {region}");
+        let name = format!("the runbook promotes every drill key of {region}");
         Some(Check::new(name, ids.is_empty(), detail))
     }
 

@@ -114,10 +114,14 @@ impl Overrun {
                 .saturating_sub(stall.from_ms.max(self.from_ms));
             stall.lost_ms * overlap_ms / (stall.to_ms - stall.from_ms).max(1)
         };
-        // A stall that begins after the limit has passed cannot be why it was missed.
+        // A stall that begins after the limit cannot be why it was missed, but each one moves it.
         let limit_ms = self.to_ms.saturating_sub(self.excess_ms.unwrap_or(0));
-        let in_time = stalls.iter().filter(|stall| stall.from_ms <= limit_ms);
-        let lost_ms: u64 = in_time.map(lost_in).sum();
+        let mut lost_ms = 0;
+        for stall in stalls {
+            if stall.from_ms <= limit_ms + lost_ms {
+                lost_ms += lost_in(stall);
+            }
+        }
         let disruptive_ms = DISRUPTIVE_MS.max(self.to_ms.saturating_sub(self.from_ms) / 20);
         (lost_ms >= self.excess_ms.unwrap_or(u64::MAX).clamp(1, disruptive_ms)).then_some(lost_ms)
     }
@@ -187,5 +191,7 @@ mod tests {
         // The limit passes just before the second stall begins, and just after.
         assert_eq!(excused(10_000, 30_000, Some(10_001)), None);
         assert_eq!(excused(10_000, 30_000, Some(9_999)), Some(2_000));
+        // The first stall moves the limit past the start of the second.
+        assert_eq!(excused(0, 22_000, Some(2_200)), Some(2_300));
     }
 }

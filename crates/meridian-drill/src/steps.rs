@@ -50,7 +50,7 @@ impl Context<'_> {
         }
         match step {
             Step::Hold(time) => {
-                tokio::time::sleep(time.duration().mul_f64(self.pace)).await;
+                self.hold(time.duration().mul_f64(self.pace)).await;
                 if self.pace < 1.0 {
                     self.findings.shortened_holds.push(self.observer.now_ms());
                 }

@@ -88,13 +88,44 @@ impl Context<'_> {
         self.unfinished_command = None;
         self.last_command = Some((from_ms, to_ms));
         self.track_region_outages();
-        self.follow_primaries(BRIEF_WAIT).await?;
+        self.note_moves(BRIEF_WAIT, to_ms).await?;
         self.follow_identity_home(from_ms).await
+    }
+
+    /// A command may only have triggered the failover, which then continues during later steps.
+    fn awaits_failover(&self) -> bool {
+        self.region_outages.iter().any(|outage| {
+            let had_command = self
+                .last_command
+                .is_some_and(|(from_ms, _)| from_ms >= outage.from_ms);
+            had_command && outage.to_ms.is_none() && !outage.remaining_keys.is_empty()
+        })
+    }
+
+    /// Waits, and notes when such a failover moves each key.
+    pub(super) async fn hold(&mut self, time: Duration) {
+        match self.awaits_failover() {
+            true => self.moved_at_ms = self.watch_primaries(sleep(time)).await.1,
+            false => sleep(time).await,
+        }
+    }
+
+    /// Takes over what such a failover has moved during the last step.
+    pub(crate) async fn follow_failover(&mut self) -> Result<(), Error> {
+        if self.awaits_failover() {
+            self.follow_primaries(BRIEF_WAIT).await?;
+            self.follow_identity_home(self.observer.now_ms()).await?;
+        }
+        Ok(())
     }
 
     /// Notes the keys whose primary a command has moved. Waits `limit` for each Region, or longer
     /// for the keys of an unavailable one.
     pub(super) async fn follow_primaries(&mut self, limit: Duration) -> Result<(), Error> {
+        self.note_moves(limit, self.observer.now_ms()).await
+    }
+
+    async fn note_moves(&mut self, limit: Duration, now_ms: u64) -> Result<(), Error> {
         let Some((from_ms, to_ms)) = self.last_command else {
             return Ok(());
         };
@@ -104,7 +135,13 @@ impl Context<'_> {
             let Some(to) = to else { continue };
             self.observer
                 .event(format!("{to} is primary of `{}`", key.id));
-            let at_ms = self.moved_at_ms.remove(&key.id).unwrap_or(to_ms);
+            // Only these keys were queried long enough after the command to rule out a move.
+            let mut outages = self.region_outages.iter();
+            let was_left = outages.any(|it| {
+                it.from_ms <= to_ms && it.lasts_until(to_ms) && it.remaining_keys.contains(&key.id)
+            });
+            let latest_ms = if was_left { now_ms } else { to_ms };
+            let at_ms = self.moved_at_ms.remove(&key.id).unwrap_or(latest_ms);
             let promotion = self.promoted(&to, self.is_failback(&key.primary, &to), from_ms, at_ms);
             for outage in self
                 .region_outages
