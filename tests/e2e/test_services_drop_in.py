@@ -101,6 +101,10 @@ def test_a_secret_that_is_read_as_a_parameter_obeys_its_key_and_a_wipe_leaves_no
         cloud.kms.disable_key(KeyId=key)
         with pytest.raises(ClientError, match="DecryptionFailure"):
             ssm.get_parameter(**request)
+        cloud.caller("secretsmanager").update_secret(SecretId="db", SecretString="y", KmsKeyId=cloud.key())
+        assert ssm.get_parameter(**request)["Parameter"]["Value"] == "y"
+        with pytest.raises(ClientError, match="DecryptionFailure"):
+            ssm.get_parameter(Name=request["Name"] + ":AWSPREVIOUS", WithDecryption=True)
         cloud.cluster.local("down", "--wipe", "--confirm", "data")
         assert not cloud.cluster.data_dir.exists()
 
@@ -212,6 +216,19 @@ def test_properties_that_the_emulator_drops_come_from_the_template(cloud):
         table.read()
 
 
+def test_what_a_template_computes_and_the_emulator_may_drop_is_counted(cloud):
+    queue, first, second = Queue(cloud.caller, unique()), cloud.key(), cloud.key()
+    policy = cloud.iam.create_policy(PolicyName=queue.name, PolicyDocument=USE_KEYS)["Policy"]["Arn"]
+    role = {"RoleName": queue.name, "AssumeRolePolicyDocument": json.loads(trust(cloud.root))}
+    resources = {"Role": resource("AWS::IAM::Role", ManagedPolicyArns=[{"Fn::Select": [0, [policy]]}], **role)}
+    for verb, key in (("create", first), ("update", {"Fn::Select": [0, [second]]})):
+        resources["Queue"] = resource(Queue.stack_type, **queue.properties(key))
+        deploy(cloud.caller, queue.name, {"Resources": resources}, verb)
+    counted = {name.partition(" was not shared")[0] for name in cloud.unchecked()}
+    cloud.caller("cloudformation").delete_stack(StackName=queue.name)
+    assert counted >= {"a managed policy of a role", "the new key of a resource"}
+
+
 def test_a_read_under_a_computed_key_is_refused_or_counted(cloud):
     queue, key = Queue(cloud.caller, unique()), cloud.key()
     for verb, expression in (("create", ""), ("update", {"Fn::Select": [0, [key]]})):
@@ -246,7 +263,7 @@ def test_the_emulators_iam_actions_and_managed_policies_remain(cloud):
     arn = cloud.direct("iam").list_policies(Scope="AWS")["Policies"][-1]["Arn"]
     cloud.iam.attach_role_policy(PolicyArn=arn, **role)
     assert cloud.iam.list_attached_role_policies(**role)["AttachedPolicies"][0]["PolicyArn"] == arn
-    assert not [name for name in cloud.unchecked() if "not shared" in name]
+    assert not [name for name in cloud.unchecked() if "not shared" in name and "its template" not in name]
 
 
 @pytest.mark.parametrize("kind", [Table, LogGroup])

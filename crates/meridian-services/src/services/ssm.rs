@@ -126,7 +126,7 @@ async fn get(call: &Call, member: &str) -> Reply {
     parameters.retain(|parameter| parameter.text("Type") == SECURE);
     if input.is_true("WithDecryption") {
         for parameter in parameters {
-            decrypt(call, parameter).await?;
+            decrypt(call, &input, parameter).await?;
         }
     } else if !parameters.is_empty() {
         // The emulator has wrapped the ciphertext in its own imitation of one.
@@ -149,12 +149,15 @@ async fn get(call: &Call, member: &str) -> Reply {
     reply(response)
 }
 
-async fn decrypt(call: &Call, parameter: &mut Value) -> Result<()> {
+async fn decrypt(call: &Call, input: &Value, parameter: &mut Value) -> Result<()> {
     let context = &call.context;
     // A name under /aws/reference/secretsmanager/ returns a secret.
-    if let Ok(secret) = serde_json::from_str(parameter.text("SourceResult")) {
-        let secret = with_current_version(secret);
-        return secrets_manager::check_read(&context.for_service("secretsmanager"), &secret).await;
+    if let Ok(mut secret) = serde_json::from_str(parameter.text("SourceResult")) {
+        for version in requested_versions(input, &secret) {
+            secret.set("VersionId", version);
+            secrets_manager::check_read(&context.for_service("secretsmanager"), &secret).await?;
+        }
+        return Ok(());
     }
     let stored = stored_bytes(parameter);
     if !is_ciphertext(&stored) {
@@ -187,15 +190,25 @@ async fn decrypt(call: &Call, parameter: &mut Value) -> Result<()> {
     Ok(())
 }
 
-/// moto describes the whole secret, and not the version that it has returned.
-fn with_current_version(mut secret: Value) -> Value {
+/// moto describes the whole secret, so only the request says which versions it has returned.
+fn requested_versions(input: &Value, secret: &Value) -> Vec<String> {
     let stages = secret.member("VersionIdsToStages");
-    let mut versions = stages.as_object().into_iter().flat_map(|it| it.keys());
-    let found = versions.find(|id| stages.items(id).iter().any(|it| it == "AWSCURRENT"));
-    if let Some(version) = found.cloned() {
-        secret.set("VersionId", version);
-    }
-    secret
+    let Some(versions) = stages.as_object() else {
+        return vec![secret.text("VersionId").to_owned()];
+    };
+    let names = input.items("Names").iter().chain([input.member("Name")]);
+    let selected = names.filter_map(|name| {
+        let (_, name) = name.as_str()?.split_once("aws/reference/secretsmanager/")?;
+        let (name, selector) = name.split_once(':').unwrap_or((name, "AWSCURRENT"));
+        let is_selected =
+            |id: &&String| *id == selector || stages.items(id).iter().any(|it| it == selector);
+        (name == secret.text("Name")).then(|| versions.keys().find(is_selected).cloned())
+    });
+    let selected: Option<Vec<String>> = selected.collect();
+    // If the request cannot be matched, it may have read any of them.
+    selected
+        .filter(|it| !it.is_empty())
+        .unwrap_or_else(|| versions.keys().cloned().collect())
 }
 
 /// Names the record that holds a key's ARN. A ciphertext has only the id, and not the account.

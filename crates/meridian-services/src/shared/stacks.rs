@@ -75,8 +75,11 @@ impl Declarations {
         let record = format!("{DECLARED}{}/{}", context.account, context.region);
         let before: BTreeMap<String, String> = context.store().get(&record)?.unwrap_or_default();
         for (name, key) in &self.keys {
+            let old_key = before.get(name).map_or("", String::as_str);
             match name.split_once('/') {
-                _ if key == UNKNOWN_KEY || before.get(name).map_or("", String::as_str) == key => {}
+                _ if key == old_key || key == UNKNOWN_KEY && old_key.is_empty() => {}
+                // The emulator may ignore the update, and reads would then obey the old key.
+                _ if key == UNKNOWN_KEY => note_computed(context, "the new key of a resource"),
                 Some(("s3", bucket)) => {
                     s3::declare_key(&context.for_service("s3"), bucket, key).await?
                 }
@@ -111,6 +114,12 @@ impl Declarations {
         for (logical_id, (kind, id)) in &resources {
             let properties = templates.member(logical_id).member("Properties");
             if kind == "AWS::IAM::Role" {
+                if names
+                    .resolve_all(properties.member("ManagedPolicyArns"))
+                    .is_none()
+                {
+                    note_computed(context, "a managed policy of a role");
+                }
                 let arns = properties.items("ManagedPolicyArns").iter();
                 for arn in arns
                     .filter_map(|it| names.resolve(it))
@@ -121,10 +130,7 @@ impl Declarations {
             } else if kind == "AWS::KMS::Key" && forgotten.contains(logical_id) {
                 match names.resolve_all(properties).filter(Value::is_object) {
                     Some(properties) => inventory::add_key_update(&mut self.kms, id, &properties),
-                    None => context.front.note_unshared(
-                        "an update of a key",
-                        &Error::Internal("cannot evaluate its template".into()),
-                    ),
+                    None => note_computed(context, "an update of a key"),
                 }
             } else if let Some((service, name, pointer)) = key_property(kind) {
                 let name = names
@@ -150,6 +156,11 @@ impl Declarations {
         }
         Ok(())
     }
+}
+
+fn note_computed(context: &Context, what: &str) {
+    let error = Error::Internal("cannot evaluate its template".into());
+    context.front.note_unshared(what, &error);
 }
 
 /// Returns the service of a resource type, and the properties for its name and its key.
