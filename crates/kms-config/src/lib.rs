@@ -29,8 +29,25 @@ pub fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, ContentError> {
             .strip_prefix(error.message())
             .and_then(|it| it.strip_prefix("\nin `")?.strip_suffix("`\n"));
         let offset = error.span().map_or(0, |span| span.start);
-        ContentError::new(text, offset, path, error.message())
+        let reason = error.message();
+        let advice = if reason.starts_with("string values must be quoted") {
+            "; a switch is true or false, without quotes"
+        } else if path.is_some() && unknown_field(reason).is_some_and(is_top_level::<T>) {
+            "; if you mean the top-level setting, put it above the first [table]"
+        } else {
+            ""
+        };
+        ContentError::new(text, offset, path, &format!("{reason}{advice}"))
     })
+}
+
+fn unknown_field(reason: &str) -> Option<&str> {
+    reason.strip_prefix("unknown field `")?.split('`').next()
+}
+
+/// serde lists a type's fields only in the error for an unknown one.
+fn is_top_level<T: DeserializeOwned>(name: &str) -> bool {
+    toml::from_str::<T>("'' = 0").is_err_and(|error| error.message().contains(&format!("`{name}`")))
 }
 
 /// Parses the text of a JSON file.
@@ -76,6 +93,24 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn common_mistakes_get_advice() {
+        #[derive(Debug, PartialEq, serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct File {
+            rotate: bool,
+            table: Table,
+        }
+        #[derive(Debug, PartialEq, serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Table {}
+
+        let reason = |text| parse_toml::<File>(text).unwrap_err().reason;
+        assert!(reason("rotate = off").contains("true or false"));
+        assert!(reason("[table]\nrotate = true").contains("above the first [table]"));
+        assert!(!reason("[table]\nother = true").contains("top-level"));
     }
 
     #[test]
