@@ -99,6 +99,8 @@ def test_the_image_has_all_that_the_program_needs(made, tmp_path):
     manifest = json.loads(load(index["manifests"][0]).read_text())
     run("tar", "xf", load(manifest["layers"][0]), "--no-same-owner", "-C", root)
     assert (root / "usr/share/doc/meridian/THIRD-PARTY-LICENSES").is_file()
+    notice = "usr/share/doc/libc6/copyright"
+    assert (root / notice).exists() == os.path.exists(f"/{notice}")
     # With its own loader and libraries, as in a container.
     loader = next(path for path in root.rglob("ld-linux*") if path.is_file())
     libraries = os.pathsep.join({str(path.parent) for path in root.rglob("lib*.so*")})
