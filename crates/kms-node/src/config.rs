@@ -134,7 +134,7 @@ pub struct NodeConfig {
     /// or to 1024 in a local cluster.
     #[serde(default)]
     pub audit_keep_mib: Option<u64>,
-    /// Maximum retention of a full audit file in days, counted from its newest record.
+    /// Deletes a full audit file once its newest record is this many days old.
     #[serde(default)]
     pub audit_keep_days: Option<u32>,
     /// The size at which an audit file is full and a new one starts, in MiB.

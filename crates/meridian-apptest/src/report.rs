@@ -266,9 +266,10 @@ impl Report {
     }
 
     fn summary(&self) -> String {
+        let passed = self.count(Verdict::Passed);
         format!(
-            "{} runs passed, {} failed, {} could not be judged{}.",
-            self.count(Verdict::Passed),
+            "{passed} {} passed, {} failed, {} could not be judged{}.",
+            if passed == 1 { "run" } else { "runs" },
             self.count(Verdict::Failed),
             self.count(Verdict::Inconclusive),
             if self.complete {

@@ -142,7 +142,7 @@ pub struct ServerArgs {
     /// Audit log retention by size, in MiB; overrides the file. There is no size limit by default.
     #[arg(long, value_name = "MIB", env = "MERIDIAN_AUDIT_KEEP_MIB")]
     pub audit_keep_mib: Option<u64>,
-    /// The maximum retention of a completed audit file, in days; overrides the file.
+    /// After how many days a completed audit file is deleted; overrides the file.
     #[arg(long, value_name = "DAYS", env = "MERIDIAN_AUDIT_KEEP_DAYS")]
     pub audit_keep_days: Option<u32>,
     /// The size at which an audit file is rotated, in MiB; overrides the file.

@@ -17,7 +17,8 @@ pub struct BackupConfig {
     /// continuously.
     #[serde(default = "hour")]
     pub every_s: u64,
-    /// The number of full backups to retain, including the newest.
+    /// The number of full backups to retain, including the newest. Extra ones after a change of
+    /// leader do not count.
     #[serde(default = "two_days")]
     pub keep: NonZeroU32,
     /// The endpoint of an S3-compatible service, for example `https://minio.internal:9000`.

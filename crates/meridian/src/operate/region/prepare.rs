@@ -25,7 +25,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian region prepare ap-south-1 --output /etc/meridian/ap-south-1
   meridian region prepare eu-central-1 --witness --output ./witness
   meridian region prepare ap-south-1 --output ./ap-south-1 --ca-dir ./pki --nodes 3    certificates too
-If a Region lost its data or was rolled back, prepare it again and use empty data directories.";
+A prepared Region starts empty. To bring back a lost one with its keys, use `meridian recover`.";
 
 /// Flags of `region prepare`.
 #[derive(Debug, Args)]
