@@ -74,6 +74,9 @@ def suite(name: str, level: Level, *words: str) -> Step:
     """Our own Python tests of one level. The group is the first word of the name."""
     markers = {Level.DEFAULT: "not slow and not full", Level.SLOW: "slow and not full", Level.FULL: ""}
     options = ["-c", "tests/pytest.ini", "--rootdir=.", "--durations=20", "-m", markers[level]]
+    if level == Level.FULL:
+        # These tests may run long, and dumping the stacks of busy threads can crash Python.
+        options.append("--override-ini=faulthandler_timeout=7200")
     step = pytest(name, name.split("-")[0], *options, *words).at(level)
     if level != Level.DEFAULT:
         step.environment[f"MERIDIAN_TEST_{level.name}"] = "1"
@@ -118,14 +121,14 @@ PARTS = {
     "e2e-drills-full": DRILLS,
     "e2e-samples-python": [*e2e("apptest_samples"), "-k", "python and weak"],
     "e2e-samples-other": [*e2e("apptest_samples"), "-k", "not (python and weak) and not busy"],
-    "e2e-samples-busy": [*e2e("apptest_samples"), "-k", "busy", "--override-ini=faulthandler_timeout=1800"],
+    "e2e-samples-busy": [*e2e("apptest_samples"), "-k", "busy"],
     "e2e-large": e2e("large"),
     "e2e-outside": e2e("helm", "kubernetes", "services", "services_front", "storage_recipes", "twin"),
     "e2e-drop-in": e2e("services_differential", "services_drop_in"),
     "e2e-releases": e2e("interface", "interface_clients", "migrate", "recover", "stored_data", "upgrade"),
     "e2e-install": e2e("install"),
-    "e2e-installed": [*e2e("installed"), "--override-ini=faulthandler_timeout=1800"],
-    "e2e-platforms": [*e2e("platforms"), "--override-ini=faulthandler_timeout=3600"],
+    "e2e-installed": e2e("installed"),
+    "e2e-platforms": e2e("platforms"),
     "e2e-manual": e2e("manual_access", "manual_integrate", "manual_operate", "manual_testing"),
     "e2e-builds-program": [*e2e("manual_builds"), "-k", "readme or fips"],
     "e2e-builds-checkers": [*e2e("manual_builds"), "-k", "seeded"],
@@ -133,9 +136,9 @@ PARTS = {
     "chaos-losses": ["chaos/test_drills.py", "-k", "region_loss"],
     "chaos-rotations": ["chaos/test_drills.py", "-k", "not region_loss"],
     "chaos-drill-judges": ["chaos/test_generated_drills.py", "chaos/test_drill_checks.py"],
-    "chaos-hosts-full": [*HOSTS, "--numprocesses=4", "--override-ini=faulthandler_timeout=1800"],
-    "chaos-operator-jobs": ["chaos/test_operator_jobs.py", "-n3", "--override-ini=faulthandler_timeout=1800"],
-    "chaos-soak": ["chaos/test_soak.py"],
+    "chaos-hosts-full": [*HOSTS, "--numprocesses=4"],
+    "chaos-operator-jobs": ["chaos/test_operator_jobs.py", "-n3"],
+    "chaos-soak": ["chaos/test_soak.py", "-s"],
 }
 OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND)
 
