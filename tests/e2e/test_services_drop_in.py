@@ -216,19 +216,6 @@ def test_properties_that_the_emulator_drops_come_from_the_template(cloud):
         table.read()
 
 
-def test_what_a_template_computes_and_the_emulator_may_drop_is_counted(cloud):
-    queue, first, second = Queue(cloud.caller, unique()), cloud.key(), cloud.key()
-    policy = cloud.iam.create_policy(PolicyName=queue.name, PolicyDocument=USE_KEYS)["Policy"]["Arn"]
-    role = {"RoleName": queue.name, "AssumeRolePolicyDocument": json.loads(trust(cloud.root))}
-    resources = {"Role": resource("AWS::IAM::Role", ManagedPolicyArns=[{"Fn::Select": [0, [policy]]}], **role)}
-    for verb, key in (("create", first), ("update", {"Fn::Select": [0, [second]]})):
-        resources["Queue"] = resource(Queue.stack_type, **queue.properties(key))
-        deploy(cloud.caller, queue.name, {"Resources": resources}, verb)
-    counted = {name.partition(" was not shared")[0] for name in cloud.unchecked()}
-    cloud.caller("cloudformation").delete_stack(StackName=queue.name)
-    assert counted >= {"a managed policy of a role", "the new key of a resource"}
-
-
 def test_a_read_under_a_computed_key_is_refused_or_counted(cloud):
     queue, key = Queue(cloud.caller, unique()), cloud.key()
     for verb, expression in (("create", ""), ("update", {"Fn::Select": [0, [key]]})):
@@ -263,7 +250,21 @@ def test_the_emulators_iam_actions_and_managed_policies_remain(cloud):
     arn = cloud.direct("iam").list_policies(Scope="AWS")["Policies"][-1]["Arn"]
     cloud.iam.attach_role_policy(PolicyArn=arn, **role)
     assert cloud.iam.list_attached_role_policies(**role)["AttachedPolicies"][0]["PolicyArn"] == arn
-    assert not [name for name in cloud.unchecked() if "not shared" in name and "its template" not in name]
+    assert not [name for name in cloud.unchecked() if "not shared" in name]
+
+
+# The counters outlive a test, so this comes after the one that expects none.
+def test_what_a_template_computes_and_the_emulator_may_drop_is_counted(cloud):
+    queue, first, second = Queue(cloud.caller, unique()), cloud.key(), cloud.key()
+    policy = cloud.iam.create_policy(PolicyName=queue.name, PolicyDocument=USE_KEYS)["Policy"]["Arn"]
+    role = {"RoleName": queue.name, "AssumeRolePolicyDocument": json.loads(trust(cloud.root))}
+    resources = {"Role": resource("AWS::IAM::Role", ManagedPolicyArns=[{"Fn::Select": [0, [policy]]}], **role)}
+    for verb, key in (("create", first), ("update", {"Fn::Select": [0, [second]]})):
+        resources["Queue"] = resource(Queue.stack_type, **queue.properties(key))
+        deploy(cloud.caller, queue.name, {"Resources": resources}, verb)
+    counted = {name.partition(" was not shared")[0] for name in cloud.unchecked()}
+    cloud.caller("cloudformation").delete_stack(StackName=queue.name)
+    assert counted >= {"a managed policy of a role", "the new key of a resource"}
 
 
 @pytest.mark.parametrize("kind", [Table, LogGroup])
