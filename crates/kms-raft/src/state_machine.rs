@@ -9,6 +9,7 @@ use crate::disk::DirLock;
 use crate::level_mark::LevelMark;
 use crate::rules;
 use crate::runtime::blocking;
+use crate::snapshot_schedule::SnapshotSchedule;
 use crate::snapshot_store::SnapshotStore;
 use crate::state_writer::StateWriter;
 use crate::{FatalHook, LogId, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig};
@@ -18,7 +19,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapsh
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use std::io;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 /// Most entries that share one published version; all are answered after the last.
 const GROUP_ENTRIES: usize = 256;
@@ -34,10 +35,7 @@ pub struct StateMachine {
     /// Dropped after `writer`: its end tells that all is written.
     published: watch::Sender<Arc<Applied>>,
     fatal: FatalHook,
-    /// The last entry that a snapshot was begun at.
-    last_snapshot: u64,
-    /// See [`crate::StorageOptions::snapshot_records_per_entry`].
-    records_per_entry: u64,
+    schedule: SnapshotSchedule,
     /// Said once, not with every entry.
     lacks_room: bool,
     /// Keeps the directory locked while anybody may write to it.
@@ -67,8 +65,7 @@ impl StateMachine {
             level,
             published,
             fatal,
-            last_snapshot,
-            records_per_entry,
+            schedule: SnapshotSchedule::new(last_snapshot, records_per_entry),
             lacks_room: false,
             _lock: lock,
         }
@@ -87,7 +84,7 @@ impl StateMachine {
         self.or_fatal(self.writer.write_soon().await)?;
         let time_before = self.published.borrow().state.calendar_time();
         if self.applied.state.calendar_time() != time_before {
-            self.applied.ticked_at = Some(tokio::time::Instant::now());
+            self.applied.ticked_at = Some(Instant::now());
         }
         // Before the answers: whoever has one may read at once, on this node.
         self.publish();
@@ -103,10 +100,14 @@ impl StateMachine {
         self.published.send_replace(Arc::new(self.applied.clone()));
     }
 
-    /// True once enough has changed to write everything again.
     fn is_snapshot_due(&self) -> bool {
-        let entries = self.applied.index.saturating_sub(self.last_snapshot);
-        entries.saturating_mul(self.records_per_entry) >= self.applied.state.record_count()
+        let (index, records) = (self.applied.index, self.applied.state.record_count());
+        self.schedule.is_due(index, records, Instant::now())
+    }
+
+    fn note_snapshot(&mut self) {
+        let (index, records) = (self.applied.index, self.applied.state.record_count());
+        self.schedule.note(index, records, Instant::now());
     }
 
     fn or_fatal<T>(&self, result: io::Result<T>) -> io::Result<T> {
@@ -140,7 +141,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// None while too little has changed, or the disk has no room for another snapshot: one that
+    /// None while no snapshot is due, or the disk has no room for another snapshot: one that
     /// fails half-way would end the process. openraft asks again with the next entries.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         if !force && !self.is_snapshot_due() {
@@ -167,7 +168,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        self.last_snapshot = self.applied.index;
+        self.note_snapshot();
         SnapshotBuilder {
             view: self.applied.clone(),
             store: self.writer.store.clone(),
@@ -205,10 +206,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.writer.store.replace(received.clone());
         // Until then the store keeps the old state in memory.
         self.or_fatal(self.writer.write_next().await)?;
-        self.last_snapshot = received.index;
         let rules = self.applied.state.rules();
         self.applied = received;
         self.applied.state.follow(rules);
+        self.note_snapshot();
         self.publish();
         Ok(())
     }
