@@ -115,17 +115,17 @@ async fn a_matrix_of_latencies_is_of_round_trips() {
     .await;
 }
 
-/// To agree, two Regions say some 2 kB, TLS and HTTP/2 included. Below 100 kbit/s what they say
-/// anyway fills the link.
+/// ReplicateKey waits for about 7 kB, and more follows it. The rate must leave room for that
+/// backlog within the call's time limit.
 #[tokio::test]
 async fn a_rate_costs_time_for_every_byte() {
     let cluster = cluster(&[US, EU]).await;
-    let rate = async { cluster.rate(US, EU, 100_000).await.unwrap() };
+    let rate = async { cluster.rate(US, EU, 300_000).await.unwrap() };
     costs(
         &cluster,
         ms(120),
         rate,
-        "rate 100kbit  us-east-1 <-> eu-west-1",
+        "rate 300kbit  us-east-1 <-> eu-west-1",
     )
     .await;
 }

@@ -60,7 +60,7 @@ def test_latency(costs, kms_chaos):
 
 
 def test_rate(costs, kms_chaos):
-    # To agree, two Regions say some 2 kB. Below 100 kbit/s what they say anyway fills the link.
+    # ReplicateKey waits for several kB, and more follows it. The rate must leave room for that backlog.
     costs(60, lambda: [kms_chaos.rate(US, other, 200_000) for other in (EU, AP)], *both("rate 200kbit"))
 
 
