@@ -36,7 +36,6 @@ mod segment_log;
 pub mod simulation;
 mod snapshot_file;
 mod snapshot_format;
-mod snapshot_schedule;
 mod snapshot_store;
 mod state_engine;
 mod state_machine;

@@ -9,7 +9,6 @@ use crate::disk::DirLock;
 use crate::level_mark::LevelMark;
 use crate::rules;
 use crate::runtime::blocking;
-use crate::snapshot_schedule::SnapshotSchedule;
 use crate::snapshot_store::SnapshotStore;
 use crate::state_writer::StateWriter;
 use crate::{FatalHook, LogId, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig};
@@ -19,7 +18,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapsh
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use std::io;
 use std::sync::Arc;
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 /// Most entries that share one published version; all are answered after the last.
 const GROUP_ENTRIES: usize = 256;
@@ -35,7 +34,10 @@ pub struct StateMachine {
     /// Dropped after `writer`: its end tells that all is written.
     published: watch::Sender<Arc<Applied>>,
     fatal: FatalHook,
-    schedule: SnapshotSchedule,
+    /// The last entry that a snapshot was begun at.
+    last_snapshot: u64,
+    /// See [`crate::StorageOptions::snapshot_records_per_entry`].
+    records_per_entry: u64,
     /// Said once, not with every entry.
     lacks_room: bool,
     /// Keeps the directory locked while anybody may write to it.
@@ -65,7 +67,8 @@ impl StateMachine {
             level,
             published,
             fatal,
-            schedule: SnapshotSchedule::new(last_snapshot, records_per_entry),
+            last_snapshot,
+            records_per_entry,
             lacks_room: false,
             _lock: lock,
         }
@@ -84,7 +87,7 @@ impl StateMachine {
         self.or_fatal(self.writer.write_soon().await)?;
         let time_before = self.published.borrow().state.calendar_time();
         if self.applied.state.calendar_time() != time_before {
-            self.applied.ticked_at = Some(Instant::now());
+            self.applied.ticked_at = Some(tokio::time::Instant::now());
         }
         // Before the answers: whoever has one may read at once, on this node.
         self.publish();
@@ -100,14 +103,10 @@ impl StateMachine {
         self.published.send_replace(Arc::new(self.applied.clone()));
     }
 
+    /// True once enough has changed to write everything again.
     fn is_snapshot_due(&self) -> bool {
-        let (index, records) = (self.applied.index, self.applied.state.record_count());
-        self.schedule.is_due(index, records, Instant::now())
-    }
-
-    fn note_snapshot(&mut self) {
-        let (index, records) = (self.applied.index, self.applied.state.record_count());
-        self.schedule.note(index, records, Instant::now());
+        let entries = self.applied.index.saturating_sub(self.last_snapshot);
+        entries.saturating_mul(self.records_per_entry) >= self.applied.state.record_count()
     }
 
     fn or_fatal<T>(&self, result: io::Result<T>) -> io::Result<T> {
@@ -141,7 +140,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// None while no snapshot is due, or the disk has no room for another snapshot: one that
+    /// None while too little has changed, or the disk has no room for another snapshot: one that
     /// fails half-way would end the process. openraft asks again with the next entries.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         if !force && !self.is_snapshot_due() {
@@ -168,7 +167,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        self.note_snapshot();
+        self.last_snapshot = self.applied.index;
         SnapshotBuilder {
             view: self.applied.clone(),
             store: self.writer.store.clone(),
@@ -206,10 +205,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.writer.store.replace(received.clone());
         // Until then the store keeps the old state in memory.
         self.or_fatal(self.writer.write_next().await)?;
+        self.last_snapshot = received.index;
         let rules = self.applied.state.rules();
         self.applied = received;
         self.applied.state.follow(rules);
-        self.note_snapshot();
         self.publish();
         Ok(())
     }

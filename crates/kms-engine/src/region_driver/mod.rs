@@ -14,7 +14,6 @@
 #[doc(hidden)]
 pub mod fuzzing;
 mod handle;
-mod in_transit;
 #[cfg(feature = "simulation")]
 mod lie;
 mod materials;

@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 use crate::signing_keys::SigningKeys;
 
 use super::{
-    in_transit::{InTransit, Transit},
     replay::Leadership,
     signed_message::{Counters, View, Writer},
 };
@@ -28,8 +27,6 @@ const CONGESTED: usize = IN_FLIGHT / 8;
 /// Few of them with a long round trip would be a queue that never drains, in which every message is
 /// old: a satellite link takes a second and a half.
 const IN_FLIGHT: usize = 32;
-
-type Queued = (Vec<u8>, Transit);
 
 /// The way to other Regions.
 #[async_trait]
@@ -70,8 +67,7 @@ pub(super) struct Outbox {
     link: Arc<dyn RegionLink>,
     /// What each peer remembers of this Region's history.
     remembered: Mutex<BTreeMap<Region, RegionPosition>>,
-    queues: Mutex<BTreeMap<Region, mpsc::Sender<Queued>>>,
-    in_transit: InTransit,
+    queues: Mutex<BTreeMap<Region, mpsc::Sender<Vec<u8>>>>,
 }
 
 impl Outbox {
@@ -90,7 +86,6 @@ impl Outbox {
             link,
             remembered: Mutex::default(),
             queues: Mutex::default(),
-            in_transit: InTransit::default(),
         }
     }
 
@@ -121,9 +116,6 @@ impl Outbox {
         if view.state.is_isolated_from(to) || view.state.is_excluded() {
             return;
         }
-        let Some(transit) = self.in_transit.begin(to, message, attached) else {
-            return;
-        };
         let Self {
             signing,
             leadership,
@@ -156,7 +148,7 @@ impl Outbox {
             );
             return;
         }
-        if self.queue(to).try_send((bytes, transit)).is_err() {
+        if self.queue(to).try_send(bytes).is_err() {
             tracing::debug!(
                 %to,
                 message = message.name(),
@@ -165,7 +157,7 @@ impl Outbox {
         }
     }
 
-    fn queue(&self, to: &Region) -> mpsc::Sender<Queued> {
+    fn queue(&self, to: &Region) -> mpsc::Sender<Vec<u8>> {
         let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
         // One for each peer, so that a Region that is cut off holds up no other.
         let start = || {
@@ -177,14 +169,13 @@ impl Outbox {
     }
 }
 
-async fn deliver(link: Arc<dyn RegionLink>, to: Region, mut messages: mpsc::Receiver<Queued>) {
+async fn deliver(link: Arc<dyn RegionLink>, to: Region, mut messages: mpsc::Receiver<Vec<u8>>) {
     let messages = futures::stream::poll_fn(|context| messages.poll_recv(context));
     messages
-        .for_each_concurrent(IN_FLIGHT, async |(bytes, transit)| {
+        .for_each_concurrent(IN_FLIGHT, async |bytes| {
             if let Err(error) = link.send(&to, bytes).await {
                 tracing::debug!(%to, %error, "cannot deliver a message to the Region");
             }
-            drop(transit);
         })
         .await;
 }

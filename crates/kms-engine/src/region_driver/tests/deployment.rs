@@ -217,10 +217,8 @@ impl OwnRegion for Log {
 /// Every message that was sent, and where each Region's messages go.
 #[derive(Default)]
 pub(super) struct Post {
-    pub(super) inboxes: Mutex<BTreeMap<Region, mpsc::Sender<RegionInput>>>,
+    inboxes: Mutex<BTreeMap<Region, mpsc::Sender<RegionInput>>>,
     pub(super) sent: Mutex<Vec<(Region, Vec<u8>)>>,
-    /// Messages stay in transit while a test holds this.
-    pub(super) stall: tokio::sync::Mutex<()>,
 }
 
 #[async_trait]
@@ -231,7 +229,6 @@ impl RegionLink for Post {
 
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError> {
         self.sent.lock().unwrap().push((to.clone(), bytes.clone()));
-        drop(self.stall.lock().await);
         let inbox = self.inboxes.lock().unwrap().get(to).cloned();
         let inbox = inbox.ok_or_else(|| LinkError::UnknownRegion(to.clone()))?;
         inbox
