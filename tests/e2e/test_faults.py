@@ -180,6 +180,22 @@ def test_regions_a_satellite_apart_connect_and_agree(faulty):
     wait_state(gateway(faulty, EU), key)
 
 
+@pytest.mark.full
+def test_repeats_do_not_fill_a_slow_link(binary, tmp_path, request):
+    cluster = Cluster(tmp_path / "data", (US, EU), nodes=1)
+    request.addfinalizer(cluster.down)
+    cluster.up()
+    cluster.wait_ready()
+    multi_region_key(cluster, US, EU)
+    cluster.local("rate", US, EU, "100kbit")
+    home = gateway(cluster, US, retries=NONE)
+    keys = [home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"] for _ in range(10)]
+    for key in keys:
+        home.replicate_key(KeyId=key, ReplicaRegion=EU)
+    for key in keys:
+        wait_state(gateway(cluster, EU), key)
+
+
 def test_a_replica_is_creating_for_as_long_as_asked(faulty):
     home, there = gateway(faulty, US), gateway(faulty, EU)
     key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]

@@ -131,6 +131,14 @@ impl TonicRegionLink {
         self.peer(to).is_ok_and(is_down)
     }
 
+    /// Returns the position of the node that a message would be sent to now.
+    pub fn next_node(&self, to: &Region) -> Option<usize> {
+        let peer = self.peer(to).ok()?;
+        let mut nodes = peer.nodes_in_order();
+        let (position, _) = nodes.find(|(_, node)| !node.is_backing_off())?;
+        Some(position)
+    }
+
     /// Returns `true` if a node of the Region echoes a message of full-sized packets.
     pub async fn probe(&self, to: &Region) -> bool {
         let Ok(peer) = self.peer(to) else {
@@ -242,15 +250,17 @@ impl PeerRegion {
         }
     }
 
+    /// The nodes with their positions, beginning with the preferred one.
+    fn nodes_in_order(&self) -> impl Iterator<Item = (usize, &Link)> {
+        let first = self.preferred.load(Ordering::Relaxed);
+        let nodes = self.nodes.iter().enumerate();
+        nodes.cycle().skip(first).take(self.nodes.len())
+    }
+
     async fn deliver(&self, message: Bytes) -> Result<(), CallError> {
         // Any node will do: it hands the message to its leader.
-        let first = self.preferred.load(Ordering::Relaxed);
-        let count = self.nodes.len();
         let mut last = CallError::BackingOff;
-        for position in (0..count).map(|step| (first + step) % count) {
-            let Some(node) = self.nodes.get(position) else {
-                break;
-            };
+        for (position, node) in self.nodes_in_order() {
             match deliver_to(node, message.clone()).await {
                 Ok(()) => {
                     self.preferred.store(position, Ordering::Relaxed);

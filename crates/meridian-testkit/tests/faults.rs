@@ -115,7 +115,7 @@ async fn a_matrix_of_latencies_is_of_round_trips() {
     .await;
 }
 
-/// ReplicateKey waits for about 7 kB, and more follows it. The rate must leave room for that
+/// ReplicateKey waits for several kB, and more follows it. The rate must leave room for that
 /// backlog within the call's time limit.
 #[tokio::test]
 async fn a_rate_costs_time_for_every_byte() {

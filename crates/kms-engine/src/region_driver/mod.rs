@@ -14,6 +14,7 @@
 #[doc(hidden)]
 pub mod fuzzing;
 mod handle;
+mod in_transit;
 #[cfg(feature = "simulation")]
 mod lie;
 mod materials;

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use crate::signing_keys::SigningKeys;
 
 use super::{
+    in_transit::{InTransit, TransitGuard},
     replay::Leadership,
     signed_message::{Counters, View, Writer},
 };
@@ -28,6 +29,8 @@ const CONGESTED: usize = IN_FLIGHT / 8;
 /// old: a satellite link takes a second and a half.
 const IN_FLIGHT: usize = 32;
 
+type Queued = (Vec<u8>, TransitGuard);
+
 /// The way to other Regions.
 #[async_trait]
 pub trait RegionLink: Send + Sync + 'static {
@@ -40,6 +43,12 @@ pub trait RegionLink: Send + Sync + 'static {
     /// True when it is known that a message would be dropped now.
     fn is_down(&self, _to: &Region) -> bool {
         false
+    }
+
+    /// Identifies the reliable connection that a message would take now. Returns `None` if there is
+    /// none, as on a link that loses single messages.
+    fn connection(&self, _to: &Region) -> Option<usize> {
+        None
     }
 }
 
@@ -56,6 +65,10 @@ impl RegionLink for TonicRegionLink {
     fn is_down(&self, to: &Region) -> bool {
         TonicRegionLink::is_down(self, to)
     }
+
+    fn connection(&self, to: &Region) -> Option<usize> {
+        self.next_node(to)
+    }
 }
 
 /// One term's sending end. Its tasks end when it is dropped.
@@ -67,7 +80,8 @@ pub(super) struct Outbox {
     link: Arc<dyn RegionLink>,
     /// What each peer remembers of this Region's history.
     remembered: Mutex<BTreeMap<Region, RegionPosition>>,
-    queues: Mutex<BTreeMap<Region, mpsc::Sender<Vec<u8>>>>,
+    queues: Mutex<BTreeMap<Region, mpsc::Sender<Queued>>>,
+    in_transit: InTransit,
 }
 
 impl Outbox {
@@ -86,6 +100,7 @@ impl Outbox {
             link,
             remembered: Mutex::default(),
             queues: Mutex::default(),
+            in_transit: InTransit::default(),
         }
     }
 
@@ -116,6 +131,10 @@ impl Outbox {
         if view.state.is_isolated_from(to) || view.state.is_excluded() {
             return;
         }
+        let connection = self.link.connection(to);
+        let Some(transit) = self.in_transit.begin(to, connection, message, attached) else {
+            return;
+        };
         let Self {
             signing,
             leadership,
@@ -148,7 +167,7 @@ impl Outbox {
             );
             return;
         }
-        if self.queue(to).try_send(bytes).is_err() {
+        if self.queue(to).try_send((bytes, transit)).is_err() {
             tracing::debug!(
                 %to,
                 message = message.name(),
@@ -157,7 +176,7 @@ impl Outbox {
         }
     }
 
-    fn queue(&self, to: &Region) -> mpsc::Sender<Vec<u8>> {
+    fn queue(&self, to: &Region) -> mpsc::Sender<Queued> {
         let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
         // One for each peer, so that a Region that is cut off holds up no other.
         let start = || {
@@ -169,13 +188,14 @@ impl Outbox {
     }
 }
 
-async fn deliver(link: Arc<dyn RegionLink>, to: Region, mut messages: mpsc::Receiver<Vec<u8>>) {
+async fn deliver(link: Arc<dyn RegionLink>, to: Region, mut messages: mpsc::Receiver<Queued>) {
     let messages = futures::stream::poll_fn(|context| messages.poll_recv(context));
     messages
-        .for_each_concurrent(IN_FLIGHT, async |bytes| {
+        .for_each_concurrent(IN_FLIGHT, async |(bytes, transit)| {
             if let Err(error) = link.send(&to, bytes).await {
                 tracing::debug!(%to, %error, "cannot deliver a message to the Region");
             }
+            drop(transit);
         })
         .await;
 }

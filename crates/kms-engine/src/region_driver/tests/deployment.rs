@@ -219,6 +219,9 @@ impl OwnRegion for Log {
 pub(super) struct Post {
     inboxes: Mutex<BTreeMap<Region, mpsc::Sender<RegionInput>>>,
     pub(super) sent: Mutex<Vec<(Region, Vec<u8>)>>,
+    /// Messages stay in transit while a test holds this.
+    pub(super) stall: tokio::sync::Mutex<()>,
+    pub(super) connection: Mutex<usize>,
 }
 
 #[async_trait]
@@ -227,8 +230,13 @@ impl RegionLink for Post {
         unreachable!("the driver sends no probes")
     }
 
+    fn connection(&self, _: &Region) -> Option<usize> {
+        Some(*self.connection.lock().unwrap())
+    }
+
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError> {
         self.sent.lock().unwrap().push((to.clone(), bytes.clone()));
+        drop(self.stall.lock().await);
         let inbox = self.inboxes.lock().unwrap().get(to).cloned();
         let inbox = inbox.ok_or_else(|| LinkError::UnknownRegion(to.clone()))?;
         inbox

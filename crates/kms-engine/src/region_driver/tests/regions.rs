@@ -36,6 +36,39 @@ async fn a_leader_whose_name_was_overwritten_takes_another_and_goes_on() {
     assert_ne!(world.state("a").leadership(), Some(leadership));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_record_in_transit_is_repeated_only_on_another_connection_or_late() {
+    let world = Deployment::new(&["a", "b"]).start();
+    let (first, key) = (key_id(1), key_id(2));
+    world.create_key("a", first);
+    world.replicate("a", "b", first);
+    let has_joined = |w: &Deployment| w.state("b").key(&first).is_some();
+    world.until("the Regions communicate", has_joined).await;
+
+    world.create_key("a", key);
+    let stall = world.post.stall.lock().await;
+    world.replicate("a", "b", key);
+    let record = world.state("a").register(&key).unwrap().accepted.clone();
+    let framed = kms_state::encode(&*record.unwrap());
+    let record = &framed[4..];
+    let copies = |w: &Deployment| {
+        let has_record = |bytes: &[u8]| bytes.windows(record.len()).any(|part| part == record);
+        let sent = w.post.sent.lock().unwrap();
+        sent.iter().filter(|(_, bytes)| has_record(bytes)).count()
+    };
+    world.until("it is sent", |w| copies(w) > 0).await;
+    // Three repeats fall due in this time.
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!(copies(&world), 1);
+
+    *world.post.connection.lock().unwrap() += 1;
+    tokio::time::sleep(Duration::from_millis(1_000)).await;
+    assert_eq!(copies(&world), 2);
+
+    world.until("it is repeated late", |w| copies(w) > 2).await;
+    drop(stall);
+}
+
 #[tokio::test]
 async fn a_key_is_replicated_and_rotated_with_real_envelopes() {
     let world = Deployment::new(&ALL).start();
