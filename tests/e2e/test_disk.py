@@ -97,6 +97,35 @@ def alone(binary, tmp_path):
     yield from serve(Cluster(tmp_path / "data", (REGION,), nodes=1))
 
 
+def snapshots(cluster: Cluster) -> list[int]:
+    """The log indexes at which the node's snapshots end."""
+    files = (cluster.data_dir / REGION / "node-1" / "data" / "snapshots").glob("snapshot-*.snap")
+    return sorted(int(path.stem.removeprefix("snapshot-")) for path in files)
+
+
+def snapshot_a_new_key(cluster: Cluster):
+    before = node(cluster)["raft"]["applied"]
+    kms(f"http://{node(cluster)['api']}", REGION).create_key()
+    meridian("node", "snapshot", "--in", REGION, "--data-dir", cluster.data_dir)
+    wait_until(lambda: max(snapshots(cluster), default=0) > before, "there is a new snapshot")
+
+
+def test_node_snapshot_takes_one_although_none_is_due(alone):
+    wrk.each(node(alone)["api"], [("CreateKey", {})] * 300)
+    for _ in range(3):
+        snapshot_a_new_key(alone)
+    wait_until(lambda: len(snapshots(alone)) == 2, "only the last two are kept")
+
+
+@pytest.mark.slow
+def test_a_snapshot_that_falls_due_under_load_is_taken_without_further_requests(alone):
+    created = wrk.each(node(alone)["api"], [("CreateKey", {})] * 200)
+    # These add one record each, so a snapshot is due after every 4,096 of them.
+    changes = [("UpdateKeyDescription", {"KeyId": it["KeyMetadata"]["KeyId"], "Description": "d"}) for it in created]
+    wrk.each(node(alone)["api"], changes * 42, 32)
+    wait_until(lambda: max(snapshots(alone), default=0) > 8_000, "the second snapshot is taken")
+
+
 def stop(cluster: Cluster):
     process = node(cluster)["pid"]
     cluster.local("stop", f"{REGION}/1")
@@ -137,8 +166,12 @@ def test_a_stored_state_that_sled_panics_on_is_rebuilt_by_the_same_start(alone, 
 @pytest.mark.full
 def test_a_start_under_a_service_manager_fails_if_the_state_cannot_be_rebuilt(alone, tmp_path):
     folder = alone.data_dir / REGION / "node-1"
-    # Enough for two snapshots, after which the first files of the log are deleted.
+    # The first files of the log are deleted once two snapshots cover them.
     wrk.each(node(alone)["api"], [("CreateKey", {"Description": "d" * 3_000})] * 14_000, 32)
+    for _ in range(2):
+        snapshot_a_new_key(alone)
+    first_file = folder / "data" / "log" / "log-00000001.seg"
+    wait_until(lambda: not first_file.exists(), "the log is purged")
     stop(alone)
     for name in ("state", "snapshots"):
         shutil.rmtree(folder / "data" / name)

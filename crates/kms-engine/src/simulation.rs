@@ -177,6 +177,8 @@ impl SimulatedNode {
             leases: parts.leases,
             asks: ReadIndexQuestion::IndexAndLease,
             applied: parts.applied,
+            // Pauses and requests of operators are not simulated.
+            snapshots: kms_raft::SnapshotSchedule::default(),
             client: parts.client,
             clock: parts.clock.clone(),
             rest: Rest::default(),

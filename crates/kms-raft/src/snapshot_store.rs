@@ -26,6 +26,8 @@ const KEPT: usize = 2;
 const TRUSTED_FOR: Duration = Duration::from_secs(60);
 /// Room that a snapshot leaves to the log, beside twice the size of the last one.
 const SPARE_BYTES: u64 = 1 << 20;
+/// What the log and the audit files may grow by while a snapshot is postponed.
+const PAUSE_GROWTH_BYTES: u64 = 1 << 30;
 
 /// The files; clones share them.
 #[derive(Clone)]
@@ -97,14 +99,23 @@ impl SnapshotStore {
         self.has_room_for(2)
     }
 
+    /// Returns `true` if another snapshot will still fit after the log has grown during a pause.
+    pub(crate) fn has_room_to_postpone(&self) -> io::Result<bool> {
+        self.fits(4, PAUSE_GROWTH_BYTES)
+    }
+
     /// True when so many times the last snapshot fit.
     pub(crate) fn has_room_for(&self, times: u64) -> io::Result<bool> {
+        self.fits(times, SPARE_BYTES)
+    }
+
+    fn fits(&self, times: u64, spare_bytes: u64) -> io::Result<bool> {
         let last_bytes = match self.list()?.first() {
             Some((_, path)) => Reader::open(&*self.disk, path)?.len_bytes()?,
             None => 0,
         };
         let free_bytes = self.disk.free_bytes(&self.dir)?;
-        Ok(free_bytes >= last_bytes.saturating_mul(times).saturating_add(SPARE_BYTES))
+        Ok(free_bytes >= last_bytes.saturating_mul(times).saturating_add(spare_bytes))
     }
 
     /// Writes a snapshot and makes it durable.

@@ -9,6 +9,7 @@ use crate::disk::DirLock;
 use crate::level_mark::LevelMark;
 use crate::rules;
 use crate::runtime::blocking;
+use crate::snapshot_schedule::{SnapshotDecision, SnapshotRefusal, SnapshotSchedule};
 use crate::snapshot_store::SnapshotStore;
 use crate::state_writer::StateWriter;
 use crate::{FatalHook, LogId, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig};
@@ -18,7 +19,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapsh
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use std::io;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 /// Most entries that share one published version; all are answered after the last.
 const GROUP_ENTRIES: usize = 256;
@@ -38,6 +39,7 @@ pub struct StateMachine {
     last_snapshot: u64,
     /// See [`crate::StorageOptions::snapshot_records_per_entry`].
     records_per_entry: u64,
+    schedule: SnapshotSchedule,
     /// Said once, not with every entry.
     lacks_room: bool,
     /// Keeps the directory locked while anybody may write to it.
@@ -69,9 +71,15 @@ impl StateMachine {
             fatal,
             last_snapshot,
             records_per_entry,
+            schedule: SnapshotSchedule::default(),
             lacks_room: false,
             _lock: lock,
         }
+    }
+
+    /// Returns the schedule that this state machine follows.
+    pub fn snapshot_schedule(&self) -> SnapshotSchedule {
+        self.schedule.clone()
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Applied>> {
@@ -87,7 +95,7 @@ impl StateMachine {
         self.or_fatal(self.writer.write_soon().await)?;
         let time_before = self.published.borrow().state.calendar_time();
         if self.applied.state.calendar_time() != time_before {
-            self.applied.ticked_at = Some(tokio::time::Instant::now());
+            self.applied.ticked_at = Some(Instant::now());
         }
         // Before the answers: whoever has one may read at once, on this node.
         self.publish();
@@ -140,12 +148,21 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// None while too little has changed, or the disk has no room for another snapshot: one that
+    /// None while the schedule wants no snapshot, or the disk has no room for another: one that
     /// fails half-way would end the process. openraft asks again with the next entries.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        if !force && !self.is_snapshot_due() {
-            return None;
+        if self.schedule.is_pausing() {
+            let snapshots = self.snapshots.clone();
+            let room = blocking(move || snapshots.has_room_to_postpone()).await;
+            if !matches!(room, Ok(Ok(true))) {
+                self.schedule.end_pause();
+            }
         }
+        let requesters = match self.schedule.decide(self.is_snapshot_due()) {
+            SnapshotDecision::Take(requesters) => requesters,
+            SnapshotDecision::Skip if force => Vec::new(),
+            SnapshotDecision::Skip => return None,
+        };
         let snapshots = self.snapshots.clone();
         let has_room = match force {
             true => true,
@@ -160,6 +177,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             );
         }
         self.lacks_room = !has_room;
+        for requester in requesters {
+            // The requester may have given up.
+            let _ = requester.send(has_room.then_some(()).ok_or(SnapshotRefusal::NoSpace));
+        }
         match has_room {
             true => Some(self.get_snapshot_builder().await),
             false => None,
@@ -172,6 +193,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             view: self.applied.clone(),
             store: self.writer.store.clone(),
             snapshots: self.snapshots.clone(),
+            schedule: self.schedule.clone(),
             fatal: self.fatal.clone(),
         }
     }
@@ -244,10 +266,12 @@ fn current(
 }
 
 /// Builds one snapshot from a view that later entries do not change.
+#[derive(Clone)]
 pub struct SnapshotBuilder {
     view: Applied,
     store: AppliedStore,
     snapshots: SnapshotStore,
+    schedule: SnapshotSchedule,
     fatal: FatalHook,
 }
 
@@ -283,12 +307,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         Snapshot<crate::LeaderId, openraft::Membership<u64, crate::Peer>, SnapshotFile>,
         io::Error,
     > {
-        let builder = Self {
-            view: self.view.clone(),
-            store: self.store.clone(),
-            snapshots: self.snapshots.clone(),
-            fatal: self.fatal.clone(),
-        };
-        blocking(move || builder.build()).await?
+        let (builder, began) = (self.clone(), Instant::now());
+        let built = blocking(move || builder.build()).await?;
+        self.schedule.pause_after(began.elapsed());
+        built
     }
 }

@@ -404,9 +404,18 @@ impl Group {
             .map_err(|_| ChangeError::TimedOut(TRANSFER_TIMEOUT))
     }
 
-    /// Takes a snapshot now.
+    /// Starts a snapshot now, even if none is due.
     pub async fn trigger_snapshot(&self) -> Result<(), ChangeError> {
-        self.core.raft.trigger().snapshot().await.map_err(refused)
+        let started = self.core.snapshots.start_now(&self.core.raft);
+        let is_busy = |_| refused("an earlier snapshot is still being written; try again later");
+        let started = timeout(CHANGE_TIMEOUT, started).await.map_err(is_busy)?;
+        started.map_err(refused)
+    }
+
+    /// Takes the snapshots that were postponed under load. Runs until it is dropped.
+    pub async fn take_postponed_snapshots(self) {
+        let core = &self.core;
+        core.snapshots.run(&core.raft, &core.applied).await;
     }
 
     fn most_advanced_voter(&self) -> Option<NodeId> {

@@ -59,7 +59,7 @@ use access::ReportedMembers;
 use bytes::Bytes;
 use kms_crypto::KeyPin;
 use kms_os::write_monitor::WriteState;
-use kms_raft::{Applied, Elections, Leases, NodePositions, Raft};
+use kms_raft::{Applied, Elections, Leases, NodePositions, Raft, SnapshotSchedule};
 use kms_state::Proposal;
 use kms_transport::{
     KeepAuditRequest, NodeCalls, ReadIndexQuestion, Release, async_trait,
@@ -137,6 +137,8 @@ pub struct GroupParts {
     pub asks: ReadIndexQuestion,
     /// Every applied state.
     pub applied: watch::Receiver<Arc<Applied>>,
+    /// When its state machine takes snapshots.
+    pub snapshots: SnapshotSchedule,
     /// Calls to the other nodes.
     pub client: Arc<dyn NodeCalls>,
     /// The link to other Regions, for probes.

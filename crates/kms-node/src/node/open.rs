@@ -279,6 +279,7 @@ async fn join_group(
     let settings = raft_config(config.region.as_str(), Tuning::default())
         .map_err(|e| NodeError::Raft(e.to_string()))?;
     let settings = Arc::new(settings);
+    let snapshots = storage.machine.snapshot_schedule();
     let raft = network
         .start(settings, storage.log, storage.machine)
         .await
@@ -303,6 +304,7 @@ async fn join_group(
         leases,
         asks: config.read_index_question(),
         applied: storage.applied,
+        snapshots,
         client: Arc::new(NodeClient::new(links)),
         clock,
         rest: Rest::default(),

@@ -128,6 +128,7 @@ impl Node {
             inbox: region_messages,
         };
         let region = region_driver::start(driver, ending.clone());
+        tasks.add_endless(self.group.clone().take_postponed_snapshots());
         let configured = self.configured_addresses();
         let access_keys = self.access_keys();
         tasks.add_endless(access_keys.clone().run());

@@ -207,6 +207,25 @@ async fn no_snapshot_is_begun_without_room_for_it() {
     assert!(machine.try_create_snapshot_builder(false).await.is_some());
 }
 
+#[tokio::test]
+async fn a_pause_ends_when_disk_space_runs_low() {
+    let dir = TempDir::new().unwrap();
+    let disk = fixture::FaultyDisk::default();
+    let options = StorageOptions {
+        disk: Arc::new(disk.clone()),
+        ..fixture::options(8 << 10)
+    };
+    let mut machine = Storage::open_on(dir.path(), 1, options).unwrap().machine;
+    let schedule = machine.snapshot_schedule();
+    schedule.allow_postponing();
+    schedule.pause_after(std::time::Duration::MAX);
+    assert!(machine.try_create_snapshot_builder(false).await.is_none());
+    assert!(schedule.is_pausing());
+    disk.is_nearly_full.store(true, Ordering::SeqCst);
+    assert!(machine.try_create_snapshot_builder(false).await.is_none());
+    assert!(!schedule.is_pausing());
+}
+
 proptest! {
     #[test]
     fn h1_no_bytes_break_the_snapshot_reader(bytes in prop::collection::vec(any::<u8>(), 0..300)) {

@@ -381,6 +381,7 @@ async fn start_node(
         timeout_ms: 900,
         ..Default::default()
     };
+    let snapshots = storage.machine.snapshot_schedule();
     let raft = network
         .start(config, storage.log, storage.machine)
         .await
@@ -408,6 +409,7 @@ async fn start_node(
         leases,
         asks: kms_transport::ReadIndexQuestion::IndexAndLease,
         applied,
+        snapshots,
         client,
         clock: clock.clone(),
         rest: Rest::default(),
