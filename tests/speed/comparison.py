@@ -63,12 +63,19 @@ def spread(nodes: list[NodeLoad], connections: int, seconds: int) -> float:
         return sum(pool.map(lambda load, share: load(share, seconds), nodes, shares))
 
 
+def write_seconds(connections: int, seconds: int) -> int:
+    """A busy node postpones snapshots, so a short turn would measure a burst without their cost."""
+    return seconds if connections == 1 else 10 * seconds
+
+
 def wait_for_idle_cpu() -> None:
     """Lets snapshots and indexing of the previous turn end. Gives up after three seconds on a busy machine."""
 
     def idle_s() -> float:
         return float(pathlib.Path("/proc/uptime").read_text().split()[1])
 
+    # A node starts a postponed snapshot, and writes its stored state, only when the load has ended.
+    time.sleep(0.5)
     for _ in range(15):
         before = idle_s()
         time.sleep(0.2)
@@ -92,7 +99,8 @@ def measure(
             theirs: list[NodeLoad] = [functools.partial(peer.rate, f"transit/{path}", members)]
             ours: list[NodeLoad] = [functools.partial(our_rate, it, call) for it in addresses]
             for connections in (1, 64):
-                rates = [[spread(side, connections, seconds) for side in (theirs, ours)] for _ in range(turns)]
+                length = write_seconds(connections, seconds) if name == "CreateKey" else seconds
+                rates = [[spread(side, connections, length) for side in (theirs, ours)] for _ in range(turns)]
                 yield f"{name}, concurrency {connections}", rates
 
 
