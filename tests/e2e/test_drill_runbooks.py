@@ -1,5 +1,6 @@
 """A drill judges a failover runbook by every key of the lost Region."""
 
+import contextlib
 import subprocess
 import sys
 
@@ -35,6 +36,15 @@ def move_one(binary, tmp_path):
 def rehearse(tmp_path, *steps, expect=0):
     file = write_drill(tmp_path, *steps, topology={"nodes": 1}, load={"rate": 5, "keys": 2})
     return drill(tmp_path / "store", file, "--allow-commands", expect=expect)
+
+
+@contextlib.contextmanager
+def triggered_failover(tmp_path):
+    """Yields a shell command. HOME fails over two seconds after it, outside the drill's processes."""
+    wait = "for _ in $(seq 1200); do [ -s trigger ] && break; sleep 0.1; done; sleep 2"
+    promote = f'{settings.BINARY} region promote --lost {HOME} --to {THIRD} --data-dir "$(cat trigger)"'
+    with subprocess.Popen(["sh", "-c", f"{wait}; [ -s trigger ] && {promote}"], cwd=tmp_path):
+        yield f"echo $MERIDIAN_DATA_DIR > {tmp_path}/trigger"
 
 
 def failures(report):
@@ -79,13 +89,19 @@ def test_a_failover_in_several_steps_lasts_until_its_last_key(tmp_path, move_one
 
 @pytest.mark.slow
 def test_a_failover_that_a_command_only_triggers_is_timed_until_its_last_key(tmp_path, move_one):
-    wait = "for _ in $(seq 1200); do [ -s trigger ] && break; sleep 0.1; done; sleep 2"
-    promote = f'{settings.BINARY} region promote --lost {HOME} --to {THIRD} --data-dir "$(cat trigger)"'
-    trigger = {"run": f"sh -c 'echo $MERIDIAN_DATA_DIR > {tmp_path}/trigger'"}
-    with subprocess.Popen(["sh", "-c", f"{wait}; [ -s trigger ] && {promote}"], cwd=tmp_path):
-        report = rehearse(tmp_path, HOLD, {"kill": HOME}, move_one, trigger, {"hold": "10s"})
+    with triggered_failover(tmp_path) as trigger:
+        report = rehearse(tmp_path, HOLD, {"kill": HOME}, move_one, {"run": f"sh -c '{trigger}'"}, {"hold": "10s"})
     *_, command, hold = report["steps"]
     assert command["from_ms"] + 2000 < measure(report, "promotion", "fault")["until_ms"] < hold["from_ms"] + 10_000
+    assert held(report, EVERY_KEY) and "warnings" not in report
+
+
+@pytest.mark.slow
+def test_a_failover_that_the_faults_own_command_triggers_counts_during_a_step_that_fails(binary, tmp_path):
+    in_vain = {"wait-until": {"condition": "serving", "in": HOME, "within": "10s"}}
+    with triggered_failover(tmp_path) as trigger:
+        kill = {"run": f"sh -c 'meridian local kill {HOME} && {trigger}'"}
+        report = rehearse(tmp_path, kill, HOLD, in_vain, expect=1)
     assert held(report, EVERY_KEY) and "warnings" not in report
 
 

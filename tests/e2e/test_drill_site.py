@@ -5,7 +5,7 @@ import os
 import signal
 
 import pytest
-from harness import settings
+from harness import drills, settings
 from harness.clients import gateway, multi_region_key
 from harness.cluster import Cluster, meridian
 from harness.drills import Running, held, write_drill
@@ -111,3 +111,19 @@ def test_what_an_interrupted_drill_cannot_undo_is_reported(cluster, tmp_path, mo
         cluster.local("heal", "--all")
     report = json.loads((tmp_path / "store/ours/latest/report.json").read_text())
     assert not held(report, "what the drill broke") and not held(report, "scheduled for deletion")
+
+
+# This moves the identity home of the shared cluster, so it comes last.
+@pytest.mark.slow
+def test_a_failover_counts_while_the_lost_region_is_being_started(cluster, tmp_path, monkeypatch):
+    described = site(cluster, "kill", "start")
+    promote = f"{settings.BINARY} region promote --lost {HOME} --to {OTHER} --data-dir {cluster.data_dir}"
+    described["commands"]["start"] = ["sh", "-c", f'{promote} && exec "$@"', "sh", *described["commands"]["start"]]
+    (tmp_path / "site.toml").write_text(as_toml(described))
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.setenv(name, "test")
+    cluster.wait_ready()
+    file = write_drill(tmp_path, {"kill": HOME}, {"run": "true"}, {"start": HOME}, load={"rate": 5, "keys": 2})
+    flags = ("--on", tmp_path / "site.toml", "--confirm", "ours", "--allow-commands")
+    report = drills.drill(tmp_path / "store", file, *flags)
+    assert held(report, f"promotes every drill key of {HOME}") and "warnings" not in report

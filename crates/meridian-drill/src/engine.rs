@@ -161,7 +161,6 @@ impl Context<'_> {
             self.begin_step(&written, steps);
             self.carry_out(written.step).await?;
             self.update_faults(self.observer.now_ms()).await?;
-            self.track_region_outages();
             self.follow_failover().await?;
             self.watch_catching_up();
             self.end_step(StepOutcome::Done);

@@ -17,7 +17,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Context<'_> {
     /// Opens and closes outages according to the faults in force.
-    pub(crate) fn track_region_outages(&mut self) {
+    pub(super) fn track_region_outages(&mut self) {
         let cluster = self.environment.cluster();
         for plan in cluster.data_regions() {
             let mut outages = self.region_outages.iter_mut();

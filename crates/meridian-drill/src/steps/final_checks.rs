@@ -117,7 +117,7 @@ impl Context<'_> {
 
     async fn recover(&mut self) -> Result<(), Error> {
         self.mend().await?;
-        self.track_region_outages();
+        self.follow_failover().await?;
         for region in self.remaining() {
             let whole = tokio::time::timeout(PATIENCE.duration(), self.prober.whole(&region)).await;
             let since = whole.map_err(|_| StepError::RegionNotServing {

@@ -95,7 +95,9 @@ impl Context<'_> {
 
     /// Whether keys return to the Region that they were taken from, and not because of a new loss.
     pub(super) fn is_failback(&self, from: &Region, to: &Region) -> bool {
-        self.former_primaries.contains(to) && self.live().contains(from)
+        // A Region is already live during the step that ends its outage.
+        let is_lost = self.is_unavailable(from) || !self.live().contains(from);
+        self.former_primaries.contains(to) && !is_lost
     }
 
     /// Asks for the promotion and then looks at every key.

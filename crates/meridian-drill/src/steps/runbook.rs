@@ -95,9 +95,10 @@ impl Context<'_> {
     /// A command may only have triggered the failover, which then continues during later steps.
     fn awaits_failover(&self) -> bool {
         self.region_outages.iter().any(|outage| {
+            // The command may also have caused the outage.
             let had_command = self
                 .last_command
-                .is_some_and(|(from_ms, _)| from_ms >= outage.from_ms);
+                .is_some_and(|(_, to_ms)| to_ms >= outage.from_ms);
             had_command && outage.to_ms.is_none() && !outage.remaining_keys.is_empty()
         })
     }
@@ -110,12 +111,14 @@ impl Context<'_> {
         }
     }
 
-    /// Takes over what such a failover has moved during the last step.
+    /// Takes over what such a failover has moved during the last step, and updates the outages.
     pub(crate) async fn follow_failover(&mut self) -> Result<(), Error> {
         if self.awaits_failover() {
             self.follow_primaries(BRIEF_WAIT).await?;
             self.follow_identity_home(self.observer.now_ms()).await?;
         }
+        // Last, because an outage that this step has ended would accept no further move.
+        self.track_region_outages();
         Ok(())
     }
 
