@@ -106,6 +106,14 @@ def test_a_failover_that_the_faults_own_command_triggers_counts_during_a_step_th
 
 
 @pytest.mark.slow
+def test_the_identity_home_may_move_a_step_after_the_last_key(tmp_path, move_one):
+    with triggered_failover(tmp_path) as trigger:
+        steps = [HOLD, {"kill": HOME}, move_one, move_one, {"run": f"sh -c '{trigger}'"}, {"hold": "10s"}]
+        report = rehearse(tmp_path, *steps)
+    assert held(report, EVERY_KEY) and "warnings" not in report
+
+
+@pytest.mark.slow
 def test_a_runbook_may_fail_over_to_a_former_primary(binary, tmp_path):
     steps = [
         {"update-primary": {"from": HOME, "to": OTHER}},

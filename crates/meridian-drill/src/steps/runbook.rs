@@ -115,8 +115,9 @@ impl Context<'_> {
     pub(crate) async fn follow_failover(&mut self) -> Result<(), Error> {
         if self.awaits_failover() {
             self.follow_primaries(BRIEF_WAIT).await?;
-            self.follow_identity_home(self.observer.now_ms()).await?;
         }
+        // The identity home may move later than the last key.
+        self.follow_identity_home(self.observer.now_ms()).await?;
         // Last, because an outage that this step has ended would accept no further move.
         self.track_region_outages();
         Ok(())
