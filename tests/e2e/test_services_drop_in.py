@@ -216,21 +216,6 @@ def test_properties_that_the_emulator_drops_come_from_the_template(cloud):
         table.read()
 
 
-def test_a_read_under_a_computed_key_is_refused_or_counted(cloud):
-    queue, key = Queue(cloud.caller, unique()), cloud.key()
-    for verb, expression in (("create", ""), ("update", {"Fn::Select": [0, [key]]})):
-        resources = {"Queue": resource(Queue.stack_type, **queue.properties(expression))}
-        deploy(cloud.caller, queue.name, {"Resources": resources}, verb)
-    queue.write("secret")
-    cloud.kms.disable_key(KeyId=key)
-    cloud.cluster.advance_clock("6m")
-    before = cloud.unchecked().get("sqs:ReceiveMessage", 0)
-    # moto ignores the update of a queue's key.
-    with contextlib.nullcontext() if cloud.emulator == "moto" else fails("KMS.DisabledException"):
-        queue.read()
-        assert cloud.unchecked().get("sqs:ReceiveMessage", 0) > before
-
-
 def test_the_emulator_finds_our_roles_and_keys(cloud):
     role, key, tag = cloud.role(cloud.root), cloud.key(), unique()
     cloud.kms.tag_resource(KeyId=key, Tags=[{"TagKey": tag, "TagValue": "a"}])
@@ -253,7 +238,7 @@ def test_the_emulators_iam_actions_and_managed_policies_remain(cloud):
     assert not [name for name in cloud.unchecked() if "not shared" in name]
 
 
-# The counters outlive a test, so this comes after the one that expects none.
+# The counters outlive a test, so the next three come after the one that expects none.
 def test_what_a_template_computes_and_the_emulator_may_drop_is_counted(cloud):
     queue, first, second = Queue(cloud.caller, unique()), cloud.key(), cloud.key()
     policy = cloud.iam.create_policy(PolicyName=queue.name, PolicyDocument=USE_KEYS)["Policy"]["Arn"]
@@ -265,6 +250,45 @@ def test_what_a_template_computes_and_the_emulator_may_drop_is_counted(cloud):
     counted = {name.partition(" was not shared")[0] for name in cloud.unchecked()}
     cloud.caller("cloudformation").delete_stack(StackName=queue.name)
     assert counted >= {"a managed policy of a role", "the new key of a resource"}
+
+
+def test_a_read_under_a_computed_key_is_refused_or_counted(cloud):
+    queue, key = Queue(cloud.caller, unique()), cloud.key()
+    for verb, expression in (("create", ""), ("update", {"Fn::Select": [0, [key]]})):
+        resources = {"Queue": resource(Queue.stack_type, **queue.properties(expression))}
+        deploy(cloud.caller, queue.name, {"Resources": resources}, verb)
+    queue.write("secret")
+    cloud.kms.disable_key(KeyId=key)
+    cloud.cluster.advance_clock("6m")
+    before = cloud.unchecked().get("sqs:ReceiveMessage", 0)
+    # moto ignores the update of a queue's key.
+    with contextlib.nullcontext() if cloud.emulator == "moto" else fails("KMS.DisabledException"):
+        queue.read()
+        assert cloud.unchecked().get("sqs:ReceiveMessage", 0) > before
+
+
+@pytest.mark.parametrize("change", ["first key", "expression", "mapping", "another property"])
+def test_an_update_to_a_computed_key_is_counted_whatever_the_old_key(cloud, change):
+    def count():
+        return sum(times for name, times in cloud.unchecked().items() if name.startswith("the new key of a resource"))
+
+    def template(key, mapped, **others):
+        resources = {"Queue": resource(Queue.stack_type, **queue.properties(key), **others)}
+        return {"Mappings": {"Keys": {"Queue": {"Arn": mapped}}}, "Resources": resources}
+
+    queue, first, second = Queue(cloud.caller, unique()), cloud.key(), cloud.key()
+    lookup = {"Fn::FindInMap": ["Keys", "Queue", "Arn"]}
+    old = {
+        "first key": template("", second),
+        "expression": template({"Fn::Select": [0, [first]]}, second),
+        "mapping": template(lookup, first),
+        "another property": template(lookup, second, DelaySeconds=1),
+    }
+    before = count()
+    deploy(cloud.caller, queue.name, old[change])
+    assert count() == before
+    assert deploy(cloud.caller, queue.name, template(lookup, second), "update")["Status"] == "UPDATE_COMPLETE"
+    assert count() == before + (change != "another property")
 
 
 @pytest.mark.parametrize("kind", [Table, LogGroup])

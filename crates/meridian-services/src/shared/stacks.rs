@@ -1,7 +1,7 @@
 //! Reads the properties of stacks that an emulator drops, above all in updates.
 
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     inventory::{self, Inventory, pages},
@@ -24,6 +24,8 @@ const BUCKET_KEY: &str = "/BucketEncryption/ServerSideEncryptionConfiguration/0/
 pub(super) struct Declarations {
     /// By `SERVICE/NAME`. A resource without a key has an empty one.
     keys: BTreeMap<String, String>,
+    /// For each key that cannot be evaluated, a hash of what it is computed from.
+    fingerprints: BTreeMap<String, String>,
     pub(super) iam: Inventory,
     pub(super) kms: Inventory,
 }
@@ -74,12 +76,20 @@ impl Declarations {
     pub(super) async fn save_keys(&self, context: &Context) -> Result<()> {
         let record = format!("{DECLARED}{}/{}", context.account, context.region);
         let before: BTreeMap<String, String> = context.store().get(&record)?.unwrap_or_default();
+        let computed = format!("declared-computed/{}/{}", context.account, context.region);
+        let old_fingerprints: BTreeMap<String, String> =
+            context.store().get(&computed)?.unwrap_or_default();
         for (name, key) in &self.keys {
-            let old_key = before.get(name).map_or("", String::as_str);
+            let old_key = before.get(name);
+            let is_updated =
+                old_key.is_some() && old_fingerprints.get(name) != self.fingerprints.get(name);
             match name.split_once('/') {
-                _ if key == old_key || key == UNKNOWN_KEY && old_key.is_empty() => {}
-                // The emulator may ignore the update, and reads would then obey the old key.
-                _ if key == UNKNOWN_KEY => note_computed(context, "the new key of a resource"),
+                // The emulator may ignore an update, and reads would then obey the old key. Even a
+                // resource whose template named none may have one, such as an AWS managed key.
+                _ if key == UNKNOWN_KEY && is_updated => {
+                    note_computed(context, "the new key of a resource")
+                }
+                _ if key == UNKNOWN_KEY || key == old_key.map_or("", String::as_str) => {}
                 Some(("s3", bucket)) => {
                     s3::declare_key(&context.for_service("s3"), bucket, key).await?
                 }
@@ -92,6 +102,7 @@ impl Declarations {
                 _ => {}
             }
         }
+        context.store().put(&computed, &self.fingerprints).await?;
         context.store().put(&record, &self.keys).await
     }
 
@@ -148,14 +159,30 @@ impl Declarations {
                     None if template.is_null() || is_computed(properties, pointer) => None,
                     None => Some(String::new()),
                 };
-                self.keys.insert(
-                    format!("{service}/{name}"),
-                    key.unwrap_or(UNKNOWN_KEY.to_owned()),
-                );
+                let name = format!("{service}/{name}");
+                if key.is_none() {
+                    let fingerprint = fingerprint(stack, &template, properties, pointer);
+                    self.fingerprints.insert(name.clone(), fingerprint);
+                }
+                self.keys
+                    .insert(name, key.unwrap_or(UNKNOWN_KEY.to_owned()));
             }
         }
         Ok(())
     }
+}
+
+/// Hashes the property that holds a key, and the parts of the stack that can change its value.
+fn fingerprint(stack: &Element, template: &Value, properties: &Value, pointer: &str) -> String {
+    let property = pointer.split('/').nth(1).and_then(|it| properties.get(it));
+    let parameters = stack.items("Parameters").iter().map(Element::to_string);
+    let inputs = json!([
+        property.unwrap_or(properties),
+        template.member("Conditions"),
+        template.member("Mappings"),
+        BTreeSet::from_iter(parameters),
+    ]);
+    kms_sigv4::sha256_hex(inputs.to_string().as_bytes())
 }
 
 fn note_computed(context: &Context, what: &str) {
