@@ -161,7 +161,8 @@ mod tests {
 
     /// For how long a due snapshot is postponed under a load of one entry per millisecond.
     async fn postponed_ms(snapshot_ms: u64, load_ms: u64) -> u128 {
-        let (schedule, start) = (paused_after(snapshot_ms), Instant::now());
+        let schedule = paused_after(snapshot_ms);
+        let start = Instant::now();
         assert!(!is_taken(&schedule, true));
         let index = || (start.elapsed().as_millis() as u64).min(load_ms);
         schedule.until_resumed(index).await;

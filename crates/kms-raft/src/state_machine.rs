@@ -307,7 +307,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         Snapshot<crate::LeaderId, openraft::Membership<u64, crate::Peer>, SnapshotFile>,
         io::Error,
     > {
-        let (builder, began) = (self.clone(), Instant::now());
+        let builder = self.clone();
+        let began = Instant::now();
         let built = blocking(move || builder.build()).await?;
         self.schedule.pause_after(began.elapsed());
         built

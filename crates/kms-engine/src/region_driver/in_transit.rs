@@ -40,7 +40,8 @@ impl InTransit {
             return Some(TransitGuard(None));
         }
         let copy = kms_state::encode(&(to, connection, message, attached));
-        let (digest, now) = (kms_crypto::sha256(&[&copy]), Instant::now());
+        let digest = kms_crypto::sha256(&[&copy]);
+        let now = Instant::now();
         let mut copies = self.copies();
         if matches!(copies.get(&digest), Some(since) if now - *since < MAX_SUPPRESSION) {
             return None;

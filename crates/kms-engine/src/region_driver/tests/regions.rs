@@ -39,7 +39,8 @@ async fn a_leader_whose_name_was_overwritten_takes_another_and_goes_on() {
 #[tokio::test(start_paused = true)]
 async fn a_record_in_transit_is_repeated_only_on_another_connection_or_late() {
     let world = Deployment::new(&["a", "b"]).start();
-    let (first, key) = (key_id(1), key_id(2));
+    let first = key_id(1);
+    let key = key_id(2);
     world.create_key("a", first);
     world.replicate("a", "b", first);
     let has_joined = |w: &Deployment| w.state("b").key(&first).is_some();
