@@ -75,6 +75,10 @@ fn id(context: &DecisionContext<'_>, text: &str, is_multi_region: bool) -> Resul
     }
     match context.view.key(&id) {
         Some(_) => refused(format!("a key with the ID {id} already exists.")),
+        None if context.view.is_taken(&id) => refused(format!(
+            "the ID {id} belongs to a deleted key or to a key of another Region, and cannot be \
+             used again. Choose another ID, or start a new cluster."
+        )),
         None => Ok(id),
     }
 }

@@ -4,7 +4,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::{
     fixture::*,
-    requests::{decrypt, encrypt},
+    requests::{decrypt, encrypt, schedule},
 };
 use crate::{Error, KeyMetadata, Response, Tag, create_key};
 
@@ -66,6 +66,19 @@ fn what_cannot_be_fixed_is_refused() {
     let foreign = format!("mrk-{}", "a".repeat(32));
     assert!(refused(&[("_custom_id_", &foreign)], true).contains("Region that created"));
     assert!(refused(&[("_custom_key_material_", "c2VjcmV0")], false).contains("base64"));
+}
+
+#[test]
+fn the_id_of_a_deleted_key_is_refused() {
+    let mut f = Fixture::new();
+    f.settings.is_local = true;
+    let tags = [("_custom_id_", ID)];
+    let key = create(&mut f, &tags, false).unwrap().key_id;
+    f.call(schedule(&key, Some(7))).unwrap();
+    f.pass_days(8);
+    f.run(kms_state::Command::DestroyKey { key });
+    let refused = create(&mut f, &tags, false);
+    assert!(matches!(refused, Err(Error::Validation(text)) if text.contains("deleted key")));
 }
 
 /// Elsewhere they are tags, as in AWS KMS: nobody who may tag a key chooses its material.
