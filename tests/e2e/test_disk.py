@@ -10,6 +10,7 @@ import subprocess
 
 import pytest
 from botocore.exceptions import ClientError
+from harness import audit
 from harness.clients import NONE, kms
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
@@ -115,6 +116,8 @@ def test_node_snapshot_takes_one_although_none_is_due(alone):
     for _ in range(3):
         snapshot_a_new_key(alone)
     wait_until(lambda: len(snapshots(alone)) == 2, "only the last two are kept")
+    assert "wrote a snapshot" in log(alone)
+    assert [record["eventName"] for record in audit.records(alone)].count("TriggerSnapshot") == 3
 
 
 @pytest.mark.slow

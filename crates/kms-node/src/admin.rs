@@ -392,8 +392,11 @@ impl AdminHandler for Admin {
     }
 
     async fn trigger_snapshot(&self, _: pb::TriggerSnapshotRequest) -> Reply<pb::ChangeReply> {
-        self.group.trigger_snapshot().await.map_err(changed)?;
-        done("a snapshot is being taken")
+        self.audited("TriggerSnapshot", json!({}), async {
+            self.group.trigger_snapshot().await.map_err(changed)?;
+            done("a snapshot is being taken")
+        })
+        .await
     }
 
     async fn revoke_operator(&self, request: pb::RevokeOperatorRequest) -> Reply<pb::ChangeReply> {

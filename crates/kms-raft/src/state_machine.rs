@@ -285,6 +285,7 @@ impl SnapshotBuilder {
         let durable = saved.and_then(|()| rules::sync_state(|| self.store.sync()));
         durable.inspect_err(|error| (self.fatal)(error))?;
         let built = current(&self.snapshots)?.ok_or(io::ErrorKind::NotFound)?;
+        tracing::info!(index = self.view.index, "wrote a snapshot");
         // For a while the stored state is there twice. Without room it waits for the next snapshot.
         if self
             .snapshots
