@@ -219,8 +219,9 @@ impl OwnRegion for Log {
 pub(super) struct Post {
     inboxes: Mutex<BTreeMap<Region, mpsc::Sender<RegionInput>>>,
     pub(super) sent: Mutex<Vec<(Region, Vec<u8>)>>,
-    /// Messages stay in transit while a test holds this.
-    pub(super) stall: tokio::sync::Mutex<()>,
+    /// A message that contains these bytes stays in transit for ever.
+    pub(super) stalling: Mutex<Option<Vec<u8>>>,
+    pub(super) stalled: Mutex<usize>,
     pub(super) connection: Mutex<usize>,
 }
 
@@ -236,7 +237,11 @@ impl RegionLink for Post {
 
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError> {
         self.sent.lock().unwrap().push((to.clone(), bytes.clone()));
-        drop(self.stall.lock().await);
+        let stalling = self.stalling.lock().unwrap().clone();
+        if stalling.is_some_and(|part| bytes.windows(part.len()).any(|it| it == part)) {
+            *self.stalled.lock().unwrap() += 1;
+            std::future::pending::<()>().await;
+        }
         let inbox = self.inboxes.lock().unwrap().get(to).cloned();
         let inbox = inbox.ok_or_else(|| LinkError::UnknownRegion(to.clone()))?;
         inbox

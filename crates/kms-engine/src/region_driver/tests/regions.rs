@@ -47,16 +47,11 @@ async fn a_record_in_transit_is_repeated_only_on_another_connection_or_late() {
     world.until("the Regions communicate", has_joined).await;
 
     world.create_key("a", key);
-    let stall = world.post.stall.lock().await;
     world.replicate("a", "b", key);
     let record = world.state("a").register(&key).unwrap().accepted.clone();
     let framed = kms_state::encode(&*record.unwrap());
-    let record = &framed[4..];
-    let copies = |w: &Deployment| {
-        let has_record = |bytes: &[u8]| bytes.windows(record.len()).any(|part| part == record);
-        let sent = w.post.sent.lock().unwrap();
-        sent.iter().filter(|(_, bytes)| has_record(bytes)).count()
-    };
+    *world.post.stalling.lock().unwrap() = Some(framed[4..].to_vec());
+    let copies = |w: &Deployment| *w.post.stalled.lock().unwrap();
     world.until("it is sent", |w| copies(w) > 0).await;
     // Three repeats fall due in this time.
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -67,7 +62,6 @@ async fn a_record_in_transit_is_repeated_only_on_another_connection_or_late() {
     assert_eq!(copies(&world), 2);
 
     world.until("it is repeated late", |w| copies(w) > 2).await;
-    drop(stall);
 }
 
 #[tokio::test]
