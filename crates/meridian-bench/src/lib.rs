@@ -51,7 +51,7 @@ const PLAINTEXT_BYTES: usize = 32;
 pub struct BenchArgs {
     #[command(subcommand)]
     what: Option<BenchCommand>,
-    /// How long each measurement takes, in seconds.
+    /// How long each measurement takes, in seconds (0.05 to 600).
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
     /// The numbers of concurrent connections. Each sends one request at a time.
