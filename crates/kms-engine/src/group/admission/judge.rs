@@ -59,6 +59,8 @@ pub(super) enum Wait {
     Invitation,
     /// It is empty like all nodes that answer, and this configured node is silent.
     Silent(NodeId),
+    /// It is an empty voter, and lacks the address of this other voter.
+    Unasked(NodeId),
 }
 
 /// Why a node is refused.
@@ -101,6 +103,11 @@ impl fmt::Display for Wait {
                  only when every configured node responds, because an unreachable node may hold \
                  its keys. Start node {node}, or check that this node's data volume is mounted"
             ),
+            Self::Unasked(node) => write!(
+                f,
+                "its data directory is empty although it is a voter, and it has not heard from \
+                 node {node}. Check that its data volume is mounted, or run `meridian node replace`"
+            ),
         }
     }
 }
@@ -133,7 +140,7 @@ impl fmt::Display for Refusal {
 
 impl Starting<'_> {
     /// A node that would be admitted and could not read what its Region writes takes no part.
-    pub(super) fn judge(&self, opinions: &BTreeMap<NodeId, Opinion>) -> Verdict {
+    fn judge(&self, opinions: &BTreeMap<NodeId, Opinion>) -> Verdict {
         let members = opinions
             .values()
             .filter_map(|opinion| opinion.members.as_ref());
@@ -145,6 +152,27 @@ impl Starting<'_> {
                 Verdict::Refused(Refusal::TooOld(TooOld { needs, knows }))
             }
             verdict => verdict,
+        }
+    }
+
+    /// Like [`Self::judge`], but an empty voter also waits until it has `asked` every other voter.
+    /// Its configuration may predate them, and a new one may remember nothing of it yet (A5).
+    pub(super) fn judge_after_asking(
+        &self,
+        asked: &BTreeSet<NodeId>,
+        opinions: &BTreeMap<NodeId, Opinion>,
+    ) -> Verdict {
+        let verdict = self.judge(opinions);
+        let members = opinions.values().filter_map(|it| it.members.as_ref());
+        let unasked = members
+            .max_by_key(|members| members.set_by)
+            .filter(|newest| self.position.last.is_none() && newest.voters.contains(&self.node))
+            .into_iter()
+            .flat_map(|newest| &newest.voters)
+            .find(|voter| **voter != self.node && !asked.contains(voter));
+        match (verdict, unasked) {
+            (Verdict::Admitted(_), Some(voter)) => Verdict::Waits(Wait::Unasked(*voter)),
+            _ => verdict,
         }
     }
 
@@ -330,6 +358,29 @@ mod tests {
 
     fn rolled_back(verdict: Verdict) -> bool {
         matches!(verdict, Verdict::Refused(Refusal::RolledBack { .. }))
+    }
+
+    #[test]
+    fn an_empty_voter_is_not_admitted_by_the_only_voter_that_it_knows() {
+        let opinions = BTreeMap::from([(1, opinion(0, Some(FIRST), None))]);
+        let verdict = |node, position: NodePosition, asked: &[NodeId]| {
+            let starting = Starting {
+                node,
+                position: &position,
+                membership: None,
+                voters: BTreeSet::from([node]),
+                knows: Level::FIRST,
+            };
+            starting.judge_after_asking(&asked.iter().copied().collect(), &opinions)
+        };
+        assert_eq!(verdict(3, empty(), &[1]), Verdict::Waits(Wait::Unasked(2)));
+        assert_eq!(verdict(3, empty(), &[1, 2]), Verdict::Admitted(FIRST));
+        assert_eq!(
+            verdict(3, position(5, 2, 9), &[1]),
+            Verdict::Admitted(FIRST)
+        );
+        let learner_needs = Wait::Answers { have: 2, need: 3 };
+        assert_eq!(verdict(4, empty(), &[1]), Verdict::Waits(learner_needs));
     }
 
     #[test]

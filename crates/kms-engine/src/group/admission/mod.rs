@@ -229,7 +229,10 @@ impl Admission {
                     pause = REFUSED_PAUSE;
                 }
                 // Those who remembered more may only be out of reach.
-                (Verdict::Waits(Wait::Answers { .. } | Wait::Silent(_)), Some(_)) => {}
+                (
+                    Verdict::Waits(Wait::Answers { .. } | Wait::Silent(_) | Wait::Unasked(_)),
+                    Some(_),
+                ) => {}
                 (Verdict::AllEmpty, _) => {
                     match self.founding.check().await {
                         Ok(()) => return self.admit(true).await,
@@ -279,7 +282,8 @@ impl Admission {
         callers.retain(|_, address| !address.is_empty());
         let is_undecided = matches!(
             verdict,
-            Verdict::AllEmpty | Verdict::Waits(Wait::Silent(_) | Wait::Answers { .. })
+            Verdict::AllEmpty
+                | Verdict::Waits(Wait::Silent(_) | Wait::Answers { .. } | Wait::Unasked(_))
         );
         let is_empty = self.group.core.positions.own().last.is_none();
         if !is_undecided
@@ -357,7 +361,7 @@ impl Admission {
             voters,
             knows: core.release.knows,
         }
-        .judge(&opinions)
+        .judge_after_asking(&others.keys().copied().collect(), &opinions)
     }
 
     /// What a node answered, or refused to answer. A refusal says which members it goes by, too.
