@@ -8,7 +8,8 @@ use std::time::Duration;
 
 const LIMITS: Limits = Limits {
     states: 2_000_000,
-    time: Duration::from_secs(300),
+    // The search yields to all other tests, so its duration says nothing.
+    time: Duration::MAX,
     threads: 1,
 };
 

@@ -16,7 +16,8 @@ fn limits(name: &str) -> Limits {
         || FAR.contains(&name);
     Limits {
         states: if is_long { 300_000 } else { 100_000 },
-        time: Duration::from_secs(300),
+        // The search yields to all other tests, so its duration says nothing.
+        time: Duration::MAX,
         threads: 1,
     }
 }
