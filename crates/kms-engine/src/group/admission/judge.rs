@@ -19,6 +19,8 @@ pub(super) struct Starting<'a> {
     pub(super) membership: Option<OwnMembership>,
     /// Who votes, by its own log or else by its configuration.
     pub(super) voters: BTreeSet<NodeId>,
+    /// The nodes that it has asked, whether or not they responded.
+    pub(super) asked: BTreeSet<NodeId>,
     /// The newest feature level that it knows.
     pub(super) knows: Level,
 }
@@ -140,7 +142,7 @@ impl fmt::Display for Refusal {
 
 impl Starting<'_> {
     /// A node that would be admitted and could not read what its Region writes takes no part.
-    fn judge(&self, opinions: &BTreeMap<NodeId, Opinion>) -> Verdict {
+    pub(super) fn judge(&self, opinions: &BTreeMap<NodeId, Opinion>) -> Verdict {
         let members = opinions
             .values()
             .filter_map(|opinion| opinion.members.as_ref());
@@ -152,27 +154,6 @@ impl Starting<'_> {
                 Verdict::Refused(Refusal::TooOld(TooOld { needs, knows }))
             }
             verdict => verdict,
-        }
-    }
-
-    /// Like [`Self::judge`], but an empty voter also waits until it has `asked` every other voter.
-    /// Its configuration may predate them, and a new one may remember nothing of it yet (A5).
-    pub(super) fn judge_after_asking(
-        &self,
-        asked: &BTreeSet<NodeId>,
-        opinions: &BTreeMap<NodeId, Opinion>,
-    ) -> Verdict {
-        let verdict = self.judge(opinions);
-        let members = opinions.values().filter_map(|it| it.members.as_ref());
-        let unasked = members
-            .max_by_key(|members| members.set_by)
-            .filter(|newest| self.position.last.is_none() && newest.voters.contains(&self.node))
-            .into_iter()
-            .flat_map(|newest| &newest.voters)
-            .find(|voter| **voter != self.node && !asked.contains(voter));
-        match (verdict, unasked) {
-            (Verdict::Admitted(_), Some(voter)) => Verdict::Waits(Wait::Unasked(*voter)),
-            _ => verdict,
         }
     }
 
@@ -203,11 +184,23 @@ impl Starting<'_> {
         match newest.incarnation {
             Some(incarnation) => {
                 let voters = newest.voters.iter().copied().collect();
-                self.count(opinions, incarnation, &voters)
+                let verdict = self.count(opinions, incarnation, &voters);
+                match (verdict, self.unasked_voter(&voters)) {
+                    (Verdict::Admitted(_), Some(voter)) => Verdict::Waits(Wait::Unasked(voter)),
+                    _ => verdict,
+                }
             }
             None if self.position.last.is_some() => Verdict::Refused(Refusal::Removed),
             None => Verdict::Waits(Wait::Invitation),
         }
+    }
+
+    /// An empty voter must ask every other voter. Its configuration may predate some of them, and
+    /// a new one may remember nothing of it yet (A5).
+    fn unasked_voter(&self, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let is_empty_voter = self.position.last.is_none() && voters.contains(&self.node);
+        let mut unasked = voters.difference(&self.asked).copied();
+        unasked.find(|voter| is_empty_voter && *voter != self.node)
     }
 
     /// Judges a node when neither it nor any node that answers has members.
@@ -351,6 +344,7 @@ mod tests {
             position: own,
             membership,
             voters: BTreeSet::from([1, 2, 3]),
+            asked: BTreeSet::from([1, 2]),
             knows: Level::FIRST,
         };
         starting.judge(&opinions.iter().cloned().collect())
@@ -369,9 +363,10 @@ mod tests {
                 position: &position,
                 membership: None,
                 voters: BTreeSet::from([node]),
+                asked: asked.iter().copied().collect(),
                 knows: Level::FIRST,
             };
-            starting.judge_after_asking(&asked.iter().copied().collect(), &opinions)
+            starting.judge(&opinions)
         };
         assert_eq!(verdict(3, empty(), &[1]), Verdict::Waits(Wait::Unasked(2)));
         assert_eq!(verdict(3, empty(), &[1, 2]), Verdict::Admitted(FIRST));

@@ -359,9 +359,10 @@ impl Admission {
             position: &position,
             membership: core.own_membership(),
             voters,
+            asked: others.into_keys().collect(),
             knows: core.release.knows,
         }
-        .judge_after_asking(&others.keys().copied().collect(), &opinions)
+        .judge(&opinions)
     }
 
     /// What a node answered, or refused to answer. A refusal says which members it goes by, too.
