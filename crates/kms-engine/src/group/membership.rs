@@ -404,20 +404,6 @@ impl Group {
             .map_err(|_| ChangeError::TimedOut(TRANSFER_TIMEOUT))
     }
 
-    /// Starts a snapshot now, even if none is due.
-    pub async fn trigger_snapshot(&self) -> Result<(), ChangeError> {
-        let started = self.core.snapshots.start_now(&self.core.raft);
-        let is_busy = |_| refused("an earlier snapshot is still being written; try again later");
-        let started = timeout(CHANGE_TIMEOUT, started).await.map_err(is_busy)?;
-        started.map_err(refused)
-    }
-
-    /// Takes the snapshots that were postponed under load. Runs until it is dropped.
-    pub async fn take_postponed_snapshots(self) {
-        let core = &self.core;
-        core.snapshots.run(&core.raft, &core.applied).await;
-    }
-
     fn most_advanced_voter(&self) -> Option<NodeId> {
         let silent = self.silent_members();
         let metrics = self.core.raft.metrics();
@@ -485,6 +471,6 @@ fn beginning_leadership(error: &RaftError<TypeConfig, ClientWriteError<TypeConfi
     )
 }
 
-fn refused(error: impl Display) -> ChangeError {
+pub(super) fn refused(error: impl Display) -> ChangeError {
     ChangeError::Refused(error.to_string())
 }

@@ -25,6 +25,7 @@ mod records;
 mod rest;
 #[cfg_attr(feature = "seeded-bugs", path = "rules_with_bugs.rs")]
 mod rules;
+mod snapshots;
 mod state_check;
 mod status;
 mod stop_lease;
