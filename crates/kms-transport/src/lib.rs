@@ -41,7 +41,8 @@ pub use caller_history::Participation;
 pub use current_tls::{CurrentTls, Renewed};
 pub use dialer::Dialer;
 pub use limits::{
-    MAX_APPEND_BYTES, MAX_REGION_MESSAGE_BYTES, MAX_SNAPSHOT_BYTES, SNAPSHOT_CHUNK_BYTES,
+    DELIVER_TIMEOUT, MAX_APPEND_BYTES, MAX_REGION_MESSAGE_BYTES, MAX_SNAPSHOT_BYTES,
+    SNAPSHOT_CHUNK_BYTES,
 };
 pub use node_client::{NodeCalls, NodeClient};
 pub use node_service::{

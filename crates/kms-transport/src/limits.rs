@@ -43,7 +43,7 @@ pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(8);
 /// The question how much of a snapshot has come, which may have to wait for that.
 pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
 /// One attempt to deliver a message to one node of a peer Region.
-pub(crate) const DELIVER_TIMEOUT: Duration = Duration::from_secs(2);
+pub const DELIVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// One attempt to have another Region remember audit records: its disk has a part in it.
 pub(crate) const REMEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Deliveries in flight to one peer Region.

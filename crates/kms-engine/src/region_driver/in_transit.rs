@@ -5,6 +5,7 @@
 //! connection is useful: the first copy may be waiting for a node that hangs.
 
 use kms_region::{Attachments, Message};
+use kms_transport::DELIVER_TIMEOUT;
 use kms_types::Region;
 use std::{
     collections::BTreeMap,
@@ -13,9 +14,9 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// The link abandons a copy after two seconds. A repeat must be under way by then, or a peer that
-/// comes back would wait for the next one.
-const MAX_SUPPRESSION: Duration = Duration::from_millis(1_500);
+/// A repeat must be under way when the link abandons a copy, or a peer that comes back would wait
+/// for the next one.
+const MAX_SUPPRESSION: Duration = DELIVER_TIMEOUT.saturating_sub(Duration::from_millis(500));
 
 type Digest = [u8; 32];
 
