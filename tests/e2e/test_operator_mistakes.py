@@ -71,6 +71,8 @@ def test_status_names_missing_backups_and_dead_nodes(machines):
     assert dead in machines.operator("region", "status").stdout
     assert status(machines)["unreachable_nodes"] == [first]
     wait_until(lambda: dead in " ".join(status(machines)["alarms"]), "the leader misses it too")
+    compared = machines.operator("node", "compare", check=False)
+    assert compared.returncode == 1 and f"without node {first} (start it" in compared.stderr, compared.stderr
     machines.kill(NODES[second - 1])
     assert status(machines)["unreachable_nodes"] == [first, second]
 

@@ -227,6 +227,14 @@ pub enum Failure {
     /// Nodes were never seen at one log entry.
     #[error("the nodes were at different log entries and could not be compared: try again")]
     NotCompared,
+    /// A comparison without one member would say too little.
+    #[error("cannot compare the states without node {node} (start it, or remove it first)")]
+    MemberNotCompared {
+        /// The member.
+        node: kms_types::NodeId,
+        /// Why it cannot be reached.
+        source: OperatorError,
+    },
     /// The worst that a state machine can do.
     #[error(
         "the nodes of `{0}` have different states: keep their data directories, and report this \

@@ -24,7 +24,11 @@ pub(super) async fn run(args: &RegionArgs) -> Result<(), Failure> {
     let mut leader = access.leader(args.region.as_ref()).await?;
     let status = leader.status(messages::StatusRequest::default()).await?;
     let connected = status.members.iter().map(async |member| {
-        let client = access.operator().connect(&member.cluster).await?;
+        let client = access.operator().connect(&member.cluster).await;
+        let client = client.map_err(|source| Failure::MemberNotCompared {
+            node: member.node,
+            source,
+        })?;
         Ok((member.node, client))
     });
     let connected = join_all(connected).await.into_iter();
