@@ -157,6 +157,24 @@ def test_a_partitioned_region_stops_by_its_bound_or_on_contact(regions: Cluster,
     assert try_key(far, bounded) == DISABLED
 
 
+def test_a_region_that_was_down_during_a_stop_waits_for_it(regions: Cluster, tmp_path: pathlib.Path) -> None:
+    key = multi_region_key(regions, HOME, FAR)
+    far = node(regions, FAR, 1)
+    access = [*operator_folder(regions, tmp_path / "operator", unreachable=FAR), "--timeout", "2s"]
+    regions.kill(FAR)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        try:
+            assert key_command("stop", key, *access)["regions"][HOME]["confirmed_at_ms"]
+        finally:
+            started = pool.submit(regions.start, FAR)
+        deadline = time.monotonic() + 60
+        while (response := try_key(far, key)) not in (SERVED, DISABLED) and time.monotonic() < deadline:
+            time.sleep(0.01)
+        started.result()
+    # On a starved machine the order can miss the node's time limit.
+    assert response == DISABLED or (response == SERVED and regions.logged("starts without some key stops"))
+
+
 def test_mistakes_change_nothing(regions: Cluster) -> None:
     keys = {region: gateway(regions, region).create_key()["KeyMetadata"] for region in (HOME, FAR)}
     for region, key in keys.items():

@@ -4,6 +4,7 @@
 
 mod clone_watch;
 pub(crate) mod founding;
+mod missed_stops;
 mod mode;
 mod open;
 pub(crate) mod peer_histories;

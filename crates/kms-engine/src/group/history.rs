@@ -143,7 +143,7 @@ impl Group {
             caller_is_replaced: directory.is_some_and(|it| {
                 it.removed.contains_key(&incarnation) && it.voters.contains_key(from)
             }),
-            digests: Default::default(),
+            ..HistoryReply::default()
         }
     }
 

@@ -48,6 +48,7 @@ use record::identity_of;
 const NO_ROOM: &str =
     "The disk of this node is nearly full. Send the request again, or to another node.";
 const NO_STORAGE: &str = "This node cannot write to its disk. Send the request to another node.";
+const STARTING: &str = "This node is still starting. Send the request again, or to another node.";
 /// Requests stop queueing behind an audit write that has taken this long.
 const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// What a caller hears in a Region that is excluded.
@@ -100,7 +101,7 @@ impl Service {
         }
         // Boxed: every request would carry room for it.
         if !self.readiness.rollback.is_done() && !Box::pin(self.readiness.until_checked()).await {
-            return Err(Error::Unavailable(NOT_ADMITTED));
+            return Err(Error::Unavailable(STARTING));
         }
         // Credentials are looked up in this view as well: one that was taken away before the call
         // began is refused (B1).

@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     clone_watch::CloneWatch,
+    missed_stops,
     rollback_check::RollbackCheck,
     shared_digests::{self, Differences, Digests},
 };
@@ -63,7 +64,10 @@ impl RegionHandler for PeerHistories {
         incarnation: Incarnation,
         leader_nonce: u64,
     ) -> HistoryReply {
-        if leader_nonce != 0 {
+        let mut restrictions = Vec::new();
+        if leader_nonce == 0 {
+            restrictions = missed_stops::list_for(&self.group.applied().state, from, incarnation);
+        } else {
             let mut clones = lock(&self.clones);
             clones
                 .entry(from.clone())
@@ -72,6 +76,7 @@ impl RegionHandler for PeerHistories {
         }
         HistoryReply {
             digests: lock(&self.digests).0.clone().into_iter().collect(),
+            restrictions: restrictions.into(),
             ..self.group.histories(from, incarnation, leader_nonce)
         }
     }

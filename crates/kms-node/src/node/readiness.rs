@@ -49,7 +49,7 @@ pub(crate) enum NotReady {
     /// It could not check the date of a signature.
     #[error("Region time has not advanced since it started")]
     Starting,
-    #[error("it is asking the other Regions whether it was rolled back")]
+    #[error("it is asking the other Regions whether it was rolled back or has missed key stops")]
     Unchecked,
     #[error("its root key is sealed, or does not unlock the Region")]
     Sealed,

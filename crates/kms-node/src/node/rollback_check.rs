@@ -19,6 +19,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::missed_stops;
+
 /// A silent Region delays a node's start by no more than this (invariant H2).
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -54,7 +56,8 @@ impl RollbackCheck {
         drop(self.is_done.subscribe().wait_for(|is_done| *is_done).await);
     }
 
-    /// Returns when every reachable peer has been heard, and a rollback is recorded.
+    /// Returns when every reachable peer has been heard, a rollback is recorded, and the peers' key
+    /// stops have arrived.
     pub(crate) async fn run_at_startup(&self, link: &TonicRegionLink) {
         let state = self.group.applied().state.clone();
         let asked = link.regions().into_iter().map(async |peer| {
@@ -72,7 +75,8 @@ impl RollbackCheck {
             }
             Some(())
         });
-        join_all(asked).await;
+        let stops = missed_stops::catch_up(&self.group, link, PEER_TIMEOUT);
+        tokio::join!(join_all(asked), stops);
         self.is_done.send_replace(true);
     }
 
