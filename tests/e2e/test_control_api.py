@@ -13,7 +13,7 @@ import yaml
 from botocore.config import Config
 from botocore.exceptions import ClientError, ReadTimeoutError
 
-from harness import debian, javascript, programs, settings
+from harness import conda, debian, javascript, programs, settings
 from harness.clients import gateway, multi_region_key
 from harness.cluster import Cluster, meridian, wait_until
 from harness.control_api import OPENAPI, Api
@@ -229,6 +229,6 @@ def test_the_compose_file_uses_flags_that_exist():
 def test_the_compose_file_is_valid():
     compose = os.environ.get("MERIDIAN_COMPOSE", "docker compose").split()
     if not shutil.which(compose[0]) or subprocess.run([*compose, "version"], capture_output=True).returncode:
-        pytest.skip("no `docker compose`; name another command in MERIDIAN_COMPOSE")
+        compose = [conda.program("docker-compose", "docker-compose")]
     environment = os.environ | {"MERIDIAN_CONTROL_TOKEN": "a-token-of-our-own"}
     subprocess.run([*compose, "-f", EXAMPLES / "compose.yaml", "config", "--quiet"], env=environment, check=True)
