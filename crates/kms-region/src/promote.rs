@@ -23,7 +23,7 @@ use crate::{
     rounds::Rounds,
     stranded,
     unheld::is_unheld,
-    update_primary::is_successor,
+    update_primary::{is_handed_to, is_successor},
 };
 
 /// Promotions or evictions at a time. Every pass looks at all of them, and every voter signs and
@@ -93,9 +93,9 @@ impl Promotions {
         force: Force,
         request: u64,
     ) {
-        let keys = match scope {
-            PromoteScope::Key(key) => vec![key],
-            PromoteScope::AllOf(lost) => keys_of_primary(cx, &lost),
+        let (keys, lost) = match scope {
+            PromoteScope::Key(key) => (vec![key], None),
+            PromoteScope::AllOf(lost) => (keys_of_primary(cx, &lost), Some(lost)),
         };
         cx.open_request(request, &keys);
         for key in keys {
@@ -111,9 +111,12 @@ impl Promotions {
                 }
                 continue;
             }
+            let handover = lost.as_ref().zip(cx.committed(&key));
+            let takes_back = handover.is_some_and(|(to, record)| is_handed_to(cx, &record, to));
+            let is_done = !takes_back && is_settled_primary(cx, &key);
             let result = refused(cx, &key)
                 // A primary whose key is unsettled promotes itself again, which ends that.
-                .or_else(|| is_settled_primary(cx, &key).then_some(KeyResult::AlreadyPrimary))
+                .or_else(|| is_done.then_some(KeyResult::AlreadyPrimary))
                 .or_else(|| self.begin_or_wait(cx, key, force, request));
             if let Some(result) = result {
                 cx.report_key(Some(request), key, result);
@@ -462,14 +465,16 @@ fn may_be_active(cx: &Context, committed: &ControlRecord) -> bool {
     records.any(|record| record.is_active_member(&cx.region))
 }
 
-/// The keys here whose primary is `lost`.
+/// The keys here whose primary is `lost`, or may be: it can have taken over a key from this Region
+/// without this Region having learned of it.
 fn keys_of_primary(cx: &Context, lost: &Region) -> Vec<KeyId> {
     let committed = cx
         .state
         .registers()
         .filter_map(|(_, register)| register.committed.as_ref());
-    let theirs =
-        committed.filter(|c| c.primary == *lost && !c.is_destroyed() && c.is_member(&cx.region));
+    let theirs = committed
+        .filter(|c| c.primary == *lost || is_handed_to(cx, c, lost))
+        .filter(|c| !c.is_destroyed() && c.is_member(&cx.region));
     theirs.map(|record| record.key).collect()
 }
 

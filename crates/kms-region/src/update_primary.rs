@@ -4,7 +4,7 @@
 //! promises (unfinished.rs). So the key is `Updating` for a while, and then has one primary.
 
 use kms_state::{ControlRecord, Lifecycle, Phase};
-use kms_types::KeyId;
+use kms_types::{KeyId, Region};
 
 use crate::{
     context::Context,
@@ -30,6 +30,12 @@ fn is_due(cx: &Context, watched: &Watched, record: &ControlRecord) -> bool {
     matches!(record.phase, Phase::Updating { .. })
         && record.primary == cx.region
         && watched.watched_ms(cx, &record.key) >= cx.config.handoff_ms
+}
+
+/// Returns `true` if this Region is handing the key over to `to`.
+pub(crate) fn is_handed_to(cx: &Context, record: &ControlRecord, to: &Region) -> bool {
+    record.primary == cx.region
+        && matches!(&record.phase, Phase::Updating { successor, .. } if successor == to)
 }
 
 /// True when the record names this Region as the next primary.

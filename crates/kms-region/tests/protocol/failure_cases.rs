@@ -242,6 +242,41 @@ fn case_11_a_handoff_without_its_successor_ends_with_the_old_primary() {
 }
 
 #[test]
+fn case_11_promoting_the_keys_of_a_lost_successor_takes_the_key_back() {
+    // The successor is lost after any number of messages, also just after it has taken over.
+    for delivered in 0..40 {
+        let mut world = World::replicated(&ALL);
+        let record = world
+            .committed("a")
+            .update_primary(region("b"), world.now, super::world::requested())
+            .unwrap();
+        world.propose("a", record, None);
+        for _ in 0..delivered {
+            let mut parcels = std::mem::take(&mut world.net).into_iter();
+            let first = parcels.next();
+            world.net.extend(parcels);
+            match first {
+                Some(parcel) => world.deliver(parcel),
+                None => world.pass(50),
+            }
+        }
+        world.stop("b");
+        world.net.retain(|parcel| parcel.0 != region("b"));
+        world.settle(1_000);
+        let promote = kms_region::Input::Promote {
+            scope: kms_region::PromoteScope::AllOf(region("b")),
+            force: kms_region::Force::Safe,
+            request: 1,
+        };
+        world.input(&region("a"), Some(promote));
+        world.settle(3_000);
+        let record = world.committed("a");
+        let shown = (record.primary.clone(), record.phase.clone());
+        assert_eq!(shown, (region("a"), Phase::Stable), "after {delivered}");
+    }
+}
+
+#[test]
 fn rule_8_a_disabled_successor_does_not_take_over_and_the_old_primary_takes_back() {
     let mut world = World::replicated(&ALL);
     let disable = Command::SetEnablement {

@@ -289,7 +289,9 @@ impl Context<'_> {
         })?;
         for region in &live {
             let seen = timeout(limit, catch_up::shared(&callers, region, key)).await;
-            if seen.ok()??.primary != former.as_str() {
+            let seen = seen.ok()??;
+            // A Region that is still handing the key over names itself too.
+            if seen.primary != former.as_str() || seen.state == "Updating" {
                 return None;
             }
         }
