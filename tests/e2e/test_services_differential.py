@@ -27,7 +27,9 @@ from harness.stacks import USE_KEYS, assume, deploy, destroy, key_policy, resour
 UNUSABLE_KEY = "a service cannot use a key that is absent, disabled or pending deletion"
 NO_PERMISSION = "a role cannot use a key without a policy, and an absent role cannot be assumed"
 NO_ROLE = "the instance profiles of an absent role cannot be listed"
+HAS_PASSWORD = "a user with a login profile cannot be deleted"
 DIFFERENCES = {
+    HAS_PASSWORD: ("DeleteConflict",),
     NO_ROLE: ("NoSuchEntity",),
     UNUSABLE_KEY: (
         "KMS",
@@ -51,13 +53,20 @@ class Refusal:
     message: str = dataclasses.field(compare=False)
 
 
+CRASH = "the emulator crashed"
+
+
+class EmulatorCrashedError(Exception):
+    """Both emulators failed in the middle of a stack's change, so the scenario no longer knows their state."""
+
+
 def outcome(action, *arguments):
     try:
         return action(*arguments)
     except ClientError as error:
         return Refusal(error.response["Error"].get("Code"), str(error)[:300])
     except ResponseParserError as error:
-        return Refusal("the emulator crashed", str(error))
+        return Refusal(CRASH, str(error))
 
 
 class PlainCaller(Caller):
@@ -195,7 +204,11 @@ class Scenario:
         lacks_role = verb.endswith("for_role") and isinstance(
             outcome(lambda: self.bare.caller("iam").get_role(**role)), Refusal
         )
-        if self.both(f"{verb} {list(parameters.values())[:2]}", action, NO_ROLE if lacks_role else None):
+        has_password = verb == "delete_user" and not isinstance(
+            outcome(lambda: self.bare.caller("iam").get_login_profile(**user)), Refusal
+        )
+        reason = NO_ROLE if lacks_role else HAS_PASSWORD if has_password else None
+        if self.both(f"{verb} {list(parameters.values())[:2]}", action, reason):
             if verb == "put_role_policy":
                 self.entitled.add(role["RoleName"])
             elif verb in ("delete_role_policy", "delete_role"):
@@ -239,7 +252,10 @@ class Scenario:
             side.keys[name] = outputs["Key"]
             return outputs["Status"]
 
-        assert self.both(f"{verb} {name} {members}", action), "\n".join(self.log)
+        is_served = self.both(f"{verb} {name} {members}", action)
+        if verb == "update" and not is_served and CRASH in self.log[-1]:
+            raise EmulatorCrashedError
+        assert is_served, "\n".join(self.log)
         self.counts[f"{verb} stack"] += 1
         self.keys += [name] * (verb == "create")
         self.entitled.add(name)
@@ -340,8 +356,15 @@ def test_the_front_differs_from_the_emulator_only_as_aws_does(binary, tmp_path_f
         stack.enter_context(contextlib.contextmanager(serve)(cluster, *flags))
         key, counts = "testing" if is_drop_in else "123456789012", collections.Counter()
         sides = Side(cluster.gateway(), behind.url, key), Side(bare.url, bare.url, key)
-        for seed in range(settings.SEED, settings.SEED + settings.rounds("differential", 2, 20)):
-            Scenario(seed, cluster, *sides, counts, emulator, is_drop_in).run()
+        rounds = settings.rounds("differential", 2, 20)
+        for seed in range(settings.SEED, settings.SEED + rounds + 3):
+            # moto crashes, also alone, when a stack drops a table whose key an earlier update has changed.
+            with contextlib.suppress(EmulatorCrashedError):
+                Scenario(seed, cluster, *sides, counts, emulator, is_drop_in).run()
+                counts["finished"] += 1
+            if counts["finished"] == rounds:
+                break
+        assert counts["finished"] == rounds, counts
         print(counts)
         assert all(counts[name] for name in ("served by both", "refused by both", "read refused")), counts
         assert not [name for name in cluster.status()["services"]["unchecked"] if "not shared" in name]
