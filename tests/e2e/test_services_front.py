@@ -351,6 +351,24 @@ def test_the_pytest_plugin_redirects_every_service(cloud: Cloud, tmp_path: pathl
     subprocess.run([sys.executable, "-m", "pytest", *flags], env=env, cwd=tmp_path, check=True, timeout=280)
 
 
+def test_a_role_or_user_that_the_emulator_uses_is_not_deleted(cloud: Cloud) -> None:
+    iam, name = cloud.root("iam"), unique()
+    role, profile, user = {"RoleName": name}, {"InstanceProfileName": name}, {"UserName": name}
+    trust = {"Effect": "Allow", "Principal": {"Service": "ec2.amazonaws.com"}, "Action": "sts:AssumeRole"}
+    iam.create_role(**role, AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [trust]}))
+    iam.create_instance_profile(**profile)
+    iam.add_role_to_instance_profile(**role, **profile)
+    iam.create_user(**user)
+    iam.create_login_profile(**user, Password="Secret-1234")
+    for delete, entity in ((iam.delete_role, role), (iam.delete_user, user)):
+        with pytest.raises(iam.exceptions.DeleteConflictException):
+            delete(**entity)
+    iam.remove_role_from_instance_profile(**role, **profile)
+    iam.delete_login_profile(**user)
+    iam.delete_role(**role)
+    iam.delete_user(**user)
+
+
 def shell_blocks() -> list[str]:
     return re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
 

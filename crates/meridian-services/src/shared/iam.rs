@@ -58,6 +58,7 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
             result => result,
         };
     }
+    refuse_deletion_in_use(context, &form).await?;
     let ours = send_to_cluster(relay, context, &form).await?;
     // The emulator must get exactly the request that the cluster has authorized.
     let pairs = relay
@@ -93,6 +94,36 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
         _ => {}
     }
     Ok(ours)
+}
+
+/// Only the emulator has instance profiles and login profiles, which block a deletion on AWS.
+async fn refuse_deletion_in_use(context: &Context, form: &Form) -> Result<()> {
+    let (name, query, dependent) = match form.text("Action") {
+        "DeleteRole" => (
+            "RoleName",
+            "ListInstanceProfilesForRole",
+            "InstanceProfileName",
+        ),
+        "DeleteUser" => ("UserName", "GetLoginProfile", "UserName"),
+        _ => return Ok(()),
+    };
+    let query = Form::new(&[
+        ("Action", query),
+        ("Version", api_version("iam")),
+        (name, form.text(name)),
+    ]);
+    // The emulator refuses the query if there is no such entity. The cluster then decides alone.
+    let Ok(response) = in_time(forward(context, &query)).await else {
+        return Ok(());
+    };
+    match Element::parse(response.body())?.find_text(dependent) {
+        "" => Ok(()),
+        _ => Err(Error::api(
+            409,
+            "DeleteConflict",
+            "Cannot delete the entity: it is in an instance profile, or has a login profile.",
+        )),
+    }
 }
 
 async fn send_to_cluster(
