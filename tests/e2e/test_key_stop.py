@@ -161,6 +161,8 @@ def test_a_region_that_was_down_during_a_stop_waits_for_it(regions: Cluster, tmp
     key = multi_region_key(regions, HOME, FAR)
     far = node(regions, FAR, 1)
     access = [*operator_folder(regions, tmp_path / "operator", unreachable=FAR), "--timeout", "2s"]
+    timed_out = "starts without some key stops"
+    earlier = regions.logged(timed_out)
     regions.kill(FAR)
     with concurrent.futures.ThreadPoolExecutor() as pool:
         try:
@@ -172,7 +174,7 @@ def test_a_region_that_was_down_during_a_stop_waits_for_it(regions: Cluster, tmp
             time.sleep(0.01)
         started.result()
     # On a starved machine the order can miss the node's time limit.
-    assert response == DISABLED or (response == SERVED and regions.logged("starts without some key stops"))
+    assert response == DISABLED or (response == SERVED and regions.logged(timed_out) != earlier)
 
 
 def test_mistakes_change_nothing(regions: Cluster) -> None:

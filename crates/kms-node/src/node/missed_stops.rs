@@ -59,9 +59,14 @@ async fn catch_up_with(group: &Group, link: &TonicRegionLink, peer: &Region, dea
     let mut replies = link.histories(peer, own, 0);
     let mut listed = Vec::new();
     let mut until = deadline;
+    let mut has_reply = false;
     while let Ok(Some(reply)) = timeout_at(until, replies.next()).await {
         listed.extend(read_list(&reply.restrictions));
         until = until.min(Instant::now() + OTHER_NODES_TIMEOUT);
+        has_reply = true;
+    }
+    if !has_reply {
+        return tracing::info!(%peer, "cannot check for missed key stops: the peer did not respond");
     }
     let mut applied = group.watch_applied();
     let arrived = applied.wait_for(|applied| {
