@@ -112,7 +112,8 @@ async fn refuse_deletion_in_use(context: &Context, form: &Form) -> Result<()> {
         ("Version", api_version("iam")),
         (name, form.text(name)),
     ]);
-    // The emulator refuses the query if there is no such entity. The cluster then decides alone.
+    // The query fails if there is no such entity. If it fails for another reason and the emulator
+    // then refuses the deletion, that counts as a change that was not shared.
     let Ok(response) = in_time(forward(context, &query)).await else {
         return Ok(());
     };
@@ -214,7 +215,11 @@ async fn repeat_in_emulator(context: &Context, form: &Form, ours: &[u8]) -> Resu
                 .map(drop)
         }
         // A reset of the cluster alone leaves the emulator's entities in place.
-        Err(Error::Emulator(response)) if response.status() == 409 => Ok(()),
+        Err(Error::Emulator(response))
+            if response.status() == 409 && !form.text("Action").starts_with("Delete") =>
+        {
+            Ok(())
+        }
         result => result.map(drop),
     }
 }
