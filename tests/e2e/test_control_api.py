@@ -229,6 +229,7 @@ def test_the_compose_file_uses_flags_that_exist():
 def test_the_compose_file_is_valid():
     compose = os.environ.get("MERIDIAN_COMPOSE", "docker compose").split()
     if not shutil.which(compose[0]) or subprocess.run([*compose, "version"], capture_output=True).returncode:
+        assert "MERIDIAN_COMPOSE" not in os.environ, "the command in MERIDIAN_COMPOSE does not run"
         compose = [conda.program("docker-compose", "docker-compose")]
     environment = os.environ | {"MERIDIAN_CONTROL_TOKEN": "a-token-of-our-own"}
     subprocess.run([*compose, "-f", EXAMPLES / "compose.yaml", "config", "--quiet"], env=environment, check=True)
