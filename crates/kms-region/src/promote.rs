@@ -93,9 +93,9 @@ impl Promotions {
         force: Force,
         request: u64,
     ) {
-        let (keys, lost) = match scope {
-            PromoteScope::Key(key) => (vec![key], None),
-            PromoteScope::AllOf(lost) => (keys_of_primary(cx, &lost), Some(lost)),
+        let keys = match scope {
+            PromoteScope::Key(key) => vec![key],
+            PromoteScope::AllOf(lost) => keys_of_primary(cx, &lost),
         };
         cx.open_request(request, &keys);
         for key in keys {
@@ -111,12 +111,9 @@ impl Promotions {
                 }
                 continue;
             }
-            let handover = lost.as_ref().zip(cx.committed(&key));
-            let takes_back = handover.is_some_and(|(to, record)| is_handed_to(cx, &record, to));
-            let is_done = !takes_back && is_settled_primary(cx, &key);
             let result = refused(cx, &key)
                 // A primary whose key is unsettled promotes itself again, which ends that.
-                .or_else(|| is_done.then_some(KeyResult::AlreadyPrimary))
+                .or_else(|| is_settled_primary(cx, &key).then_some(KeyResult::AlreadyPrimary))
                 .or_else(|| self.begin_or_wait(cx, key, force, request));
             if let Some(result) = result {
                 cx.report_key(Some(request), key, result);
@@ -478,7 +475,9 @@ fn keys_of_primary(cx: &Context, lost: &Region) -> Vec<KeyId> {
     theirs.map(|record| record.key).collect()
 }
 
+/// Returns `false` during a handover, because the successor may already have taken over.
 fn is_settled_primary(cx: &Context, key: &KeyId) -> bool {
     let settled = cx.register(key).is_some_and(|r| !r.is_unsettled());
-    settled && cx.committed_as_primary(key).is_some()
+    let record = cx.committed_as_primary(key);
+    settled && record.is_some_and(|it| !matches!(it.phase, kms_state::Phase::Updating { .. }))
 }

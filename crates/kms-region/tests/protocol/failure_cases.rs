@@ -244,7 +244,7 @@ fn case_11_a_handoff_without_its_successor_ends_with_the_old_primary() {
 #[test]
 fn case_11_promoting_the_keys_of_a_lost_successor_takes_the_key_back() {
     // The successor is lost after any number of messages, also just after it has taken over.
-    for delivered in 0..40 {
+    for (delivered, names_key) in (0..40).flat_map(|count| [(count, false), (count, true)]) {
         let mut world = World::replicated(&ALL);
         let record = world
             .committed("a")
@@ -263,8 +263,12 @@ fn case_11_promoting_the_keys_of_a_lost_successor_takes_the_key_back() {
         world.stop("b");
         world.net.retain(|parcel| parcel.0 != region("b"));
         world.settle(1_000);
+        let scope = match names_key {
+            true => kms_region::PromoteScope::Key(world.committed("a").key),
+            false => kms_region::PromoteScope::AllOf(region("b")),
+        };
         let promote = kms_region::Input::Promote {
-            scope: kms_region::PromoteScope::AllOf(region("b")),
+            scope: scope.clone(),
             force: kms_region::Force::Safe,
             request: 1,
         };
@@ -272,7 +276,8 @@ fn case_11_promoting_the_keys_of_a_lost_successor_takes_the_key_back() {
         world.settle(3_000);
         let record = world.committed("a");
         let shown = (record.primary.clone(), record.phase.clone());
-        assert_eq!(shown, (region("a"), Phase::Stable), "after {delivered}");
+        let expected = (region("a"), Phase::Stable);
+        assert_eq!(shown, expected, "{scope:?} after {delivered}");
     }
 }
 
