@@ -12,7 +12,8 @@ use kms_types::{Incarnation, Region};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+use super::rollback_check::{RETRY_PAUSE, incarnation_towards};
+
 /// The wait for a peer's other nodes, because the first to reply may lag behind its leader.
 const OTHER_NODES_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -47,13 +48,8 @@ pub(super) async fn catch_up(group: &Group, link: &TonicRegionLink, limit: Durat
 
 async fn catch_up_with(group: &Group, link: &TonicRegionLink, peer: &Region, deadline: Instant) {
     let state = group.applied().state.clone();
-    let gets_orders = state.level() >= Level::KEY_STOPS
-        && !state.is_excluded()
-        && !state.is_isolated_from(peer)
-        && state
-            .directory()
-            .is_some_and(|it| it.voters.contains_key(peer));
-    let Some(own) = state.incarnation().filter(|_| gets_orders) else {
+    let gets_orders = state.level() >= Level::KEY_STOPS && !state.is_excluded();
+    let Some(own) = incarnation_towards(&state, peer).filter(|_| gets_orders) else {
         return;
     };
     let mut replies = link.histories(peer, own, 0);
@@ -61,12 +57,16 @@ async fn catch_up_with(group: &Group, link: &TonicRegionLink, peer: &Region, dea
     let mut until = deadline;
     let mut has_reply = false;
     while let Ok(Some(reply)) = timeout_at(until, replies.next()).await {
-        listed.extend(read_list(&reply.restrictions));
+        let Some(list) = read_list(&reply.restrictions) else {
+            tracing::warn!(%peer, "cannot decode a peer's list of key stops");
+            continue;
+        };
+        listed.extend(list);
         until = until.min(Instant::now() + OTHER_NODES_TIMEOUT);
         has_reply = true;
     }
     if !has_reply {
-        return tracing::info!(%peer, "cannot check for missed key stops: the peer did not respond");
+        return tracing::info!(%peer, "cannot check for missed key stops: no list from the peer");
     }
     let mut applied = group.watch_applied();
     let arrived = applied.wait_for(|applied| {
@@ -84,11 +84,15 @@ fn write_list(restrictions: &[Restriction]) -> Vec<u8> {
     encode(&newest.unwrap_or_default())
 }
 
-/// Earlier releases send no list.
-fn read_list(bytes: &[u8]) -> Vec<Restriction> {
-    let mut listed: Vec<Restriction> = decode(bytes).unwrap_or_default();
+/// Returns `None` for a damaged list.
+fn read_list(bytes: &[u8]) -> Option<Vec<Restriction>> {
+    // Earlier releases send no list.
+    if bytes.is_empty() {
+        return Some(Vec::new());
+    }
+    let mut listed: Vec<Restriction> = decode(bytes).ok()?;
     listed.truncate(MAX_STOP_ORDERS);
-    listed
+    Some(listed)
 }
 
 #[cfg(test)]
@@ -105,8 +109,9 @@ mod tests {
             kind: RestrictionKind::Stop,
         };
         let all: Vec<_> = (0..=MAX_STOP_ORDERS as u64).map(stop).collect();
-        assert_eq!(read_list(&write_list(&all)), all[1..]);
-        assert_eq!(read_list(&write_list(&all[..1])), all[..1]);
-        assert_eq!(read_list(&[]), []);
+        assert_eq!(read_list(&write_list(&all)).unwrap(), all[1..]);
+        assert_eq!(read_list(&write_list(&all[..1])).unwrap(), all[..1]);
+        assert_eq!(read_list(&[]), Some(Vec::new()));
+        assert_eq!(read_list(&write_list(&all)[..20]), None);
     }
 }

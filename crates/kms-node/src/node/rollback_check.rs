@@ -5,9 +5,9 @@
 
 use futures::{StreamExt, future::join_all};
 use kms_engine::{group::Group, region_driver::is_own_position};
-use kms_state::{Command, RegionPosition, SignedPosition, decode};
+use kms_state::{Command, RegionPosition, SignedPosition, State, decode};
 use kms_transport::{TonicRegionLink, region_messages::HistoryReply};
-use kms_types::Region;
+use kms_types::{Incarnation, Region};
 use std::{
     collections::BTreeSet,
     future::ready,
@@ -23,7 +23,13 @@ use super::missed_stops;
 
 /// A silent Region delays a node's start by no more than this (invariant H2).
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Returns this Region's incarnation, if `peer` is a voter that a starting node may ask.
+pub(super) fn incarnation_towards(state: &State, peer: &Region) -> Option<Incarnation> {
+    let may_ask = state.directory()?.voters.contains_key(peer) && !state.is_isolated_from(peer);
+    state.incarnation().filter(|_| may_ask)
+}
 
 pub(crate) struct RollbackCheck {
     group: Group,
@@ -61,10 +67,7 @@ impl RollbackCheck {
     pub(crate) async fn run_at_startup(&self, link: &TonicRegionLink) {
         let state = self.group.applied().state.clone();
         let asked = link.regions().into_iter().map(async |peer| {
-            let own = state
-                .incarnation()
-                .filter(|_| !state.is_isolated_from(&peer))?;
-            state.directory()?.voters.get(&peer)?;
+            let own = incarnation_towards(&state, &peer)?;
             let replies = link.histories(&peer, own, 0);
             let mut replies = replies.filter(|reply| {
                 ready(reply.caller_is_replaced || !reply.caller_position.is_empty())
