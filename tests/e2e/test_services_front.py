@@ -21,8 +21,8 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from harness import programs, settings, terraform
-from harness.cluster import Cluster, meridian
+from harness import audit, programs, settings, terraform
+from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.machines import Machines
 from harness.services import ACCOUNT, FAR, HOME, Caller, Cloud, fails, start, unique
@@ -360,9 +360,16 @@ def test_a_role_or_user_that_the_emulator_uses_is_not_deleted(cloud: Cloud) -> N
     iam.add_role_to_instance_profile(**role, **profile)
     iam.create_user(**user)
     iam.create_login_profile(**user, Password="Secret-1234")
-    for delete, entity in ((iam.delete_role, role), (iam.delete_user, user)):
-        with pytest.raises(iam.exceptions.DeleteConflictException):
-            delete(**entity)
+    for caller, code, status in ((cloud.ann, "AccessDenied", 403), (cloud.root, "DeleteConflict", 409)):
+        for delete, entity in ((caller("iam").delete_role, role), (caller("iam").delete_user, user)):
+            with fails(code, status=status):
+                delete(**entity)
+
+    def audited() -> set[str]:
+        records = [it for it in audit.records(cloud.cluster) if it["eventName"] == "DeleteRole" and name in str(it)]
+        return {it["errorCode"] for it in records}
+
+    wait_until(lambda: audited() == {"AccessDenied", "DeleteConflict"}, "both refusals are audited")
     iam.remove_role_from_instance_profile(**role, **profile)
     iam.delete_login_profile(**user)
     iam.delete_role(**role)

@@ -39,6 +39,19 @@ pub(crate) struct Caller {
     pub(crate) session_token: Option<String>,
 }
 
+impl Caller {
+    /// Makes a request that the service of `context` signs count as this caller's.
+    pub(crate) fn delegate(&self, request: Builder, context: &Context) -> Builder {
+        let request = request
+            .header("x-meridian-via-service", context.host())
+            .header("x-meridian-caller", &self.access_key_id);
+        match &self.session_token {
+            Some(token) => request.header("x-meridian-caller-token", token),
+            None => request,
+        }
+    }
+}
+
 impl Context {
     /// Returns a context without a caller. Fails if the Region is down.
     pub(crate) async fn background(

@@ -357,12 +357,7 @@ impl Kms<'_> {
             Identity::Caller => {
                 let caller = context.caller.as_ref().ok_or_else(needs_signature)?;
                 signer = format!("{}.amazonaws.com", context.service);
-                request = request
-                    .header("x-meridian-via-service", context.host())
-                    .header("x-meridian-caller", &caller.access_key_id);
-                if let Some(token) = &caller.session_token {
-                    request = request.header("x-meridian-caller-token", token);
-                }
+                request = caller.delegate(request, context);
             }
             Identity::Grantee => {
                 request = request

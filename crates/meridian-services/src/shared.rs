@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::{
     Front, Peer,
-    context::{Context, api_version, parse_json},
+    context::{Caller, Context, api_version, parse_json},
     drop_in::{ISSUED, sign_again},
     error::{Error, KmsError, Result},
     form::Form,
@@ -175,17 +175,28 @@ impl Relay<'_> {
         Ok(response)
     }
 
+    fn claim(&self) -> Option<SignatureClaim> {
+        let hash = kms_sigv4::sha256_hex(&self.body);
+        SignatureClaim::read(&self.head, &hash, kms_os::system::now()).ok()
+    }
+
+    /// Returns the claimed signer. Only [`Self::context`] verifies the signature.
+    fn caller(&self) -> Option<Caller> {
+        if let Some(placeholder) = &self.placeholder {
+            return placeholder.caller.clone();
+        }
+        self.claim().map(|claim| Caller {
+            access_key_id: claim.access_key_id,
+            session_token: claim.session_token,
+        })
+    }
+
     /// Returns `None` if the signature is not valid. The node then gives the client the reason.
     async fn context(&self) -> Option<Context> {
         if self.placeholder.is_some() {
             return self.placeholder.clone();
         }
-        let claim = SignatureClaim::read(
-            &self.head,
-            &kms_sigv4::sha256_hex(&self.body),
-            kms_os::system::now(),
-        )
-        .ok()?;
+        let claim = self.claim()?;
         let region = claim
             .region
             .parse()

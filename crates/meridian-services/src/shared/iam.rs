@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::{IDS, Relay, access_keys, in_time, inventory, is_read, refusal, with_body};
 use crate::{
-    context::{Context, api_version},
+    context::{Caller, Context, api_version},
     error::{Error, Result, ResultExt},
     form::Form,
     json::JsonExt,
@@ -58,7 +58,11 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
             result => result,
         };
     }
-    refuse_deletion_in_use(context, &form).await?;
+    if is_deletion_in_use(context, &form).await?
+        && let Some(caller) = relay.caller()
+    {
+        return refuse_deletion(context, &caller, form).await;
+    }
     let ours = send_to_cluster(relay, context, &form).await?;
     // The emulator must get exactly the request that the cluster has authorized.
     let pairs = relay
@@ -97,7 +101,7 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
 }
 
 /// Only the emulator has instance profiles and login profiles, which block a deletion on AWS.
-async fn refuse_deletion_in_use(context: &Context, form: &Form) -> Result<()> {
+async fn is_deletion_in_use(context: &Context, form: &Form) -> Result<bool> {
     let (name, query, dependent) = match form.text("Action") {
         "DeleteRole" => (
             "RoleName",
@@ -105,7 +109,7 @@ async fn refuse_deletion_in_use(context: &Context, form: &Form) -> Result<()> {
             "InstanceProfileName",
         ),
         "DeleteUser" => ("UserName", "GetLoginProfile", "UserName"),
-        _ => return Ok(()),
+        _ => return Ok(false),
     };
     let query = Form::new(&[
         ("Action", query),
@@ -115,16 +119,28 @@ async fn refuse_deletion_in_use(context: &Context, form: &Form) -> Result<()> {
     // The query fails if there is no such entity. If it fails for another reason and the emulator
     // then refuses the deletion, that counts as a change that was not shared.
     let Ok(response) = in_time(forward(context, &query)).await else {
-        return Ok(());
+        return Ok(false);
     };
-    match Element::parse(response.body())?.find_text(dependent) {
-        "" => Ok(()),
-        _ => Err(Error::api(
-            409,
-            "DeleteConflict",
-            "Cannot delete the entity: it is in an instance profile, or has a login profile.",
-        )),
-    }
+    let found = Element::parse(response.body())?;
+    Ok(!found.find_text(dependent).is_empty())
+}
+
+/// The cluster gives the refusal, so that it first authorizes the caller, and audits the call.
+async fn refuse_deletion(
+    context: &Context,
+    caller: &Caller,
+    mut form: Form,
+) -> Result<Response<Bytes>> {
+    form.set("MeridianInUse", "true");
+    let request = caller.delegate(
+        Request::post("/").header("content-type", FORM_TYPE),
+        context,
+    );
+    let (front, body) = (&context.front, form.to_string());
+    context.await_identities().await?;
+    front
+        .call_cluster(&context.region, "iam", "iam.amazonaws.com", request, body)
+        .await
 }
 
 async fn send_to_cluster(
@@ -216,7 +232,7 @@ async fn repeat_in_emulator(context: &Context, form: &Form, ours: &[u8]) -> Resu
         }
         // A reset of the cluster alone leaves the emulator's entities in place.
         Err(Error::Emulator(response))
-            if response.status() == 409 && !form.text("Action").starts_with("Delete") =>
+            if response.status() == 409 && form.text("Action").starts_with("Create") =>
         {
             Ok(())
         }
