@@ -161,6 +161,16 @@ def test_the_state_is_put_back_and_no_process_is_left(binary, tmp_path, ending):
     assert (tmp_path / "started").exists()
 
 
+def test_a_program_that_clears_its_environment_does_not_outlive_a_killed_test(binary, tmp_path):
+    # The variable only lets `left_behind` find the process.
+    clear = ["env", "-i", f"MERIDIAN_TEST_OWNER={tmp_path}"]
+    process = start(tmp_path, "--in-place", "--", *clear, "/bin/sh", "-c", ": >started; exec /bin/sleep 60")
+    wait_until((tmp_path / "started").exists, "the program has started", 120)
+    process.kill()
+    process.communicate(timeout=120)
+    wait_until(lambda: not programs.left_behind(tmp_path), "nothing is left", 30)
+
+
 @pytest.mark.parametrize("flags", [[], ["--copy"]])
 def test_a_file_that_is_encrypted_in_place_stays_and_the_output_can_be_decrypted(binary, tmp_path, flags):
     notes = tmp_path / "notes"
@@ -222,7 +232,9 @@ for profile, region in [(None, "us-east-1"), ("prod", "eu-west-1"), ("ci", "us-e
     assert region in kms.create_key()["KeyMetadata"]["Arn"]
 """)
     program = ["sh", "-c", f'env -i HOME="$HOME" AWS_EC2_METADATA_DISABLED=true {sys.executable} app.py']
-    run(tmp_path, *flags, "--profile", "ci", "--only", "baseline", "--", *program, env={"HOME": str(home)}, expect=0)
+    words = [*flags, "--json", "--profile", "ci", "--only", "baseline", "--", *program]
+    if run(tmp_path, *words, env={"HOME": str(home)}, expect=0)["isolation"] == "copy":
+        pytest.skip("this machine allows no overlay in the temporary directory")
     assert (home / "new").exists() == ((home / "toolchain").read_text() == "changed") == bool(flags)
 
 

@@ -1,8 +1,9 @@
 //! One running command, and everything that it starts.
 
+use kms_os::error::io_error;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::{
-    io,
+    fs, io,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     thread,
@@ -20,6 +21,9 @@ use super::{CommandError, Environment, Workspace};
 
 /// Marks the processes of a command, so that those that leave its process group are found.
 const MARKER: &str = "MERIDIAN_COMMAND_ID";
+/// Of the file that names a running command's process group. The marker cannot replace it: a
+/// program may clear its environment, and macOS hides that of its own programs.
+const GROUP_EXTENSION: &str = "process-group";
 /// How much of the end of a command's output is kept, and how much of that is shown.
 const KEPT_OUTPUT_BYTES: usize = 4 << 20;
 const SHOWN_OUTPUT_BYTES: usize = 2_000;
@@ -68,13 +72,20 @@ impl Process {
             Ok((command.spawn()?, reader))
         };
         let (child, reader) = spawn().map_err(failed(&program))?;
-        Ok(Self {
+        let process = Self {
             program,
             group: child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)),
             child,
             id,
             output: tokio::spawn(read_end(reader)),
-        })
+        };
+        if let Some(group) = process.group {
+            let file = process.id.with_extension(GROUP_EXTENSION);
+            // The newline shows that the number is complete.
+            fs::write(&file, format!("{}\n", group.as_raw_nonzero()))
+                .map_err(io_error("write", &file))?;
+        }
+        Ok(process)
     }
 
     /// Waits for the command itself. This can be cancelled and repeated.
@@ -105,6 +116,8 @@ impl Process {
         if let Some(group) = self.group.take() {
             // This fails only if the group has already ended.
             let _ = kill_process_group(group, Signal::KILL);
+            // The number can now be given to another process.
+            let _ = fs::remove_file(self.id.with_extension(GROUP_EXTENSION));
             kill_marked(&self.id);
         }
     }
@@ -122,8 +135,30 @@ pub fn output_end(output: &[u8]) -> String {
     String::from_utf8_lossy(end).trim().to_owned()
 }
 
+/// Kills the commands that still run in a workspace, and all that they started.
+pub(super) fn kill_commands(workspace: &Path) {
+    let entries = fs::read_dir(workspace).into_iter().flatten().flatten();
+    let groups = entries
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|it| it == GROUP_EXTENSION))
+        .filter_map(|path| {
+            fs::read_to_string(path)
+                .ok()?
+                .strip_suffix('\n')?
+                .parse()
+                .ok()
+        })
+        // To kill(2), group 1 means all processes.
+        .filter(|number: &i32| *number > 1)
+        .filter_map(Pid::from_raw);
+    for group in groups {
+        let _ = kill_process_group(group, Signal::KILL);
+    }
+    kill_marked(workspace);
+}
+
 /// Kills the processes whose command id is `id` or lies below it, with the groups that they lead.
-pub(super) fn kill_marked(id: &Path) {
+fn kill_marked(id: &Path) {
     // Repeated, because a process may fork between the search and the signal.
     for _ in 0..500 {
         let mut marked = kms_os::platform::processes_with_variable(MARKER);

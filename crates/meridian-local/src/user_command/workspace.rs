@@ -13,7 +13,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use super::{CommandError, Environment, WORKSPACE_PREFIX, home, process::kill_marked};
+use super::{CommandError, Environment, WORKSPACE_PREFIX, home, process::kill_commands};
 use crate::{mirror::remove_tree, running::own_program};
 
 /// Owns the processes of the user's commands. Dropping it waits for the cleanup.
@@ -94,7 +94,7 @@ pub fn clean_up(path: &Path) -> Result<(), CommandError> {
     if !name.to_string_lossy().starts_with(WORKSPACE_PREFIX) {
         return Err(io_error("clean up", path)(io::ErrorKind::InvalidInput.into()).into());
     }
-    kill_marked(path);
+    kill_commands(path);
     home::move_new_entries(&path.join(Workspace::HOME))?;
     Ok(remove_tree(path)?)
 }
