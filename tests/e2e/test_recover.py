@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import subprocess
+import time
 
 import pytest
 
@@ -68,6 +69,29 @@ def test_the_kit_and_backups_of_different_ages_rebuild_everything_on_new_address
         site.kms(EAST).decrypt(CiphertextBlob=blobs[regional])
         site.rotate(shared, EAST)
         wait_until(lambda: site.run("status", check=False).returncode == 0, "the deployment is healthy")
+
+
+@pytest.mark.slow
+def test_a_use_between_the_backup_and_the_loss_is_never_reported_as_none(tmp_path):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        key = site.create_key(EAST)
+        # The restored node records this again, with a time before the use.
+        site.kms(EAST).create_alias(AliasName="alias/late", TargetKeyId=key)
+        back_up(site, EAST)
+        time.sleep(8)
+        used = time.time()
+        site.encrypt(EAST, key)
+        keep_only_the_kit(site)
+        site.recover(site.placed(EAST))
+
+        period = f"{round(time.time() - used) + 2}s"
+        assert site.json("key", "safe-to-delete", key, "--unused-for", period, check=False)["verdict"] == "unknown"
+        assert not site.json("audit", "who", key, "--since", period)["complete"]
+        assert not site.json("key", "status", key)["regions"][0]["last_use_complete"]
+        time.sleep(3)
+        assert site.json("key", "safe-to-delete", key, "--unused-for", "1s")["verdict"] == "safe"
+        site.encrypt(EAST, key)
+        assert site.json("key", "status", key)["regions"][0]["last_use_complete"]
 
 
 @pytest.mark.slow

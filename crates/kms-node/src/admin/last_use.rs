@@ -8,6 +8,7 @@ use kms_engine::group::Group;
 use kms_types::{KeyId, UsageOperation};
 use serde::Deserialize;
 
+use super::records::is_restored;
 use crate::audit::search::search_region;
 
 const PAGE_RECORDS: usize = 250;
@@ -23,7 +24,8 @@ struct RecordSummary {
 }
 
 pub(super) async fn find(group: &Group, key: KeyId) -> pb::KeyLastUseReply {
-    let replicated = group.applied().state.last_usage(&key).copied();
+    let state = group.applied().state.clone();
+    let replicated = state.last_usage(&key).copied();
     let mut last_s = replicated.and_then(|last| u32::try_from(last.at.as_secs()).ok());
     let filter = Filter {
         from_s: last_s,
@@ -57,6 +59,9 @@ pub(super) async fn find(group: &Group, key: KeyId) -> pb::KeyLastUseReply {
                 .copied
                 .iter()
                 .all(|(_, until_s)| Some(*until_s) < last_s);
+            let both = state.running_since().zip(last_s);
+            is_complete &= !is_restored(&state)
+                || both.is_some_and(|(since, last_s)| since.as_secs() <= last_s.into());
             return pb::KeyLastUseReply {
                 last_used_s: last_s,
                 is_complete,

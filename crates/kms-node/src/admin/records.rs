@@ -37,11 +37,8 @@ pub(super) async fn search(
         };
     }
     let state = group.applied().state.clone();
-    if let Some((directory, own)) = state.directory().zip(state.region()) {
-        let mut earlier = directory.removed.values();
-        reply.is_restored = directory.is_data(own) && earlier.any(|it| it.region == *own);
-        reply.running_since_ms = state.running_since().map(|at| at.as_millis());
-    }
+    reply.is_restored = is_restored(&state);
+    reply.running_since_ms = state.running_since().map(|at| at.as_millis());
     let answer = match request.copies_of {
         None => search_own(group, &question)
             .await
@@ -55,6 +52,14 @@ pub(super) async fn search(
     };
     reply.answer = serde_json::to_vec(&answer).map_err(invalid)?;
     Ok(reply)
+}
+
+/// Returns `true` if this Region had an earlier incarnation, whose records it lacks.
+pub(super) fn is_restored(state: &State) -> bool {
+    let both = state.directory().zip(state.region());
+    both.is_some_and(|(directory, own)| {
+        directory.is_data(own) && directory.removed.values().any(|it| it.region == *own)
+    })
 }
 
 fn narrow(filter: &mut Filter, key: &str) {

@@ -541,7 +541,7 @@ impl Asked {
         };
         let mut answers = Vec::new();
         let mut first_error = None;
-        let mut restored: BTreeMap<&str, u32> = BTreeMap::new();
+        let mut restored: BTreeMap<&str, Option<u32>> = BTreeMap::new();
         for key in keys {
             let mut own: BTreeMap<&str, BTreeMap<NodeId, Answer>> = BTreeMap::new();
             let replies = self.ask_nodes(question, key).await;
@@ -549,12 +549,13 @@ impl Asked {
                 match reply.and_then(|reply| Ok((read(&reply)?, reply))) {
                     Ok((answer, reply)) => {
                         if reply.is_restored {
+                            // The oldest record is no guide: changes from the backup are
+                            // recorded again with their original time.
                             let began = reply
                                 .running_since_ms
                                 .and_then(|ms| u32::try_from(ms / 1000).ok());
-                            let known = began.into_iter().chain(answer.coverage().since_s);
-                            let until_s = restored.entry(region).or_insert(self.now_s);
-                            *until_s = known.fold(*until_s, u32::min);
+                            let until_s = restored.entry(region).or_default();
+                            *until_s = began.max(*until_s);
                         }
                         own.entry(region).or_default().insert(*node, answer);
                         found.keys.push(reply);
@@ -577,7 +578,7 @@ impl Asked {
             return Err(error);
         }
         let (Question::Events(filter, _) | Question::Uses(filter)) = question;
-        restored.retain(|_, until_s| filter.from_s <= Some(*until_s));
+        restored.retain(|_, until_s| until_s.is_none() || filter.from_s <= *until_s);
         found
             .unseen
             .extend(restored.into_iter().map(|(region, until_s)| Unseen {
@@ -585,10 +586,13 @@ impl Asked {
                 node: None,
                 why: format!(
                     "it was restored, and lacks its records from before {}",
-                    table::date(until_s)
+                    until_s.map_or(
+                        "that (feature level 6 records the time)".into(),
+                        table::date
+                    )
                 ),
                 former: true,
-                copied_until_s: Some(until_s),
+                copied_until_s: Some(until_s.unwrap_or(self.now_s)),
             }));
         let mut events = Vec::new();
         let mut uses = Vec::new();
