@@ -10,6 +10,7 @@ use kms_ops::{
 };
 use kms_state::{Outcome, Proposal, State};
 use kms_transport::{KeyQuery, async_trait};
+use kms_types::KeyId;
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -27,6 +28,10 @@ const ATTEMPTS: usize = 16;
 /// How long a shared change waits for a majority of Regions before the caller is told that the
 /// outcome is unknown.
 const REGIONS_DEADLINE: Duration = Duration::from_secs(8);
+/// How long and how often a shared change waits for an earlier one of its key. Some changes, such
+/// as a replication, continue with further records after their response.
+const EARLIER_CHANGE_TIMEOUT: Duration = Duration::from_secs(1);
+const EARLIER_CHANGE_WAITS: usize = 3;
 
 /// What a caller hears from a node that takes no part in its Region; why is in the node's log and
 /// status.
@@ -111,6 +116,7 @@ impl Decider {
         mut audit: Option<&mut (dyn ChangeRecorder<AuditFacts> + '_)>,
     ) -> Result<Response, Error> {
         let mut admitted = Some(admitted);
+        let mut waits = 0..EARLIER_CHANGE_WAITS;
         for _ in 0..ATTEMPTS {
             // The audit record is of the attempt that counted.
             *facts = AuditFacts::default();
@@ -122,6 +128,12 @@ impl Decider {
                 }
                 decision => decision,
             };
+            if let Err(Error::DependencyTimeout { arn, version: None }) = &decision
+                && waits.next().is_some()
+                && Box::pin(self.await_earlier_change(arn.key)).await
+            {
+                continue;
+            }
             match decision? {
                 Decision::Answer(response) => return Ok(response),
                 Decision::Propose(pending) => {
@@ -143,6 +155,13 @@ impl Decider {
         Err(Error::Internal(
             "the key kept changing while the request was evaluated; retry",
         ))
+    }
+
+    /// Returns `true` once no change of `key` waits for the other Regions.
+    async fn await_earlier_change(&self, key: KeyId) -> bool {
+        let is_free = |state: &State| state.register(&key).is_some_and(|it| !it.has_outstanding());
+        let freed = self.group.wait_until(is_free, EARLIER_CHANGE_TIMEOUT);
+        freed.await.is_ok()
     }
 
     /// Decides one call of IAM or STS.
