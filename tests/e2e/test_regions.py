@@ -1,5 +1,6 @@
 """Operators' commands about Regions, against real processes: who votes, who comes back how, whose messages are refused."""
 
+import concurrent.futures
 import json
 import shutil
 import subprocess
@@ -127,6 +128,29 @@ def test_a_region_begins_anew_under_its_name(regions):
     wait_state(gateway(regions, THIRD), key)
     assert gateway(regions, THIRD).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
     rotate(regions, HOME, key, (HOME, SECOND, THIRD))
+
+
+def test_a_promotion_names_the_region_that_can_take_the_other_keys(regions):
+    near, far = multi_region_key(regions, HOME, SECOND), multi_region_key(regions, HOME, THIRD)
+    regions.kill(HOME)
+    promote = ("key", "promote", far, "--data-dir", regions.data_dir)
+    assert "choose another with --in" in meridian(*promote, check=False).stderr
+    assert f"with --in: {THIRD}" in meridian(*promote, "--in", SECOND, check=False).stdout
+    first = operator(regions, "promote", HOME, "--in", SECOND, "--json")
+    assert near in first.stdout and far not in first.stdout
+    assert json.loads(first.stdout)["keys_elsewhere"] == {THIRD: 1} and f"--to {THIRD}" in first.stderr
+    second = operator(regions, "promote", HOME, "--in", THIRD, "--json")
+    assert far in second.stdout and json.loads(second.stdout)["keys_elsewhere"] == {}
+
+
+def test_a_replication_waits_for_an_earlier_one_instead_of_failing(regions):
+    home = kms(regions.region_endpoint(HOME), HOME, retries=NONE)
+    key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
+    for region in (SECOND, THIRD):
+        regions.local("delay", HOME, region, "30ms")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        calls = {region: pool.submit(home.replicate_key, KeyId=key, ReplicaRegion=region) for region in (SECOND, THIRD)}
+    assert all(region in call.result()["ReplicaKeyMetadata"]["Arn"] for region, call in calls.items())
 
 
 def test_two_regions_need_a_witness_and_get_one_online(pair):

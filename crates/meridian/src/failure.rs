@@ -206,6 +206,14 @@ pub enum Failure {
     /// Neither a lost Region nor a key was named.
     #[error("pass --lost REGION or --key KEY_ID")]
     NothingToPromote,
+    /// The Region that a promotion chose by default does not respond.
+    #[error("cannot promote {region}, the default Region; choose another with --in")]
+    DefaultCandidate {
+        /// The Region.
+        region: kms_types::Region,
+        /// Why it cannot be reached.
+        source: Box<Failure>,
+    },
     /// A file that holds no private backup or recovery key.
     #[error("`{}` is not a backup or recovery key. If it is a recovery kit, pass it with --kit where \
          the command has that, or get its backup.key with `meridian kit unpack`", .0.display())]

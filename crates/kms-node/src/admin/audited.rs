@@ -107,8 +107,8 @@ mod tests {
             detail: "why".into(),
         };
         let reply = pb::RegionPromoteReply {
-            access_keys: String::new(),
             keys: vec![key("a", true), key("b", false), key("c", false)],
+            ..Default::default()
         };
         assert_eq!(
             reply.refusal().unwrap(),
@@ -116,8 +116,8 @@ mod tests {
         );
         assert_eq!(
             pb::RegionPromoteReply {
-                access_keys: String::new(),
-                keys: vec![key("a", true)]
+                keys: vec![key("a", true)],
+                ..Default::default()
             }
             .refusal(),
             None

@@ -2,10 +2,10 @@
 
 use kms_admin::{AdminError, OrderedRequest, admin_messages as pb};
 use kms_crypto::RecoveryKey;
-use kms_region::{KeyResult, OrderedAction};
+use kms_region::{KeyResult, OrderedAction, PromoteScope};
 use kms_state::State;
-use kms_types::KeyId;
-use std::collections::BTreeMap;
+use kms_types::{KeyId, Region};
+use std::collections::{BTreeMap, HashMap};
 use zeroize::Zeroizing;
 
 use super::{Admin, Reply, done, driver, other_action};
@@ -56,7 +56,7 @@ impl Admin {
         };
         let recovery = recovery_key(request)?;
         let order = request.signed_order()?;
-        let promoting = self.region.promote(scope, force, order);
+        let promoting = self.region.promote(scope.clone(), force, order);
         let results = promoting.await.map_err(driver)?;
         let state = self.group.applied().state.clone();
         // A home that was promoted without the key is given it later.
@@ -65,25 +65,35 @@ impl Admin {
             true => self.access_keys.after_promotion(recovery.as_ref()).await,
             false => String::new(),
         };
-        Ok(self.promoted(results, &state, access_keys))
-    }
-
-    pub(super) fn promoted(
-        &self,
-        results: BTreeMap<KeyId, KeyResult>,
-        state: &State,
-        access_keys: String,
-    ) -> pb::RegionPromoteReply {
         let one = |(key, result): (KeyId, KeyResult)| pb::PromotedKey {
             key: key.to_string(),
             promoted: is_promoted(&result),
-            detail: self.promotion_detail(&key, &result, state),
+            detail: self.promotion_detail(&key, &result, &state),
         };
-        pb::RegionPromoteReply {
+        Ok(pb::RegionPromoteReply {
             keys: results.into_iter().map(one).collect(),
             access_keys,
+            keys_elsewhere: match &scope {
+                PromoteScope::AllOf(lost) => keys_elsewhere(&state, lost, &self.config.region),
+                PromoteScope::Key(_) => HashMap::new(),
+            },
+        })
+    }
+}
+
+/// Counts the keys of `lost` that only other Regions can take over, by one such Region.
+fn keys_elsewhere(state: &State, lost: &Region, own: &Region) -> HashMap<String, u64> {
+    let records = state
+        .registers()
+        .filter_map(|(_, it)| it.committed.as_ref());
+    let mut counts = HashMap::new();
+    for record in records.filter(|it| it.primary == *lost && !it.is_destroyed()) {
+        let holder = record.active_members().find(|member| *member != lost);
+        if let Some(holder) = holder.filter(|_| !record.is_member(own)) {
+            *counts.entry(holder.to_string()).or_default() += 1;
         }
     }
+    counts
 }
 
 /// True when the identity key was promoted, with which the home of access keys moves.

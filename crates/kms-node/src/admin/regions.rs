@@ -486,18 +486,23 @@ impl Admin {
         result: &KeyResult,
         state: &State,
     ) -> String {
+        let own = &self.config.region;
         let advice = match (result, state.committed(key)) {
             (KeyResult::NoMajority { missing }, _) => {
                 Some(self.majority_advice(state, missing, "region promote"))
+            }
+            (KeyResult::NotActiveMember, Some(record)) if !record.is_member(own) => {
+                let holders: Vec<Region> = record.active_members().cloned().collect();
+                let holders = names(&holders).join(", ");
+                Some(format!("Name a Region that holds it with --in: {holders}"))
             }
             (KeyResult::NotActiveMember, Some(record)) => stranded_advice(state, record),
             (KeyResult::Destroyed, Some(record)) if record.is_given_up() => {
                 Some("It was abandoned because no Region has its key material".to_owned())
             }
             _ if is_promoted(result) && state.identity_key().is_some_and(|it| it.id == *key) => {
-                let region = &self.config.region;
                 Some(format!(
-                    "This is the identity key: `{region}` is now the identity home"
+                    "This is the identity key: `{own}` is now the identity home"
                 ))
             }
             _ => None,
@@ -568,7 +573,8 @@ fn advice(state: &State, missing: &[Region], alive: &[Region], command: &str) ->
         .any(|voter| voter.role == RegionRole::Witness);
     let silent = missing.iter().filter(|region| !alive.contains(region));
     let silent: Vec<String> = silent.map(Region::to_string).collect();
-    let silent = silent.join(", ");
+    let verb = if silent.len() == 1 { "is" } else { "are" };
+    let silent = silent.join(" and ");
     let mut advice = format!(
         "{needed} of the {voters} voting Regions must respond; try again when enough of them are \
          reachable"
@@ -582,8 +588,8 @@ fn advice(state: &State, missing: &[Region], alive: &[Region], command: &str) ->
         );
     }
     format!(
-        "{advice}. Only if you know that {silent} is permanently lost, run `meridian {command} \
-         --unsafe`"
+        "{advice}. Only if you know that {silent} {verb} permanently lost, run `meridian {command} \
+         --unsafe` with the same arguments"
     )
 }
 

@@ -7,7 +7,7 @@ use kms_admin::{
     operator::PromotedKey,
 };
 use kms_node::backup::merge::Sources;
-use kms_os::say;
+use kms_os::{say, say_err};
 use kms_types::{KeyId, Region};
 use serde_json::json;
 use std::{collections::BTreeMap, path::PathBuf};
@@ -53,7 +53,7 @@ pub struct PromoteKeyArgs {
 /// What both kinds of promotion leave to choose.
 #[derive(Debug, Args)]
 struct HowArgs {
-    /// The Region that becomes primary [default: the first data Region that is not lost].
+    /// The Region that becomes primary [default: the first data Region other than --lost].
     #[arg(long = "in", visible_alias = "to", value_name = "REGION")]
     candidate: Option<Region>,
     /// Proceed without a majority of voting Regions. The last changes that the lost Regions
@@ -105,7 +105,13 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         .candidate
         .clone()
         .or_else(|| default_candidate(&access, lost));
-    let mut client = access.leader(candidate.as_ref()).await?;
+    let mut client = match (access.leader(candidate.as_ref()).await, candidate) {
+        (Err(source), Some(region)) if args.how.candidate.is_none() => {
+            let source = source.into();
+            return Err(Failure::DefaultCandidate { region, source });
+        }
+        (client, _) => client?,
+    };
     let what = match (&args.key, lost) {
         (Some(key), _) => messages::region_promote_request::What::Key(key.to_string()),
         (None, Some(lost)) => messages::region_promote_request::What::LostRegion(lost.to_string()),
@@ -135,7 +141,19 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     }
     .await;
     let keys: Vec<PromotedKey> = reply.keys.into_iter().map(PromotedKey::from).collect();
-    print_promoted(&keys, &reply.access_keys, args.how.json);
+    let elsewhere = BTreeMap::from_iter(reply.keys_elsewhere);
+    let answer =
+        json!({ "keys": keys, "access_keys": reply.access_keys, "keys_elsewhere": elsewhere });
+    say::answer(args.how.json, &answer, || {
+        print_keys(&keys, &reply.access_keys)
+    });
+    // No failure, because a runbook promotes the surviving Regions one after another.
+    for (region, count) in &elsewhere {
+        say_err!(
+            "warning: keys that have no replica here still have the lost primary. Repeat the \
+             command with `--to {region}` to promote {count} of them."
+        );
+    }
     // Each key is promoted by itself (rule 7), so some may have a new primary when others were
     // refused. The exit code speaks for all of them.
     match keys.iter().filter(|key| !key.promoted).count() {
@@ -150,11 +168,6 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
 fn default_candidate(access: &Access, lost: Option<&Region>) -> Option<Region> {
     let mut regions = access.data_regions();
     regions.find(|region| Some(*region) != lost).cloned()
-}
-
-fn print_promoted(keys: &[PromotedKey], access_keys: &str, as_json: bool) {
-    let answer = json!({ "keys": keys, "access_keys": access_keys });
-    say::answer(as_json, &answer, || print_keys(keys, access_keys));
 }
 
 fn print_keys(keys: &[PromotedKey], access_keys: &str) {
@@ -175,7 +188,7 @@ fn print_keys(keys: &[PromotedKey], access_keys: &str) {
 fn print_key(key: &PromotedKey) {
     let verdict = match key.promoted {
         true => "promoted",
-        false => "not promoted",
+        false => "not promoted:",
     };
     let detail = key.detail.strip_prefix("promoted ").unwrap_or(&key.detail);
     say!("{} {verdict} {detail}", key.key);
