@@ -16,6 +16,8 @@ jobs:
     container:
       image: rust:bookworm
       options: --privileged --init
+      # The container's own file system cannot hold the layers of an overlay.
+      volumes: [/tmp]
     timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4

@@ -17,6 +17,8 @@ jobs:
     container:
       image: rust:bookworm
       options: --privileged --init
+      # The container's own file system cannot hold the layers of an overlay.
+      volumes: [/tmp]
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4

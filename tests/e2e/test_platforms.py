@@ -3,13 +3,12 @@
 import os
 import pathlib
 import shlex
-import shutil
 import subprocess
 import sys
 
 import pytest
 
-from harness import conda, settings
+from harness import conda, debian, settings
 from harness.machines import Machines
 
 pytestmark = pytest.mark.full
@@ -57,13 +56,12 @@ def test_the_program_and_the_rust_harness_type_check_for_macos(cargo):
     assert cargo("check", APPLE, "meridian", "meridian-testkit") == 0
 
 
-@pytest.mark.skipif(
-    not (shutil.which("qemu-aarch64") and ARM_LIBRARIES.exists()), reason="needs qemu-user and libc6-arm64-cross"
-)
 def test_an_arm_node_and_a_native_one_read_each_others_data(cargo, binary, tmp_path):
+    qemu = debian.program("qemu-aarch64", "qemu-user")
+    debian.program(f"{ARM_LIBRARIES}/lib/ld-linux-aarch64.so.1", "libc6-arm64-cross")
     assert cargo("zigbuild", ARM, "meridian") == 0
     emulated = tmp_path / "meridian"
-    words = ["qemu-aarch64", "-L", str(ARM_LIBRARIES), str(BUILDS / ARM / "release" / "meridian")]
+    words = [qemu, "-L", str(ARM_LIBRARIES), str(BUILDS / ARM / "release" / "meridian")]
     emulated.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
     emulated.chmod(0o755)
     machines = Machines(tmp_path / "deployment", "--region", "us-east-1=127.0.202.1")

@@ -82,3 +82,30 @@ def test_a_forbidden_license_fails_and_an_error_of_cargo_deny_is_no_verdict(tmp_
     subprocess.run(["cargo", "generate-lockfile", "--offline"], cwd=tmp_path, check=True)
     result = deny(tmp_path)
     assert result.returncode == 1 and "licenses: FAILED" in result.stdout
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "crate, advisory, kind, is_accepted",
+    [
+        ("bincode", "RUSTSEC-2025-0141", 'informational = "unmaintained"', True),
+        ("fxhash", "RUSTSEC-2020-9001", 'informational = "unmaintained"', True),
+        ("sled", "RUSTSEC-2020-9002", 'informational = "unmaintained"', False),
+        ("fxhash", "RUSTSEC-2020-9003", "", False),
+    ],
+)
+def test_only_known_or_indirect_unmaintained_crates_are_accepted(tmp_path, crate, advisory, kind, is_accepted):
+    # cargo-deny derives this name from the URL of RustSec's database.
+    database = tmp_path / "advisory-db-3157b0e258782691"
+    file = database / "crates" / crate / f"{advisory}.md"
+    file.parent.mkdir(parents=True)
+    head = f'[advisory]\nid = "{advisory}"\npackage = "{crate}"\ndate = "2025-12-01"\n{kind}\n[versions]\npatched = []'
+    file.write_text(f"```toml\n{head}\n```\n\n# Title\n\nText.\n")
+    for words in (["init"], ["add", "."], ["-c", "user.name=a", "-c", "user.email=a@example.com", "commit", "-ma"]):
+        subprocess.run(["git", *words], cwd=database, check=True)
+    config = (ROOT / "deny.toml").read_text().replace("[advisories]", f'[advisories]\ndb-path = "{tmp_path}"')
+    (tmp_path / "deny.toml").write_text(config)
+    subprocess.run(["cargo", "fetch", "--locked"], cwd=ROOT, check=True)
+    program = conda.program("cargo-deny", "cargo-deny=0.19")
+    result = run(program, "--frozen", "check", "--disable-fetch", f"--config={tmp_path}/deny.toml", "advisories")
+    assert result.stdout.strip() == ("advisories ok" if is_accepted else "advisories FAILED"), result.stderr
