@@ -1,4 +1,4 @@
-"""The Debian package under systemd, and the image under Docker and Podman, with the manual's commands.
+"""The wheel, the Debian package under systemd, and the image under Docker and Podman, with the manual's commands.
 
 MERIDIAN_PACKAGES names an output directory of `deploy/package` to test instead of the debug build.
 """
@@ -11,6 +11,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import sys
 
 import pytest
 import yaml
@@ -264,3 +265,12 @@ def test_the_build_context_has_every_source_file_and_no_secret(host, tmp_path):
     copied = set(host.run(r"find src -type f -printf '%P\n'").splitlines())
     public = {name for name in copied if re.fullmatch(r"deploy/other/.*\.(pem|pub|json)", name)}
     assert copied - public == set(tracked)
+
+
+def test_the_wheel_runs_the_drill_outside_the_checkout(packages, tmp_path):
+    programs = tmp_path / "venv" / "bin"
+    subprocess.run([sys.executable, "-m", "venv", programs.parent], check=True)
+    subprocess.run([programs / "pip", "install", "--no-deps", "--no-index", *packages.glob("*.whl")], check=True)
+    command, environment = [programs / "meridian", "drill", "region-loss"], {"PATH": os.defpath, "HOME": tmp_path}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=900)
+    assert done.returncode == 0 and "PASSED  region-loss" in done.stdout, done.stdout + done.stderr[-5000:]

@@ -73,8 +73,9 @@ def test_the_debian_package_is_one(made, tmp_path):
     service.assert_keeps_keys_across_a_restart()
 
 
-def test_the_tarball_has_man_pages(made):
-    assert "/man/man1/meridian.1\n" in run("tar", "tf", one(made, "*-linux.tar.gz"))
+def test_the_tarball_has_man_pages_and_the_manual(made):
+    listed = run("tar", "tf", one(made, "*-linux.tar.gz"))
+    assert "/man/man1/meridian.1\n" in listed and "/docs/operate/recovery.md\n" in listed
 
 
 def test_the_licenses_of_all_dependencies_are_shipped(made):
