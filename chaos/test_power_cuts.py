@@ -48,6 +48,11 @@ class Disk:
         """A killed process holds its files until its last thread is gone."""
         unmount = lambda: subprocess.run(["umount", self.path], capture_output=True, check=False)  # noqa: E731
         wait_until(lambda: unmount().returncode == 0 or not self.path.is_mount(), "the disk is free")
+        # A mount namespace that another test has created keeps a copy of the mount, and the next mount would get
+        # the stopped file system again. Removing the directory detaches such copies.
+        self.path.rmdir()
+        self.path.mkdir()
+        wait_until(lambda: not subprocess.check_output(["losetup", "--associated", self.image]), "the image is free")
 
 
 @pytest.fixture
@@ -84,6 +89,16 @@ def unrecorded(region: Cluster, requests: list[str]) -> list[str]:
     text = b"".join(map(audit.content, audit.files(region))).decode(errors="replace")
     found = {part[:36] for part in text.split('"requestID":"')}
     return [request for request in requests if request not in found]
+
+
+def test_the_disk_returns_although_another_namespace_has_it_mounted(disk):
+    with subprocess.Popen(["unshare", "--mount", "cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+        os.write(other.stdin.fileno(), b"x")
+        assert other.stdout.read(1) == b"x"
+        disk.lose_power()
+        disk.unmount()
+        disk.mount()
+        (disk.path / "file").write_text("written")
 
 
 def test_nothing_acknowledged_is_lost_with_the_power(region, disk, dice):
