@@ -136,9 +136,10 @@ async fn refuse_deletion(
         Request::post("/").header("content-type", FORM_TYPE),
         context,
     );
-    let (front, body) = (&context.front, form.to_string());
+    let body = form.to_string();
     context.await_identities().await?;
-    front
+    context
+        .front
         .call_cluster(&context.region, "iam", "iam.amazonaws.com", request, body)
         .await
 }
