@@ -35,6 +35,12 @@ OTHER_LANGUAGES = [
 ]
 # Its timeout is too short beside a compiler.
 SHORT_TIMEOUT = ("python", "fails-when-slow")
+ALSO = {
+    # It stores what it cannot encrypt.
+    ("node", "false-success"): ["plaintext-leak"],
+    # It stays in its Region after a timeout, and so also in a silent one.
+    SHORT_TIMEOUT: ["no-failover"],
+}
 WEAK = [("python", weakness) for weakness in RUNS if weakness not in SHORT_TIMEOUT] + OTHER_LANGUAGES
 CORRECT = [
     marked(("python", "by-policy shares"), pytest.mark.slow),
@@ -106,9 +112,7 @@ def test_a_weak_program_is_reported_with_its_cause(binary, request, tmp_path, la
     for _ in ROUNDS:
         code, report = examine(request, tmp_path, language, weakness, *([] if settings.FULL else ["--only", run]))
         failures = {finding["name"] for finding in report["findings"] if finding["severity"] == "failure"}
-        # This sample also stores what it cannot encrypt.
-        also = {"plaintext-leak"} if (language, weakness) == ("node", "false-success") else set()
-        assert failures == {weakness, *also}, json.dumps(report, indent=1)
+        assert failures == {weakness, *ALSO.get((language, weakness), [])}, json.dumps(report, indent=1)
         assert weakness != "hang" or ("AbortSignal" if language == "node" else "read_timeout") in str(report)
         assert (code, report["verdict"]) == (1, "failed")
         assert all(report["findings"][0][field] for field in ("call", "fault", "happened", "fix", "reproduce"))
