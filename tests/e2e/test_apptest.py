@@ -213,6 +213,13 @@ def test_each_run_starts_from_the_setups_files_with_warm_caches_and_live_sockets
             server.accept()
 
 
+def can_mount_an_overlay(directory):
+    for name in ("lower", "upper", "work"):
+        (directory / name).mkdir()
+    mount = ["mount", "-t", "overlay", "-o", "userxattr,lowerdir=lower,upperdir=upper,workdir=work", "none", "lower"]
+    return subprocess.run(["unshare", "--map-root-user", "--mount", *mount], cwd=directory).returncode == 0
+
+
 @pytest.mark.parametrize("flags", [[], ["--in-place"]])
 def test_every_profile_leads_to_the_cluster_when_only_home_is_passed_on(binary, tmp_path, tmp_path_factory, flags):
     home = tmp_path_factory.mktemp("home")
@@ -234,6 +241,7 @@ for profile, region in [(None, "us-east-1"), ("prod", "eu-west-1"), ("ci", "us-e
     program = ["sh", "-c", f'env -i HOME="$HOME" AWS_EC2_METADATA_DISABLED=true {sys.executable} app.py']
     words = [*flags, "--json", "--profile", "ci", "--only", "baseline", "--", *program]
     if run(tmp_path, *words, env={"HOME": str(home)}, expect=0)["isolation"] == "copy":
+        assert not can_mount_an_overlay(tmp_path_factory.mktemp("overlay")), "the test fell back to a copy"
         pytest.skip("this machine allows no overlay in the temporary directory")
     assert (home / "new").exists() == ((home / "toolchain").read_text() == "changed") == bool(flags)
 
