@@ -403,6 +403,12 @@ components:
       properties:
         access_keys: { type: string }
         keys: { type: array, items: { $ref: "#/components/schemas/PromotedKey" } }
+        keys_elsewhere:
+          description: >-
+            The number of the lost Region's keys that have no replica in the promoted Region, by a
+            Region that has one. Null if the node did not check.
+          type: [object, "null"]
+          additionalProperties: { type: integer }
     PromotedKey:
       type: object
       properties:

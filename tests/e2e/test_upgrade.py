@@ -149,6 +149,16 @@ def test_a_feature_level_is_used_only_after_every_node_knows_it_and_an_operator_
     assert_same_state(machines)
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("release", ["01c2dc39"])
+def test_a_promotion_says_that_an_old_node_has_not_looked_for_other_keys(previous_deployment):
+    for node in NODES:
+        previous_deployment.kill(node)
+    promote = ("region", "promote", "--lost", REGION, "--to", OTHER, "--unsafe", "--confirm", OTHER, "--json")
+    promoted = previous_deployment.operator(*promote)
+    assert json.loads(promoted.stdout)["keys_elsewhere"] is None and "does not check" in promoted.stderr
+
+
 @pytest.mark.parametrize("release", ["MERIDIAN_PREVIOUS"] if NAMED_BINARY else PREVIOUS)
 def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous_deployment, previous, release):
     machines = previous_deployment

@@ -70,13 +70,14 @@ impl Admin {
             promoted: is_promoted(&result),
             detail: self.promotion_detail(&key, &result, &state),
         };
+        let counts = match &scope {
+            PromoteScope::AllOf(lost) => keys_elsewhere(&state, lost, &self.config.region),
+            PromoteScope::Key(_) => HashMap::new(),
+        };
         Ok(pb::RegionPromoteReply {
             keys: results.into_iter().map(one).collect(),
             access_keys,
-            keys_elsewhere: match &scope {
-                PromoteScope::AllOf(lost) => keys_elsewhere(&state, lost, &self.config.region),
-                PromoteScope::Key(_) => HashMap::new(),
-            },
+            keys_elsewhere: Some(pb::KeysElsewhere { counts }),
         })
     }
 }

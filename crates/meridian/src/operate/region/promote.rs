@@ -141,14 +141,22 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     }
     .await;
     let keys: Vec<PromotedKey> = reply.keys.into_iter().map(PromotedKey::from).collect();
-    let elsewhere = BTreeMap::from_iter(reply.keys_elsewhere);
+    let elsewhere = reply
+        .keys_elsewhere
+        .map(|keys| BTreeMap::from_iter(keys.counts));
     let answer =
         json!({ "keys": keys, "access_keys": reply.access_keys, "keys_elsewhere": elsewhere });
     say::answer(args.how.json, &answer, || {
         print_keys(&keys, &reply.access_keys)
     });
+    if elsewhere.is_none() && args.key.is_none() {
+        say_err!(
+            "warning: this node's release does not check for keys that have no replica here. \
+             Repeat the command with --to for each other surviving Region."
+        );
+    }
     // No failure, because a runbook promotes the surviving Regions one after another.
-    for (region, count) in &elsewhere {
+    for (region, count) in elsewhere.iter().flatten() {
         say_err!(
             "warning: keys that have no replica here still have the lost primary. Repeat the \
              command with `--to {region}` to promote {count} of them."
