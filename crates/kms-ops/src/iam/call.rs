@@ -89,6 +89,12 @@ impl<'a> IamContext<'a> {
     pub(super) fn now(&self) -> Timestamp {
         self.view.calendar_time()
     }
+
+    /// Returns `true` if the emulator behind a local cluster has an instance profile or a login
+    /// profile for the entity to delete. Meridian stores neither.
+    pub(super) fn has_profile_in_emulator(&self) -> bool {
+        self.call.circumstances.via.is_some() && self.params().get("MeridianInUse").is_some()
+    }
 }
 
 /// What an action decided.
@@ -121,13 +127,6 @@ pub fn prepare(call: &IamCall, view: &State, env: &mut Env<'_>) -> Result<IamDec
     };
     match call.action.decide(context, env)? {
         Decided::Answer(answer) => Ok(IamDecision::Answer(answer)),
-        // Only an emulator behind a local cluster has the profiles that block a deletion.
-        Decided::Change(..)
-            if call.circumstances.via.is_some() && call.params.get("MeridianInUse").is_some() =>
-        {
-            let text = "Cannot delete entity, must remove its instance or login profile first.";
-            Err(IamError::DeleteConflict(text.into()))
-        }
         Decided::Change(change, answer) => {
             // Asked of changes alone: every Region answers reads and makes sessions (ADR 0013).
             require_home(view, region)?;

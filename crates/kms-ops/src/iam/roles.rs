@@ -230,6 +230,9 @@ pub(super) fn delete(context: &IamContext<'_>) -> Result<Decided, IamError> {
     if !role.inline_policies.is_empty() {
         return conflict("Cannot delete entity, must delete policies first.");
     }
+    if context.has_profile_in_emulator() {
+        return conflict("Cannot delete entity, must remove roles from instance profile first.");
+    }
     let mut change = Change::new();
     boundaries::release_policy(context, &mut change, role.boundary.as_deref())?;
     // Ends the role's sessions as well: their role is looked up at every call (B1).

@@ -225,6 +225,7 @@ pub(super) fn delete(context: &IamContext<'_>) -> Result<Decided, IamError> {
         (!user.inline_policies.is_empty(), "policies"),
         (!user.attached_policies.is_empty(), "attached policies"),
         (!user.groups.is_empty(), "group memberships"),
+        (context.has_profile_in_emulator(), "login profile"),
     ];
     if let Some((_, what)) = left.iter().find(|(there, _)| *there) {
         let text = match *what {
