@@ -171,6 +171,16 @@ def test_a_program_that_clears_its_environment_does_not_outlive_a_killed_test(bi
     wait_until(lambda: not programs.left_behind(tmp_path), "nothing is left", 30)
 
 
+def test_the_cleanup_ends_the_groups_that_it_can_read_and_names_the_other(binary, tmp_path):
+    workspace = tmp_path / "meridian-run-1"
+    (workspace / "0.process-group").mkdir(parents=True)
+    with subprocess.Popen(["sleep", "60"], process_group=0) as program:
+        (workspace / "1.process-group").write_text(f"{program.pid}\n")
+        cleaned = meridian("local", "clean-up", workspace, check=False)
+        assert program.wait() == -signal.SIGKILL
+    assert cleaned.returncode != 0 and "0.process-group" in cleaned.stderr and not workspace.exists()
+
+
 @pytest.mark.parametrize("flags", [[], ["--copy"]])
 def test_a_file_that_is_encrypted_in_place_stays_and_the_output_can_be_decrypted(binary, tmp_path, flags):
     notes = tmp_path / "notes"

@@ -135,26 +135,46 @@ pub fn output_end(output: &[u8]) -> String {
     String::from_utf8_lossy(end).trim().to_owned()
 }
 
-/// Kills the commands that still run in a workspace, and all that they started.
-pub(super) fn kill_commands(workspace: &Path) {
-    let entries = fs::read_dir(workspace).into_iter().flatten().flatten();
-    let groups = entries
-        .map(|entry| entry.path())
-        .filter(|path| path.extension().is_some_and(|it| it == GROUP_EXTENSION))
-        .filter_map(|path| {
-            fs::read_to_string(path)
-                .ok()?
-                .strip_suffix('\n')?
-                .parse()
-                .ok()
-        })
+/// Kills the commands that still run in a workspace, and all that they started. An error means that
+/// some may be left.
+pub(super) fn kill_commands(workspace: &Path) -> Result<(), CommandError> {
+    let killed = kill_groups(workspace);
+    kill_marked(workspace);
+    killed
+}
+
+/// Tries every group, and returns the first error.
+fn kill_groups(workspace: &Path) -> Result<(), CommandError> {
+    let entries = match fs::read_dir(workspace) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(io_error("read", workspace))?,
+    };
+    let mut result = Ok(());
+    for entry in entries {
+        let path = entry.map_err(io_error("read", workspace))?.path();
+        if path.extension().is_some_and(|it| it == GROUP_EXTENSION) {
+            result = result.and(kill_group_in(&path));
+        }
+    }
+    result
+}
+
+fn kill_group_in(file: &Path) -> Result<(), CommandError> {
+    let text = match fs::read_to_string(file) {
+        // Its owner has just ended the group.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        text => text.map_err(io_error("read", file))?,
+    };
+    let group = text
+        .strip_suffix('\n')
+        .and_then(|number| number.parse().ok())
         // To kill(2), group 1 means all processes.
         .filter(|number: &i32| *number > 1)
-        .filter_map(Pid::from_raw);
-    for group in groups {
-        let _ = kill_process_group(group, Signal::KILL);
-    }
-    kill_marked(workspace);
+        .and_then(Pid::from_raw)
+        .ok_or_else(|| io_error("read", file)(io::ErrorKind::InvalidData.into()))?;
+    // This fails only if the group has already ended.
+    let _ = kill_process_group(group, Signal::KILL);
+    Ok(())
 }
 
 /// Kills the processes whose command id is `id` or lies below it, with the groups that they lead.

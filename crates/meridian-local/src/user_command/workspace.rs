@@ -94,7 +94,8 @@ pub fn clean_up(path: &Path) -> Result<(), CommandError> {
     if !name.to_string_lossy().starts_with(WORKSPACE_PREFIX) {
         return Err(io_error("clean up", path)(io::ErrorKind::InvalidInput.into()).into());
     }
-    kill_commands(path);
+    let killed = kill_commands(path);
     home::move_new_entries(&path.join(Workspace::HOME))?;
-    Ok(remove_tree(path)?)
+    remove_tree(path)?;
+    killed
 }
