@@ -66,6 +66,7 @@ def test_the_debian_package_is_one(made, tmp_path):
     assert run(tmp_path / "usr/bin/meridian", "version").startswith("meridian ")
     assert ".TH " in run("zcat", tmp_path / "usr/share/man/man1/meridian-local-up.1.gz")
     assert (tmp_path / "usr/share/doc/meridian/THIRD-PARTY-LICENSES").is_file()
+    assert (tmp_path / "usr/share/doc/meridian/docs/operate/recovery.md").is_file()
     unit = (tmp_path / "usr/lib/systemd/system/meridian.service").read_text()
     assert "ExecStart=/usr/bin/meridian server" in unit
     service = Service(tmp_path, "127.0.144.1")
