@@ -5,6 +5,8 @@ import re
 import shutil
 import subprocess
 import time
+import tomllib
+import uuid
 
 import pytest
 
@@ -92,6 +94,29 @@ def test_a_use_between_the_backup_and_the_loss_is_never_reported_as_none(tmp_pat
         assert site.json("key", "safe-to-delete", key, "--unused-for", "1s")["verdict"] == "safe"
         site.encrypt(EAST, key)
         assert site.json("key", "status", key)["regions"][0]["last_use_complete"]
+
+
+@pytest.mark.full
+def test_below_level_6_no_key_is_safe_to_delete_after_a_restore_until_the_level_is_raised(tmp_path):
+    site = Production(tmp_path, {EAST: 1}, scheduled_backups=False)
+    [node] = site.nodes
+    configuration = node.config.read_text() + "\n[local]\n"
+    node.config.write_text(configuration + "knows_level = 5\n")
+    with site:
+        key = site.create_key(EAST)
+        back_up(site, EAST)
+        site.kill(EAST)
+        shutil.rmtree(node.directory / "data")
+        node.config.write_text(configuration.replace(tomllib.loads(configuration)["incarnation"], str(uuid.uuid4())))
+        restore = ("restore", site.backups, "--key", site.authority / "backup.key", "--config", node.config)
+        site.run(*restore, "--confirm", EAST)
+        site.start(node)
+        assert site.json("region", "upgrade", "--in", EAST)["level"] == 5
+        question = ("key", "safe-to-delete", key, "--unused-for", "1s")
+        time.sleep(3)
+        assert site.json(*question, check=False)["verdict"] == "unknown"
+        site.run("region", "upgrade", "--in", EAST, "--confirm", EAST)
+        wait_until(lambda: site.json(*question, check=False)["verdict"] == "safe", "the key is safe to delete")
 
 
 @pytest.mark.slow

@@ -153,6 +153,20 @@ def test_a_replication_waits_for_an_earlier_one_instead_of_failing(regions):
     assert all(region in call.result()["ReplicaKeyMetadata"]["Arn"] for region, call in calls.items())
 
 
+@pytest.mark.full
+def test_a_change_that_waits_in_vain_for_an_earlier_one_is_never_made(regions):
+    home = kms(regions.region_endpoint(HOME), HOME, retries=NONE)
+    key = multi_region_key(regions, HOME, SECOND)
+    regions.local("partition", HOME, f"{SECOND},{THIRD}")
+    for change, request in ((home.enable_key_rotation, {}), (home.replicate_key, {"ReplicaRegion": THIRD})):
+        with pytest.raises(home.exceptions.DependencyTimeoutException):
+            change(KeyId=key, **request)
+    regions.local("heal")
+    wait_until(lambda: home.get_key_rotation_status(KeyId=key)["KeyRotationEnabled"], "the first change is made")
+    replicas = home.describe_key(KeyId=key)["KeyMetadata"]["MultiRegionConfiguration"]["ReplicaKeys"]
+    assert [replica["Region"] for replica in replicas] == [SECOND]
+
+
 def test_two_regions_need_a_witness_and_get_one_online(pair):
     key = multi_region_key(pair, HOME, SECOND)
     pair.kill(HOME)
