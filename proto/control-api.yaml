@@ -405,7 +405,7 @@ components:
         keys: { type: array, items: { $ref: "#/components/schemas/PromotedKey" } }
         keys_elsewhere:
           description: >-
-            The number of the lost Region's keys that have no replica in the promoted Region, by a
+            The number of the lost Region's keys that have no replica in the promoted Region, by each
             Region that has one. Null if the node did not check.
           type: [object, "null"]
           additionalProperties: { type: integer }

@@ -143,6 +143,16 @@ def test_a_promotion_names_the_region_that_can_take_the_other_keys(regions):
     assert far in second.stdout and json.loads(second.stdout)["keys_elsewhere"] == {}
 
 
+@pytest.mark.full
+def test_a_promotion_names_every_region_that_can_take_a_key(regions):
+    fourth = "eu-central-1"
+    regions.local("add-region", fourth)
+    multi_region_key(regions, HOME, SECOND, THIRD)
+    regions.kill(HOME)
+    promoted = operator(regions, "promote", HOME, "--in", fourth, "--json")
+    assert json.loads(promoted.stdout)["keys_elsewhere"] == {SECOND: 1, THIRD: 1}
+
+
 def test_a_replication_waits_for_an_earlier_one_instead_of_failing(regions):
     home = kms(regions.region_endpoint(HOME), HOME, retries=NONE)
     key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]

@@ -193,7 +193,8 @@ impl Cluster {
             .map(drop)
     }
 
-    /// Makes `region` primary of every multi-Region key whose primary was in the Region `lost`.
+    /// Makes `region` primary of every multi-Region key that has a replica there, and whose primary
+    /// was in the Region `lost`.
     pub async fn promote(&self, lost: &str, region: &str) -> Result<(), Error> {
         self.ask::<IgnoredAny>(&["region", "promote", lost, "--in", region])
             .await

@@ -82,17 +82,18 @@ impl Admin {
     }
 }
 
-/// Counts the keys of `lost` that only other Regions can take over, by one such Region.
+/// Counts the keys of `lost` that only other Regions can take over, by each such Region: some
+/// of them may be down too.
 fn keys_elsewhere(state: &State, lost: &Region, own: &Region) -> HashMap<String, u64> {
     let records = state
         .registers()
         .filter_map(|(_, it)| it.committed.as_ref());
+    let holders = records
+        .filter(|it| it.primary == *lost && !it.is_destroyed() && !it.is_member(own))
+        .filter_map(|record| Some(record.holders(state.directory()?, state.rules())));
     let mut counts = HashMap::new();
-    for record in records.filter(|it| it.primary == *lost && !it.is_destroyed()) {
-        let holder = record.active_members().find(|member| *member != lost);
-        if let Some(holder) = holder.filter(|_| !record.is_member(own)) {
-            *counts.entry(holder.to_string()).or_default() += 1;
-        }
+    for holder in holders.flatten().filter(|holder| *holder != lost) {
+        *counts.entry(holder.to_string()).or_default() += 1;
     }
     counts
 }

@@ -163,7 +163,7 @@ class Chaos:
         self.cluster.command("local", "clock", "advance", f"{round(float(days) * 86_400)}s", "--confirm", name)
 
     def promote(self, lost: str, region: str):
-        """Makes `region` primary of every multi-Region key whose primary was in the Region `lost`."""
+        """Makes `region` primary of every multi-Region key that has a replica there, and whose primary was `lost`."""
         self.cluster.command("region", "promote", lost, "--in", region)
 
     def undo(self):
