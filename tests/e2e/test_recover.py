@@ -29,6 +29,16 @@ def keep_only_the_kit(site):
     shutil.rmtree(site.output)
 
 
+def restore_by_hand(site, node):
+    back_up(site, node.region)
+    site.kill(node.region)
+    shutil.rmtree(node.directory / "data")
+    configuration = node.config.read_text()
+    node.config.write_text(configuration.replace(tomllib.loads(configuration)["incarnation"], str(uuid.uuid4())))
+    restore = ("restore", site.backups, "--key", site.authority / "backup.key", "--config", node.config)
+    site.run(*restore, "--confirm", node.region)
+
+
 def findings(plan):
     return {(lost["region"], it["kind"], it["item"]) for lost in plan["lost"] for it in lost["findings"]}
 
@@ -97,6 +107,21 @@ def test_a_use_between_the_backup_and_the_loss_is_never_reported_as_none(tmp_pat
 
 
 @pytest.mark.full
+def test_the_gap_of_a_restore_lasts_until_the_region_starts(tmp_path):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        key, [node] = site.create_key(EAST), site.nodes
+        restore_by_hand(site, node)
+        # The old Region could still be serving elsewhere.
+        time.sleep(8)
+        started = time.time()
+        site.start(node)
+        time.sleep(2)
+        period = f"{round(time.time() - started) + 3}s"
+        assert site.json("key", "safe-to-delete", key, "--unused-for", period, check=False)["verdict"] == "unknown"
+        assert site.json("key", "status", site.create_key(EAST))["regions"][0]["last_use_complete"]
+
+
+@pytest.mark.full
 def test_below_level_6_no_key_is_safe_to_delete_after_a_restore_until_the_level_is_raised(tmp_path):
     site = Production(tmp_path, {EAST: 1}, scheduled_backups=False)
     [node] = site.nodes
@@ -104,12 +129,8 @@ def test_below_level_6_no_key_is_safe_to_delete_after_a_restore_until_the_level_
     node.config.write_text(configuration + "knows_level = 5\n")
     with site:
         key = site.create_key(EAST)
-        back_up(site, EAST)
-        site.kill(EAST)
-        shutil.rmtree(node.directory / "data")
-        node.config.write_text(configuration.replace(tomllib.loads(configuration)["incarnation"], str(uuid.uuid4())))
-        restore = ("restore", site.backups, "--key", site.authority / "backup.key", "--config", node.config)
-        site.run(*restore, "--confirm", EAST)
+        node.config.write_text(configuration)
+        restore_by_hand(site, node)
         site.start(node)
         assert site.json("region", "upgrade", "--in", EAST)["level"] == 5
         question = ("key", "safe-to-delete", key, "--unused-for", "1s")

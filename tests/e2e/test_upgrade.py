@@ -151,7 +151,13 @@ def test_a_feature_level_is_used_only_after_every_node_knows_it_and_an_operator_
 
 @pytest.mark.full
 @pytest.mark.parametrize("release", ["01c2dc39"])
-def test_a_promotion_says_that_an_old_node_has_not_looked_for_other_keys(previous_deployment):
+def test_what_an_old_node_does_not_check_is_not_reported_as_fine(previous_deployment):
+    key = previous_deployment.kms(NODES[0], attempts=10).create_key()["KeyMetadata"]["KeyId"]
+    question = ("key", "safe-to-delete", key, "--json")
+    answer = json.loads(previous_deployment.operator(*question, check=False).stdout)
+    assert answer["verdict"] == "unknown" and "restored" in answer["unknown"][0]
+    assert json.loads(previous_deployment.operator(*question, "--ignore-former-nodes").stdout)["verdict"] == "safe"
+
     for node in NODES:
         previous_deployment.kill(node)
     promote = ("region", "promote", "--lost", REGION, "--to", OTHER, "--unsafe", "--confirm", OTHER, "--json")

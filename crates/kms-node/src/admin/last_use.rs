@@ -59,9 +59,13 @@ pub(super) async fn find(group: &Group, key: KeyId) -> pb::KeyLastUseReply {
                 .copied
                 .iter()
                 .all(|(_, until_s)| Some(*until_s) < last_s);
-            let both = state.running_since().zip(last_s);
+            // The records that a restore has lost matter unless the key was made or used since.
+            let created_s = state.key(&key).map(|key| key.created_at.as_secs());
+            let both = state
+                .running_since()
+                .zip(created_s.max(last_s.map(u64::from)));
             is_complete &= !is_restored(&state)
-                || both.is_some_and(|(since, last_s)| since.as_secs() <= last_s.into());
+                || both.is_some_and(|(since, known_s)| since.as_secs() <= known_s);
             return pb::KeyLastUseReply {
                 last_used_s: last_s,
                 is_complete,

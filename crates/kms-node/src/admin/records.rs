@@ -37,7 +37,7 @@ pub(super) async fn search(
         };
     }
     let state = group.applied().state.clone();
-    reply.is_restored = is_restored(&state);
+    reply.is_restored = Some(is_restored(&state));
     reply.running_since_ms = state.running_since().map(|at| at.as_millis());
     let answer = match request.copies_of {
         None => search_own(group, &question)

@@ -70,6 +70,7 @@ impl StartupRecords {
 
     /// Returns `false` if it has to be repeated.
     async fn record_profile(&self) -> bool {
+        let has_ticked = self.group.applied().ticked_at.is_some();
         let state = self.group.applied().state.clone();
         let is_new =
             |text: &String| state.profile() != Some(text) || state.running_since().is_none();
@@ -77,7 +78,8 @@ impl StartupRecords {
             return true;
         };
         let proposal = self.group.own_proposal(Command::RecordProfile { text });
-        // The record is dated, so it waits for the Region's first tick.
-        state.calendar_time() != Timestamp::default() && self.group.propose(proposal).await.is_ok()
+        // The record is dated, and until its first tick a Region has the time of its restore, or
+        // none.
+        has_ticked && self.group.propose(proposal).await.is_ok()
     }
 }

@@ -548,7 +548,7 @@ impl Asked {
             for ((region, node, _), reply) in self.nodes.iter().zip(replies) {
                 match reply.and_then(|reply| Ok((read(&reply)?, reply))) {
                     Ok((answer, reply)) => {
-                        if reply.is_restored {
+                        if reply.is_restored == Some(true) {
                             // The oldest record is no guide: changes from the backup are
                             // recorded again with their original time.
                             let began = reply
