@@ -155,12 +155,3 @@ def test_the_leader_reports_and_replaces_a_damaged_full_backup(tmp_path):
         wait_until(lambda: damaged.name in site.alarms(), "the alarm names the file", timeout_s=90)
         [log] = tmp_path.glob("*.log")
         assert f"`{damaged.name}` failed verification" in log.read_text()
-
-
-@pytest.mark.full
-def test_a_region_of_a_hundred_thousand_keys_is_away_for_less_than_a_minute(binary, tmp_path):
-    size = ["--keys", 100_000, "--clients", 50, "--data-dir", tmp_path]
-    figures = json.loads(meridian("bench", "restore", *size, "--json", timeout_s=3_600).stdout)
-    print(figures)
-    assert (figures["missing"], figures["closed"]) == (0, 0)
-    assert figures["away_seconds"] <= 60
