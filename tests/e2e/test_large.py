@@ -133,11 +133,12 @@ def test_a_file_of_ten_gigabytes(cluster, tmp_path):
             path.unlink()
 
 
-def test_a_region_of_a_hundred_thousand_keys_is_restored(binary, tmp_path):
+def test_a_region_of_a_hundred_thousand_keys_is_away_for_less_than_a_minute(binary, tmp_path):
     size = ["--keys", 100_000, "--clients", 50, "--data-dir", tmp_path]
     figures = json.loads(meridian("bench", "restore", *size, "--json", timeout_s=3_600).stdout)
     print(figures)
     assert (figures["missing"], figures["closed"]) == (0, 0)
+    assert figures["away_seconds"] <= 60
 
 
 def figure(pid: int, file: str, name: str) -> int:
