@@ -157,6 +157,8 @@ def test_what_an_old_node_does_not_check_is_not_reported_as_fine(previous_deploy
     answer = json.loads(previous_deployment.operator(*question, check=False).stdout)
     assert answer["verdict"] == "unknown" and "restored" in answer["unknown"][0]
     assert json.loads(previous_deployment.operator(*question, "--ignore-former-nodes").stdout)["verdict"] == "safe"
+    uses = json.loads(previous_deployment.operator("audit", "who", key, "--json").stdout)
+    assert not uses["complete"] and "restored" in uses["unseen"][0]["why"]
 
     for node in NODES:
         previous_deployment.kill(node)

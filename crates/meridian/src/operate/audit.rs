@@ -6,6 +6,7 @@
 mod escape;
 mod logs;
 mod prove;
+mod restores;
 mod signers;
 mod table;
 mod verify;
@@ -32,6 +33,7 @@ use std::{
     time::Duration,
 };
 
+use self::restores::Restores;
 use super::patience::patiently;
 use crate::{
     failure::Failure,
@@ -541,22 +543,14 @@ impl Asked {
         };
         let mut answers = Vec::new();
         let mut first_error = None;
-        let mut restored: BTreeMap<&str, Option<u32>> = BTreeMap::new();
+        let mut restores = Restores::default();
         for key in keys {
             let mut own: BTreeMap<&str, BTreeMap<NodeId, Answer>> = BTreeMap::new();
             let replies = self.ask_nodes(question, key).await;
             for ((region, node, _), reply) in self.nodes.iter().zip(replies) {
                 match reply.and_then(|reply| Ok((read(&reply)?, reply))) {
                     Ok((answer, reply)) => {
-                        if reply.is_restored == Some(true) {
-                            // The oldest record is no guide: changes from the backup are
-                            // recorded again with their original time.
-                            let began = reply
-                                .running_since_ms
-                                .and_then(|ms| u32::try_from(ms / 1000).ok());
-                            let until_s = restored.entry(region).or_default();
-                            *until_s = began.max(*until_s);
-                        }
+                        restores.note(region, &reply);
                         own.entry(region).or_default().insert(*node, answer);
                         found.keys.push(reply);
                     }
@@ -578,22 +572,9 @@ impl Asked {
             return Err(error);
         }
         let (Question::Events(filter, _) | Question::Uses(filter)) = question;
-        restored.retain(|_, until_s| until_s.is_none() || filter.from_s <= *until_s);
         found
             .unseen
-            .extend(restored.into_iter().map(|(region, until_s)| Unseen {
-                region: region.to_owned(),
-                node: None,
-                why: format!(
-                    "it was restored, and lacks its records from before {}",
-                    until_s.map_or(
-                        "that (feature level 6 records the time)".into(),
-                        table::date
-                    )
-                ),
-                former: true,
-                copied_until_s: Some(until_s.unwrap_or(self.now_s)),
-            }));
+            .extend(restores.gaps(filter.from_s, self.now_s));
         let mut events = Vec::new();
         let mut uses = Vec::new();
         for answer in answers {

@@ -117,11 +117,6 @@ impl Report {
         let gaps = found.uses.coverage.gaps.iter();
         let gaps = gaps.filter(|gap| gap.overlaps(Some(earliest_s), None));
         doubts.extend(gaps.map(describe_gap));
-        if found.keys.iter().any(|reply| reply.is_restored.is_none()) && !args.ignore_former_nodes {
-            let doubt = "nodes of releases before 0.2.0 do not say whether their Region was \
-                         restored and lacks records; --ignore-former-nodes accepts that";
-            doubts.push(doubt.to_owned());
-        }
         let is_known = found.keys.iter().any(|reply| reply.is_there);
         if !is_known {
             doubts.push("no Region that was queried has this key".to_owned());

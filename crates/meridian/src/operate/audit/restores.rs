@@ -1,0 +1,62 @@
+//! The records that Regions lack because they were restored from a backup.
+
+use kms_admin::admin_messages::SearchAuditReply;
+use std::collections::BTreeMap;
+
+use super::{Unseen, table};
+
+/// What a node says of its Region. The greatest answer of a Region's nodes counts, because they
+/// share one state, but some may be behind or too old to tell.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Restore {
+    Never,
+    Unknown,
+    Undated,
+    /// In seconds since 1970.
+    At(u32),
+}
+
+#[derive(Default)]
+pub(super) struct Restores(BTreeMap<String, Restore>);
+
+impl Restores {
+    pub(super) fn note(&mut self, region: &str, reply: &SearchAuditReply) {
+        let restore = match reply.is_restored {
+            None => Restore::Unknown,
+            Some(false) => Restore::Never,
+            // The oldest record is no guide: changes from the backup are recorded again with their
+            // original time.
+            Some(true) => reply
+                .running_since_ms
+                .and_then(|ms| u32::try_from(ms / 1000).ok())
+                .map_or(Restore::Undated, Restore::At),
+        };
+        let known = self.0.entry(region.to_owned()).or_insert(restore);
+        *known = restore.max(*known);
+    }
+
+    /// Returns the gaps that may reach into the period that starts at `from_s`.
+    pub(super) fn gaps(self, from_s: Option<u32>, now_s: u32) -> impl Iterator<Item = Unseen> {
+        let lacks =
+            |when: &str| format!("it was restored, and lacks its records from before {when}");
+        self.0.into_iter().filter_map(move |(region, restore)| {
+            let (why, until_s) = match restore {
+                Restore::Unknown => {
+                    let why = "nodes of releases before 0.2.0 do not say whether it was \
+                               restored and lacks older records";
+                    (why.to_owned(), now_s)
+                }
+                Restore::Undated => (lacks("that (feature level 6 records the time)"), now_s),
+                Restore::At(at_s) if from_s <= Some(at_s) => (lacks(&table::date(at_s)), at_s),
+                Restore::At(_) | Restore::Never => return None,
+            };
+            Some(Unseen {
+                region,
+                node: None,
+                why,
+                former: true,
+                copied_until_s: Some(until_s),
+            })
+        })
+    }
+}
