@@ -1,7 +1,10 @@
 //! One running command, and everything that it starts.
 
 use kms_os::error::io_error;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::{
+    io::Errno,
+    process::{Pid, Signal, kill_process, kill_process_group},
+};
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -151,10 +154,11 @@ fn kill_groups(workspace: &Path) -> Result<(), CommandError> {
     };
     let mut result = Ok(());
     for entry in entries {
-        let path = entry.map_err(io_error("read", workspace))?.path();
-        if path.extension().is_some_and(|it| it == GROUP_EXTENSION) {
-            result = result.and(kill_group_in(&path));
-        }
+        result = result.and(match entry.map(|entry| entry.path()) {
+            Ok(path) if path.extension() == Some(GROUP_EXTENSION.as_ref()) => kill_group_in(&path),
+            Ok(_) => Ok(()),
+            Err(error) => Err(io_error("read", workspace)(error).into()),
+        });
     }
     result
 }
@@ -172,9 +176,11 @@ fn kill_group_in(file: &Path) -> Result<(), CommandError> {
         .filter(|number: &i32| *number > 1)
         .and_then(Pid::from_raw)
         .ok_or_else(|| io_error("read", file)(io::ErrorKind::InvalidData.into()))?;
-    // This fails only if the group has already ended.
-    let _ = kill_process_group(group, Signal::KILL);
-    Ok(())
+    match kill_process_group(group, Signal::KILL) {
+        // The group may have ended by itself.
+        Ok(()) | Err(Errno::SRCH) => Ok(()),
+        Err(error) => Err(io_error("kill the process group named in", file)(error.into()).into()),
+    }
 }
 
 /// Kills the processes whose command id is `id` or lies below it, with the groups that they lead.
