@@ -49,11 +49,14 @@ def keep_logs(cluster: Cluster):
             shutil.copyfile(path, copy)
 
 
-@pytest.fixture(scope="session")
-def cluster(binary, tmp_path_factory):
-    """Three Regions, shared by all tests that leave every node as it was. The first has three nodes; more would
-    idle, which takes a fifth of the machine from everybody else."""
-    yield from serve(Cluster(tmp_path_factory.mktemp("cluster") / "data", nodes="3,1,1"))
+@pytest.fixture(scope="module")
+def cluster(binary, request, tmp_path_factory):
+    """Three Regions, shared by the tests of a file that leave every node as it was.
+
+    Idle nodes cost CPU time: twenty seconds of it cost as much as a new cluster. So only the first Region has three
+    nodes, and the cluster ends with the file.
+    """
+    yield from serve(Cluster(tmp_path_factory.mktemp(request.path.stem) / "data", nodes="3,1,1"))
 
 
 def pytest_report_header():
