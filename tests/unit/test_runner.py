@@ -104,11 +104,19 @@ def test_ci_and_plain_cargo_test_run_every_rust_test():
 def collected(*levels):
     suites = [command for command in commands(*levels) if "--durations=20" in command]
     dropped = ("--junitxml", *steps.WORKERS)
-    return set().union(*(collect(*(word for word in suite if not word.startswith(dropped))) for suite in suites))
+    return collect(*([word for word in suite if not word.startswith(dropped)] for suite in suites))
 
 
-def collect(*command):
-    return {line for line in output(*command, "--collect-only", "--quiet").splitlines() if "::" in line}
+# One process for all commands, because importing the tests takes most of the time.
+COLLECT = """
+import json, sys, pytest
+for python, dash_m, module, *words in json.loads(sys.argv[1]):
+    assert pytest.main([*words, "--collect-only", "--quiet"]) == 0
+"""
+
+
+def collect(*commands):
+    return {line for line in output(sys.executable, "-c", COLLECT, json.dumps(commands)).splitlines() if "::" in line}
 
 
 EVERYTHING = [
@@ -127,14 +135,14 @@ EVERYTHING = [
 @pytest.mark.slow
 def test_ci_runs_every_python_test_that_is_not_marked_full():
     in_ci = collected(Level.DEFAULT, Level.SLOW)
-    assert in_ci == collect(*EVERYTHING, "-m", "not full")
+    assert in_ci == collect([*EVERYTHING, "-m", "not full"])
     assert "tests/e2e/test_package.py::test_the_wheel_brings_the_program_and_a_green_test" in in_ci
     assert "tests/e2e/test_drill.py::test_region_that_went_back_is_found_out" in in_ci
 
 
 @pytest.mark.slow
 def test_the_parts_of_the_full_run_cover_every_python_test():
-    assert collected(Level.FULL) == collect(*EVERYTHING)
+    assert collected(Level.FULL) == collect(EVERYTHING)
 
 
 @pytest.mark.slow
