@@ -210,7 +210,7 @@ bugs! {
     fastest_clock: "FastestClock", 4, CROWDED;
     activate_without_barrier: "ActivateWithoutBarrier", 1, CONTEST;
     use_before_commit: "UseBeforeCommit", 1, CONTEST;
-    adopt_own_record: "AdoptOwnRecord", 65, CONTEST;
+    adopt_own_record: "AdoptOwnRecord", 72, CONTEST;
     promote_without_majority: "PromoteWithoutMajority", 1, CONTEST;
     active_before_installed: "ActiveBeforeInstalled", 1, CONTEST;
     accept_lower_epoch: "AcceptLowerEpoch", 1, CONTEST;
