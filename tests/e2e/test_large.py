@@ -1,4 +1,4 @@
-"""Sizes that take minutes and 30 GB of disk. Answers are checked, and times printed: run with `-s` and a release build."""
+"""Sizes that take minutes and 30 GB of disk. Run with `-s` and a release build to see their times."""
 
 import concurrent.futures
 import contextlib
