@@ -181,6 +181,17 @@ def test_the_cleanup_ends_the_groups_that_it_can_read_and_names_the_other(binary
     assert cleaned.returncode != 0 and "0.process-group" in cleaned.stderr and not workspace.exists()
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to start a process of another user")
+def test_a_process_that_cannot_be_killed_is_reported(binary, tmp_path):
+    script = "setpriv --reuid=65534 sleep 60 & echo $! >pid; until [ $(stat -c %u /proc/$!) != 0 ]; do sleep 0.1; done"
+    command = ["setpriv", "--bounding-set=-kill", binary, "test", "--in-place", "--", "sh", "-c", script]
+    done = subprocess.run(command, cwd=tmp_path, env=programs.environment(tmp_path), capture_output=True, timeout=120)
+    survivor = int((tmp_path / "pid").read_text())
+    group = os.getpgid(survivor)
+    os.kill(survivor, signal.SIGKILL)
+    assert done.returncode != 0 and f"cannot kill process group {group}," in done.stderr.decode()
+
+
 @pytest.mark.parametrize("flags", [[], ["--copy"]])
 def test_a_file_that_is_encrypted_in_place_stays_and_the_output_can_be_decrypted(binary, tmp_path, flags):
     notes = tmp_path / "notes"

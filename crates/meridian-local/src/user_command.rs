@@ -38,6 +38,9 @@ pub enum CommandError {
         #[source]
         source: io::Error,
     },
+    /// Processes of a command may still run.
+    #[error("cannot kill process group {0}, which may belong to another user; end it yourself")]
+    Survivor(i32),
     /// The workspace cannot be set up.
     #[error(transparent)]
     Workspace(Box<crate::error::Error>),

@@ -27,6 +27,8 @@ const MARKER: &str = "MERIDIAN_COMMAND_ID";
 /// Of the file that names a running command's process group. The marker cannot replace it: a
 /// program may clear its environment, and macOS hides that of its own programs.
 const GROUP_EXTENSION: &str = "process-group";
+/// Replaces that extension if the group cannot be killed, so that the cleanup reports it.
+const SURVIVOR_EXTENSION: &str = "survivor";
 /// How much of the end of a command's output is kept, and how much of that is shown.
 const KEPT_OUTPUT_BYTES: usize = 4 << 20;
 const SHOWN_OUTPUT_BYTES: usize = 2_000;
@@ -117,10 +119,14 @@ impl Process {
 
     fn kill_all(&mut self) {
         if let Some(group) = self.group.take() {
-            // This fails only if the group has already ended.
-            let _ = kill_process_group(group, Signal::KILL);
-            // The number can now be given to another process.
-            let _ = fs::remove_file(self.id.with_extension(GROUP_EXTENSION));
+            // macOS refuses to signal a group that has only zombies.
+            let _ = self.child.try_wait();
+            let file = self.id.with_extension(GROUP_EXTENSION);
+            // In both cases the number may be given to another process before the cleanup.
+            let _ = match kill_group(group) {
+                Ok(()) => fs::remove_file(file),
+                Err(_) => fs::rename(file, self.id.with_extension(SURVIVOR_EXTENSION)),
+            };
             kill_marked(&self.id);
         }
     }
@@ -154,9 +160,8 @@ fn kill_groups(workspace: &Path) -> Result<(), CommandError> {
     };
     let mut result = Ok(());
     for entry in entries {
-        result = result.and(match entry.map(|entry| entry.path()) {
-            Ok(path) if path.extension() == Some(GROUP_EXTENSION.as_ref()) => kill_group_in(&path),
-            Ok(_) => Ok(()),
+        result = result.and(match entry {
+            Ok(entry) => kill_group_in(&entry.path()),
             Err(error) => Err(io_error("read", workspace)(error).into()),
         });
     }
@@ -164,6 +169,11 @@ fn kill_groups(workspace: &Path) -> Result<(), CommandError> {
 }
 
 fn kill_group_in(file: &Path) -> Result<(), CommandError> {
+    let has_survived = match file.extension().and_then(|it| it.to_str()) {
+        Some(GROUP_EXTENSION) => false,
+        Some(SURVIVOR_EXTENSION) => true,
+        _ => return Ok(()),
+    };
     let text = match fs::read_to_string(file) {
         // Its owner has just ended the group.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -176,10 +186,17 @@ fn kill_group_in(file: &Path) -> Result<(), CommandError> {
         .filter(|number: &i32| *number > 1)
         .and_then(Pid::from_raw)
         .ok_or_else(|| io_error("read", file)(io::ErrorKind::InvalidData.into()))?;
+    match has_survived {
+        true => Err(CommandError::Survivor(group.as_raw_nonzero().get())),
+        false => kill_group(group),
+    }
+}
+
+fn kill_group(group: Pid) -> Result<(), CommandError> {
     match kill_process_group(group, Signal::KILL) {
         // The group may have ended by itself.
         Ok(()) | Err(Errno::SRCH) => Ok(()),
-        Err(error) => Err(io_error("kill the process group named in", file)(error.into()).into()),
+        Err(_) => Err(CommandError::Survivor(group.as_raw_nonzero().get())),
     }
 }
 
