@@ -104,6 +104,9 @@ def test_a_use_between_the_backup_and_the_loss_is_never_reported_as_none(tmp_pat
         assert site.json("key", "safe-to-delete", key, "--unused-for", "1s")["verdict"] == "safe"
         site.encrypt(EAST, key)
         assert site.json("key", "status", key)["regions"][0]["last_use_complete"]
+        # A node cannot tell a new multi-Region key from one that is replicated to it again.
+        shared = site.kms(EAST).create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
+        assert not site.json("key", "status", shared)["regions"][0]["last_use_complete"]
 
 
 @pytest.mark.full

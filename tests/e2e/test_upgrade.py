@@ -159,6 +159,8 @@ def test_what_an_old_node_does_not_check_is_not_reported_as_fine(previous_deploy
     assert json.loads(previous_deployment.operator(*question, "--ignore-former-nodes").stdout)["verdict"] == "safe"
     uses = json.loads(previous_deployment.operator("audit", "who", key, "--json").stdout)
     assert not uses["complete"] and "restored" in uses["unseen"][0]["why"]
+    regions = json.loads(previous_deployment.operator("key", "status", key, "--json").stdout)["regions"]
+    assert [region["last_use_complete"] for region in regions if region["has_key"]] == [False]
 
     for node in NODES:
         previous_deployment.kill(node)

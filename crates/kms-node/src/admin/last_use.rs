@@ -60,7 +60,9 @@ pub(super) async fn find(group: &Group, key: KeyId) -> pb::KeyLastUseReply {
                 .iter()
                 .all(|(_, until_s)| Some(*until_s) < last_s);
             // The records that a restore has lost matter unless the key was made or used since.
-            let created_s = state.key(&key).map(|key| key.created_at.as_secs());
+            // A replica that was made since may have existed here before.
+            let local = state.key(&key).filter(|key| key.multi_region.is_none());
+            let created_s = local.map(|key| key.created_at.as_secs());
             let both = state
                 .running_since()
                 .zip(created_s.max(last_s.map(u64::from)));
@@ -69,6 +71,7 @@ pub(super) async fn find(group: &Group, key: KeyId) -> pb::KeyLastUseReply {
             return pb::KeyLastUseReply {
                 last_used_s: last_s,
                 is_complete,
+                considers_restore: true,
             };
         }
         page.before = events.last().map(|event| event.position.clone());
@@ -76,6 +79,7 @@ pub(super) async fn find(group: &Group, key: KeyId) -> pb::KeyLastUseReply {
     pb::KeyLastUseReply {
         last_used_s: last_s,
         is_complete: false,
+        considers_restore: true,
     }
 }
 

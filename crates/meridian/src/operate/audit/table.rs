@@ -113,9 +113,14 @@ pub(super) fn coverage(coverage: &Coverage, unseen: &[Unseen]) {
 pub(super) fn gaps(coverage: &Coverage, unseen: &[Unseen]) -> Vec<String> {
     let of_unseen = unseen.iter().map(
         |Unseen {
-             region, node, why, ..
+             region,
+             node,
+             why,
+             former,
+             ..
          }| match node {
             Some(node) => format!("Not searched: the records of node {node} of {region} ({why})."),
+            None if *former => format!("Possibly incomplete: the records of {region} ({why})."),
             None => format!("Not searched: the records of {region} ({why})."),
         },
     );
