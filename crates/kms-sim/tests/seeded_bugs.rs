@@ -221,7 +221,7 @@ bugs! {
     acknowledge_unheld: "AcknowledgeUnheld", 1, CONTEST;
     stale_acknowledgement: "StaleAcknowledgement", 11, EVICTING;
     count_every_acceptance: "CountEveryAcceptance", 9, CONTEST;
-    destroy_before_deadline: "DestroyBeforeDeadline", 8, DELETING;
+    destroy_before_deadline: "DestroyBeforeDeadline", 10, DELETING;
     destroy_with_replicas: "DestroyWithReplicas", 1, DELETING;
     evicted_keeps_material: "EvictedKeepsMaterial", 1, EVICTING_SHORT;
     drop_old_material: "DropOldMaterial", 1, SHORT_CONTEST;
