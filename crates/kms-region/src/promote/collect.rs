@@ -134,10 +134,16 @@ impl Promotion {
             let promised = promises.given.contains_key(*region);
             promised || !is_silent(cx, region, asked_since)
         });
-        if cx.now >= self.ballot.deadline || !is_majority_with_own(cx, alive) {
-            return Verdict::GiveUp;
+        if cx.now >= self.ballot.deadline {
+            Verdict::GiveUp
+        } else if is_majority_with_own(cx, alive.clone()) {
+            Verdict::Wait
+        } else if is_majority_with_own(cx, alive.chain(promises.refused.keys())) {
+            // A voter that refuses is alive, and would promise a higher epoch.
+            Verdict::Overtaken
+        } else {
+            Verdict::GiveUp
         }
-        Verdict::Wait
     }
 
     /// The voters that have not promised.

@@ -219,6 +219,28 @@ fn case_9_of_two_candidates_one_wins() {
 }
 
 #[test]
+fn case_9_a_candidate_outbids_a_lost_one_that_only_another_voter_heard() {
+    for force in [Force::Safe, Force::Unsafe] {
+        let mut world = World::replicated(&["a", "b", "c"]);
+        world.promote("c", Force::Safe, 1);
+        for parcel in std::mem::take(&mut world.net) {
+            if parcel.1 == region("a") {
+                world.deliver(parcel);
+            }
+        }
+        world.net.clear();
+        world.stop("c");
+        world.promote("b", force, 2);
+        world.settle(9_000);
+        let record = world.assert_converged();
+        let version = record.version;
+        assert_eq!((record.primary, version.epoch.counter), (region("b"), 3));
+        assert_eq!(world.result(2), &KeyResult::Promoted { version });
+        assert_eq!(world.alarms, []);
+    }
+}
+
+#[test]
 fn case_11_a_handoff_without_its_successor_ends_with_the_old_primary() {
     let mut world = World::replicated(&ALL);
     world.stop("b");
