@@ -4,6 +4,7 @@ import json
 import pathlib
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -62,6 +63,16 @@ def test_manual_backups_share_the_location_with_scheduled_ones(new_site, folder)
     scheduled = {name for name in names(folder) if name.endswith(".backup")} - {first.name}
     assert site.manual_backup(folder, "--keep", "1")["removed"] == 1
     assert not first.exists() and scheduled <= names(folder)
+
+
+def test_backups_that_begin_together_get_a_name_each(new_site, folder):
+    site = new_site()
+    site.serve()
+    with ThreadPoolExecutor(6) as pool:
+        files = set(pool.map(lambda _: site.manual_backup(folder)["file"], range(12)))
+    assert len(files) == 12
+    assert all(site.verify(file).returncode == 0 for file in files)
+    assert not list(folder.glob(".backup.*")), "no temporary file is left"
 
 
 def test_a_deployment_that_shares_the_location_deletes_nothing_and_raises_an_alarm(new_site, folder, tmp_path):

@@ -97,17 +97,32 @@ impl Archive {
         }
     }
 
-    /// Returns `name`, or the first name with a later time that no file has. Two histories, or a
-    /// manual and a scheduled backup, can reach the same log index in the same second.
+    /// Keeps a whole backup under `name`, or under the first name with a later time that no file
+    /// has. Two histories, or a manual and a scheduled backup, can reach the same log index in the
+    /// same second.
     ///
-    /// A location that cannot be listed prevents no backup: [`Self::keep_new`] still refuses a name
-    /// that is taken.
-    pub async fn unused_name(&self, mut name: BackupName) -> BackupName {
-        let is_taken = |listed: Result<Vec<Stored>, _>| listed.is_ok_and(|files| !files.is_empty());
-        while is_taken(self.list_prefix(&name.chain_prefix()).await) {
+    /// Returns `None` if another writer stored a backup under that name in the meantime. The content
+    /// has been consumed by then, so the caller has to produce it again.
+    pub async fn keep_whole<C: Content>(
+        &self,
+        mut name: BackupName,
+        content: C,
+    ) -> Result<Option<(BackupName, Kept<C>)>, ArchiveError> {
+        while self.is_listed(&name).await {
             name = name.one_second_later();
         }
-        name
+        match self.keep_new(&name.to_string(), content).await {
+            // Unless the listing shows the file, the next attempt would choose this name again.
+            Err(ArchiveError::AlreadyExists(_)) if self.is_listed(&name).await => Ok(None),
+            kept => Ok(Some((name, kept?))),
+        }
+    }
+
+    /// A location that cannot be listed prevents no backup: [`Self::keep_new`] still refuses a name
+    /// that is taken.
+    async fn is_listed(&self, name: &BackupName) -> bool {
+        let listed = self.list_prefix(&name.chain_prefix()).await;
+        listed.is_ok_and(|files| !files.is_empty())
     }
 
     /// Keeps the content under this name: all of it, or nothing.

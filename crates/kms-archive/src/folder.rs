@@ -4,6 +4,7 @@ use kms_os::file;
 use rustix::fs::statvfs;
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
+    hash::{BuildHasher, RandomState},
     io::{self, BufReader, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
@@ -24,7 +25,7 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Folder {
     dir: PathBuf,
-    /// Who writes, so that two never write one file.
+    /// Who writes. It cleans up after earlier processes of the same name.
     writer: String,
 }
 
@@ -67,8 +68,10 @@ impl Folder {
         if_exists: IfExists,
     ) -> Result<u64, ArchiveError> {
         self.remove_abandoned_parts()?;
-        // Two deployments that share a folder have writers of the same name.
-        let aside = self.dir.join(format!(".{}.{name}.part", self.writer));
+        // Two commands, or two deployments that share a folder, have the same writer's name.
+        let unique = RandomState::new().hash_one(());
+        let part = format!(".{}.{name}.{unique:016x}.part", self.writer);
+        let aside = self.dir.join(part);
         let mut options = OpenOptions::new();
         let opened = options.write(true).create_new(true).mode(FILE_MODE);
         let file = opened.open(&aside).map_err(ArchiveError::file(&aside))?;
@@ -99,7 +102,9 @@ impl Folder {
                 let locked = file.try_lock_shared();
                 !matches!(locked, Err(TryLockError::WouldBlock))
             };
-            if stored.name.ends_with(".part") && File::open(&path).is_ok_and(is_abandoned) {
+            // An empty file may be so new that its writer has not locked it yet.
+            let is_part = stored.name.ends_with(".part") && stored.bytes > 0;
+            if is_part && File::open(&path).is_ok_and(is_abandoned) {
                 // A file that stays only takes space.
                 let _ = fs::remove_file(path);
             }
@@ -281,12 +286,14 @@ mod tests {
         let folder = Folder::new(dir.path(), "node-1");
         let theirs = dir.path().join("a.backup");
         fs::write(&theirs, "theirs").unwrap();
-        let in_progress = File::create(dir.path().join(".node-1.b.backup.part")).unwrap();
+        let mut in_progress = File::create(dir.path().join(".node-1.a.backup.part")).unwrap();
         in_progress.lock().unwrap();
+        in_progress.write_all(b"half").unwrap();
+        File::create(dir.path().join(".node-1.not-yet-locked.part")).unwrap();
         let refused = folder.keep("a.backup", &mut bytes(false, true), IfExists::Fail);
         assert!(matches!(refused, Err(ArchiveError::AlreadyExists(_))));
         assert_eq!(fs::read(theirs).unwrap(), b"theirs");
-        assert_eq!(folder.list("").unwrap().len(), 2);
+        assert_eq!(folder.list("").unwrap().len(), 3);
     }
 
     #[test]

@@ -63,17 +63,17 @@ impl EarlierBackups {
 }
 
 impl ManualBackup {
-    /// Stores the backup under a name that no file has. Returns the name and the size.
+    /// Stores the backup under a name that no file has. Returns the name and the size, or `None`
+    /// if another writer took the name first.
     pub async fn store(
         &self,
         archive: &Archive,
         content: impl Content,
-    ) -> Result<(BackupName, u64), ArchiveError> {
+    ) -> Result<Option<(BackupName, u64)>, ArchiveError> {
         let about = &self.about;
         let name = BackupName::whole(about.region.clone(), about.region_time, about.log_index);
-        let name = archive.unused_name(name).await;
-        let kept = archive.keep_new(&name.to_string(), content).await?;
-        Ok((name, kept.bytes))
+        let stored = archive.keep_whole(name, content).await?;
+        Ok(stored.map(|(name, kept)| (name, kept.bytes)))
     }
 
     /// Returns `true` if this backup provably continues `earlier`.

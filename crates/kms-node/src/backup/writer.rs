@@ -77,9 +77,14 @@ impl ChainWriter {
         let archive = self.catalog.archive().clone();
         let place = archive.location().to_string();
         let name = BackupName::whole(about.region.clone(), about.region_time, about.log_index);
-        let name = archive.unused_name(name).await;
-        let source = self.source(&applied, about.clone(), domain_keys, None);
-        let whole = self.store(name.clone(), source).await?;
+        let (name, kept) = loop {
+            let source = self.source(&applied, about.clone(), domain_keys.clone(), None);
+            let stored = archive.keep_whole(name.clone(), NewBackup::new(source));
+            if let Some(stored) = stored.await? {
+                break stored;
+            }
+        };
+        let whole = link(name.clone(), applied.clone(), kept)?;
         tracing::info!(%name, bytes = whole.bytes, place, "backup written and verified");
         self.chain = Some(Chain::begin(whole));
         // Nothing is deleted because of a header that was read an hour ago.
@@ -137,7 +142,9 @@ impl ChainWriter {
         let name = &chain.whole().name;
         let name = name.changes(about.region_time, about.log_index);
         let source = self.source(&applied, about, domain_keys, Some(chain.next_base()));
-        let link = self.store(name, source).await?;
+        let (archive, text) = (self.catalog.archive(), name.to_string());
+        let kept = archive.keep_new(&text, NewBackup::new(source)).await?;
+        let link = link(name, applied, kept)?;
         let needless = self.chain.as_mut().map(|chain| chain.push(link));
         self.remove(needless.unwrap_or_default()).await;
         Ok(())
@@ -229,21 +236,6 @@ impl ChainWriter {
         }
     }
 
-    async fn store(&self, name: BackupName, source: Source) -> Result<Link, ArchiveError> {
-        let applied = source.applied.clone();
-        let text = name.to_string();
-        let archive = self.catalog.archive();
-        let Kept { content, bytes } = archive.keep_new(&text, NewBackup::new(source)).await?;
-        let unread = || ArchiveError::Content("the stored backup was not verified".into());
-        Ok(Link {
-            id: content.id.ok_or_else(unread)?,
-            digest: content.digest,
-            name,
-            applied,
-            bytes,
-        })
-    }
-
     /// A file that cannot be removed is tried again after the next whole backup.
     async fn remove(&self, names: Vec<BackupName>) {
         let archive = self.catalog.archive();
@@ -255,4 +247,19 @@ impl ChainWriter {
             }
         }
     }
+}
+
+fn link(
+    name: BackupName,
+    applied: Arc<Applied>,
+    Kept { content, bytes }: Kept<NewBackup>,
+) -> Result<Link, ArchiveError> {
+    let unread = || ArchiveError::Content("the stored backup was not verified".into());
+    Ok(Link {
+        id: content.id.ok_or_else(unread)?,
+        digest: content.digest,
+        name,
+        applied,
+        bytes,
+    })
 }

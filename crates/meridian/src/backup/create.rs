@@ -116,13 +116,19 @@ async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failur
         None => None,
     };
     let positions = earlier.iter().flat_map(EarlierBackups::positions);
-    let (parts, continued_positions) = request(args, positions.collect()).await?;
-    let received = Received::begin(parts, progress()).await?;
-    let backup = ManualBackup {
-        about: received.about.clone(),
-        continued_positions,
+    let positions: Vec<Vec<u8>> = positions.collect();
+    let (backup, (name, bytes)) = loop {
+        let (parts, continued_positions) = request(args, positions.clone()).await?;
+        let received = Received::begin(parts, progress()).await?;
+        let backup = ManualBackup {
+            about: received.about.clone(),
+            continued_positions,
+        };
+        match backup.store(&archive, received).await? {
+            Some(stored) => break (backup, stored),
+            None => kms_os::say_err!("another backup took the same name first; starting again"),
+        }
     };
-    let (name, bytes) = backup.store(&archive, received).await?;
     // Only now: the new one is whole, and durable.
     let Pruned { removed, unproven } = match earlier.zip(args.keep) {
         Some((earlier, keep)) => backup.prune(&name, &earlier, keep).await?,

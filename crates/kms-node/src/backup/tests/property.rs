@@ -154,7 +154,8 @@ impl World<'_> {
         };
         let stored = backup.store(&self.archive, content).await;
         self.note_backup(at, stored.is_ok());
-        let Ok((name, _)) = stored else { return };
+        let Ok(stored) = stored else { return };
+        let (name, _) = stored.expect("there is no other writer");
         let is_renamed = name.region_time() != backup.about.region_time;
         self.coverage.renamed_backups += u32::from(is_renamed);
         if let Some(keep) = keep {
@@ -171,9 +172,8 @@ impl World<'_> {
     async fn backup_of_earlier_release(&mut self, at: usize) {
         let log = &self.regions[at].log;
         let name = BackupName::whole(region(), log.state.region_time(), log.index);
-        let name = self.folder.unused_name(name).await.to_string();
-        let kept = self.folder.keep_new(&name, log.backup(None, None)).await;
-        kept.unwrap();
+        let stored = self.folder.keep_whole(name, log.backup(None, None)).await;
+        let name = stored.unwrap().unwrap().0.to_string();
         self.note_backup(at, true);
         self.earlier_release_files.insert(name);
     }
