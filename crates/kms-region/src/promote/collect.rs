@@ -134,13 +134,27 @@ impl Promotion {
             let promised = promises.given.contains_key(*region);
             promised || !is_silent(cx, region, asked_since)
         });
+        let has_promised = |region: &&Region| promises.given.contains_key(*region);
+        let has_waited = cx.now.millis_since(promises.asked_since) >= cx.config.silence_ms;
+        // A voter that refuses is alive, and would promise a higher epoch. A forced promotion needs
+        // that promise too, or it would miss what only this voter has accepted.
+        let is_forced = self.force == Force::Unsafe;
+        let is_worth_outbidding = |others: Vec<&Region>| {
+            let voters = others.into_iter().chain(promises.refused.keys());
+            !promises.refused.is_empty() && (is_forced || is_majority_with_own(cx, voters))
+        };
         if cx.now >= self.ballot.deadline {
             Verdict::GiveUp
+        } else if has_waited && is_worth_outbidding(alive.clone().filter(has_promised).collect()) {
+            // The others may be heard without hearing the question.
+            Verdict::Overtaken
         } else if is_majority_with_own(cx, alive.clone()) {
             Verdict::Wait
-        } else if is_majority_with_own(cx, alive.chain(promises.refused.keys())) {
-            // A voter that refuses is alive, and would promise a higher epoch.
+        } else if is_worth_outbidding(alive.clone().collect()) {
             Verdict::Overtaken
+        } else if is_forced && !has_waited && !alive.clone().all(|it| has_promised(&it)) {
+            // The command has stopped waiting for the silent voters, but not for the others.
+            Verdict::Wait
         } else {
             Verdict::GiveUp
         }

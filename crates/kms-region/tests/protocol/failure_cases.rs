@@ -241,6 +241,23 @@ fn case_9_a_candidate_outbids_a_lost_one_that_only_another_voter_heard() {
 }
 
 #[test]
+fn case_9_a_candidate_outbids_although_it_hears_a_voter_that_cannot_hear_it() {
+    let mut world = World::replicated(&["a", "b", "c"]);
+    let rival = kms_types::Epoch {
+        counter: 2,
+        region: region("c"),
+    };
+    let epochs = vec![(key_id(), rival)];
+    world.run("a", Command::PromiseEpochs { epochs });
+    world.cut.insert((region("b"), region("c")));
+    world.promote("b", Force::Safe, 1);
+    world.settle(9_000);
+    let version = world.committed("b").version;
+    assert_eq!(version.epoch.counter, 3);
+    assert_eq!(world.result(1), &KeyResult::Promoted { version });
+}
+
+#[test]
 fn case_11_a_handoff_without_its_successor_ends_with_the_old_primary() {
     let mut world = World::replicated(&ALL);
     world.stop("b");

@@ -308,6 +308,35 @@ fn rule_9_waits_once_for_all_keys_of_a_lost_region() {
     assert_eq!(results.values().filter(forced).count(), 521);
 }
 
+/// There are more keys than one batch has: later ones do not wait for the silent voters again.
+#[test]
+fn rule_9_gets_the_promise_of_every_voter_that_is_left() {
+    let mut world = World::replicated(&["a", "b", "c", "d", "w"]);
+    world.add_keys(520);
+    world.safe = false;
+    world.stop("a");
+    world.stop("d");
+    world.stop("w");
+    let rival = kms_types::Epoch {
+        counter: 2,
+        region: region("d"),
+    };
+    let registers = world.state("c").registers();
+    let epochs: Vec<_> = registers.map(|(key, _)| (*key, rival.clone())).collect();
+    for epochs in epochs.chunks(100).map(<[_]>::to_vec) {
+        world.run("c", Command::PromiseEpochs { epochs });
+    }
+    let input = Input::Promote {
+        scope: kms_region::PromoteScope::AllOf(region("a")),
+        force: Force::Unsafe,
+        request: 1,
+    };
+    world.input(&region("b"), Some(input));
+    world.settle(15_000);
+    let has_outbid = |result: &&KeyResult| matches!(result, KeyResult::PromotedUnsafely { version } if version.epoch > rival);
+    assert_eq!(world.reports[&1].values().filter(has_outbid).count(), 521);
+}
+
 #[test]
 fn rule_7_stops_for_a_region_that_is_not_an_active_member_or_is_leaving() {
     let mut world = World::replicated(&["a", "b", "w"]);
