@@ -297,10 +297,18 @@ impl TestCluster {
         }
     }
 
-    /// Some node that does not lead.
+    /// Some node that does not lead, and knows which one does.
     pub(super) async fn follower(&self) -> NodeId {
-        let leader = self.leader().await;
-        *self.nodes.keys().find(|id| **id != leader).unwrap()
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let leader = self.leader().await;
+            let mut others = self.nodes.keys().copied().filter(|id| *id != leader);
+            match others.find(|id| self.group(*id).leader() == Some(leader)) {
+                Some(follower) => return follower,
+                None => assert!(Instant::now() < deadline, "no follower"),
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// Waits until every running node applied the same index, and compares the states (invariant

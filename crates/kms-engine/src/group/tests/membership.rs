@@ -149,8 +149,6 @@ async fn changes_of_members_are_refused_with_a_reason() {
     let cluster = TestCluster::start(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
-    let knows_leader = || cluster.group(follower).leader() == Some(leader);
-    eventually("the follower knows the leader", knows_leader).await;
     let expected = Some((leader, cluster.node(leader).peer.cluster.clone()));
     assert_eq!(
         cluster.group(follower).promote(3).await,
