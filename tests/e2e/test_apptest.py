@@ -182,9 +182,17 @@ def test_the_cleanup_ends_the_groups_that_it_can_read_and_names_the_other(binary
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to start a process of another user")
-def test_a_process_that_cannot_be_killed_is_reported(binary, tmp_path):
-    script = "setpriv --reuid=65534 sleep 60 & echo $! >pid; until [ $(stat -c %u /proc/$!) != 0 ]; do sleep 0.1; done"
-    command = ["setpriv", "--bounding-set=-kill", binary, "test", "--in-place", "--", "sh", "-c", script]
+@pytest.mark.parametrize(
+    "script",
+    [
+        "setpriv --reuid=65534 sleep 100 & echo $! >pid; until [ $(stat -c %u /proc/$!) != 0 ]; do sleep 0.1; done",
+        "echo $$ >pid; exec setpriv --reuid=65534 sleep 100",
+    ],
+    ids=["child", "command"],
+)
+def test_a_process_that_cannot_be_killed_is_reported(binary, tmp_path, script):
+    test = [binary, "test", "--in-place", "--time-limit", "5s", "--", "sh", "-c", script]
+    command = ["setpriv", "--bounding-set=-kill", *test]
     done = subprocess.run(command, cwd=tmp_path, env=programs.environment(tmp_path), capture_output=True, timeout=120)
     survivor = int((tmp_path / "pid").read_text())
     group = os.getpgid(survivor)

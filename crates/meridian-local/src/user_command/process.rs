@@ -3,7 +3,7 @@
 use kms_os::error::io_error;
 use rustix::{
     io::Errno,
-    process::{Pid, Signal, kill_process, kill_process_group},
+    process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group},
 };
 use std::{
     fs, io,
@@ -111,7 +111,8 @@ impl Process {
             let _ = timeout(GRACE, self.child.wait()).await;
         }
         self.kill_all();
-        let _ = self.child.wait().await;
+        // The command itself may have become another user's.
+        let _ = timeout(GRACE, self.child.wait()).await;
         // A process that has escaped may keep the pipe open.
         let output = timeout(Duration::from_secs(1), &mut self.output).await;
         output.ok().and_then(Result::ok).unwrap_or_default()
@@ -187,6 +188,8 @@ fn kill_group_in(file: &Path) -> Result<(), CommandError> {
         .and_then(Pid::from_raw)
         .ok_or_else(|| io_error("read", file)(io::ErrorKind::InvalidData.into()))?;
     match has_survived {
+        // No signal is sent, because the number may be another group's by now.
+        true if test_kill_process_group(group) == Err(Errno::SRCH) => Ok(()),
         true => Err(CommandError::Survivor(group.as_raw_nonzero().get())),
         false => kill_group(group),
     }
