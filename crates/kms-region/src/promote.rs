@@ -10,7 +10,7 @@ mod collect;
 
 use kms_state::{Command, ControlRecord, Lifecycle, Outcome, PromiseAnswer};
 use kms_types::{Epoch, KeyId, Region, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{
@@ -35,8 +35,8 @@ pub(crate) struct Promotions {
     running: BTreeMap<KeyId, Promotion>,
     /// Keys of operators' commands whose turn has not come.
     waiting: BTreeMap<KeyId, Waiting>,
-    /// Those of these commands of which voters have left other keys unanswered.
-    unanswered: BTreeSet<u64>,
+    /// For each of these commands, the voters that have left other keys of it unanswered.
+    unanswered: BTreeMap<u64, Vec<Region>>,
     /// The highest epochs that voters have named.
     highest: BTreeMap<KeyId, Epoch>,
     /// When this Region may begin by itself again, for each key.
@@ -63,8 +63,8 @@ struct Promotion {
     purpose: Purpose,
     request: Option<u64>,
     force: Force,
-    /// Who has said nothing for long was asked long ago, for other keys of the command.
-    unanswered: bool,
+    /// The voters that were asked in vain for other keys of the command.
+    unanswered: Vec<Region>,
     /// The value is in the own register.
     ballot: Ballot<PromiseAnswer, ()>,
     /// Its record takes effect without a majority (rule 9).
@@ -147,7 +147,7 @@ impl Promotions {
         while self.has_room()
             && let Some((key, Waiting { request, force })) = self.waiting.pop_first()
         {
-            let unanswered = self.unanswered.contains(&request);
+            let unanswered = self.unanswered.get(&request).cloned().unwrap_or_default();
             // Somebody may have changed the key meanwhile.
             let result = refused(cx, &key)
                 .or_else(|| self.begin(cx, key, Purpose::Lead, force, Some(request)));
@@ -209,7 +209,7 @@ impl Promotions {
             purpose,
             request,
             force,
-            unanswered: false,
+            unanswered: Vec::new(),
             ballot: Ballot::new(cx, epoch),
             unsafely: false,
         };
@@ -281,9 +281,10 @@ impl Promotions {
 
     /// The operator goes on without a majority, and the rest of the command need not wait for it
     /// again.
-    fn note_unanswered(&mut self, request: Option<u64>) {
-        let is_needed = |_: &u64| !self.waiting.is_empty();
-        self.unanswered.extend(request.filter(is_needed));
+    fn note_unanswered(&mut self, request: Option<u64>, voters: Vec<Region>) {
+        if let Some(request) = request.filter(|_| !self.waiting.is_empty()) {
+            self.unanswered.insert(request, voters);
+        }
     }
 
     /// A higher epoch was met: tries one above it later, or leaves the key to the other candidate.
@@ -291,6 +292,10 @@ impl Promotions {
         let Some(promotion) = self.running.get_mut(key) else {
             return;
         };
+        if promotion.force == Force::Unsafe {
+            // It must not fail for lack of a majority because the time ran out while it rested.
+            promotion.ballot.deadline = cx.now.plus_millis(cx.config.majority_ms);
+        }
         if promotion.ballot.rest(cx) == Overtaken::GivesWay {
             let highest = self.highest.get(key);
             let by = highest.unwrap_or(&promotion.ballot.number).clone();

@@ -39,7 +39,7 @@ impl Promotions {
                 Verdict::Adopt => adopted.extend(self.adopt(cx, &key, Force::Safe)),
                 Verdict::Overtaken => self.rest(cx, &key),
                 Verdict::GiveUp if promotion.force == Force::Unsafe => {
-                    self.note_unanswered(promotion.request);
+                    self.note_unanswered(promotion.request, promotion.missing(cx));
                     adopted.extend(self.adopt(cx, &key, Force::Unsafe));
                 }
                 Verdict::GiveUp => {
@@ -126,15 +126,16 @@ impl Promotion {
         }
         // Every voter hints much more often than `silence_ms`: who is silent is down or cut off,
         // and the operator need not wait for the deadline to hear that.
-        let asked_since = match self.unanswered {
+        let asked_since = |region: &Region| match self.unanswered.contains(region) {
             true => Timestamp::default(),
             false => promises.asked_since,
         };
-        let alive = possible.iter().filter(|region| {
-            let promised = promises.given.contains_key(*region);
-            promised || !is_silent(cx, region, asked_since)
-        });
         let has_promised = |region: &&Region| promises.given.contains_key(*region);
+        let alive = possible
+            .iter()
+            .filter(|region| has_promised(region) || !is_silent(cx, region, asked_since(region)));
+        let is_awaited =
+            |region: &Region| !has_promised(&region) && !self.unanswered.contains(region);
         let has_waited = cx.now.millis_since(promises.asked_since) >= cx.config.silence_ms;
         // A voter that refuses is alive, and would promise a higher epoch. A forced promotion needs
         // that promise too, or it would miss what only this voter has accepted.
@@ -152,8 +153,8 @@ impl Promotion {
             Verdict::Wait
         } else if is_worth_outbidding(alive.clone().collect()) {
             Verdict::Overtaken
-        } else if is_forced && !has_waited && !alive.clone().all(|it| has_promised(&it)) {
-            // The command has stopped waiting for the silent voters, but not for the others.
+        } else if is_forced && !has_waited && alive.clone().any(is_awaited) {
+            // The command has stopped waiting for some voters, but not for the others.
             Verdict::Wait
         } else {
             Verdict::GiveUp

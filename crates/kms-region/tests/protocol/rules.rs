@@ -308,6 +308,46 @@ fn rule_9_waits_once_for_all_keys_of_a_lost_region() {
     assert_eq!(results.values().filter(forced).count(), 521);
 }
 
+#[test]
+fn rule_9_waits_once_for_a_voter_that_cannot_hear_the_candidate() {
+    let mut world = World::replicated(&["a", "b", "c", "w"]);
+    world.add_keys(520);
+    world.safe = false;
+    world.stop("a");
+    world.stop("w");
+    world.cut.insert((region("b"), region("c")));
+    let input = Input::Promote {
+        scope: kms_region::PromoteScope::AllOf(region("a")),
+        force: Force::Unsafe,
+        request: 1,
+    };
+    world.input(&region("b"), Some(input));
+    world.settle(5_000);
+    assert_eq!(world.reports[&1].len(), 521);
+}
+
+#[test]
+fn rule_9_does_not_run_out_of_time_while_it_outbids() {
+    let mut world = World::replicated(&["a", "b", "c", "d", "e"]);
+    world.safe = false;
+    for lost in ["a", "b", "d"] {
+        world.stop(lost);
+    }
+    let promise_rival = |world: &mut World, counter| {
+        let region = region("d");
+        let epochs = vec![(key_id(), kms_types::Epoch { counter, region })];
+        world.run("c", Command::PromiseEpochs { epochs });
+    };
+    promise_rival(&mut world, 5);
+    world.promote("e", Force::Unsafe, 1);
+    world.settle(1_000);
+    promise_rival(&mut world, 9);
+    world.settle(20_000);
+    let version = world.committed("e").version;
+    assert_eq!(version.epoch.counter, 10);
+    assert_eq!(world.result(1), &KeyResult::PromotedUnsafely { version });
+}
+
 /// There are more keys than one batch has: later ones do not wait for the silent voters again.
 #[test]
 fn rule_9_gets_the_promise_of_every_voter_that_is_left() {
