@@ -39,7 +39,9 @@ pub enum CommandError {
         source: io::Error,
     },
     /// Processes of a command may still run.
-    #[error("cannot kill process group {0}, which may belong to another user; end it yourself")]
+    #[error(
+        "cannot kill process group {0}, which may belong to another user; end it if it still runs"
+    )]
     Survivor(i32),
     /// The workspace cannot be set up.
     #[error(transparent)]

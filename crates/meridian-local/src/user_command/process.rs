@@ -3,7 +3,7 @@
 use kms_os::error::io_error;
 use rustix::{
     io::Errno,
-    process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group},
+    process::{Pid, Signal, kill_process, kill_process_group},
 };
 use std::{
     fs, io,
@@ -188,8 +188,7 @@ fn kill_group_in(file: &Path) -> Result<(), CommandError> {
         .and_then(Pid::from_raw)
         .ok_or_else(|| io_error("read", file)(io::ErrorKind::InvalidData.into()))?;
     match has_survived {
-        // No signal is sent, because the number may be another group's by now.
-        true if test_kill_process_group(group) == Err(Errno::SRCH) => Ok(()),
+        // Even if it has ended since: it may have disturbed later commands.
         true => Err(CommandError::Survivor(group.as_raw_nonzero().get())),
         false => kill_group(group),
     }
