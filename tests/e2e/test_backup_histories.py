@@ -1,5 +1,6 @@
 """Retention deletes only what a new backup continues, and restore never chooses a history by itself."""
 
+import fcntl
 import json
 import pathlib
 import re
@@ -73,6 +74,19 @@ def test_backups_that_begin_together_get_a_name_each(new_site, folder):
     assert len(files) == 12
     assert all(site.verify(file).returncode == 0 for file in files)
     assert not list(folder.glob(".backup.*")), "no temporary file is left"
+
+
+def test_a_backup_to_a_file_removes_only_abandoned_temporary_files(new_site, tmp_path):
+    site = new_site()
+    site.serve()
+    for suffix in ("1" * 16, "2" * 16, "of-the-user"):
+        (tmp_path / f"kms.backup.part-{suffix}").write_text("half")
+    with (tmp_path / f"kms.backup.part-{'2' * 16}").open() as in_progress:
+        fcntl.flock(in_progress, fcntl.LOCK_EX)
+        site.manual_backup(tmp_path / "kms.backup")
+    left = {path.name.removeprefix("kms.backup") for path in tmp_path.glob("kms.backup*")}
+    assert left == {"", f".part-{'2' * 16}", ".part-of-the-user"}
+    assert site.verify(tmp_path / "kms.backup").returncode == 0
 
 
 def test_a_deployment_that_shares_the_location_deletes_nothing_and_raises_an_alarm(new_site, folder, tmp_path):

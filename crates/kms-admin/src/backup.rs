@@ -16,6 +16,8 @@ pub async fn receive(
     write_private(path, b"")?;
     let opened = File::options().append(true).open(path);
     let mut file = opened.map_err(io_error("write", path))?;
+    // Where there are locks, this shows other commands that the file is not abandoned.
+    let _ = file.try_lock();
     let mut bytes = 0;
     let mut has_ended = false;
     while let Some(part) = parts.next().await {

@@ -12,7 +12,8 @@ use kms_os::{error::io_error, say, system::now};
 use kms_types::Region;
 use serde_json::json;
 use std::{
-    fs::{self, File},
+    fs::{self, File, TryLockError},
+    hash::{BuildHasher, RandomState},
     io::{self, IsTerminal},
     num::NonZeroU32,
     path::{Path, PathBuf},
@@ -153,10 +154,11 @@ async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
     let earlier = read_about(path).ok();
     let positions = earlier.iter().filter_map(encoded_position);
     let (parts, continued_positions) = request(args, positions.collect()).await?;
-    // Beside the file: only there renaming replaces nothing half-way.
-    let aside = path.with_added_extension("part");
-    // Left by a command that was interrupted.
-    let _ = fs::remove_file(&aside);
+    remove_abandoned_parts(path);
+    // Beside the file: only there renaming replaces nothing half-way. With a shared name, this
+    // command could rename the unfinished file of another.
+    let unique = RandomState::new().hash_one(());
+    let aside = path.with_added_extension(format!("part-{unique:016x}"));
     let written = async {
         let bytes = receive(parts, &aside, progress()).await?;
         let backup = ManualBackup {
@@ -179,6 +181,25 @@ async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
         bytes,
         removed: 0,
     })
+}
+
+/// Removes the temporary files that interrupted commands have left beside `path`.
+fn remove_abandoned_parts(path: &Path) {
+    let prefix = path.with_added_extension("part-");
+    let prefix = prefix.file_name().unwrap_or_default().as_encoded_bytes();
+    let beside = fs::read_dir(path.with_file_name("."));
+    for entry in beside.into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let unique = name.as_encoded_bytes().strip_prefix(prefix);
+        let is_part =
+            unique.is_some_and(|it| it.len() == 16 && it.iter().all(u8::is_ascii_hexdigit));
+        let is_unlocked =
+            |file: File| !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+        if is_part && File::open(entry.path()).is_ok_and(is_unlocked) {
+            // A file that stays only takes space.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
 }
 
 fn read_about(path: &Path) -> Result<About, Failure> {
