@@ -101,8 +101,8 @@ impl Archive {
     /// has. Two histories, or a manual and a scheduled backup, can reach the same log index in the
     /// same second.
     ///
-    /// Returns `None` if another writer stored a backup under that name in the meantime. The content
-    /// has been consumed by then, so the caller has to produce it again.
+    /// Returns `None` if another writer stored a backup under that name in the meantime. The
+    /// content has been consumed by then, so the caller has to produce it again.
     pub async fn keep_whole<C: Content>(
         &self,
         mut name: BackupName,

@@ -389,7 +389,8 @@ async fn only_files_that_are_provably_foreign_or_unreadable_are_reported() {
 #[tokio::test]
 async fn writers_that_choose_the_same_name_at_once_both_succeed() {
     let site = Site::new();
-    let (mut first, mut second) = (site.writer(), site.writer());
+    let mut first = site.writer();
+    let mut second = site.writer();
     let written = tokio::join!(
         first.write_whole(site.log.applied(), new_domain_keys()),
         second.write_whole(site.log.applied(), new_domain_keys()),

@@ -142,7 +142,8 @@ impl ChainWriter {
         let name = &chain.whole().name;
         let name = name.changes(about.region_time, about.log_index);
         let source = self.source(&applied, about, domain_keys, Some(chain.next_base()));
-        let (archive, text) = (self.catalog.archive(), name.to_string());
+        let archive = self.catalog.archive();
+        let text = name.to_string();
         let kept = archive.keep_new(&text, NewBackup::new(source)).await?;
         let link = link(name, applied, kept)?;
         let needless = self.chain.as_mut().map(|chain| chain.push(link));
