@@ -87,6 +87,7 @@ def test_a_backup_to_a_file_removes_only_abandoned_temporary_files(new_site, tmp
     left = {path.name.removeprefix("kms.backup") for path in tmp_path.glob("kms.backup*")}
     assert left == {"", f".part-{'2' * 16}", ".part-of-the-user"}
     assert site.verify(tmp_path / "kms.backup").returncode == 0
+    assert "or name a file" in site.verify(tmp_path).stderr
 
 
 def test_a_deployment_that_shares_the_location_deletes_nothing_and_raises_an_alarm(new_site, folder, tmp_path):

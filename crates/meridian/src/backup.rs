@@ -244,14 +244,12 @@ async fn only_region(archive: &Archive) -> Result<Region, Failure> {
     let mut found = regions.iter();
     match (found.next(), found.next()) {
         (Some(region), None) => Ok((*region).clone()),
+        (None, _) => Err(Failure::NoNamedBackup(archive.location().to_string())),
         _ => {
             let found: Vec<String> = regions.iter().map(|region| format!("`{region}`")).collect();
             Err(Failure::WhichRegion {
                 place: archive.location().to_string(),
-                found: match found.is_empty() {
-                    true => "no Region".into(),
-                    false => found.join(" and "),
-                },
+                found: found.join(" and "),
             })
         }
     }

@@ -280,7 +280,12 @@ pub enum Failure {
     /// Later backups than the one that opens.
     #[error("later backup files cannot be read:\n{0}")]
     LeftOut(String),
-    /// There are backups of several Regions, or of none.
+    /// No file's name says which Region it belongs to.
+    #[error(
+        "`{0}` has no backup that is named by Region and time: check the location, or name a file"
+    )]
+    NoNamedBackup(String),
+    /// There are backups of several Regions.
     #[error("`{place}` has backups of {found}: select a Region with --in")]
     WhichRegion {
         /// Where they are.
