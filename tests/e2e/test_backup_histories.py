@@ -79,13 +79,13 @@ def test_backups_that_begin_together_get_a_name_each(new_site, folder):
 def test_a_backup_to_a_file_removes_only_abandoned_temporary_files(new_site, tmp_path):
     site = new_site()
     site.serve()
-    for suffix in ("1" * 16, "2" * 16, "of-the-user"):
-        (tmp_path / f"kms.backup.part-{suffix}").write_text("half")
-    with (tmp_path / f"kms.backup.part-{'2' * 16}").open() as in_progress:
+    for suffix in ("1", "2", "of-the-user"):
+        (tmp_path / f".kms.backup.partial-{suffix}").write_text("half")
+    with (tmp_path / ".kms.backup.partial-2").open() as in_progress:
         fcntl.flock(in_progress, fcntl.LOCK_EX)
         site.manual_backup(tmp_path / "kms.backup")
-    left = {path.name.removeprefix("kms.backup") for path in tmp_path.glob("kms.backup*")}
-    assert left == {"", f".part-{'2' * 16}", ".part-of-the-user"}
+    left = {path.name for path in tmp_path.glob("*kms.backup*")}
+    assert left == {"kms.backup", ".kms.backup.partial-2", ".kms.backup.partial-of-the-user"}
     assert site.verify(tmp_path / "kms.backup").returncode == 0
     assert "or name a file" in site.verify(tmp_path).stderr
 

@@ -45,7 +45,8 @@ pub async fn back_up(dir: &DataDir, region: &Region, to: &Path) -> Result<(), Er
     let plan = plan.ok_or_else(|| RequestError::NoRegion(region.clone()))?;
     let mut leader = Operator::of_cluster(dir)?.connect_leader(plan).await?;
     let parts = leader.backup(request).await;
-    backup::receive(parts.map_err(OperatorError::Refused)?, to, |_| {}).await?;
+    let (file, _) = backup::receive(parts.map_err(OperatorError::Refused)?, to, |_| {}).await?;
+    file.create().map_err(io_error("create", to))?;
     Ok(())
 }
 

@@ -12,8 +12,7 @@ use kms_os::{error::io_error, say, system::now};
 use kms_types::Region;
 use serde_json::json;
 use std::{
-    fs::{self, File, TryLockError},
-    hash::{BuildHasher, RandomState},
+    fs::{self, File},
     io::{self, IsTerminal},
     num::NonZeroU32,
     path::{Path, PathBuf},
@@ -154,52 +153,21 @@ async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
     let earlier = read_about(path).ok();
     let positions = earlier.iter().filter_map(encoded_position);
     let (parts, continued_positions) = request(args, positions.collect()).await?;
-    remove_abandoned_parts(path);
-    // Beside the file: only there renaming replaces nothing half-way. With a shared name, this
-    // command could rename the unfinished file of another.
-    let unique = RandomState::new().hash_one(());
-    let aside = path.with_added_extension(format!("part-{unique:016x}"));
-    let written = async {
-        let bytes = receive(parts, &aside, progress()).await?;
-        let backup = ManualBackup {
-            about: read_about(&aside)?,
-            continued_positions,
-        };
-        if !earlier.is_some_and(|earlier| backup.continues(&earlier)) {
-            preserve(path)?;
-        }
-        rename(&aside, path)?;
-        Ok::<_, Failure>((backup.about, bytes))
+    let (file, bytes) = receive(parts, path, progress()).await?;
+    let backup = ManualBackup {
+        about: read_about(file.temporary_path())?,
+        continued_positions,
     };
-    let (about, bytes) = written.await.inspect_err(|_| {
-        // Half a backup is of no use.
-        let _ = fs::remove_file(&aside);
-    })?;
+    if !earlier.is_some_and(|earlier| backup.continues(&earlier)) {
+        preserve(path)?;
+    }
+    file.replace().map_err(io_error("write", path))?;
     Ok(Taken {
         file: path.display().to_string(),
-        about,
+        about: backup.about,
         bytes,
         removed: 0,
     })
-}
-
-/// Removes the temporary files that interrupted commands have left beside `path`.
-fn remove_abandoned_parts(path: &Path) {
-    let prefix = path.with_added_extension("part-");
-    let prefix = prefix.file_name().unwrap_or_default().as_encoded_bytes();
-    let beside = fs::read_dir(path.with_file_name("."));
-    for entry in beside.into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        let unique = name.as_encoded_bytes().strip_prefix(prefix);
-        let is_part =
-            unique.is_some_and(|it| it.len() == 16 && it.iter().all(u8::is_ascii_hexdigit));
-        let is_unlocked =
-            |file: File| !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
-        if is_part && File::open(entry.path()).is_ok_and(is_unlocked) {
-            // A file that stays only takes space.
-            let _ = fs::remove_file(entry.path());
-        }
-    }
 }
 
 fn read_about(path: &Path) -> Result<About, Failure> {
