@@ -83,6 +83,24 @@ def test_the_kit_and_backups_of_different_ages_rebuild_everything_on_new_address
         wait_until(lambda: site.run("status", check=False).returncode == 0, "the deployment is healthy")
 
 
+def test_a_key_disabled_elsewhere_is_named_although_that_regions_time_is_behind(tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
+        key = site.create_key(EAST, WEST)
+        site.kms(WEST).disable_key(KeyId=key)
+        back_up(site, WEST)
+        backed_up_ms = time.time() * 1000
+
+        def has_ticked():
+            site.encrypt(EAST, key)
+            return site.views()[EAST]["region_time_ms"] > backed_up_ms
+
+        wait_until(has_ticked, "Region time has passed that backup")
+        back_up(site, EAST)
+        site.kill(EAST, WEST)
+        plan = site.json(*site.recover_command(EAST, WEST), check=False)["plan"]
+        assert {it for it in findings(plan) if it[1] != "changed"} == {(EAST, "works_again", key)}
+
+
 @pytest.mark.slow
 def test_a_use_between_the_backup_and_the_loss_is_never_reported_as_none(tmp_path):
     with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:

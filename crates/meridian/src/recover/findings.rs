@@ -6,6 +6,10 @@ use kms_types::{AccountId, Incarnation, KeyId, Region};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// States of two Regions that are closer in time than this have no known order: Region time
+/// advances in steps, and each Region has its own clocks.
+const MAX_CLOCK_SKEW_MS: u64 = 15 * 60_000;
+
 /// One exception to "everything is as it was".
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Finding {
@@ -114,6 +118,14 @@ impl Findings {
         }
     }
 
+    /// Compares the Region's state with another Region's, unless that is certainly earlier.
+    pub(super) fn add_other_region(&mut self, own: &Recovered, other: &Recovered) {
+        let other_time = other.state().latest_time();
+        if own.about().region_time.millis_since(other_time) <= MAX_CLOCK_SKEW_MS {
+            self.add_later_state(own, other, other.about().region.as_str(), true);
+        }
+    }
+
     /// Compares the Region's state with a later one, of another Region or of another history.
     pub(super) fn add_later_state(
         &mut self,
@@ -129,7 +141,7 @@ impl Findings {
             self.add(
                 FindingKind::WorksAgain,
                 item.to_string(),
-                format!("{what} in {name}, whose state is later"),
+                format!("{what} in {name}, whose state may be later"),
             );
         };
         for key in own.keys().filter(|key| key.lifecycle == Lifecycle::Enabled) {

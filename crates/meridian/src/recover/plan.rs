@@ -507,10 +507,10 @@ impl Plan {
                     format!("cannot be read: {}", file.why),
                 );
             }
-            let is_later = |it: &&Candidate| it.data.about().region_time > own.about().region_time;
-            for other in self.chosen.iter().filter(is_later) {
-                findings.add_later_state(own, &other.data, other.region().as_str(), true);
+            for other in self.chosen.iter().filter(|it| it.region() != region) {
+                findings.add_other_region(own, &other.data);
             }
+            let is_later = |it: &&Candidate| it.data.about().region_time > own.about().region_time;
             for other in passed_over
                 .iter()
                 .filter(is_later)
