@@ -82,6 +82,11 @@ impl Promotions {
         from: &Region,
         answers: Vec<PromiseAnswer>,
     ) {
+        // Even a late answer shows that the voter is worth waiting for again.
+        let running = self.running.values_mut().map(|it| &mut it.unanswered);
+        for voters in running.chain(self.unanswered.values_mut()) {
+            voters.retain(|voter| voter != from);
+        }
         for answer in answers {
             // Whatever the voter knows to be committed, is: it may be the tombstone.
             learning.learn(cx, answer.committed.as_deref().cloned());

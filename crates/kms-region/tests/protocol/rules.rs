@@ -323,7 +323,42 @@ fn rule_9_waits_once_for_a_voter_that_cannot_hear_the_candidate() {
     };
     world.input(&region("b"), Some(input));
     world.settle(5_000);
-    assert_eq!(world.reports[&1].len(), 521);
+    let is_forced = |result: &&KeyResult| matches!(result, KeyResult::PromotedUnsafely { .. });
+    assert_eq!(world.reports[&1].values().filter(is_forced).count(), 521);
+}
+
+#[test]
+fn rule_9_waits_again_for_a_voter_that_answers_late() {
+    let mut world = World::replicated(&["a", "b", "c", "d", "e", "w"]);
+    // The last key is in the third batch.
+    world.add_keys(1_030);
+    world.safe = false;
+    for lost in ["a", "e", "w"] {
+        world.stop(lost);
+    }
+    world.cut_off("d");
+    let rival = kms_types::Epoch {
+        counter: 5,
+        region: region("a"),
+    };
+    let first = *world.state("b").registers().next().unwrap().0;
+    let last = *world.state("b").registers().last().unwrap().0;
+    let epochs = vec![(last, rival.clone())];
+    world.run("d", Command::PromiseEpochs { epochs });
+    let input = Input::Promote {
+        scope: kms_region::PromoteScope::AllOf(region("a")),
+        force: Force::Unsafe,
+        request: 1,
+    };
+    world.input(&region("b"), Some(input));
+    let has_given_up = (0..200).any(|_| {
+        world.settle(50);
+        world.state("b").committed(&first).unwrap().primary == region("b")
+    });
+    assert!(has_given_up);
+    world.heal();
+    world.settle(5_000);
+    assert!(world.state("b").committed(&last).unwrap().version.epoch > rival);
 }
 
 #[test]
