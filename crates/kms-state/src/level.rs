@@ -40,6 +40,8 @@ impl Level {
     pub const PROFILE: Self = Self(6);
     /// A Region remembers the IAM changes that a new identity home has undone.
     pub const UNDONE_IDENTITIES: Self = Self(6);
+    /// A new domain key is dated after material from a Region whose clock is ahead.
+    pub const REKEY_COVERS_CLOCK_SKEW: Self = Self(6);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

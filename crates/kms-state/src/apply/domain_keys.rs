@@ -2,10 +2,13 @@
 //! entry takes away the last thing that opens a material.
 
 use kms_crypto::{RecipientId, WrappedDomainKey};
-use kms_types::{NodeId, limits::IMPORT_PARAMETERS_MS};
+use kms_types::{
+    NodeId, Timestamp,
+    limits::{IMPORT_PARAMETERS_MS, MOST_CLOCK_STEP_MS},
+};
 use std::collections::BTreeSet;
 
-use crate::{IdentityKey, IdentityRecord, Key, Outcome, Refusal, RewrappedKey, State};
+use crate::{IdentityKey, IdentityRecord, Key, Level, Outcome, Refusal, RewrappedKey, State};
 
 /// A node has another root key. It wraps every domain key or none: half of them would open half of
 /// the Region.
@@ -71,9 +74,25 @@ pub(super) fn add(state: &mut State, wrapped: &[WrappedDomainKey]) -> Result<Out
         state.put_domain_key(wrapped.clone());
     }
     let mut succession = state.succession();
-    succession.replaced_at.insert(present, state.latest_time());
+    succession
+        .replaced_at
+        .insert(present, replacement_time(state));
     state.put_succession(succession);
     Ok(Outcome::Applied)
+}
+
+/// Returns a time that is not before the creation of any material here, because `region rekey`
+/// lists exposed material by its date. A replica's material is dated by its primary's clock.
+fn replacement_time(state: &State) -> Timestamp {
+    let now = state.latest_time();
+    if state.level() < Level::REKEY_COVERS_CLOCK_SKEW {
+        return now;
+    }
+    // Another Region must not be able to postpone the old domain key's retirement for long.
+    let limit = now.plus_millis(MOST_CLOCK_STEP_MS);
+    let materials = state.keys().flat_map(|key| &key.materials);
+    let dates = materials.map(|material| material.created_at);
+    dates.filter(|date| *date <= limit).fold(now, Ord::max)
 }
 
 /// Changes nothing that a caller could see, so that no call under way is decided again: the key's

@@ -248,3 +248,19 @@ fn a_domain_key_stays_for_as_long_as_its_import_tokens() {
     log.pass(1);
     assert!(log.state.can_retire_domain_key(1));
 }
+
+#[test]
+fn a_domain_key_is_not_older_than_material_from_a_region_whose_clock_is_ahead() {
+    for (ahead_ms, expected_ms) in [(0, 0), (90_000, 90_000), (3_600_001, 0)] {
+        let mut log = Log::begin();
+        log.pass(1_000);
+        let now = log.state.latest_time();
+        log.create(1, 1);
+        let mut replica = log.key(1).clone();
+        replica.materials[0].created_at = now.plus_millis(ahead_ms);
+        log.state.put_key(replica);
+        assert_eq!(log.add_domain_key(2, &[FIRST]), Outcome::Applied);
+        let expected = now.plus_millis(expected_ms);
+        assert_eq!(log.state.domain_key_since(), Some(expected));
+    }
+}
