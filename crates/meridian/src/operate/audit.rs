@@ -4,6 +4,7 @@
 //! Each node has the records of the calls that it answered, so that an answer says whose it lacks.
 
 mod escape;
+mod follow;
 mod logs;
 mod prove;
 mod restores;
@@ -30,7 +31,6 @@ use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    time::Duration,
 };
 
 use self::restores::Restores;
@@ -40,10 +40,8 @@ use crate::{
     operate::{access::Access, target::Target},
 };
 
-/// By how much a record may come later than its time says, in seconds.
-const LATE_S: u32 = 5;
-/// How often `tail --follow` asks.
-const FOLLOW_PAUSE: Duration = Duration::from_secs(1);
+/// An idle Region updates its time every ten seconds.
+const MAX_REGION_TIME_AGE_S: u32 = 12;
 /// Most events that are asked for at a time.
 const PAGE: usize = 500;
 
@@ -274,7 +272,7 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
     filter.terms.extend(terms);
     let found = asked.newest(&filter, args.limit).await?;
     let json = args.place.json;
-    let mut gaps = table::gaps(&found.events.coverage, &found.unseen);
+    let gaps = table::gaps(&found.events.coverage, &found.unseen);
     if json || follow {
         warn(&gaps, &[]);
     }
@@ -295,28 +293,7 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
         });
         return Ok(());
     }
-    let print = |event: &FoundEvent| match json {
-        true => say!("{}", kms_audit::escape_json(&event.record)),
-        false => table::event(event),
-    };
-    found.events.events.iter().rev().for_each(print);
-    let mut shown = positions(&found.events);
-    let mut last_s = asked.now_s;
-    loop {
-        tokio::time::sleep(FOLLOW_PAUSE).await;
-        let from_s = last_s.saturating_sub(LATE_S);
-        filter.from_s = Some(from_s);
-        let found = asked.newest(&filter, usize::MAX).await?;
-        let gaps_now = table::gaps(&found.events.coverage, &found.unseen);
-        warn(&gaps_now, &gaps);
-        gaps = gaps_now;
-        let new = found.events.events.iter().rev();
-        new.filter(|event| !shown.contains_key(&event.position.event_id))
-            .for_each(print);
-        shown.retain(|_, time_s| *time_s >= from_s);
-        shown.extend(positions(&found.events));
-        last_s = shown.values().copied().max().unwrap_or(last_s).max(last_s);
-    }
+    follow::run(asked, filter, &found, json).await
 }
 
 /// For who reads no table with the gaps below it: on standard error, those that were not told.
@@ -324,13 +301,6 @@ fn warn(gaps: &[String], told: &[String]) {
     for gap in gaps.iter().filter(|gap| !told.contains(gap)) {
         kms_os::say_err!("{}", escape_text(gap));
     }
-}
-
-fn positions(events: &Events) -> BTreeMap<String, u32> {
-    let positions = events.events.iter().map(|event| &event.position);
-    positions
-        .map(|position| (position.event_id.clone(), position.time_s))
-        .collect()
 }
 
 fn record(event: &FoundEvent) -> Value {
@@ -359,6 +329,10 @@ pub(super) struct Asked {
     /// The latest time that a node shows, in seconds since 1970: clocks of local clusters are
     /// moved.
     pub(super) now_s: u32,
+    /// The time that each Region has reported, which may be behind `now_s`.
+    region_times_s: BTreeMap<String, u32>,
+    /// For these Regions, replaces the start of a query's period.
+    starts_s: BTreeMap<String, u32>,
     /// Only what is about these keys; about all if there are none.
     keys: Vec<String>,
 }
@@ -440,13 +414,39 @@ impl Asked {
         let latest = |view: &NodeView| view.region_time_ms;
         let now_ms = views.iter().map(latest).max().unwrap_or_default();
         let now_s = now_ms.max(now().as_millis()) / 1000;
+        let mut region_times_s = BTreeMap::new();
+        for view in &views {
+            if view.region_time_ms > 0 && !has_no_keys(&view.region) {
+                let time_s = u32::try_from(view.region_time_ms / 1000).unwrap_or(u32::MAX);
+                let newest = region_times_s.entry(view.region.clone()).or_default();
+                *newest = time_s.max(*newest);
+            }
+        }
         Ok(Self {
+            region_times_s,
+            starts_s: BTreeMap::new(),
             unseen: unseen.collect(),
             nodes: nodes.into_iter().collect(),
             now_s: u32::try_from(now_s).unwrap_or(u32::MAX),
             keys: Vec::new(),
             access,
         })
+    }
+
+    /// Returns the present time in the Region whose clock is furthest behind.
+    pub(super) fn slowest_now_s(&self) -> u32 {
+        let times = self.region_times_s.values();
+        times
+            .map(|time_s| time_s.saturating_add(MAX_REGION_TIME_AGE_S))
+            .fold(self.now_s, u32::min)
+    }
+
+    fn question_for(&self, region: &str, question: &Question) -> Question {
+        let mut question = question.clone();
+        if let Some(start_s) = self.starts_s.get(region) {
+            question.filter_mut().from_s = Some(*start_s);
+        }
+        question
     }
 
     fn filter(&self, place: &Place) -> Filter {
@@ -599,10 +599,9 @@ impl Asked {
         question: &Question,
         key: &str,
     ) -> Vec<Result<messages::SearchAuditReply, Failure>> {
-        let asked = self
-            .nodes
-            .iter()
-            .map(|(_, _, address)| self.ask_node(address, request(question, key)));
+        let asked = self.nodes.iter().map(|(region, _, address)| {
+            self.ask_node(address, request(&self.question_for(region, question), key))
+        });
         let why = "Waiting for nodes; the first query builds any missing indexes.";
         patiently(join_all(asked), why).await
     }
@@ -625,6 +624,7 @@ impl Asked {
         own: &BTreeMap<NodeId, Answer>,
         found: &mut Found,
     ) -> Vec<Answer> {
+        let question = self.question_for(region, question);
         let mut answers = Vec::new();
         for holders in unanswered_logs(own) {
             let mut copies = Vec::new();

@@ -57,7 +57,8 @@ pub(super) async fn run(args: &SafeToDeleteArgs) -> Result<(), Failure> {
     let mut asked = Asked::of(&place).await?;
     asked.about(&args.key).await?;
     let found = asked.ask(&Question::Uses(Filter::default()), 0).await?;
-    let report = Report::of(&found, asked.now_s, args);
+    // By a faster clock, a recent use would look old.
+    let report = Report::of(&found, asked.slowest_now_s(), args);
     answer(args.json, &report.as_json(&found), || report.print(&found));
     match report.verdict {
         Verdict::Safe => Ok(()),
