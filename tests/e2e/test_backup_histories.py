@@ -2,6 +2,7 @@
 
 import fcntl
 import json
+import os
 import pathlib
 import re
 import shutil
@@ -88,6 +89,23 @@ def test_a_backup_to_a_file_removes_only_abandoned_temporary_files(new_site, tmp
     assert left == {"kms.backup", ".kms.backup.partial-2", ".kms.backup.partial-of-the-user"}
     assert site.verify(tmp_path / "kms.backup").returncode == 0
     assert "or name a file" in site.verify(tmp_path).stderr
+
+
+def test_a_backup_to_a_file_keeps_what_another_command_wrote_there_meanwhile(new_site, tmp_path):
+    site = new_site()
+    site.serve()
+    target, newer, recipient = (tmp_path / name for name in ("kms.backup", "newer.backup", "recipient"))
+    site.manual_backup(target)
+    # The command reads its recipient after the target, and waits there for this pipe.
+    os.mkfifo(recipient)
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(site.operator, "backup", "create", "--recipient", recipient, "--output", target)
+        with recipient.open("w") as pipe:
+            newer.write_text("of another command")
+            newer.rename(target)
+            pipe.write(pathlib.Path(f"{site.key}.pub").read_text())
+        assert "is kept as" in waiting.result().stderr
+    assert [path.read_text() for path in tmp_path.glob("kms.backup.replaced-*")] == ["of another command"]
 
 
 def test_a_deployment_that_shares_the_location_deletes_nothing_and_raises_an_alarm(new_site, folder, tmp_path):

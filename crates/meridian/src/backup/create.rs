@@ -158,7 +158,8 @@ async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
         about: read_about(file.temporary_path())?,
         continued_positions,
     };
-    if !earlier.is_some_and(|earlier| backup.continues(&earlier)) {
+    // Another command may have written the file since this one began.
+    if !read_about(path).is_ok_and(|present| backup.continues(&present)) {
         preserve(path)?;
     }
     file.replace().map_err(io_error("write", path))?;
