@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from harness import settings
+from harness import drills, settings
 from harness.cluster import meridian
 
 RUNS = settings.rounds("drills", 1, 100)
@@ -44,4 +44,14 @@ def test_the_recovery_drills_decrypt_everything(binary, tmp_path, name):
     result = meridian("drill", "run", name, *flags, timeout_s=900, check=False)
     assert result.returncode == 0, result.stdout[-4000:] + result.stderr[-4000:]
     sweep = json.loads(result.stdout)["checkpoints"][-1]["sweep"]
+    assert sweep["ciphertexts"] > 0 and sweep["failed"] == 0
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("source", ["backup", "one-disk"])
+def test_a_drill_restores_the_same_region_twice(binary, tmp_path, source):
+    restore = {"lose-and-restore": {"region": "lost", "from": source, "within": "120s"}}
+    steps = [{"hold": "1s"}, restore, {"wait-until": {"condition": "agreement", "within": "60s"}}] * 2
+    file = drills.write_drill(tmp_path, *steps, parts={"home": 1, "lost": 3}, load={"led-by": "home", "rate": 10})
+    sweep = drills.drill(tmp_path / "store", file)["checkpoints"][-1]["sweep"]
     assert sweep["ciphertexts"] > 0 and sweep["failed"] == 0

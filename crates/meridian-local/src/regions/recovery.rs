@@ -46,7 +46,7 @@ pub async fn back_up(dir: &DataDir, region: &Region, to: &Path) -> Result<(), Er
     let mut leader = Operator::of_cluster(dir)?.connect_leader(plan).await?;
     let parts = leader.backup(request).await;
     let (file, _) = backup::receive(parts.map_err(OperatorError::Refused)?, to, |_| {}).await?;
-    file.create().map_err(io_error("create", to))?;
+    file.replace().map_err(io_error("write", to))?;
     Ok(())
 }
 
@@ -81,6 +81,10 @@ pub async fn lose_majority(dir: &DataDir, region: &Region) -> Result<(RegionPlan
     }
     let home = dir.node(&NodeKey::new(region, left.id));
     let aside = home.join("data.old");
+    // A drill may lose the same Region again.
+    if aside.exists() {
+        fs::remove_dir_all(&aside).map_err(io_error("remove", &aside))?;
+    }
     fs::rename(home.join("data"), &aside).map_err(io_error("move", &aside))?;
     Ok((plan.clone(), aside))
 }
