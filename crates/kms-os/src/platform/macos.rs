@@ -8,11 +8,15 @@ use rustix::{
 };
 use std::{
     ffi::{OsStr, OsString},
-    io,
+    fs, io,
     net::{Ipv4Addr, UdpSocket},
-    os::{fd::OwnedFd, unix::ffi::OsStrExt},
+    os::{
+        fd::OwnedFd,
+        unix::{ffi::OsStrExt, fs::MetadataExt},
+    },
     path::{Path, PathBuf},
-    time::Duration,
+    sync::LazyLock,
+    time::{Duration, SystemTime},
 };
 use sysinfo::{CpuRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System, UpdateKind};
 
@@ -21,7 +25,12 @@ use super::{MachineDetails, ServiceState, variable_value};
 /// `OPEN_MAX`: setrlimit(2) may refuse more, even under an unlimited hard limit.
 pub const MAX_OPEN_FILES: u64 = 10_240;
 
+static PROGRAM: LazyLock<io::Result<ProgramFile>> =
+    LazyLock::new(|| ProgramFile::at(std::env::current_exe()?));
+
 pub fn prepare_process() {
+    // Before an upgrade can replace the file.
+    LazyLock::force(&PROGRAM);
     // The default of 256 is too low for the links of a local cluster.
     super::raise_open_file_limit(MAX_OPEN_FILES);
 }
@@ -45,7 +54,10 @@ pub fn protect_memory() -> io::Result<()> {
 }
 
 pub fn running_program() -> io::Result<PathBuf> {
-    std::env::current_exe()
+    match &*PROGRAM {
+        Ok(program) => program.path_if_unchanged(),
+        Err(error) => Err(io::Error::new(error.kind(), error)),
+    }
 }
 
 pub fn is_in_memory(_path: &Path) -> io::Result<bool> {
@@ -136,6 +148,34 @@ pub mod mounts {
 
     pub fn listening_sockets() -> Vec<PathBuf> {
         Vec::new()
+    }
+}
+
+/// Only a path can be executed here, and after an upgrade it names another release.
+#[derive(PartialEq)]
+pub(super) struct ProgramFile {
+    path: PathBuf,
+    inode: u64,
+    modified: SystemTime,
+}
+
+impl ProgramFile {
+    pub(super) fn at(path: PathBuf) -> io::Result<Self> {
+        let metadata = fs::metadata(&path)?;
+        Ok(Self {
+            path,
+            inode: metadata.ino(),
+            modified: metadata.modified()?,
+        })
+    }
+
+    pub(super) fn path_if_unchanged(&self) -> io::Result<PathBuf> {
+        if Self::at(self.path.clone())? != *self {
+            return unsupported(
+                "a program whose file was replaced cannot start itself; restart it",
+            );
+        }
+        Ok(self.path.clone())
     }
 }
 

@@ -41,6 +41,22 @@ fn a_process_is_found_by_its_variable_and_argument_until_it_ends() {
 }
 
 #[test]
+fn on_macos_a_replaced_program_is_not_started() {
+    let own = std::env::current_exe().unwrap();
+    assert_eq!(macos::running_program().unwrap(), own);
+
+    let dir = tempfile::tempdir().unwrap();
+    let [path, upgrade] = ["meridian", "upgrade"].map(|name| dir.path().join(name));
+    std::fs::write(&path, "old").unwrap();
+    std::fs::write(&upgrade, "new").unwrap();
+    let program = macos::ProgramFile::at(path.clone()).unwrap();
+    assert_eq!(program.path_if_unchanged().unwrap(), path);
+    std::fs::rename(upgrade, path).unwrap();
+    let refusal = program.path_if_unchanged().unwrap_err();
+    assert_eq!(refusal.kind(), io::ErrorKind::Unsupported);
+}
+
+#[test]
 fn a_port_group_has_one_holder() {
     for lock in [lock_port_group, macos::lock_port_group] {
         let (group, _held) = (1_900..2_000)
