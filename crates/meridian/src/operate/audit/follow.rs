@@ -58,7 +58,8 @@ impl TailPosition {
                 false => table::event(event),
             }
             let record = record(event);
-            let region = record["awsRegion"].as_str().unwrap_or_default().to_owned();
+            let region = record.get("awsRegion").and_then(|it| it.as_str());
+            let region = region.unwrap_or_default().to_owned();
             let start_s = self.starts_s.entry(region.clone()).or_default();
             *start_s = position.time_s.saturating_sub(LATE_S).max(*start_s);
             let id = position.event_id.clone();
