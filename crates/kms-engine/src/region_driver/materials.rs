@@ -7,7 +7,7 @@ use kms_crypto::{
 use kms_ops::KeyRing;
 use kms_region::{Delivery, Offer, SealedMaterial, Want};
 use kms_state::{InstallMaterial, NewMaterial, State};
-use kms_types::{Entropy, Region, Timestamp};
+use kms_types::{Entropy, Region, Timestamp, limits::MOST_CLOCK_STEP_MS};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// How long a receiver key is offered, in Region time.
@@ -132,7 +132,7 @@ fn binding(
 }
 
 /// Seals what this Region holds for the offer; leaves out what it cannot unwrap. An offer that has
-/// expired in this Region's time is not answered.
+/// long expired in this Region's time is not answered.
 pub(super) fn seal(
     state: &State,
     keyring: &dyn KeyRing,
@@ -145,8 +145,13 @@ pub(super) fn seal(
         expires_at,
         wants,
     } = offer;
-    // The asker has dropped the receiver key by then, and will ask again.
-    if expires_at <= state.region_time() {
+    // The receiver enforces the expiry, which is in its own time. This only refuses old offers.
+    if state.region_time().millis_since(expires_at) >= MOST_CLOCK_STEP_MS {
+        tracing::warn!(
+            %to,
+            "refused a request for key material that is over an hour old; if this repeats, \
+             compare both Regions with `meridian region clock`"
+        );
         return None;
     }
     let from = state.region()?;

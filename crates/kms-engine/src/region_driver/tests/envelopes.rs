@@ -113,21 +113,26 @@ fn rule_14_offers_expire_and_belong_to_one_holder() {
         offers.take(&region("a"), &longer, now).err(),
         Some(DeliveryError::Expired)
     );
-    let expired = Offer {
-        receiver: longer.receiver,
-        expires_at: now,
-        wants: Vec::new(),
-    };
-    assert!(
-        seal(
-            &world.state("a"),
-            &*world.site("a").ring,
-            &region("b"),
-            expired,
-            &mut OsEntropy
-        )
-        .is_none()
-    );
+}
+
+#[test]
+fn rule_14_a_holder_whose_clock_is_ahead_answers_for_an_hour() {
+    let Exchange {
+        world, delivery, ..
+    } = exchange();
+    let a = world.site("a");
+    for (ahead_ms, is_answered) in [(0, true), (3_599_999, true), (3_600_000, false)] {
+        let now = delivery.expires_at.plus_millis(ahead_ms);
+        a.log.run(Command::Tick { now });
+        let state = world.state("a");
+        let offer = Offer {
+            receiver: delivery.receiver.clone(),
+            expires_at: delivery.expires_at,
+            wants: vec![want(&state, key_id(1))],
+        };
+        let sealed = seal(&state, &*a.ring, &region("b"), offer, &mut OsEntropy);
+        assert_eq!(sealed.is_some(), is_answered, "{ahead_ms} ms ahead");
+    }
 }
 
 #[test]
