@@ -77,6 +77,7 @@ def test_the_debian_package_is_one(made, tmp_path):
 def test_the_tarball_has_man_pages_and_the_manual(made):
     listed = run("tar", "tf", one(made, "*-linux.tar.gz"))
     assert "/man/man1/meridian.1\n" in listed and "/docs/operate/recovery.md\n" in listed
+    assert all(f"/examples/weaknesses/{name}\n" in listed for name in ("app.py", "keys.toml", "notes.txt"))
 
 
 def test_the_licenses_of_all_dependencies_are_shipped(made):
