@@ -152,7 +152,7 @@ impl Findings {
                 continue;
             };
             if other.lifecycle != Lifecycle::Enabled {
-                again(&key.id, "is disabled or pending deletion");
+                again(&key.id, "is enabled here, but disabled or pending deletion");
             }
             if !key.imports.is_empty() && key.held.keys().any(|id| !other.held.contains_key(id)) {
                 again(&key.id, "lacks its imported material");
