@@ -1,5 +1,6 @@
 """Retention deletes only what a new backup continues, and restore never chooses a history by itself."""
 
+import contextlib
 import fcntl
 import json
 import os
@@ -11,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness.backup_site import REGION, BackupSite
-from harness.cluster import meridian
+from harness.cluster import meridian, wait_until
 
 
 @pytest.fixture
@@ -98,9 +99,14 @@ def test_a_backup_to_a_file_keeps_what_another_command_wrote_there_meanwhile(new
     site.manual_backup(target)
     # The command reads its recipient after the target, and waits there for this pipe.
     os.mkfifo(recipient)
+
+    def open_pipe():
+        with contextlib.suppress(OSError):
+            return os.open(recipient, os.O_WRONLY | os.O_NONBLOCK)
+
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(site.operator, "backup", "create", "--recipient", recipient, "--output", target)
-        with recipient.open("w") as pipe:
+        with open(wait_until(open_pipe, "the command reads its recipient"), "w") as pipe:
             newer.write_text("of another command")
             newer.rename(target)
             pipe.write(pathlib.Path(f"{site.key}.pub").read_text())
