@@ -313,10 +313,13 @@ def test_one_wrong_clock_of_a_single_node_destroys_no_key(binary, tmp_path):
     for alone in serve(Cluster(tmp_path / "data", (US,), nodes=1)):
         client = gateway(alone, US)
         key = client.create_key()["KeyMetadata"]["KeyId"]
+        client.encrypt(KeyId=key, Plaintext=b"a")
         client.schedule_key_deletion(KeyId=key, PendingWindowInDays=7)
         alone.local("skew", US, "+8d")
         wait_until(lambda: region_clock(alone, "--in", US)["held_back_ms"] > 600_000_000, "the clock has jumped")
         time.sleep(1.5)
+        check = ("key", "safe-to-delete", key, "--unused-for", "7d", "--data-dir", alone.data_dir)
+        assert meridian(*check, check=False).stdout.startswith("in use")
         alone.local("skew", US, "0")
         wait_until(lambda: region_clock(alone, "--in", US)["held_back_ms"] < 3_600_000, "the clock is right")
         client.cancel_key_deletion(KeyId=key)

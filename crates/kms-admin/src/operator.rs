@@ -47,6 +47,9 @@ pub struct NodeView {
     pub history: Option<String>,
     /// Region time, in milliseconds since the epoch.
     pub region_time_ms: u64,
+    /// The date that an audit record would get now. Releases before 0.2.0 do not report it.
+    #[serde(skip)]
+    pub record_time_ms: Option<u64>,
     /// Keys in the Region.
     pub keys: u64,
     /// Multi-Region keys among them.
@@ -329,6 +332,7 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
         not_ready: status.not_ready,
         incarnation: status.incarnation,
         region_time_ms: status.region_time_ms,
+        record_time_ms: status.record_time_ms,
         keys: status.key_count,
         multi_region_keys: status.multi_region_key_count,
         stopped_keys: status.stopped_key_count,

@@ -29,6 +29,8 @@ impl Admin {
             .region
             .identity()
             .filter(|_| home.is_none_or(regions::is_current));
+        // A node that restarts without a quorum still has the time at which it stopped.
+        let knows_time = self.group.clock_error_ms().is_some();
         Ok(pb::NodeStatus {
             ready: Some(not_ready.is_none()),
             not_ready,
@@ -85,6 +87,7 @@ impl Admin {
             version: env!("CARGO_PKG_VERSION").into(),
             level: state.level().number(),
             knows_level: self.config.release().knows.number(),
+            record_time_ms: knows_time.then(|| self.group.record_time().as_millis()),
             uptime_ms: millis(self.started.elapsed()),
             ..self.group.status()
         })

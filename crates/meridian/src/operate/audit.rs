@@ -3,6 +3,7 @@
 //!
 //! Each node has the records of the calls that it answered, so that an answer says whose it lacks.
 
+mod clocks;
 mod escape;
 mod follow;
 mod logs;
@@ -19,12 +20,12 @@ pub(super) use table::{ago, describe_gap};
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use kms_admin::{admin_messages as messages, node_file::Role, operator::NodeView};
+use kms_admin::{admin_messages as messages, node_file::Role};
 use kms_audit::{
     Answer, Coverage, Events, Filter, FoundEvent, Page, Question, Term, TermKind, Uses,
     unanswered_logs,
 };
-use kms_os::{say, span::Span, system::now};
+use kms_os::{say, span::Span};
 use kms_types::{NodeId, Region};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -33,15 +34,13 @@ use std::{
     mem,
 };
 
-use self::restores::Restores;
+use self::{clocks::RegionClocks, restores::Restores};
 use super::patience::patiently;
 use crate::{
     failure::Failure,
     operate::{access::Access, target::Target},
 };
 
-/// An idle Region updates its time every ten seconds.
-const MAX_REGION_TIME_AGE_S: u32 = 12;
 /// Most events that are asked for at a time.
 const PAGE: usize = 500;
 
@@ -207,7 +206,7 @@ async fn keys(args: &KeysArgs) -> Result<(), Failure> {
 async fn who(args: &WhoArgs) -> Result<(), Failure> {
     let mut asked = Asked::of(&args.place).await?;
     let is_key = names_a_key(&args.what);
-    let mut filter = asked.filter(&args.place);
+    let mut filter = asked.clocks.filter();
     if is_key {
         asked.about(&args.what).await?;
     } else {
@@ -226,7 +225,7 @@ async fn who(args: &WhoArgs) -> Result<(), Failure> {
                 "No record of {} among those that could be searched.",
                 args.what
             ),
-            false => table::uses(&uses.uses, is_key, asked.now_s),
+            false => table::uses(&uses.uses, is_key, asked.clocks.fastest_s()),
         }
         if args.what.contains("alias/") && !asked.keys.is_empty() {
             let keys = asked.keys.join(", ");
@@ -268,7 +267,7 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
     terms.extend(named);
     let contexts = args.context.iter();
     terms.extend(contexts.map(|pair| Term::new(TermKind::Context, pair)));
-    let mut filter = asked.filter(&args.place);
+    let mut filter = asked.clocks.filter();
     filter.terms.extend(terms);
     let found = asked.newest(&filter, args.limit).await?;
     let json = args.place.json;
@@ -326,13 +325,7 @@ pub(super) struct Asked {
     access: Access,
     nodes: Vec<(String, NodeId, String)>,
     unseen: Vec<Unseen>,
-    /// The latest time that a node shows, in seconds since 1970: clocks of local clusters are
-    /// moved.
-    pub(super) now_s: u32,
-    /// The time that each Region has reported, which may be behind `now_s`.
-    region_times_s: BTreeMap<String, u32>,
-    /// For these Regions, replaces the start of a query's period.
-    starts_s: BTreeMap<String, u32>,
+    pub(super) clocks: RegionClocks,
     /// Only what is about these keys; about all if there are none.
     keys: Vec<String>,
 }
@@ -411,54 +404,14 @@ impl Asked {
             former: false,
             copied_until_s: None,
         });
-        let latest = |view: &NodeView| view.region_time_ms;
-        let now_ms = views.iter().map(latest).max().unwrap_or_default();
-        let now_s = now_ms.max(now().as_millis()) / 1000;
-        let mut region_times_s = BTreeMap::new();
-        for view in &views {
-            if view.region_time_ms > 0 && !has_no_keys(&view.region) {
-                let time_s = u32::try_from(view.region_time_ms / 1000).unwrap_or(u32::MAX);
-                let newest = region_times_s.entry(view.region.clone()).or_default();
-                *newest = time_s.max(*newest);
-            }
-        }
+        let searched = views.iter().filter(|view| place.includes(&view.region));
         Ok(Self {
-            region_times_s,
-            starts_s: BTreeMap::new(),
+            clocks: RegionClocks::new(searched, place.since, place.until),
             unseen: unseen.collect(),
             nodes: nodes.into_iter().collect(),
-            now_s: u32::try_from(now_s).unwrap_or(u32::MAX),
             keys: Vec::new(),
             access,
         })
-    }
-
-    /// Returns the present time in the Region whose clock is furthest behind.
-    pub(super) fn slowest_now_s(&self) -> u32 {
-        let times = self.region_times_s.values();
-        times
-            .map(|time_s| time_s.saturating_add(MAX_REGION_TIME_AGE_S))
-            .fold(self.now_s, u32::min)
-    }
-
-    fn question_for(&self, region: &str, question: &Question) -> Question {
-        let mut question = question.clone();
-        if let Some(start_s) = self.starts_s.get(region) {
-            question.filter_mut().from_s = Some(*start_s);
-        }
-        question
-    }
-
-    fn filter(&self, place: &Place) -> Filter {
-        let ago = |span: Span| {
-            let seconds = u32::try_from(span.as_ms() / 1000).unwrap_or(u32::MAX);
-            self.now_s.saturating_sub(seconds)
-        };
-        Filter {
-            from_s: place.since.map(ago),
-            until_s: place.until.map(ago),
-            ..Filter::default()
-        }
     }
 
     /// The newest events, in as many questions as it takes.
@@ -574,7 +527,7 @@ impl Asked {
         let (Question::Events(filter, _) | Question::Uses(filter)) = question;
         found
             .unseen
-            .extend(restores.gaps(filter.from_s, self.now_s));
+            .extend(restores.gaps(filter.from_s, self.clocks.fastest_s()));
         let mut events = Vec::new();
         let mut uses = Vec::new();
         for answer in answers {
@@ -600,7 +553,10 @@ impl Asked {
         key: &str,
     ) -> Vec<Result<messages::SearchAuditReply, Failure>> {
         let asked = self.nodes.iter().map(|(region, _, address)| {
-            self.ask_node(address, request(&self.question_for(region, question), key))
+            self.ask_node(
+                address,
+                request(&self.clocks.question_for(region, question), key),
+            )
         });
         let why = "Waiting for nodes; the first query builds any missing indexes.";
         patiently(join_all(asked), why).await
@@ -624,7 +580,7 @@ impl Asked {
         own: &BTreeMap<NodeId, Answer>,
         found: &mut Found,
     ) -> Vec<Answer> {
-        let question = self.question_for(region, question);
+        let question = self.clocks.question_for(region, question);
         let mut answers = Vec::new();
         for holders in unanswered_logs(own) {
             let mut copies = Vec::new();

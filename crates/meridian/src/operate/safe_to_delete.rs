@@ -58,7 +58,7 @@ pub(super) async fn run(args: &SafeToDeleteArgs) -> Result<(), Failure> {
     asked.about(&args.key).await?;
     let found = asked.ask(&Question::Uses(Filter::default()), 0).await?;
     // By a faster clock, a recent use would look old.
-    let report = Report::of(&found, asked.slowest_now_s(), args);
+    let report = Report::of(&found, asked.clocks.slowest_s(), args);
     answer(args.json, &report.as_json(&found), || report.print(&found));
     match report.verdict {
         Verdict::Safe => Ok(()),

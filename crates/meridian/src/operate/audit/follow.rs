@@ -19,18 +19,17 @@ pub(super) async fn run(
     first: &Found,
     json: bool,
 ) -> Result<(), Failure> {
-    let times = asked.region_times_s.iter();
-    let starts = times.map(|(region, time_s)| (region.clone(), time_s.saturating_sub(LATE_S)));
+    asked.clocks.start_ago(LATE_S);
     let mut tail = TailPosition {
-        starts_s: starts.collect(),
+        starts_s: asked.clocks.starts_s.clone(),
         shown: BTreeMap::new(),
     };
-    filter.from_s = Some(asked.now_s.saturating_sub(LATE_S));
+    filter.from_s = asked.clocks.filter().from_s;
     tail.print_new(&first.events, json);
     let mut gaps = table::gaps(&first.events.coverage, &first.unseen);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        asked.starts_s.clone_from(&tail.starts_s);
+        asked.clocks.starts_s.clone_from(&tail.starts_s);
         let found = asked.newest(&filter, usize::MAX).await?;
         let gaps_now = table::gaps(&found.events.coverage, &found.unseen);
         warn(&gaps_now, &gaps);

@@ -1,4 +1,4 @@
-"""Audit queries while one Region's clock is ahead of another's."""
+"""One Region's clock is ahead of another's."""
 
 import json
 import subprocess
@@ -7,7 +7,7 @@ import time
 import pytest
 
 from harness import settings
-from harness.clients import gateway
+from harness.clients import gateway, multi_region_key, rotate
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.guest import views
@@ -30,6 +30,22 @@ def test_a_recent_use_in_the_slower_region_prevents_a_deletion(cluster):
     flags = ["--unused-for", "2m", "--json", "--data-dir", cluster.data_dir]
     for key, verdict in ((used, "in use"), (unused, "safe")):
         assert json.loads(meridian("key", "safe-to-delete", key, *flags, check=False).stdout)["verdict"] == verdict
+
+
+@pytest.mark.parametrize("primary, replica", [(FAST, SLOW), (SLOW, FAST)])
+def test_a_key_is_replicated_and_rotated(cluster, primary, replica):
+    key = multi_region_key(cluster, primary, replica)
+    rotate(cluster, primary, key, (primary, replica))
+    blob = gateway(cluster, primary).encrypt(KeyId=key, Plaintext=b"a")["CiphertextBlob"]
+    assert gateway(cluster, replica).decrypt(CiphertextBlob=blob)["Plaintext"] == b"a"
+
+
+@pytest.mark.parametrize("region", [SLOW, FAST])
+def test_a_period_goes_by_each_regions_clock(cluster, region):
+    key = gateway(cluster, region).create_key()["KeyMetadata"]["KeyId"]
+    query = ["audit", "tail", "--key", key, "--event", "CreateKey", "--json", "--data-dir", cluster.data_dir]
+    for flag, count in (("--since", 1), ("--until", 0)):
+        assert len(json.loads(meridian(*query, flag, "2m").stdout)["events"]) == count, flag
 
 
 def test_following_prints_each_record_of_both_regions_once(cluster, binary, tmp_path):

@@ -1,0 +1,96 @@
+//! Turns "five minutes ago" into a time for each Region, which dates its records by its own clocks.
+
+use kms_admin::operator::NodeView;
+use kms_audit::{Filter, Question};
+use kms_os::{span::Span, system::now};
+use kms_types::limits::MOST_CLOCK_STEP_MS;
+use std::collections::BTreeMap;
+
+/// A Region's time advances in steps, so it can be this far behind a clock that agrees with it.
+const AGREEING_MS: u64 = 2_000;
+
+/// The Regions' times when a command began, and the period of its queries. Times are in seconds
+/// since 1970.
+pub(in crate::operate) struct RegionClocks {
+    times_s: BTreeMap<String, u32>,
+    operator_s: u32,
+    /// Where a query of each Region starts. Empty if the period has no start.
+    pub(super) starts_s: BTreeMap<String, u32>,
+    until: Option<Span>,
+}
+
+impl RegionClocks {
+    pub(super) fn new<'a>(
+        views: impl Iterator<Item = &'a NodeView>,
+        since: Option<Span>,
+        until: Option<Span>,
+    ) -> Self {
+        let operator_ms = now().as_millis();
+        let mut clocks = Self {
+            times_s: BTreeMap::new(),
+            operator_s: seconds(operator_ms),
+            starts_s: BTreeMap::new(),
+            until,
+        };
+        // A Region's most current node comes last, and decides.
+        let mut views: Vec<_> = views.collect();
+        views.sort_by_key(|view| (view.record_time_ms.is_some(), view.applied));
+        for view in views {
+            // After a jump that nobody has confirmed, recent records would look old.
+            let limit_ms = view.region_time_ms.saturating_add(MOST_CLOCK_STEP_MS);
+            let reported_ms = view.record_time_ms.filter(|it| *it <= limit_ms);
+            let time_ms = match reported_ms {
+                Some(time_ms) if time_ms.abs_diff(operator_ms) <= AGREEING_MS => operator_ms,
+                Some(time_ms) => time_ms,
+                None => view.region_time_ms.max(operator_ms),
+            };
+            clocks.times_s.insert(view.region.clone(), seconds(time_ms));
+        }
+        if let Some(since) = since {
+            clocks.start_ago(seconds(since.as_ms()));
+        }
+        clocks
+    }
+
+    pub(in crate::operate) fn slowest_s(&self) -> u32 {
+        *self.times_s.values().min().unwrap_or(&self.operator_s)
+    }
+
+    pub(super) fn fastest_s(&self) -> u32 {
+        *self.times_s.values().max().unwrap_or(&self.operator_s)
+    }
+
+    pub(super) fn start_ago(&mut self, ago_s: u32) {
+        self.starts_s.clone_from(&self.times_s);
+        for start_s in self.starts_s.values_mut() {
+            *start_s = start_s.saturating_sub(ago_s);
+        }
+    }
+
+    /// Returns a filter that covers the periods of all Regions.
+    pub(super) fn filter(&self) -> Filter {
+        Filter {
+            from_s: self.starts_s.values().min().copied(),
+            until_s: self.end_s(self.fastest_s()),
+            ..Filter::default()
+        }
+    }
+
+    /// Returns `question` with the period of one Region.
+    pub(super) fn question_for(&self, region: &str, question: &Question) -> Question {
+        let mut question = question.clone();
+        let filter = question.filter_mut();
+        filter.from_s = self.starts_s.get(region).copied().or(filter.from_s);
+        let end_s = self.times_s.get(region).and_then(|it| self.end_s(*it));
+        filter.until_s = end_s.or(filter.until_s);
+        question
+    }
+
+    fn end_s(&self, now_s: u32) -> Option<u32> {
+        Some(now_s.saturating_sub(seconds(self.until?.as_ms())))
+    }
+}
+
+fn seconds(ms: u64) -> u32 {
+    u32::try_from(ms / 1000).unwrap_or(u32::MAX)
+}
