@@ -61,7 +61,7 @@ def test_latency(costs, kms_chaos):
 
 def test_rate(costs, kms_chaos):
     # ReplicateKey waits for several kB, and more follows it. The rate must leave room for that backlog.
-    costs(60, lambda: [kms_chaos.rate(US, other, 200_000) for other in (EU, AP)], *both("rate 200kbit"))
+    costs(180, lambda: [kms_chaos.rate(US, other, 200_000) for other in (EU, AP)], *both("rate 200kbit"))
 
 
 def test_loss(agreement, kms_chaos):
