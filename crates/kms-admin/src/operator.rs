@@ -47,7 +47,8 @@ pub struct NodeView {
     pub history: Option<String>,
     /// Region time, in milliseconds since the epoch.
     pub region_time_ms: u64,
-    /// The date that an audit record would get now. Releases before 0.2.0 do not report it.
+    /// The date that an audit record would get now. Absent before release 0.2.0, and while a
+    /// restarted node has not learned the time from its Region.
     #[serde(skip)]
     pub record_time_ms: Option<u64>,
     /// Keys in the Region.
