@@ -2,13 +2,9 @@
 
 use kms_node::backup::{merge::Sources, restore::Recovered};
 use kms_state::{ControlRecord, Key, KeyAccess, Lifecycle, MaterialStatus, Register, State};
-use kms_types::{AccountId, Incarnation, KeyId, Region};
+use kms_types::{AccountId, Incarnation, KeyId, Region, limits::MOST_CLOCK_STEP_MS};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// States of two Regions that are closer in time than this have no known order: Region time
-/// advances in steps, and each Region has its own clocks.
-const MAX_CLOCK_SKEW_MS: u64 = 15 * 60_000;
 
 /// One exception to "everything is as it was".
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -120,8 +116,9 @@ impl Findings {
 
     /// Compares the Region's state with another Region's, unless that is certainly earlier.
     pub(super) fn add_other_region(&mut self, own: &Recovered, other: &Recovered) {
+        // Each Region has its own clocks, so states that are close in time have no known order.
         let other_time = other.state().latest_time();
-        if own.about().region_time.millis_since(other_time) <= MAX_CLOCK_SKEW_MS {
+        if own.about().region_time.millis_since(other_time) <= MOST_CLOCK_STEP_MS {
             self.add_later_state(own, other, other.about().region.as_str(), true);
         }
     }
