@@ -1,8 +1,11 @@
 """One Region's clock is ahead of another's."""
 
 import json
+import random
+import re
 import subprocess
 import time
+from datetime import datetime
 
 import pytest
 
@@ -48,15 +51,54 @@ def test_a_period_goes_by_each_regions_clock(cluster, region):
         assert len(json.loads(meridian(*query, flag, "2m").stdout)["events"]) == count, flag
 
 
-def test_following_prints_each_record_of_both_regions_once(cluster, binary, tmp_path):
-    command = [binary, "audit", "tail", "--follow", "--json", "--event", "GenerateRandom"]
+def set_clock(cluster, region, ahead_s):
+    def is_set():
+        shown = datetime.fromisoformat(query(cluster, "region", "clock", "--in", region)["clocks"])
+        return abs(shown.timestamp() - time.time() - ahead_s) < 15
+
+    cluster.local("skew", region, f"{ahead_s:+}s")
+    wait_until(is_set, f"the clock of {region} is {ahead_s} s ahead")
+
+
+def query(cluster, *words):
+    return json.loads(meridian(*words, "--json", "--data-dir", cluster.data_dir).stdout)
+
+
+@pytest.fixture
+def own_cluster(binary, tmp_path):
+    yield from serve(Cluster(tmp_path / "data", (SLOW, FAST), nodes=1))
+
+
+def test_no_sequence_of_clock_changes_hides_a_record_or_stalls_a_rotation(own_cluster, binary, tmp_path):
+    cluster, dice = own_cluster, random.Random(settings.SEED)
+    # These offsets are within the five minutes that a signature allows. The first two set a clock back.
+    changes = [(FAST, 200), (FAST, -100)]
+    for _ in range(settings.rounds("clock_changes", 3, 30)):
+        changes.append((dice.choice((SLOW, FAST)), dice.randrange(-220, 221, 40)))
+    tail = ["audit", "tail", "--event", "GenerateRandom"]
+    command = [binary, *tail, "--follow", "--json", "--data-dir", cluster.data_dir]
     printed, requests = tmp_path / "printed", []
-    with printed.open("w") as out, subprocess.Popen([*command, "--data-dir", cluster.data_dir], stdout=out) as tail:
+    with printed.open("w") as out, subprocess.Popen(command, stdout=out) as follower:
         try:
-            for region in (FAST, SLOW, FAST, SLOW):
-                response = gateway(cluster, region).generate_random(NumberOfBytes=1)
-                requests.append(response["ResponseMetadata"]["RequestId"])
-                wait_until(lambda: printed.read_text().count("\n") >= len(requests), f"the record of {region}", 30)
+            for change in changes:
+                print("clock:", *change)
+                set_clock(cluster, *change)
+                regions = dice.sample((SLOW, FAST), 2)
+                for region in regions:
+                    response = gateway(cluster, region).generate_random(NumberOfBytes=1)
+                    requests.append(response["ResponseMetadata"]["RequestId"])
+                    recent = query(cluster, *tail, "--since", "1m", "-n", 1000)
+                    assert requests[-1] in str(recent["events"]) or not recent["complete"]
+                    wait_until(lambda: requests[-1] in printed.read_text(), f"the record of {region} is printed", 30)
+                rotate(cluster, regions[0], multi_region_key(cluster, *regions), regions)
         finally:
-            tail.kill()
-    assert [json.loads(line)["requestID"] for line in printed.read_text().splitlines()] == requests
+            follower.kill()
+    assert re.findall(r'"requestID":"(.*?)"', printed.read_text()) == requests
+
+
+def test_a_period_is_not_complete_while_a_jump_is_unconfirmed(own_cluster):
+    set_clock(own_cluster, FAST, 8 * 86_400)
+    assert query(own_cluster, "audit", "tail", "--in", FAST)["complete"]
+    for flag in ("--since", "--until"):
+        result = query(own_cluster, "audit", "tail", "--in", FAST, flag, "1h")
+        assert not result["complete"] and "an estimate of its time" in result["unseen"][0]["why"]

@@ -14,6 +14,7 @@ mod table;
 mod verify;
 mod watch;
 
+pub(super) use clocks::seconds;
 pub(super) use escape::answer;
 pub(super) use kms_os::table::escape_text;
 pub(super) use table::{ago, describe_gap};
@@ -314,6 +315,7 @@ pub(super) struct Unseen {
     pub(super) node: Option<NodeId>,
     pub(super) why: String,
     /// The log is of a machine that was removed or replaced: nobody will ever answer for it.
+    /// Without a node: the Region was searched, but its answer may lack records.
     pub(super) former: bool,
     /// The time of the newest record that a copy of the log has, in seconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -405,9 +407,14 @@ impl Asked {
             copied_until_s: None,
         });
         let searched = views.iter().filter(|view| place.includes(&view.region));
+        let clocks = RegionClocks::new(searched, place.since, place.until);
+        let mut unseen: Vec<_> = unseen.collect();
+        if place.since.or(place.until).is_some() {
+            unseen.extend(clocks.gaps().filter(|gap| !has_no_keys(&gap.region)));
+        }
         Ok(Self {
-            clocks: RegionClocks::new(searched, place.since, place.until),
-            unseen: unseen.collect(),
+            clocks,
+            unseen,
             nodes: nodes.into_iter().collect(),
             keys: Vec::new(),
             access,
@@ -473,7 +480,8 @@ impl Asked {
         let Some(error) = first_error.filter(|_| self.keys.is_empty()) else {
             return Ok(());
         };
-        let silent: Vec<&str> = self.unseen.iter().map(|unseen| &*unseen.region).collect();
+        let silent = self.unseen.iter().filter(|unseen| !unseen.former);
+        let silent: Vec<&str> = silent.map(|unseen| &*unseen.region).collect();
         Err(match silent.is_empty() {
             true => error,
             false => Failure::KeyUnseen {
@@ -524,10 +532,7 @@ impl Asked {
         if let Some(error) = first_error.filter(|_| answers.is_empty()) {
             return Err(error);
         }
-        let (Question::Events(filter, _) | Question::Uses(filter)) = question;
-        found
-            .unseen
-            .extend(restores.gaps(filter.from_s, self.clocks.fastest_s()));
+        found.unseen.extend(restores.gaps(&self.clocks));
         let mut events = Vec::new();
         let mut uses = Vec::new();
         for answer in answers {

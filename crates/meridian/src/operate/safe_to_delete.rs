@@ -7,7 +7,9 @@ use kms_types::{Operation, UsageOperation};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use super::audit::{Asked, Found, Place, Unseen, answer, describe_gap, escape_text, since};
+use super::audit::{
+    Asked, Found, Place, Unseen, answer, describe_gap, escape_text, seconds, since,
+};
 use crate::{failure::Failure, operate::target::Target};
 
 /// Flags of `key safe-to-delete`.
@@ -81,7 +83,6 @@ struct Report {
 impl Report {
     fn of(found: &Found, now_s: u32, args: &SafeToDeleteArgs) -> Self {
         let unused_for = args.unused_for;
-        let seconds = |ms: u64| u32::try_from(ms / 1000).unwrap_or(u32::MAX);
         let earliest_s = now_s.saturating_sub(seconds(unused_for.as_ms()));
         let of_records = found.uses.uses.iter().filter(|found| is_crypto(found));
         let of_records = of_records.map(|found| found.last_s).max();

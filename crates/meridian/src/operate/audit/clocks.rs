@@ -6,6 +6,8 @@ use kms_os::{span::Span, system::now};
 use kms_types::limits::MOST_CLOCK_STEP_MS;
 use std::collections::BTreeMap;
 
+use super::Unseen;
+
 /// A Region's time advances in steps, so it can be this far behind a clock that agrees with it.
 const AGREEING_MS: u64 = 2_000;
 
@@ -13,6 +15,8 @@ const AGREEING_MS: u64 = 2_000;
 /// since 1970.
 pub(in crate::operate) struct RegionClocks {
     times_s: BTreeMap<String, u32>,
+    /// The Regions whose time is a guess, and why.
+    guessed: BTreeMap<String, &'static str>,
     operator_s: u32,
     /// Where a query of each Region starts. Empty if the period has no start.
     pub(super) starts_s: BTreeMap<String, u32>,
@@ -28,28 +32,45 @@ impl RegionClocks {
         let operator_ms = now().as_millis();
         let mut clocks = Self {
             times_s: BTreeMap::new(),
+            guessed: BTreeMap::new(),
             operator_s: seconds(operator_ms),
             starts_s: BTreeMap::new(),
             until,
         };
-        // A Region's most current node comes last, and decides.
-        let mut views: Vec<_> = views.collect();
-        views.sort_by_key(|view| (view.record_time_ms.is_some(), view.applied));
-        for view in views {
-            // After a jump that nobody has confirmed, recent records would look old.
+        for (region, view) in most_current(views) {
             let limit_ms = view.region_time_ms.saturating_add(MOST_CLOCK_STEP_MS);
-            let reported_ms = view.record_time_ms.filter(|it| *it <= limit_ms);
-            let time_ms = match reported_ms {
+            let time_ms = match view.record_time_ms {
+                // By clocks that have jumped, recent records would look old.
+                Some(time_ms) if time_ms > limit_ms => {
+                    let why = "its clocks have jumped; see `meridian region clock`";
+                    clocks.guessed.insert(region.to_owned(), why);
+                    view.region_time_ms
+                }
                 Some(time_ms) if time_ms.abs_diff(operator_ms) <= AGREEING_MS => operator_ms,
                 Some(time_ms) => time_ms,
-                None => view.region_time_ms.max(operator_ms),
+                None => {
+                    let why = "its nodes lack a quorum, are catching up or are older than 0.2.0";
+                    clocks.guessed.insert(region.to_owned(), why);
+                    view.region_time_ms.max(operator_ms)
+                }
             };
-            clocks.times_s.insert(view.region.clone(), seconds(time_ms));
+            clocks.times_s.insert(region.to_owned(), seconds(time_ms));
         }
         if let Some(since) = since {
             clocks.start_ago(seconds(since.as_ms()));
         }
         clocks
+    }
+
+    /// Returns the Regions in which a query may cover another period than the user asked for.
+    pub(super) fn gaps(&self) -> impl Iterator<Item = Unseen> {
+        self.guessed.iter().map(|(region, why)| Unseen {
+            region: region.clone(),
+            node: None,
+            why: format!("--since and --until use an estimate of its time, because {why}"),
+            former: true,
+            copied_until_s: None,
+        })
     }
 
     pub(in crate::operate) fn slowest_s(&self) -> u32 {
@@ -91,6 +112,15 @@ impl RegionClocks {
     }
 }
 
-fn seconds(ms: u64) -> u32 {
+/// Returns the node of each Region that knows its time best.
+pub(super) fn most_current<'a>(
+    views: impl Iterator<Item = &'a NodeView>,
+) -> BTreeMap<&'a str, &'a NodeView> {
+    let mut views: Vec<_> = views.collect();
+    views.sort_by_key(|view| (view.record_time_ms.is_some(), view.applied));
+    views.into_iter().map(|it| (&*it.region, it)).collect()
+}
+
+pub(in crate::operate) fn seconds(ms: u64) -> u32 {
     u32::try_from(ms / 1000).unwrap_or(u32::MAX)
 }

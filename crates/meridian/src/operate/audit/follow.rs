@@ -1,16 +1,22 @@
 //! `audit tail --follow`: polls for new records. Each Region dates its records by its own clocks,
 //! so each has its own position.
 
+use futures::future::join;
 use kms_audit::{Events, Filter};
-use kms_os::say;
-use std::{collections::BTreeMap, time::Duration};
+use kms_os::{say, say_err};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
-use super::{Asked, Found, record, table, warn};
+use super::{Asked, Found, clocks::most_current, escape_text, record, seconds, table, warn};
 use crate::failure::Failure;
 
 /// By how much a record may come later than its time says, in seconds.
 const LATE_S: u32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Older events are remembered up to this number, in case that a clock is set back.
+const MAX_REMEMBERED: usize = 100_000;
 
 /// Prints the `first` records, and then every new one.
 pub(super) async fn run(
@@ -19,37 +25,58 @@ pub(super) async fn run(
     first: &Found,
     json: bool,
 ) -> Result<(), Failure> {
+    let began = Instant::now();
+    let mut clocks_read_at = BTreeMap::new();
     asked.clocks.start_ago(LATE_S);
-    let mut tail = TailPosition {
-        starts_s: asked.clocks.starts_s.clone(),
-        shown: BTreeMap::new(),
-    };
     filter.from_s = asked.clocks.filter().from_s;
-    tail.print_new(&first.events, json);
+    let mut printed = PrintedEvents::default();
+    printed.print_new(&first.events, json);
     let mut gaps = table::gaps(&first.events.coverage, &first.unseen);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        asked.clocks.starts_s.clone_from(&tail.starts_s);
-        let found = asked.newest(&filter, usize::MAX).await?;
+        let polled_at = Instant::now();
+        let (found, views) = join(asked.newest(&filter, usize::MAX), asked.access.views()).await;
+        let found = found?;
+        // The query reports the nodes that do not respond.
+        let views = views.unwrap_or_default();
         let gaps_now = table::gaps(&found.events.coverage, &found.unseen);
         warn(&gaps_now, &gaps);
         gaps = gaps_now;
-        tail.print_new(&found.events, json);
+        let newest_s = printed.print_new(&found.events, json);
+        let views = most_current(views.iter());
+        for (region, start_s) in &mut asked.clocks.starts_s {
+            let mut newest_s = newest_s.get(region).copied().unwrap_or_default();
+            if let Some(now_ms) = views.get(&**region).and_then(|view| view.record_time_ms) {
+                let read_at = clocks_read_at.insert(region.clone(), polled_at);
+                let elapsed_s = (polled_at - read_at.unwrap_or(began)).as_secs();
+                // The earliest date of a record from after the previous reading.
+                let earliest_s = seconds(now_ms.saturating_sub(elapsed_s * 1000));
+                if earliest_s < *start_s {
+                    let region = escape_text(region);
+                    say_err!("The clock of {region} was set back; older records may follow.");
+                    *start_s = earliest_s.saturating_sub(LATE_S);
+                    continue;
+                }
+                // A clock that was ahead has left records with future dates.
+                newest_s = newest_s.min(seconds(now_ms));
+            }
+            *start_s = newest_s.saturating_sub(LATE_S).max(*start_s);
+        }
+        printed.forget_before(&asked.clocks.starts_s);
     }
 }
 
-struct TailPosition {
-    /// Where the next query of each Region starts.
-    starts_s: BTreeMap<String, u32>,
-    /// The Region and time of the printed events that a query can return again, by event id.
-    shown: BTreeMap<String, (String, u32)>,
-}
+/// The Region and time of events, by event id.
+#[derive(Default)]
+struct PrintedEvents(BTreeMap<String, (String, u32)>);
 
-impl TailPosition {
-    fn print_new(&mut self, events: &Events, json: bool) {
+impl PrintedEvents {
+    /// Returns the time of the newest event that it has printed for each Region.
+    fn print_new(&mut self, events: &Events, json: bool) -> BTreeMap<String, u32> {
+        let mut newest_s = BTreeMap::new();
         for event in events.events.iter().rev() {
             let position = &event.position;
-            if self.shown.contains_key(&position.event_id) {
+            if self.0.contains_key(&position.event_id) {
                 continue;
             }
             match json {
@@ -59,12 +86,17 @@ impl TailPosition {
             let record = record(event);
             let region = record.get("awsRegion").and_then(|it| it.as_str());
             let region = region.unwrap_or_default().to_owned();
-            let start_s = self.starts_s.entry(region.clone()).or_default();
-            *start_s = position.time_s.saturating_sub(LATE_S).max(*start_s);
+            newest_s.insert(region.clone(), position.time_s);
             let id = position.event_id.clone();
-            self.shown.insert(id, (region, position.time_s));
+            self.0.insert(id, (region, position.time_s));
         }
-        self.shown
-            .retain(|_, (region, time_s)| self.starts_s.get(region) <= Some(time_s));
+        newest_s
+    }
+
+    fn forget_before(&mut self, starts_s: &BTreeMap<String, u32>) {
+        if self.0.len() > MAX_REMEMBERED {
+            self.0
+                .retain(|_, (region, time_s)| starts_s.get(region) <= Some(time_s));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use kms_admin::admin_messages::SearchAuditReply;
 use std::collections::BTreeMap;
 
-use super::{Unseen, table};
+use super::{Unseen, clocks::RegionClocks, table};
 
 /// What a node says of its Region. The greatest answer of a Region's nodes counts, because they
 /// share one state, but some may be behind or too old to tell.
@@ -35,11 +35,13 @@ impl Restores {
         *known = restore.max(*known);
     }
 
-    /// Returns the gaps that may reach into the period that starts at `from_s`.
-    pub(super) fn gaps(self, from_s: Option<u32>, now_s: u32) -> impl Iterator<Item = Unseen> {
+    /// Returns the gaps that may reach into the period of their Region.
+    pub(super) fn gaps(self, clocks: &RegionClocks) -> impl Iterator<Item = Unseen> {
+        let now_s = clocks.fastest_s();
         let lacks =
             |when: &str| format!("it was restored, and lacks its records from before {when}");
         self.0.into_iter().filter_map(move |(region, restore)| {
+            let from_s = clocks.starts_s.get(&region).copied();
             let (why, until_s) = match restore {
                 Restore::Unknown => {
                     let why = "nodes of releases before 0.2.0 do not say whether it was \
