@@ -14,6 +14,8 @@ from harness.clients import gateway, multi_region_key, rotate
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.guest import views
+from harness.load import Load
+from harness.watch import Watcher
 
 SLOW, FAST, _ = settings.REGIONS
 
@@ -88,7 +90,7 @@ def test_no_sequence_of_clock_changes_hides_a_record_or_stalls_a_rotation(own_cl
                     response = gateway(cluster, region).generate_random(NumberOfBytes=1)
                     requests.append(response["ResponseMetadata"]["RequestId"])
                     recent = query(cluster, *tail, "--since", "1m", "-n", 1000)
-                    assert requests[-1] in str(recent["events"]) or not recent["complete"]
+                    assert requests[-1] in str(recent["events"]) and recent["complete"], recent
                     wait_until(lambda: requests[-1] in printed.read_text(), f"the record of {region} is printed", 30)
                 rotate(cluster, regions[0], multi_region_key(cluster, *regions), regions)
         finally:
@@ -102,3 +104,20 @@ def test_a_period_is_not_complete_while_a_jump_is_unconfirmed(own_cluster):
     for flag in ("--since", "--until"):
         result = query(own_cluster, "audit", "tail", "--in", FAST, flag, "1h")
         assert not result["complete"] and "an estimate of its time" in result["unseen"][0]["why"]
+
+
+def test_a_period_is_complete_while_the_region_writes(cluster):
+    kms = gateway(cluster, SLOW)
+    with Load(lambda *_: kms.create_key(), workers=4):
+        for _ in range(30):
+            assert query(cluster, "audit", "denied", "--in", SLOW, "--since", "1m")["unseen"] == []
+
+
+def test_a_new_watcher_alerts_after_a_clock_was_set_back(own_cluster, tmp_path):
+    rules = tmp_path / "rules.json"
+    rules.write_text(json.dumps([{"Name": "random", "EventPattern": {"detail": {"eventName": ["GenerateRandom"]}}}]))
+    for ahead_s in (1_800, 0):
+        set_clock(own_cluster, FAST, ahead_s)
+    with Watcher(own_cluster, tmp_path, "--rules", rules) as watcher:
+        request = gateway(own_cluster, FAST).generate_random(NumberOfBytes=1)["ResponseMetadata"]["RequestId"]
+        wait_until(lambda: request in str(watcher.alerts()), "the alert", 30)

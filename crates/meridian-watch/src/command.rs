@@ -164,9 +164,10 @@ fn first_checkpoint(discovery: &Discovery, since: Option<Span>) -> Checkpoint {
     let mut checkpoint = Checkpoint::new(start_s(now().as_millis()));
     for region in discovery.regions().into_iter().flatten() {
         let progress = checkpoint.region(&region);
-        // Records are dated in Region time, which may differ from this machine's clock.
+        // A Region dates records by its own clocks. Unlike Region time, they can be set back.
         if let Some(view) = discovery.newest_view(&region) {
-            progress.since_s = start_s(view.region_time_ms);
+            let record_time_ms = view.record_time_ms.unwrap_or(view.region_time_ms);
+            progress.since_s = start_s(record_time_ms.min(view.region_time_ms));
         }
     }
     checkpoint

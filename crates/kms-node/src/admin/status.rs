@@ -29,8 +29,10 @@ impl Admin {
             .region
             .identity()
             .filter(|_| home.is_none_or(regions::is_current));
-        // A node that restarts without a quorum still has the time at which it stopped.
-        let knows_time = self.group.clock_error_ms().is_some();
+        // A node that restarts without a quorum still has the time at which it stopped. A ready
+        // one may be a few entries behind, as it is after every commit.
+        let is_current = not_ready.is_none() && self.group.applied().ticked_at.is_some();
+        let knows_time = is_current || self.group.clock_error_ms().is_some();
         Ok(pb::NodeStatus {
             ready: Some(not_ready.is_none()),
             not_ready,

@@ -15,6 +15,8 @@ const AGREEING_MS: u64 = 2_000;
 /// since 1970.
 pub(in crate::operate) struct RegionClocks {
     times_s: BTreeMap<String, u32>,
+    /// Like `times_s`, but with the last known time instead of a guess.
+    known_s: BTreeMap<String, u32>,
     /// The Regions whose time is a guess, and why.
     guessed: BTreeMap<String, &'static str>,
     operator_s: u32,
@@ -32,6 +34,7 @@ impl RegionClocks {
         let operator_ms = now().as_millis();
         let mut clocks = Self {
             times_s: BTreeMap::new(),
+            known_s: BTreeMap::new(),
             guessed: BTreeMap::new(),
             operator_s: seconds(operator_ms),
             starts_s: BTreeMap::new(),
@@ -55,9 +58,11 @@ impl RegionClocks {
                 }
             };
             clocks.times_s.insert(region.to_owned(), seconds(time_ms));
+            let known_ms = view.record_time_ms.map_or(view.region_time_ms, |_| time_ms);
+            clocks.known_s.insert(region.to_owned(), seconds(known_ms));
         }
         if let Some(since) = since {
-            clocks.start_ago(seconds(since.as_ms()));
+            clocks.starts_s = earlier(&clocks.times_s, seconds(since.as_ms()));
         }
         clocks
     }
@@ -74,7 +79,7 @@ impl RegionClocks {
     }
 
     pub(in crate::operate) fn slowest_s(&self) -> u32 {
-        *self.times_s.values().min().unwrap_or(&self.operator_s)
+        *self.known_s.values().min().unwrap_or(&self.operator_s)
     }
 
     pub(super) fn fastest_s(&self) -> u32 {
@@ -82,10 +87,7 @@ impl RegionClocks {
     }
 
     pub(super) fn start_ago(&mut self, ago_s: u32) {
-        self.starts_s.clone_from(&self.times_s);
-        for start_s in self.starts_s.values_mut() {
-            *start_s = start_s.saturating_sub(ago_s);
-        }
+        self.starts_s = earlier(&self.known_s, ago_s);
     }
 
     /// Returns a filter that covers the periods of all Regions.
@@ -110,6 +112,13 @@ impl RegionClocks {
     fn end_s(&self, now_s: u32) -> Option<u32> {
         Some(now_s.saturating_sub(seconds(self.until?.as_ms())))
     }
+}
+
+fn earlier(times_s: &BTreeMap<String, u32>, by_s: u32) -> BTreeMap<String, u32> {
+    times_s
+        .iter()
+        .map(|(region, time_s)| (region.clone(), time_s.saturating_sub(by_s)))
+        .collect()
 }
 
 /// Returns the node of each Region that knows its time best.

@@ -25,7 +25,7 @@ pub(super) async fn run(
     first: &Found,
     json: bool,
 ) -> Result<(), Failure> {
-    let began = Instant::now();
+    let mut previous_poll = Instant::now();
     let mut clocks_read_at = BTreeMap::new();
     asked.clocks.start_ago(LATE_S);
     filter.from_s = asked.clocks.filter().from_s;
@@ -48,12 +48,14 @@ pub(super) async fn run(
             let mut newest_s = newest_s.get(region).copied().unwrap_or_default();
             if let Some(now_ms) = views.get(&**region).and_then(|view| view.record_time_ms) {
                 let read_at = clocks_read_at.insert(region.clone(), polled_at);
-                let elapsed_s = (polled_at - read_at.unwrap_or(began)).as_secs();
+                let elapsed_s = (polled_at - read_at.unwrap_or(previous_poll)).as_secs();
                 // The earliest date of a record from after the previous reading.
                 let earliest_s = seconds(now_ms.saturating_sub(elapsed_s * 1000));
-                if earliest_s < *start_s {
+                if seconds(now_ms) < *start_s {
                     let region = escape_text(region);
                     say_err!("The clock of {region} was set back; older records may follow.");
+                }
+                if earliest_s < *start_s {
                     *start_s = earliest_s.saturating_sub(LATE_S);
                     continue;
                 }
@@ -62,6 +64,7 @@ pub(super) async fn run(
             }
             *start_s = newest_s.saturating_sub(LATE_S).max(*start_s);
         }
+        previous_poll = polled_at;
         printed.forget_before(&asked.clocks.starts_s);
     }
 }
