@@ -84,6 +84,12 @@ pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure
     // A configured location would hide that the rehearsed copy is stale or incomplete.
     let reads_configured = !args.rehearse || args.backups.is_empty();
     let mut locations: BTreeSet<_> = args.backups.iter().map(Location::to_string).collect();
+    // Regions are configured with the absolute path of a directory.
+    for location in &args.backups {
+        if let Location::Folder(path) = location {
+            locations.extend(path.canonicalize().map(|it| it.display().to_string()));
+        }
+    }
     let mut asked = BTreeSet::new();
     let mut read_sources = 0;
     // Each source may name further locations and addresses.
