@@ -3,6 +3,9 @@
 import datetime
 import json
 import shutil
+import signal
+import subprocess
+import time
 
 import pytest
 from botocore.config import Config
@@ -105,6 +108,43 @@ def test_each_change_of_a_burst_has_one_record_after_the_loss_of_the_audit_log(t
         return len(events) >= len(created) and sorted(event["resources"][0]["ARN"] for event in events)
 
     assert wait_until(recorded, "all are recovered", every_s=1) == sorted(it["KeyMetadata"]["Arn"] for it in created)
+
+
+def test_following_prints_the_last_records_of_a_node_that_returns(three, binary, tmp_path):
+    command = [binary, "audit", "tail", "-f", "--json", "--event", "GenerateRandom", "--data-dir", three.data_dir]
+    printed, sent = tmp_path / "printed", []
+    leader = three.region(HOME)["leader"]
+    victim = leader % 3 + 1
+
+    def send(number):
+        sent.append(node(three, HOME, number).generate_random(NumberOfBytes=1)["ResponseMetadata"]["RequestId"])
+
+    def wait_for(request):
+        wait_until(lambda: request in printed.read_text(), "the record is printed", 30)
+
+    with printed.open("w") as out, subprocess.Popen(command, stdout=out) as follower:
+        try:
+            send(leader)
+            wait_for(sent[0])
+            follower.send_signal(signal.SIGSTOP)
+            send(victim)
+            three.kill(f"{HOME}/{victim}")
+            follower.send_signal(signal.SIGCONT)
+            # Longer than the overlap of two polls.
+            time.sleep(8)
+            send(leader)
+            wait_for(sent[2])
+            three.start(f"{HOME}/{victim}")
+            wait_for(sent[1])
+        finally:
+            follower.kill()
+    assert [printed.read_text().count(request) for request in sent] == [1, 1, 1]
+
+
+def test_an_empty_period_gets_a_warning(cluster):
+    for since, until, is_empty in (("1h", "2h", True), ("2h", "1h", False)):
+        done = run(cluster, "audit", "tail", "--since", since, "--until", until)
+        assert (done.returncode, "period is empty" in done.stderr) == (0, is_empty)
 
 
 @pytest.fixture(scope="module")

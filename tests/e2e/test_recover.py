@@ -1,6 +1,7 @@
 """`meridian recover`, the recovery kit, and `restore` in the same situations."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -120,6 +121,11 @@ def test_a_use_between_the_backup_and_the_loss_is_never_reported_as_none(tmp_pat
         assert not site.json("key", "status", key)["regions"][0]["last_use_complete"]
         time.sleep(3)
         assert site.json("key", "safe-to-delete", key, "--unused-for", "1s")["verdict"] == "safe"
+        trail, bodies = site.client("cloudtrail", EAST), []
+        trail.meta.events.register("after-call", lambda http_response, **_: bodies.append(http_response.text))
+        for start in (used, time.time()):
+            trail.lookup_events(StartTime=start)
+        assert ["This Region was restored" in body for body in bodies] == [True, False]
         site.encrypt(EAST, key)
         assert site.json("key", "status", key)["regions"][0]["last_use_complete"]
         # A node cannot tell a new multi-Region key from one that is replicated to it again.
@@ -232,6 +238,8 @@ def test_a_rehearsal_proves_only_the_named_locations(tmp_path):
         empty.mkdir()
         stale.mkdir()
         site.run("backup", "create", "--output", stale)
+        # The key is then in a second file of the chain.
+        site.wait_for_backups()
         site.create_key(EAST)
         site.wait_for_backups()
         site.kill(EAST)
@@ -245,6 +253,8 @@ def test_a_rehearsal_proves_only_the_named_locations(tmp_path):
         assert (result["plan"]["lost"][0]["locations"], result["warnings"]) == ([str(site.backups)], [])
         plan = site.fails("recover", empty, "--kit", site.kit, "--lost", EAST)
         assert f"`{empty}` has no readable backups" in plan and f"Read from `{site.backups}`" in plan
+        plan = site.fails("recover", os.path.relpath(site.backups), "--kit", site.kit, "--lost", EAST)
+        assert plan.count("Read from") == 1
         site.backups.rename(tmp_path / "away")
         site.backups.touch()
         assert "could not check the backups" in site.fails(*rehearse, "--disk", site.nodes[0].directory)

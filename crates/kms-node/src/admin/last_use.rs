@@ -8,8 +8,7 @@ use kms_engine::group::Group;
 use kms_types::{KeyId, UsageOperation};
 use serde::Deserialize;
 
-use super::records::is_restored;
-use crate::audit::search::search_region;
+use crate::audit::search::{is_restored, search_region};
 
 const PAGE_RECORDS: usize = 250;
 

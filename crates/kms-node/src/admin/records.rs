@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::audit::{
     feed::AuditFeed,
-    search::{search_copies, search_own},
+    search::{is_restored, search_copies, search_own},
 };
 
 pub(super) async fn search(
@@ -52,14 +52,6 @@ pub(super) async fn search(
     };
     reply.answer = serde_json::to_vec(&answer).map_err(invalid)?;
     Ok(reply)
-}
-
-/// Returns `true` if this Region had an earlier incarnation, whose records it lacks.
-pub(super) fn is_restored(state: &State) -> bool {
-    let both = state.directory().zip(state.region());
-    both.is_some_and(|(directory, own)| {
-        directory.is_data(own) && directory.removed.values().any(|it| it.region == *own)
-    })
 }
 
 fn narrow(filter: &mut Filter, key: &str) {

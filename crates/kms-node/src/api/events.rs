@@ -6,10 +6,11 @@ use kms_audit::{
 };
 use kms_engine::{group::Group, keyring::RegionKeyRing};
 use kms_ops::iam::{IamError, Lookup, LookupAttribute, Params, Tree};
+use kms_state::State;
 use kms_types::{AccountId, NodeId, Timestamp};
 use serde_json::Value;
 
-use crate::audit::search::search_region;
+use crate::audit::search::{is_restored, search_region};
 
 /// Of every record: nothing here is about another kind of thing.
 const RESOURCE_TYPE: &str = "AWS::KMS::Key";
@@ -122,7 +123,21 @@ async fn search(
             "Node {node} did not respond, so its records were not searched."
         ))
     });
-    Ok((events, warnings.chain(unseen).collect()))
+    let restore = describe_restore(&group.applied().state, from_s);
+    Ok((events, warnings.chain(unseen).chain(restore).collect()))
+}
+
+/// Only a warning, because an error would fail every default query for 90 days.
+fn describe_restore(state: &State, from_s: Option<u32>) -> Option<Tree> {
+    let when = match state.running_since() {
+        _ if !is_restored(state) => return None,
+        Some(at) if from_s.map(u64::from) > Some(at.as_secs()) => return None,
+        Some(at) => at.to_rfc3339(),
+        None => "that".to_owned(),
+    };
+    Some(Tree::Text(format!(
+        "This Region was restored, and lacks its records from before {when}."
+    )))
 }
 
 fn describe_gap(gap: &Gap) -> String {

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use kms_audit::{Answer, Question, unanswered_logs};
+use kms_state::State;
 use kms_types::NodeId;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, time::Duration};
@@ -12,6 +13,14 @@ use kms_engine::group::Group;
 
 /// Reading many files takes a while; who waits for longer asks for less.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns `true` if this Region had an earlier incarnation, whose records it lacks.
+pub(crate) fn is_restored(state: &State) -> bool {
+    let both = state.directory().zip(state.region());
+    both.is_some_and(|(directory, own)| {
+        directory.is_data(own) && directory.removed.values().any(|it| it.region == *own)
+    })
+}
 
 /// What the nodes of the Region say.
 #[derive(Debug, Default)]

@@ -168,7 +168,7 @@ pub struct EventsArgs {
 pub struct TailArgs {
     #[command(flatten)]
     events: EventsArgs,
-    /// Keep printing new records until interrupted.
+    /// Keep printing new records while any node responds.
     #[arg(short, long)]
     follow: bool,
 }
@@ -328,6 +328,8 @@ pub(super) struct Asked {
     nodes: Vec<(String, NodeId, String)>,
     unseen: Vec<Unseen>,
     pub(super) clocks: RegionClocks,
+    /// With `--follow`, where the first query started that a node has missed.
+    missed_from_s: BTreeMap<(String, NodeId), u32>,
     /// Only what is about these keys; about all if there are none.
     keys: Vec<String>,
 }
@@ -362,6 +364,10 @@ impl Place {
 
 impl Asked {
     pub(super) async fn of(place: &Place) -> Result<Self, Failure> {
+        let period = place.since.zip(place.until);
+        if period.is_some_and(|(since, until)| since.as_ms() < until.as_ms()) {
+            kms_os::say_err!("warning: the period is empty; --since must be longer than --until");
+        }
         let access = place.access.open()?;
         let views = access.views().await?;
         let known = |name: &str| {
@@ -414,6 +420,7 @@ impl Asked {
         }
         Ok(Self {
             clocks,
+            missed_from_s: BTreeMap::new(),
             unseen,
             nodes: nodes.into_iter().collect(),
             keys: Vec::new(),
@@ -557,11 +564,13 @@ impl Asked {
         question: &Question,
         key: &str,
     ) -> Vec<Result<messages::SearchAuditReply, Failure>> {
-        let asked = self.nodes.iter().map(|(region, _, address)| {
-            self.ask_node(
-                address,
-                request(&self.clocks.question_for(region, question), key),
-            )
+        let asked = self.nodes.iter().map(|(region, node, address)| {
+            let mut question = self.clocks.question_for(region, question);
+            if let Some(missed_s) = self.missed_from_s.get(&(region.clone(), *node)) {
+                let filter = question.filter_mut();
+                filter.from_s = filter.from_s.min(Some(*missed_s));
+            }
+            self.ask_node(address, request(&question, key))
         });
         let why = "Waiting for nodes; the first query builds any missing indexes.";
         patiently(join_all(asked), why).await

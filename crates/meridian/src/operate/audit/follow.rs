@@ -15,7 +15,7 @@ use crate::failure::Failure;
 /// By how much a record may come later than its time says, in seconds.
 const LATE_S: u32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Older events are remembered up to this number, in case that a clock is set back.
+/// Older events are remembered up to this number, for when a clock is set back or a node returns.
 const MAX_REMEMBERED: usize = 100_000;
 
 /// Prints the `first` records, and then every new one.
@@ -43,6 +43,7 @@ pub(super) async fn run(
         warn(&gaps_now, &gaps);
         gaps = gaps_now;
         let newest_s = printed.print_new(&found.events, json);
+        remember_missed(&mut asked, &found);
         let views = most_current(views.iter());
         for (region, start_s) in &mut asked.clocks.starts_s {
             let mut newest_s = newest_s.get(region).copied().unwrap_or_default();
@@ -67,6 +68,18 @@ pub(super) async fn run(
         previous_poll = polled_at;
         printed.forget_before(&asked.clocks.starts_s);
     }
+}
+
+/// The other nodes move a Region's position on, past the last records of one that is down.
+fn remember_missed(asked: &mut Asked, found: &Found) {
+    let silent = found.unseen.iter().filter(|unseen| !unseen.former);
+    let missed = silent.filter_map(|unseen| {
+        let node = (unseen.region.clone(), unseen.node?);
+        let start_s = asked.clocks.starts_s.get(&unseen.region)?;
+        let from_s = asked.missed_from_s.get(&node).unwrap_or(start_s);
+        Some((node, *from_s.min(start_s)))
+    });
+    asked.missed_from_s = missed.collect();
 }
 
 /// The Region and time of events, by event id.
