@@ -111,13 +111,13 @@ def test_each_change_of_a_burst_has_one_record_after_the_loss_of_the_audit_log(t
 
 
 def test_following_prints_the_last_records_of_a_node_that_returns(three, binary, tmp_path):
-    command = [binary, "audit", "tail", "-f", "--json", "--event", "GenerateRandom", "--data-dir", three.data_dir]
+    command = [binary, "audit", "tail", "-f", "--json", "--event", "CreateKey", "--data-dir", three.data_dir]
     printed, sent = tmp_path / "printed", []
     leader = three.region(HOME)["leader"]
     victim = leader % 3 + 1
 
     def send(number):
-        sent.append(node(three, HOME, number).generate_random(NumberOfBytes=1)["ResponseMetadata"]["RequestId"])
+        sent.append(node(three, HOME, number).create_key()["ResponseMetadata"]["RequestId"])
 
     def wait_for(request):
         wait_until(lambda: request in printed.read_text(), "the record is printed", 30)
@@ -139,6 +139,17 @@ def test_following_prints_the_last_records_of_a_node_that_returns(three, binary,
         finally:
             follower.kill()
     assert [printed.read_text().count(request) for request in sent] == [1, 1, 1]
+
+
+def test_a_region_without_a_quorum_does_not_make_an_old_use_recent(three):
+    key = new_key(three)
+    node(three, HOME, 1).encrypt(KeyId=key, Plaintext=b"x")
+    three.kill(HOME)
+    three.local("start", f"{HOME}/1")
+    time.sleep(12)
+    question = ("key", "safe-to-delete", key, "--unused-for", "10s", "--json")
+    answer = json.loads(wait_until(lambda: run(three, *question).stdout, "an answer"))
+    assert answer["verdict"] == "unknown" and "cannot tell its time" in str(answer["unknown"]), answer
 
 
 def test_an_empty_period_gets_a_warning(cluster):

@@ -123,16 +123,18 @@ async fn search(
             "Node {node} did not respond, so its records were not searched."
         ))
     });
-    let restore = describe_restore(&group.applied().state, from_s);
+    let restore = describe_restore(&group.applied().state, from_s, events.is_cut);
     Ok((events, warnings.chain(unseen).chain(restore).collect()))
 }
 
 /// Only a warning, because an error would fail every default query for 90 days.
-fn describe_restore(state: &State, from_s: Option<u32>) -> Option<Tree> {
+fn describe_restore(state: &State, from_s: Option<u32>, has_more: bool) -> Option<Tree> {
     let when = match state.running_since() {
         _ if !is_restored(state) => return None,
         Some(at) if from_s.map(u64::from) > Some(at.as_secs()) => return None,
         Some(at) => at.to_rfc3339(),
+        // Below feature level 6 a restore has no date, so the last page gets the warning.
+        None if has_more => return None,
         None => "that".to_owned(),
     };
     Some(Tree::Text(format!(

@@ -328,8 +328,8 @@ pub(super) struct Asked {
     nodes: Vec<(String, NodeId, String)>,
     unseen: Vec<Unseen>,
     pub(super) clocks: RegionClocks,
-    /// With `--follow`, where the first query started that a node has missed.
-    missed_from_s: BTreeMap<(String, NodeId), u32>,
+    /// With `--follow`, the nodes that have missed a query.
+    missed: BTreeMap<(String, NodeId), follow::MissedQueries>,
     /// Only what is about these keys; about all if there are none.
     keys: Vec<String>,
 }
@@ -420,7 +420,7 @@ impl Asked {
         }
         Ok(Self {
             clocks,
-            missed_from_s: BTreeMap::new(),
+            missed: BTreeMap::new(),
             unseen,
             nodes: nodes.into_iter().collect(),
             keys: Vec::new(),
@@ -566,9 +566,9 @@ impl Asked {
     ) -> Vec<Result<messages::SearchAuditReply, Failure>> {
         let asked = self.nodes.iter().map(|(region, node, address)| {
             let mut question = self.clocks.question_for(region, question);
-            if let Some(missed_s) = self.missed_from_s.get(&(region.clone(), *node)) {
+            if let Some(missed) = self.missed.get(&(region.clone(), *node)) {
                 let filter = question.filter_mut();
-                filter.from_s = filter.from_s.min(Some(*missed_s));
+                filter.from_s = filter.from_s.min(Some(missed.from_s));
             }
             self.ask_node(address, request(&question, key))
         });

@@ -60,7 +60,12 @@ pub(super) async fn run(args: &SafeToDeleteArgs) -> Result<(), Failure> {
     asked.about(&args.key).await?;
     let found = asked.ask(&Question::Uses(Filter::default()), 0).await?;
     // By a faster clock, a recent use would look old.
-    let report = Report::of(&found, asked.clocks.slowest_s(), args);
+    let report = Report::of(
+        &found,
+        asked.clocks.slowest_s(),
+        asked.clocks.slowest_known_s(),
+        args,
+    );
     answer(args.json, &report.as_json(&found), || report.print(&found));
     match report.verdict {
         Verdict::Safe => Ok(()),
@@ -81,7 +86,7 @@ struct Report {
 }
 
 impl Report {
-    fn of(found: &Found, now_s: u32, args: &SafeToDeleteArgs) -> Self {
+    fn of(found: &Found, now_s: u32, known_s: u32, args: &SafeToDeleteArgs) -> Self {
         let unused_for = args.unused_for;
         let earliest_s = now_s.saturating_sub(seconds(unused_for.as_ms()));
         let of_records = found.uses.uses.iter().filter(|found| is_crypto(found));
@@ -120,6 +125,10 @@ impl Report {
         let gaps = found.uses.coverage.gaps.iter();
         let gaps = gaps.filter(|gap| gap.overlaps(Some(earliest_s), None));
         doubts.extend(gaps.map(describe_gap));
+        let uncertain_s = known_s.saturating_sub(seconds(unused_for.as_ms()))..earliest_s;
+        if last_s.is_some_and(|last| uncertain_s.contains(&last)) {
+            doubts.push("a Region cannot tell its time, so the last use may be recent".to_owned());
+        }
         let is_known = found.keys.iter().any(|reply| reply.is_there);
         if !is_known {
             doubts.push("no Region that was queried has this key".to_owned());

@@ -79,6 +79,11 @@ impl RegionClocks {
     }
 
     pub(in crate::operate) fn slowest_s(&self) -> u32 {
+        *self.times_s.values().min().unwrap_or(&self.operator_s)
+    }
+
+    /// Like [`Self::slowest_s`], but earlier if that is a guess.
+    pub(in crate::operate) fn slowest_known_s(&self) -> u32 {
         *self.known_s.values().min().unwrap_or(&self.operator_s)
     }
 

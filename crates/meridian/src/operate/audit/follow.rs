@@ -2,6 +2,7 @@
 //! so each has its own position.
 
 use futures::future::join;
+use kms_admin::operator::NodeView;
 use kms_audit::{Events, Filter};
 use kms_os::{say, say_err};
 use std::{
@@ -15,6 +16,8 @@ use crate::failure::Failure;
 /// By how much a record may come later than its time says, in seconds.
 const LATE_S: u32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A restarted node recovers records, with their original dates, only after it has a quorum.
+const RECOVERY_POLLS: u32 = 30;
 /// Older events are remembered up to this number, for when a clock is set back or a node returns.
 const MAX_REMEMBERED: usize = 100_000;
 
@@ -43,7 +46,7 @@ pub(super) async fn run(
         warn(&gaps_now, &gaps);
         gaps = gaps_now;
         let newest_s = printed.print_new(&found.events, json);
-        remember_missed(&mut asked, &found);
+        remember_missed(&mut asked, &found, &views);
         let views = most_current(views.iter());
         for (region, start_s) in &mut asked.clocks.starts_s {
             let mut newest_s = newest_s.get(region).copied().unwrap_or_default();
@@ -66,20 +69,43 @@ pub(super) async fn run(
             *start_s = newest_s.saturating_sub(LATE_S).max(*start_s);
         }
         previous_poll = polled_at;
-        printed.forget_before(&asked.clocks.starts_s);
+        printed.forget_old(&asked);
     }
 }
 
 /// The other nodes move a Region's position on, past the last records of one that is down.
-fn remember_missed(asked: &mut Asked, found: &Found) {
-    let silent = found.unseen.iter().filter(|unseen| !unseen.former);
-    let missed = silent.filter_map(|unseen| {
-        let node = (unseen.region.clone(), unseen.node?);
-        let start_s = asked.clocks.starts_s.get(&unseen.region)?;
-        let from_s = asked.missed_from_s.get(&node).unwrap_or(start_s);
-        Some((node, *from_s.min(start_s)))
+pub(super) struct MissedQueries {
+    /// Where the first of them started.
+    pub(super) from_s: u32,
+    responds: bool,
+    ready_polls: u32,
+}
+
+fn remember_missed(asked: &mut Asked, found: &Found, views: &[NodeView]) {
+    asked.missed.retain(|(region, node), missed| {
+        let view = views
+            .iter()
+            .find(|it| it.region == *region && it.node == *node);
+        missed.responds = view.is_some();
+        missed.ready_polls = match view.is_some_and(|it| it.ready != Some(false)) {
+            true => missed.ready_polls + 1,
+            false => 0,
+        };
+        missed.ready_polls < RECOVERY_POLLS
     });
-    asked.missed_from_s = missed.collect();
+    for unseen in found.unseen.iter().filter(|unseen| !unseen.former) {
+        if let Some((node, &from_s)) = unseen.node.zip(asked.clocks.starts_s.get(&unseen.region)) {
+            let missed = MissedQueries {
+                from_s,
+                responds: false,
+                ready_polls: 0,
+            };
+            asked
+                .missed
+                .entry((unseen.region.clone(), node))
+                .or_insert(missed);
+        }
+    }
 }
 
 /// The Region and time of events, by event id.
@@ -109,8 +135,11 @@ impl PrintedEvents {
         newest_s
     }
 
-    fn forget_before(&mut self, starts_s: &BTreeMap<String, u32>) {
-        if self.0.len() > MAX_REMEMBERED {
+    fn forget_old(&mut self, asked: &Asked) {
+        // A node that has returned sends older events again and again.
+        let repeats = asked.missed.values().any(|missed| missed.responds);
+        if self.0.len() > MAX_REMEMBERED && !repeats {
+            let starts_s = &asked.clocks.starts_s;
             self.0
                 .retain(|_, (region, time_s)| starts_s.get(region) <= Some(time_s));
         }
