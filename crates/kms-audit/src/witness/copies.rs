@@ -161,7 +161,7 @@ impl Copies {
         if is_back && !present.path.exists() {
             fs::rename(aside(&name), &present.path)?;
         }
-        fs::create_dir_all(&present.path)?;
+        super::create_dirs(&self.directory, &present.path)?;
         log_id(&present.id_path(), id.to_be_bytes())?;
         kms_os::file::sync(&present.path)?;
         Ok(kms_os::file::sync(&self.directory)?)
@@ -176,7 +176,7 @@ impl Copies {
             return Ok(here);
         }
         let directory = unfinished.parent().unwrap_or(&self.directory);
-        fs::create_dir_all(directory)?;
+        super::create_dirs(&self.directory, directory)?;
         // A node refuses calls on a full disk, and copies are no reason for that.
         if !has_room(directory, data_bytes, self.reserve_bytes)? {
             return Err(CopyError::NoRoom);
@@ -350,6 +350,25 @@ mod tests {
         Part {
             length_bytes: record.len() as u64,
             ..part(0, record)
+        }
+    }
+
+    #[test]
+    fn a_copy_does_not_recreate_a_data_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
+        let copies = Copies::new(data.join("copies"), Retention::default(), 0);
+        let parts = [None, Some(7)].map(|log_id| Part {
+            log_id,
+            ..one_record()
+        });
+        for part in parts {
+            assert!(copies.take(2, part, NOW).is_err());
+            assert!(!data.exists());
+        }
+        fs::create_dir(&data).unwrap();
+        for part in parts {
+            assert_eq!(copies.take(2, part, NOW).unwrap(), part.length_bytes);
         }
     }
 

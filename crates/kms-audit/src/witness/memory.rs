@@ -155,7 +155,7 @@ impl Memory {
 
     fn begin(&self, log: &str, growth: &Growth, tree: Frontier) -> io::Result<Known> {
         let directory = self.of(log);
-        fs::create_dir_all(&directory)?;
+        super::create_dirs(&self.directory, &directory)?;
         let file = directory.join(format!("{:020}.{TREE}", growth.before.size()));
         let part = TreePart {
             before: growth.before.clone(),
