@@ -80,6 +80,8 @@ def test_the_audit_log_is_queried_verified_and_proven(shell):
     assert event["EventName"] == "ScheduleKeyDeletion"
     shell.export(EVENT_ID=event["EventId"])
     shell.run(f"ln -s .meridian/local/{US}/node-1/data/audit .meridian/local/{EU}/node-1/data/remembered .")
+    # The other Region gets the hash of a new record within seconds.
+    shell.paste_until_success("audit prove")
     shell.paste_rest()
     assert shell.json('cat "$EVENT_ID.json"')["eventName"] == "ScheduleKeyDeletion"
 
