@@ -110,14 +110,17 @@ def test_each_change_of_a_burst_has_one_record_after_the_loss_of_the_audit_log(t
     assert wait_until(recorded, "all are recovered", every_s=1) == sorted(it["KeyMetadata"]["Arn"] for it in created)
 
 
-def test_following_prints_the_last_records_of_a_node_that_returns(three, binary, tmp_path):
-    command = [binary, "audit", "tail", "-f", "--json", "--event", "CreateKey", "--data-dir", three.data_dir]
+@pytest.mark.parametrize("event", ["GenerateRandom", "CreateKey"])
+def test_following_prints_the_last_records_of_a_node_that_returns(three, binary, tmp_path, event):
+    command = [binary, "audit", "tail", "-f", "--json", "--event", event, "--data-dir", three.data_dir]
     printed, sent = tmp_path / "printed", []
     leader = three.region(HOME)["leader"]
     victim = leader % 3 + 1
 
     def send(number):
-        sent.append(node(three, HOME, number).create_key()["ResponseMetadata"]["RequestId"])
+        kms = node(three, HOME, number)
+        response = kms.create_key() if event == "CreateKey" else kms.generate_random(NumberOfBytes=1)
+        sent.append(response["ResponseMetadata"]["RequestId"])
 
     def wait_for(request):
         wait_until(lambda: request in printed.read_text(), "the record is printed", 30)

@@ -2,7 +2,6 @@
 
 import json
 import random
-import re
 import subprocess
 import time
 from datetime import datetime
@@ -91,11 +90,11 @@ def test_no_sequence_of_clock_changes_hides_a_record_or_stalls_a_rotation(own_cl
                     requests.append(response["ResponseMetadata"]["RequestId"])
                     recent = query(cluster, *tail, "--since", "1m", "-n", 1000)
                     assert requests[-1] in str(recent["events"]) and recent["complete"], recent
-                    wait_until(lambda: requests[-1] in printed.read_text(), f"the record of {region} is printed", 30)
+                    wait_until(lambda: printed.read_text().count("\n") >= len(requests), f"the record of {region}", 30)
                 rotate(cluster, regions[0], multi_region_key(cluster, *regions), regions)
         finally:
             follower.kill()
-    assert re.findall(r'"requestID":"(.*?)"', printed.read_text()) == requests
+    assert [json.loads(line)["requestID"] for line in printed.read_text().splitlines()] == requests
 
 
 def test_a_period_is_not_complete_while_a_jump_is_unconfirmed(own_cluster):

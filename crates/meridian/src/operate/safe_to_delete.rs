@@ -89,6 +89,8 @@ impl Report {
     fn of(found: &Found, now_s: u32, known_s: u32, args: &SafeToDeleteArgs) -> Self {
         let unused_for = args.unused_for;
         let earliest_s = now_s.saturating_sub(seconds(unused_for.as_ms()));
+        // If `now_s` is a guess, the period may start as early as this.
+        let checked_from_s = known_s.saturating_sub(seconds(unused_for.as_ms()));
         let of_records = found.uses.uses.iter().filter(|found| is_crypto(found));
         let of_records = of_records.map(|found| found.last_s).max();
         // Regions remember the last use of a key for longer than records are kept.
@@ -98,7 +100,7 @@ impl Report {
         let is_relevant = |unseen: &&Unseen| {
             let is_recent = unseen
                 .copied_until_s
-                .is_none_or(|until| until >= earliest_s);
+                .is_none_or(|until| until >= checked_from_s);
             !unseen.former || is_recent && !args.ignore_former_nodes
         };
         let mut doubts: Vec<String> = found
@@ -123,9 +125,9 @@ impl Report {
             })
             .collect();
         let gaps = found.uses.coverage.gaps.iter();
-        let gaps = gaps.filter(|gap| gap.overlaps(Some(earliest_s), None));
+        let gaps = gaps.filter(|gap| gap.overlaps(Some(checked_from_s), None));
         doubts.extend(gaps.map(describe_gap));
-        let uncertain_s = known_s.saturating_sub(seconds(unused_for.as_ms()))..earliest_s;
+        let uncertain_s = checked_from_s..earliest_s;
         if last_s.is_some_and(|last| uncertain_s.contains(&last)) {
             doubts.push("a Region cannot tell its time, so the last use may be recent".to_owned());
         }
