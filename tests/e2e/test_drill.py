@@ -192,15 +192,16 @@ def interrupted(latest):
 
 @pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_drill_mends_a_running_cluster(cluster, tmp_path, sent):
-    steps = '{ kill = "us-east-1/3" }, { isolate = "eu-west-1" }, { hold = "10m" }'
+    # An RTO needs requests after the faults, so the signal must not follow them at once.
+    steps = '{ kill = "us-east-1/3" }, { isolate = "eu-west-1" }, { hold = "1s" }, { hold = "10m" }'
     file = definition(tmp_path / "ours.toml", steps)
     with Running(tmp_path / "store", file, "--use-running", "--data-dir", cluster.data_dir) as running:
-        running.until("step 3 of 3")
+        running.until("step 4 of 4")
         code, printed = running.interrupt(sent)
     assert code == 1 and "INTERRUPTED" in printed
     report = interrupted(tmp_path / "store" / "ours" / "latest")
     assert held(report, "what the drill broke is mended")
-    assert [step["outcome"] for step in report["steps"]] == ["done", "done", "interrupted"]
+    assert [step["outcome"] for step in report["steps"]] == ["done", "done", "done", "interrupted"]
     assert report["counts"]["encrypts"] > 0 and measure(report, "crypto RTO", "fault")["value"] is not None
 
     def whole():

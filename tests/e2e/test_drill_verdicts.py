@@ -31,6 +31,18 @@ def test_quick_does_not_judge_an_outage_that_it_shortened(cluster, tmp_path):
     assert len(failed) == measure(report, "failed calls", "throughout")["value"] > 0
 
 
+def test_an_interrupted_drill_does_not_say_that_clients_never_recovered(binary, tmp_path):
+    file = write_drill(tmp_path, DECRYPT_OUTAGE, {"hold": "2s"}, {"hold": "10m"})
+    with Running(tmp_path / "store", file, "--nodes", 1) as running:
+        running.until("step 3 of 3")
+        _, printed = running.interrupt(signal.SIGTERM)
+    latest = tmp_path / "store/ours/latest"
+    assert measure(json.loads((latest / "report.json").read_text()), "crypto RTO", "fault")["value"] is None
+    assert "crypto RTO unknown" in " ".join(printed.split())
+    assert "<b>unknown</b><strong>crypto RTO" in (latest / "report.html").read_text()
+    assert 'name="crypto RTO" value="unknown"' in (latest / "junit.xml").read_text()
+
+
 def test_a_target_missed_while_the_machine_stalls_is_inconclusive(cluster, tmp_path):
     file = write_drill(tmp_path, {"hold": "500ms"}, {"hold": "3s"}, targets={"crypto-rto": "1.5s"})
     with Running(tmp_path / "store", file, *on(cluster)) as running:

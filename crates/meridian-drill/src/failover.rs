@@ -79,8 +79,7 @@ impl RegionOutage {
             .iter_mut()
             .rfind(|it| it.moment.kind == Kind::Fault && it.moment.at_ms <= self.from_ms);
         if let Some(fault) = fault
-            && fault.changes.ended
-            && fault.changes.ms() < without_primary.ms()
+            && fault.changes.severity() < without_primary.severity()
         {
             fault.changes = without_primary;
         }

@@ -9,6 +9,7 @@ use crate::{
     ledger::Missing,
     observer::Counts,
     recovery::{Disturbance, Kind, Standstill},
+    verdict::RunStatus,
 };
 
 /// Times in milliseconds; absent if the moment never came.
@@ -176,8 +177,16 @@ impl Measure {
         self.target.is_some() && self.reached.is_none()
     }
 
+    /// Its value as a person reads it. An interrupted drill has not waited for a recovery.
+    pub fn value_in_words(&self, status: RunStatus) -> String {
+        match (self.value, status) {
+            (None, RunStatus::Interrupted) => "unknown".to_owned(),
+            (value, _) => self.in_words(value),
+        }
+    }
+
     /// A value of its kind as a person reads it.
-    pub fn in_words(&self, value: Option<u64>) -> String {
+    fn in_words(&self, value: Option<u64>) -> String {
         match (value, self.unit) {
             (None, _) => "never".to_owned(),
             (Some(count), Unit::Count) => count.to_string(),
@@ -313,7 +322,7 @@ pub fn measures(seen: &Seen<'_>, targets: &Targets) -> Vec<Measure> {
         .flat_map(|phase| {
             let of_phase = || disturbances.iter().filter(move |d| phase_of(d) == phase);
             let calls = worst(of_phase(), |d| {
-                d.calls.values().copied().max_by_key(|gap| gap.ms())
+                d.calls.values().copied().max_by_key(|gap| gap.severity())
             })
             .map(|worst| standstill(CRYPTO_RTO, phase, worst).with_target(calls));
             let changes = worst(of_phase(), |d| Some(d.changes))
@@ -337,15 +346,14 @@ pub(crate) fn phase_of(disturbance: &Disturbance) -> Phase {
     }
 }
 
-/// The longest standstill, with the disturbance that it followed. One that never ended is the
-/// longest of all.
+/// The longest standstill, with the disturbance that it followed.
 fn worst<'a>(
     disturbances: impl Iterator<Item = &'a Disturbance>,
     of: impl Fn(&Disturbance) -> Option<Standstill>,
 ) -> Option<(&'a Disturbance, Standstill)> {
     disturbances
         .filter_map(|disturbance| Some((disturbance, of(disturbance)?)))
-        .max_by_key(|(_, standstill)| (!standstill.ended, standstill.ms()))
+        .max_by_key(|(_, standstill)| standstill.severity())
 }
 
 fn standstill(
@@ -399,6 +407,9 @@ pub fn by_name(measures: &[Measure], longest_gap_ms: BTreeMap<String, u64>) -> F
 }
 
 #[cfg(test)]
+mod generated_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::recovery::Moment;
@@ -423,7 +434,7 @@ mod tests {
         }
     }
 
-    fn measured(disturbances: &[Disturbance], targets: &Targets) -> Vec<Measure> {
+    pub(super) fn measured(disturbances: &[Disturbance], targets: &Targets) -> Vec<Measure> {
         let counts = Counts {
             failed_operations: 2,
             ..Counts::default()

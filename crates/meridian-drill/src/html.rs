@@ -17,6 +17,7 @@ use crate::{
     glossary::GLOSSARY,
     history::{self, Past},
     report::{Report, StepOutcome},
+    verdict::RunStatus,
 };
 
 const STYLE: &str = include_str!("html/style.css");
@@ -144,13 +145,13 @@ fn figures(report: &Report) -> Markup {
         @for phase in [Phase::Fault, Phase::Return, Phase::Throughout] {
             @if of(phase).next().is_some() {
                 h2 { (report.heading(phase)) }
-                section.cards { @for measure in of(phase) { (card(measure)) } }
+                section.cards { @for measure in of(phase) { (card(measure, report.verdict)) } }
             }
         }
     }
 }
 
-fn card(measure: &Measure) -> Markup {
+fn card(measure: &Measure, status: RunStatus) -> Markup {
     let target = measure.target_in_words();
     let (class, target) = match measure.reached {
         None if measure.is_unjudged() => ("open", format!("at most {target}: not judged")),
@@ -164,7 +165,7 @@ fn card(measure: &Measure) -> Markup {
     });
     html! {
         div.card title={ (from) (measure.counted()) } {
-            b { (measure.in_words(measure.value)) }
+            b { (measure.value_in_words(status)) }
             strong { (measure.name) }
             span { (measure.counted()) }
             em.(class) { (target) }

@@ -13,7 +13,7 @@ fn suite(report: &Report) -> TestSuite {
     let about = report.about().into_iter();
     let about = about.map(|(name, value)| (name.to_lowercase(), value));
     let figures = report.measures.iter();
-    let figures = figures.map(|m| (m.full_name(), m.in_words(m.value)));
+    let figures = figures.map(|m| (m.full_name(), m.value_in_words(report.verdict)));
     let case = |name, verdict, detail: &str| TestCase {
         name,
         seconds: 0.0,

@@ -3,7 +3,7 @@
 
 use kms_types::Region;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::timeline::{Event, FaultWindow};
 
@@ -77,6 +77,11 @@ impl Standstill {
     pub fn ms(self) -> u64 {
         self.to_ms.saturating_sub(self.from_ms)
     }
+
+    /// Orders outages by length. One that has not ended is worse than any that has.
+    pub fn severity(self) -> (bool, u64) {
+        (!self.ended, self.ms())
+    }
 }
 
 /// Successes in the order of their times.
@@ -86,6 +91,17 @@ pub struct Successes {
     pub calls: BTreeMap<Region, Vec<u64>>,
     /// Of shared changes.
     pub changes: Vec<u64>,
+    /// Whose requests have not failed since their last success.
+    pub healthy: Healthy,
+}
+
+/// The time after the last success of these clients is a pause between requests, not an outage.
+#[derive(Debug, Clone, Default)]
+pub struct Healthy {
+    /// The clients at home in these Regions.
+    pub calls: BTreeSet<Region>,
+    /// The client that makes shared changes.
+    pub changes: bool,
 }
 
 /// The moments of a drill in their order: begins and ends of faults, and what was planned.
@@ -121,16 +137,28 @@ pub fn moments(faults: &[FaultWindow], planned: &[Moment]) -> Vec<Moment> {
 pub fn felt(moments: Vec<Moment>, successes: &Successes, end_ms: u64) -> Vec<Disturbance> {
     let mut next: Vec<u64> = moments.iter().skip(1).map(|moment| moment.at_ms).collect();
     next.push(end_ms);
-    let of = |moment: &Moment, next_ms, times: &[u64]| {
-        longest(times, moment, next_ms, end_ms.max(moment.at_ms))
+    let of = |moment: &Moment, next_ms, times: &[u64], is_healthy: bool| {
+        let end_ms = match times.last() {
+            Some(&last_ms) if is_healthy && last_ms > moment.at_ms => last_ms,
+            _ => end_ms.max(moment.at_ms),
+        };
+        longest(times, moment, next_ms, end_ms)
     };
     let disturbance = |(moment, next_ms): (Moment, u64)| Disturbance {
         calls: successes
             .calls
             .iter()
-            .map(|(region, times)| (region.clone(), of(&moment, next_ms, times)))
+            .map(|(region, times)| {
+                let is_healthy = successes.healthy.calls.contains(region);
+                (region.clone(), of(&moment, next_ms, times, is_healthy))
+            })
             .collect(),
-        changes: of(&moment, next_ms, &successes.changes),
+        changes: of(
+            &moment,
+            next_ms,
+            &successes.changes,
+            successes.healthy.changes,
+        ),
         moment,
     };
     moments.into_iter().zip(next).map(disturbance).collect()
@@ -194,7 +222,7 @@ fn longest(times: &[u64], moment: &Moment, next_ms: u64, end_ms: u64) -> Standst
             false => begin_ms == from_ms,
         };
         let is_felt = is_soon || stretch.ms() >= LONG_MS;
-        if is_felt && stretch.ms() > longest.ms() {
+        if is_felt && stretch.ms() > 0 && stretch.severity() > longest.severity() {
             longest = stretch;
         }
         begin_ms = to_ms;
@@ -246,6 +274,7 @@ mod tests {
         let successes = Successes {
             calls: BTreeMap::from([(region.clone(), times.clone())]),
             changes: times,
+            healthy: Healthy::default(),
         };
         let faults = [fault("killed", 1_000, Some(5_000))];
         let felt = felt(moments(&faults, &[]), &successes, 9_000);

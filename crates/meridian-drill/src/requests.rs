@@ -99,11 +99,17 @@ pub fn successes(requests: &[ClientRequest]) -> Successes {
             }
             (kind, is_served) => {
                 let times = successes.calls.entry(request.home.clone()).or_default();
-                times.extend((is_served && kind == RequestKind::Decrypt).then_some(request.to_ms));
+                if is_served && kind == RequestKind::Decrypt {
+                    times.push(request.to_ms);
+                    successes.healthy.calls.insert(request.home.clone());
+                } else if !is_served && request.can_fail_over() {
+                    successes.healthy.calls.remove(&request.home);
+                }
             }
         }
     }
     successes.changes.append(&mut withheld);
+    successes.healthy.changes = !is_failing;
     successes
 }
 

@@ -13,6 +13,7 @@ use crate::{
     recovery::{Disturbance, Kind},
     report::Report,
     terminal::{Colour, Paint},
+    verdict::RunStatus,
     verify::Sweep,
     wording::counted,
 };
@@ -163,7 +164,7 @@ impl Report {
                 let _ = writeln!(text, "{}", Colour::Strong.paint(paint, &heading));
             }
             for measure in measures {
-                let _ = writeln!(text, "{}", row(measure, paint));
+                let _ = writeln!(text, "{}", row(measure, self.verdict, paint));
             }
         }
         if let Some(rotations) = self.figures.rotations {
@@ -210,8 +211,8 @@ impl Report {
 }
 
 /// A figure, its target, and until what it counts.
-fn row(measure: &Measure, paint: Paint) -> String {
-    let value = measure.in_words(measure.value);
+fn row(measure: &Measure, status: RunStatus, paint: Paint) -> String {
+    let value = measure.value_in_words(status);
     let target = match measure.target {
         Some(_) => measure.target_in_words(),
         None => "-".to_owned(),

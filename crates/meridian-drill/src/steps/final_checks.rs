@@ -16,7 +16,7 @@ use crate::{
     keys,
     latency::percentile,
     ledger::Outcome,
-    recovery::{self, Kind, Moment},
+    recovery::{self, Healthy, Kind, Moment},
     requests,
     targets::{self, Evidence},
 };
@@ -202,7 +202,12 @@ impl Context<'_> {
                 what: "nothing is broken".to_owned(),
             });
         }
-        self.findings.disturbances = recovery::felt(moments, &self.observer.successes(), end_ms);
+        let mut successes = self.observer.successes();
+        if self.interrupted {
+            // Requests that hung were dropped without a record, so no failure shows their outage.
+            successes.healthy = Healthy::default();
+        }
+        self.findings.disturbances = recovery::felt(moments, &successes, end_ms);
         self.measure_failovers(end_ms);
         self.findings.outages = self
             .observer
