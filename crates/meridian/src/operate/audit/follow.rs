@@ -6,7 +6,7 @@ use kms_admin::operator::NodeView;
 use kms_audit::{Events, Filter};
 use kms_os::{say, say_err};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
@@ -75,37 +75,43 @@ pub(super) async fn run(
 
 /// The other nodes move a Region's position on, past the last records of one that is down.
 pub(super) struct MissedQueries {
-    /// Where the first of them started.
+    /// The earliest start of those queries.
     pub(super) from_s: u32,
     responds: bool,
     ready_polls: u32,
 }
 
-fn remember_missed(asked: &mut Asked, found: &Found, views: &[NodeView]) {
-    asked.missed.retain(|(region, node), missed| {
-        let view = views
-            .iter()
-            .find(|it| it.region == *region && it.node == *node);
-        missed.responds = view.is_some();
-        missed.ready_polls = match view.is_some_and(|it| it.ready != Some(false)) {
-            true => missed.ready_polls + 1,
+impl MissedQueries {
+    /// Accounts for a poll from `start_s`. Returns whether the node may still have unseen records.
+    fn update(&mut self, start_s: u32, responds: bool, is_ready: bool) -> bool {
+        // The Region's position moves back with its clock.
+        self.from_s = self.from_s.min(start_s);
+        self.responds = responds;
+        self.ready_polls = match responds && is_ready {
+            true => self.ready_polls + 1,
             false => 0,
         };
-        missed.ready_polls < RECOVERY_POLLS
-    });
-    for unseen in found.unseen.iter().filter(|unseen| !unseen.former) {
-        if let Some((node, &from_s)) = unseen.node.zip(asked.clocks.starts_s.get(&unseen.region)) {
-            let missed = MissedQueries {
-                from_s,
-                responds: false,
-                ready_polls: 0,
-            };
-            asked
-                .missed
-                .entry((unseen.region.clone(), node))
-                .or_insert(missed);
-        }
+        self.ready_polls < RECOVERY_POLLS
     }
+}
+
+fn remember_missed(asked: &mut Asked, found: &Found, views: &[NodeView]) {
+    let unseen = found.unseen.iter().filter(|it| !it.former);
+    let unseen = BTreeSet::from_iter(unseen.filter_map(|it| Some((it.region.clone(), it.node?))));
+    for node in &unseen {
+        asked.missed.entry(node.clone()).or_insert(MissedQueries {
+            from_s: u32::MAX,
+            responds: false,
+            ready_polls: 0,
+        });
+    }
+    asked.missed.retain(|key @ (region, node), missed| {
+        let is_ready = views
+            .iter()
+            .any(|it| it.region == *region && it.node == *node && it.ready != Some(false));
+        let start_s = asked.clocks.starts_s.get(region);
+        start_s.is_some_and(|&start_s| missed.update(start_s, !unseen.contains(key), is_ready))
+    });
 }
 
 /// The Region and time of events, by event id.
@@ -143,5 +149,24 @@ impl PrintedEvents {
             self.0
                 .retain(|_, (region, time_s)| starts_s.get(region) <= Some(time_s));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_keeps_its_earliest_position_until_it_is_ready_and_its_searches_succeed() {
+        let mut missed = MissedQueries {
+            from_s: 1_000,
+            responds: false,
+            ready_polls: 0,
+        };
+        assert!((800..900).all(|start_s| missed.update(start_s, false, true)));
+        assert!((900..1_100).all(|start_s| missed.update(start_s, true, false)));
+        assert!((1..RECOVERY_POLLS).all(|_| missed.update(1_100, true, true)));
+        assert_eq!(missed.from_s, 800);
+        assert!(!missed.update(1_100, true, true));
     }
 }
