@@ -8,7 +8,7 @@ import pytest
 
 from harness import settings
 from harness.cluster import Cluster, meridian
-from harness.drills import Running, drill, measure, on, write_drill
+from harness.drills import Running, drill, measure, on, requests_of, write_drill
 from harness.fixtures import serve
 
 HOME, OTHER, _ = settings.REGIONS
@@ -26,21 +26,42 @@ def test_quick_does_not_judge_an_outage_that_it_shortened(cluster, tmp_path):
     report = drill(tmp_path / "store", file, "--quick", *on(cluster))
     assert {"crypto RTO", "failed calls"} <= set(report["not_judged"]) and "RPO" not in report["not_judged"]
     assert "reached" not in measure(report, "crypto RTO", "fault")
-    requests = [json.loads(line) for line in (tmp_path / "store/ours/latest/requests.jsonl").read_text().splitlines()]
+    requests = requests_of(tmp_path / "store/ours/latest")
     failed = [it for it in requests if it["kind"] in ("encrypt", "decrypt", "decrypt-earlier") and not it["served_by"]]
     assert len(failed) == measure(report, "failed calls", "throughout")["value"] > 0
 
 
-def test_an_interrupted_drill_does_not_say_that_clients_never_recovered(binary, tmp_path):
-    file = write_drill(tmp_path, DECRYPT_OUTAGE, {"hold": "2s"}, {"hold": "10m"})
-    with Running(tmp_path / "store", file, "--nodes", 1) as running:
+@pytest.mark.parametrize("fault", [DECRYPT_OUTAGE, {"fail-calls": {"silence": True}}], ids=["errors", "silence"])
+def test_the_rto_of_an_outage_that_a_signal_interrupts_is_unknown(cluster, tmp_path, fault):
+    hang = tmp_path / "hang"
+    probe = f"sh -c 'while test -e {hang}; do sleep 1; done'"
+    file = write_drill(tmp_path, {"hold": "500ms"}, fault, {"hold": "10m"})
+    with Running(tmp_path / "store", file, "--probe-command", probe, *on(cluster)) as running:
         running.until("step 3 of 3")
+        hang.touch()
+        time.sleep(3)
         _, printed = running.interrupt(signal.SIGTERM)
     latest = tmp_path / "store/ours/latest"
-    assert measure(json.loads((latest / "report.json").read_text()), "crypto RTO", "fault")["value"] is None
+    report = json.loads((latest / "report.json").read_text())
+    assert (report["figures"]["crypto_rto_ms"], report["figures"]["crypto_rto_at_return_ms"]) == (None, None)
+    assert report["application"]["rto_ms"] is None
+    assert "unknown" in meridian("drill", "trend", "ours", "--store", tmp_path / "store").stdout
     assert "crypto RTO unknown" in " ".join(printed.split())
     assert "<b>unknown</b><strong>crypto RTO" in (latest / "report.html").read_text()
     assert 'name="crypto RTO" value="unknown"' in (latest / "junit.xml").read_text()
+
+
+def test_a_load_that_is_too_low_for_the_target_gets_a_warning(cluster, tmp_path):
+    file = write_drill(tmp_path, {"hold": "2s"}, load={"rate": 1}, targets={"crypto-rto": "100ms"})
+    [warning] = drill(tmp_path / "store", file, "--seed", 22, *on(cluster), expect=1)["warnings"]
+    assert "raise `rate`" in warning
+
+
+def test_an_outage_before_the_first_fault_gets_a_warning(cluster, tmp_path):
+    cluster.local("fail-calls", "--error", "KMSInternalException", "--operation", "Decrypt", "--times", 60)
+    file = write_drill(tmp_path, {"hold": "4s"}, {"run": "true"})
+    [warning] = drill(tmp_path / "store", file, "--allow-commands", *on(cluster))["warnings"]
+    assert "failed before the first fault" in warning
 
 
 def test_a_target_missed_while_the_machine_stalls_is_inconclusive(cluster, tmp_path):

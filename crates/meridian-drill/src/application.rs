@@ -19,6 +19,7 @@ use crate::{
     error::{Error, SetupError},
     ground::Ground,
     observer::Observer,
+    recovery::LONG_MS,
 };
 use probe::Probe;
 use report::Sample;
@@ -127,9 +128,16 @@ impl Application {
         ground: &Ground,
         since_ms: u64,
         end_ms: u64,
+        is_interrupted: bool,
     ) -> ApplicationReport {
-        let mut report =
-            ApplicationReport::new(&self.description, &self.samples.borrow(), since_ms, end_ms);
+        let mut samples = self.samples.borrow().clone();
+        // The healing after a signal ends an outage early.
+        samples.retain(|it| !is_interrupted || it.to_ms <= end_ms);
+        let mut report = ApplicationReport::new(&self.description, &samples, since_ms, end_ms);
+        if is_interrupted && samples.last().is_none_or(|it| it.to_ms + LONG_MS <= end_ms) {
+            // A probe hangs.
+            report.rto_ms = None;
+        }
         let calls = successful_calls(ground).await.ok().flatten();
         report.kms_calls = calls.map(|calls| calls.saturating_sub(self.earlier_calls));
         if let Some(mut process) = self.process.take() {

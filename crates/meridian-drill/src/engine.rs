@@ -249,6 +249,14 @@ impl Context<'_> {
         let began = self.observer.began();
         let disturbances = self.findings.disturbances;
         let timeline = with_ends(self.observer.events(), &disturbances);
+        let requests = self.observer.requests();
+        let mut warnings = self.findings.warnings;
+        warnings.extend(crate::targets::rto_warnings(
+            &self.findings.measures,
+            &disturbances,
+            &requests,
+            definition.load.rate,
+        ));
         Report {
             version: VERSION,
             drill: definition.name.clone(),
@@ -286,7 +294,7 @@ impl Context<'_> {
             stalls: self.observer.stalls(),
             passed: verdict == RunStatus::Passed,
             checks,
-            warnings: self.findings.warnings,
+            warnings,
             stopped,
             steps: self.findings.steps,
             faults: self.faults.windows().to_vec(),
@@ -294,7 +302,7 @@ impl Context<'_> {
             outages: self.findings.outages,
             application: self.findings.application,
             failing_clients: self.findings.failing_clients,
-            latency: latency::series(&requests::samples(&self.observer.requests()), end_ms),
+            latency: latency::series(&requests::samples(&requests), end_ms),
             end_ms,
             timeline,
         }

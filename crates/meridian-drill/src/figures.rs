@@ -177,18 +177,10 @@ impl Measure {
         self.target.is_some() && self.reached.is_none()
     }
 
-    /// Its value as a person reads it. An interrupted drill has not waited for a recovery.
+    /// Its value as a person reads it.
     pub fn value_in_words(&self, status: RunStatus) -> String {
-        match (self.value, status) {
-            (None, RunStatus::Interrupted) => "unknown".to_owned(),
-            (value, _) => self.in_words(value),
-        }
-    }
-
-    /// A value of its kind as a person reads it.
-    fn in_words(&self, value: Option<u64>) -> String {
-        match (value, self.unit) {
-            (None, _) => "never".to_owned(),
+        match (self.value, self.unit) {
+            (None, _) => status.missing_value().to_owned(),
             (Some(count), Unit::Count) => count.to_string(),
             (Some(ms), Unit::Ms) if ms < 1_000 => format!("{ms} ms"),
             (Some(ms), Unit::Ms) => format!("{:.1} s", ms as f64 / 1_000.0),
@@ -198,8 +190,9 @@ impl Measure {
     /// Its target as a person writes it.
     pub fn target_in_words(&self) -> String {
         match (self.target, self.unit) {
+            (None, _) => "-".to_owned(),
+            (Some(count), Unit::Count) => count.to_string(),
             (Some(ms), Unit::Ms) => Time::from_ms(ms).to_string(),
-            (target, _) => self.in_words(target),
         }
     }
 
@@ -519,7 +512,7 @@ mod tests {
             reached(&measures),
             expected.map(|(name, reached)| (name.to_owned(), reached))
         );
-        assert_eq!(measures[1].in_words(measures[1].value), "never");
+        assert_eq!(measures[1].value_in_words(RunStatus::Failed), "never");
     }
 
     #[test]

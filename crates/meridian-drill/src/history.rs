@@ -80,6 +80,20 @@ impl Past {
             found.value
         })
     }
+
+    /// What each column shows if it has no value.
+    pub fn placeholders(&self) -> [&'static str; COLUMNS.len()] {
+        COLUMNS.map(|(name, phase, _)| {
+            match self
+                .measures
+                .iter()
+                .any(|m| m.name == name && m.phase == phase)
+            {
+                true => self.verdict.missing_value(),
+                false => "-",
+            }
+        })
+    }
 }
 
 /// The runs below `folder`, the oldest first. Runs of a series have folders of their own in that of
@@ -130,8 +144,8 @@ pub fn table(drill: &str, runs: &[Past]) -> String {
     for run in runs {
         let started = run.started.get(..16).unwrap_or(&run.started);
         let mut cells = vec![started.to_owned(), run.verdict.word(run.outcome).to_owned()];
-        for value in run.values() {
-            cells.push(value.map_or_else(|| "-".to_owned(), |value| value.to_string()));
+        for (value, placeholder) in run.values().into_iter().zip(run.placeholders()) {
+            cells.push(value.map_or_else(|| placeholder.to_owned(), |value| value.to_string()));
         }
         table.row(cells.into_iter().chain([conditions(run)]));
     }

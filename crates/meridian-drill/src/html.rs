@@ -188,11 +188,11 @@ fn trend(runs: &[Past]) -> Markup {
             tr {
                 td { (run.started) }
                 td { (run.verdict.word(run.outcome)) }
-                @for cell in row {
+                @for (cell, placeholder) in row.into_iter().zip(run.placeholders()) {
                     @if let Some((value, share)) = cell {
                         td { (value) i style=(format!("width:{:.0}%", share * 100.0)) {} }
                     } @else {
-                        td { "-" }
+                        td { (placeholder) }
                     }
                 }
                 td { (history::conditions(run)) }

@@ -12,7 +12,7 @@ use crate::timeline::{Event, FaultWindow};
 pub const NOTABLE_MS: u64 = 150;
 /// Later a busy machine may keep a client waiting for a moment, which is no doing of the fault. So
 /// long it does not.
-const LONG_MS: u64 = 1_000;
+pub const LONG_MS: u64 = 1_000;
 
 /// What may keep clients waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -91,17 +91,12 @@ pub struct Successes {
     pub calls: BTreeMap<Region, Vec<u64>>,
     /// Of shared changes.
     pub changes: Vec<u64>,
-    /// Whose requests have not failed since their last success.
-    pub healthy: Healthy,
-}
-
-/// The time after the last success of these clients is a pause between requests, not an outage.
-#[derive(Debug, Clone, Default)]
-pub struct Healthy {
-    /// The clients at home in these Regions.
-    pub calls: BTreeSet<Region>,
-    /// The client that makes shared changes.
-    pub changes: bool,
+    /// The Regions whose clients have had a failure since their last success.
+    pub failing_calls: BTreeSet<Region>,
+    /// Whether a shared change has failed since the last success.
+    pub are_changes_failing: bool,
+    /// Whether a signal ended the record, so that requests under way are missing from it.
+    pub is_interrupted: bool,
 }
 
 /// The moments of a drill in their order: begins and ends of faults, and what was planned.
@@ -137,27 +132,36 @@ pub fn moments(faults: &[FaultWindow], planned: &[Moment]) -> Vec<Moment> {
 pub fn felt(moments: Vec<Moment>, successes: &Successes, end_ms: u64) -> Vec<Disturbance> {
     let mut next: Vec<u64> = moments.iter().skip(1).map(|moment| moment.at_ms).collect();
     next.push(end_ms);
-    let of = |moment: &Moment, next_ms, times: &[u64], is_healthy: bool| {
-        let end_ms = match times.last() {
-            Some(&last_ms) if is_healthy && last_ms > moment.at_ms => last_ms,
-            _ => end_ms.max(moment.at_ms),
+    let of = |moment: &Moment, next_ms, times: &[u64], is_failing: bool| {
+        let min_tail_ms = match (is_failing, successes.is_interrupted) {
+            // A pause between requests.
+            (false, false) => u64::MAX,
+            (true, true) => 0,
+            // One failure is no outage yet, and requests that hang have not failed yet.
+            (true, false) | (false, true) => LONG_MS,
         };
-        longest(times, moment, next_ms, end_ms)
+        longest(
+            times,
+            moment,
+            next_ms,
+            end_ms.max(moment.at_ms),
+            min_tail_ms,
+        )
     };
     let disturbance = |(moment, next_ms): (Moment, u64)| Disturbance {
         calls: successes
             .calls
             .iter()
             .map(|(region, times)| {
-                let is_healthy = successes.healthy.calls.contains(region);
-                (region.clone(), of(&moment, next_ms, times, is_healthy))
+                let is_failing = successes.failing_calls.contains(region);
+                (region.clone(), of(&moment, next_ms, times, is_failing))
             })
             .collect(),
         changes: of(
             &moment,
             next_ms,
             &successes.changes,
-            successes.healthy.changes,
+            successes.are_changes_failing,
         ),
         moment,
     };
@@ -199,7 +203,14 @@ pub fn with_ends(mut timeline: Vec<Event>, disturbances: &[Disturbance]) -> Vec<
 }
 
 /// The longest stretch without any of `times` that begins after `moment` and before `next_ms`.
-fn longest(times: &[u64], moment: &Moment, next_ms: u64, end_ms: u64) -> Standstill {
+/// The time after the last of them counts if it is at least `min_tail_ms` long.
+fn longest(
+    times: &[u64],
+    moment: &Moment,
+    next_ms: u64,
+    end_ms: u64,
+    min_tail_ms: u64,
+) -> Standstill {
     let from_ms = moment.at_ms;
     let before = times.partition_point(|at_ms| *at_ms <= from_ms);
     let mut begin_ms = from_ms;
@@ -216,12 +227,10 @@ fn longest(times: &[u64], moment: &Moment, next_ms: u64, end_ms: u64) -> Standst
             to_ms,
             ended,
         };
-        let is_soon = match ended {
-            true => begin_ms - from_ms <= moment.kind.soon_ms(),
-            // Whoever was served since then is only not asking any more.
-            false => begin_ms == from_ms,
+        let is_felt = match ended {
+            true => begin_ms - from_ms <= moment.kind.soon_ms() || stretch.ms() >= LONG_MS,
+            false => begin_ms == from_ms || stretch.ms() >= min_tail_ms,
         };
-        let is_felt = is_soon || stretch.ms() >= LONG_MS;
         if is_felt && stretch.ms() > 0 && stretch.severity() > longest.severity() {
             longest = stretch;
         }
@@ -254,7 +263,7 @@ mod tests {
             kind: Kind::Fault,
             what: String::new(),
         };
-        super::longest(times, &moment, next_ms, end_ms)
+        super::longest(times, &moment, next_ms, end_ms, LONG_MS)
     }
 
     fn every(step_ms: usize, from_ms: u64, to_ms: u64) -> Vec<u64> {
@@ -274,7 +283,7 @@ mod tests {
         let successes = Successes {
             calls: BTreeMap::from([(region.clone(), times.clone())]),
             changes: times,
-            healthy: Healthy::default(),
+            ..Successes::default()
         };
         let faults = [fault("killed", 1_000, Some(5_000))];
         let felt = felt(moments(&faults, &[]), &successes, 9_000);
@@ -316,6 +325,23 @@ mod tests {
         assert_eq!((stretch.ms(), stretch.ended), (50, true));
         let stretch = longest(&[900], 1_000, 1_300, 1_300);
         assert_eq!((stretch.ms(), stretch.ended), (300, false));
+    }
+
+    #[test]
+    fn an_interrupt_leaves_an_outage_open_after_a_failure_or_a_long_silence() {
+        let has_ended = |are_changes_failing, end_ms| {
+            let successes = Successes {
+                changes: vec![1_003],
+                are_changes_failing,
+                is_interrupted: true,
+                ..Successes::default()
+            };
+            let moments = moments(&[fault("errors", 1_000, None)], &[]);
+            felt(moments, &successes, end_ms)[0].changes.ended
+        };
+        assert!(has_ended(false, 1_800));
+        assert!(!has_ended(true, 1_800));
+        assert!(!has_ended(false, 2_500));
     }
 
     #[test]

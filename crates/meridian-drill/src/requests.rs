@@ -101,15 +101,15 @@ pub fn successes(requests: &[ClientRequest]) -> Successes {
                 let times = successes.calls.entry(request.home.clone()).or_default();
                 if is_served && kind == RequestKind::Decrypt {
                     times.push(request.to_ms);
-                    successes.healthy.calls.insert(request.home.clone());
+                    successes.failing_calls.remove(&request.home);
                 } else if !is_served && request.can_fail_over() {
-                    successes.healthy.calls.remove(&request.home);
+                    successes.failing_calls.insert(request.home.clone());
                 }
             }
         }
     }
     successes.changes.append(&mut withheld);
-    successes.healthy.changes = !is_failing;
+    successes.are_changes_failing = is_failing;
     successes
 }
 

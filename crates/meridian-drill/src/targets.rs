@@ -5,13 +5,16 @@ use crate::{
     checks::Check,
     definition::Time,
     figures::{CONTROL_RTO, CRYPTO_RTO, FAILED_CALLS, Measure, P99, Phase, RPO, Unit, phase_of},
-    recovery::{Disturbance, Standstill},
+    recovery::{Disturbance, LONG_MS, Standstill},
     requests::ClientRequest,
     stalls::{Overrun, Stall},
+    wording::counted,
 };
 
 /// Requests can fail this long after a stall, while Regions elect leaders.
 pub(crate) const AFTERMATH_MS: u64 = 2_000;
+/// Requests under single-Region keys do not count for an RTO, and several may come in a row.
+const MAX_IDLE_INTERVALS: u64 = 5;
 
 /// What shows whether a figure says something about the cluster.
 pub struct Evidence<'a> {
@@ -32,6 +35,7 @@ pub fn judge(measures: &[Measure], evidence: &Evidence<'_>) -> Vec<Check> {
         let value = match (measure.value, measure.unit) {
             (Some(ms), Unit::Ms) => Time::from_ms(ms).to_string(),
             (Some(count), Unit::Count) => count.to_string(),
+            (None, _) if measure.from_ms.is_some() => "longer than the drill".to_owned(),
             (None, _) => "no time was measured".to_owned(),
         };
         let detail = format!(
@@ -162,6 +166,40 @@ impl Evidence<'_> {
             .filter(|_| weight <= allowed)
             .map(|(period, _)| *period)
     }
+}
+
+/// Returns warnings about a crypto RTO that could mislead. `rate` is in requests per second.
+pub fn rto_warnings(
+    measures: &[Measure],
+    disturbances: &[Disturbance],
+    requests: &[ClientRequest],
+    rate: u32,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let first_ms = disturbances.first().map_or(0, |it| it.moment.at_ms);
+    let failed = requests
+        .iter()
+        .filter(|it| it.can_fail_over() && it.served_by.is_none());
+    // A fault takes effect a moment before the drill records it.
+    let early = failed.filter(|it| it.to_ms + LONG_MS < first_ms).count();
+    if early > 0 {
+        warnings.push(format!(
+            "{} failed before the first fault; no RTO includes that time",
+            counted(early, "call")
+        ));
+    }
+    let mut missed = measures
+        .iter()
+        .filter(|it| it.name == CRYPTO_RTO && it.reached == Some(false));
+    let pause_ms = MAX_IDLE_INTERVALS * 1_000 / u64::from(rate.max(1));
+    if missed.any(|it| it.value.is_some_and(|ms| ms <= pause_ms)) {
+        warnings.push(format!(
+            "at {} per second, the missed crypto RTO may be only a pause between requests; raise \
+             `rate` in [load]",
+            counted(rate, "request")
+        ));
+    }
+    warnings
 }
 
 /// What the verdict says nothing about: recovery times without a target.

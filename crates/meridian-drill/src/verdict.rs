@@ -16,6 +16,14 @@ pub enum RunStatus {
 }
 
 impl RunStatus {
+    /// The word for a time whose end was not seen. An interrupted drill has not waited for it.
+    pub fn missing_value(self) -> &'static str {
+        match self {
+            Self::Interrupted => "unknown",
+            Self::Passed | Self::Failed => "never",
+        }
+    }
+
     /// Returns the word that reports show. Reports of earlier versions have no `outcome`.
     pub fn word(self, outcome: Option<Verdict>) -> &'static str {
         match self {

@@ -3,7 +3,7 @@
 use kms_os::table::escape_text;
 use meridian_report::Verdict;
 
-use crate::{report::Report, targets::without_target, verdict::RunStatus};
+use crate::{report::Report, targets::without_target, verdict::RunStatus, wording::counted};
 
 impl Report {
     /// What the word is about, and what it says nothing about.
@@ -28,8 +28,8 @@ impl Report {
             ),
             RunStatus::Interrupted => {
                 format!(
-                    "A signal interrupted the drill. {held} checks had passed; the others were \
-                     not run."
+                    "A signal interrupted the drill. {} had passed; the others were not run.",
+                    counted(held, "check")
                 )
             }
         }

@@ -213,10 +213,7 @@ impl Report {
 /// A figure, its target, and until what it counts.
 fn row(measure: &Measure, status: RunStatus, paint: Paint) -> String {
     let value = measure.value_in_words(status);
-    let target = match measure.target {
-        Some(_) => measure.target_in_words(),
-        None => "-".to_owned(),
-    };
+    let target = measure.target_in_words();
     let mark = match measure.reached {
         Some(true) => Colour::Good.paint(paint, "ok    "),
         Some(false) => Colour::Bad.paint(paint, "MISSED"),

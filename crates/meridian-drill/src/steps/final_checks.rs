@@ -10,13 +10,13 @@ use crate::{
     definition::{Targets, Time},
     engine::Traffic,
     error::{Error, StepError},
-    figures::{self, Figures, Measure, RPO, Seen},
+    figures::{self, Figures, RPO, Seen},
     ground::Ground,
     in_force::Ill,
     keys,
     latency::percentile,
     ledger::Outcome,
-    recovery::{self, Healthy, Kind, Moment},
+    recovery::{self, Kind, Moment},
     requests,
     targets::{self, Evidence},
 };
@@ -170,8 +170,11 @@ impl Context<'_> {
                 .steps
                 .first()
                 .map_or(end_ms, |step| step.from_ms);
-            self.findings.application =
-                Some(application.finish(self.environment, since_ms, end_ms).await);
+            self.findings.application = Some(
+                application
+                    .finish(self.environment, since_ms, end_ms, self.interrupted)
+                    .await,
+            );
         }
         // A supervisor that does not respond fails the other checks.
         let now = self.environment.other_clients().await.ok().flatten();
@@ -204,8 +207,16 @@ impl Context<'_> {
         }
         let mut successes = self.observer.successes();
         if self.interrupted {
-            // Requests that hung were dropped without a record, so no failure shows their outage.
-            successes.healthy = Healthy::default();
+            // The healing after a signal ends an outage early, so later successes measure nothing.
+            moments.retain(|it| it.at_ms < end_ms);
+            let mut requests = self.observer.requests();
+            requests.retain(|it| it.to_ms <= end_ms);
+            successes = requests::successes(&requests);
+            successes.is_interrupted = true;
+        }
+        // Clients whose every request hangs have no record.
+        for home in &self.regions {
+            successes.calls.entry(home.clone()).or_default();
         }
         self.findings.disturbances = recovery::felt(moments, &successes, end_ms);
         self.measure_failovers(end_ms);
@@ -271,12 +282,14 @@ impl Context<'_> {
         }
         self.delete_keys().await;
         self.observe_other_clients(end_ms).await;
-        self.observe_outages(end_ms);
+        // The final checks may have stopped the clients, and measured their outages, long ago.
+        if self.findings.disturbances.is_empty() {
+            self.observe_outages(end_ms);
+        }
         self.count_changes();
         // Without the final checks nobody knows whether a target was reached.
         self.measure(&Targets::default());
-        let is_measured = |it: &Measure| it.name != RPO && it.from_ms < Some(end_ms);
-        self.findings.measures.retain(is_measured);
+        self.findings.measures.retain(|it| it.name != RPO);
     }
 
     fn judge(&mut self, targets: &Targets) {
