@@ -83,12 +83,11 @@ pub(super) struct MissedQueries {
 
 impl MissedQueries {
     /// Accounts for a poll from `start_s`. Returns whether the node may still have unseen records.
-    fn update(&mut self, start_s: u32, responds: bool, is_ready: bool) -> bool {
+    fn update(&mut self, start_s: u32, was_searched: bool, is_ready: bool) -> bool {
         // The Region's position moves back with its clock.
         self.from_s = self.from_s.min(start_s);
-        self.responds = responds;
-        self.ready_polls = match responds && is_ready {
-            true => self.ready_polls + 1,
+        self.ready_polls = match is_ready {
+            true => self.ready_polls + u32::from(was_searched),
             false => 0,
         };
         self.ready_polls < RECOVERY_POLLS
@@ -106,9 +105,11 @@ fn remember_missed(asked: &mut Asked, found: &Found, views: &[NodeView]) {
         });
     }
     asked.missed.retain(|key @ (region, node), missed| {
-        let is_ready = views
+        let view = views
             .iter()
-            .any(|it| it.region == *region && it.node == *node && it.ready != Some(false));
+            .find(|it| it.region == *region && it.node == *node);
+        missed.responds = view.is_some();
+        let is_ready = view.is_some_and(|it| it.ready != Some(false));
         let start_s = asked.clocks.starts_s.get(region);
         start_s.is_some_and(|&start_s| missed.update(start_s, !unseen.contains(key), is_ready))
     });
@@ -166,6 +167,7 @@ mod tests {
         assert!((800..900).all(|start_s| missed.update(start_s, false, true)));
         assert!((900..1_100).all(|start_s| missed.update(start_s, true, false)));
         assert!((1..RECOVERY_POLLS).all(|_| missed.update(1_100, true, true)));
+        assert!(missed.update(1_100, false, true));
         assert_eq!(missed.from_s, 800);
         assert!(!missed.update(1_100, true, true));
     }
