@@ -8,7 +8,7 @@ import signal
 import pytest
 from harness import audit, settings
 from harness.cluster import Cluster, meridian, wait_until
-from harness.drills import ESCAPE, Running, check_junit, check_page, drill, held, measure, on_terminal, processes_under, requests_of
+from harness.drills import ESCAPE, Running, check_junit, check_page, drill, held, measure, on_terminal, processes_under
 from harness.fixtures import serve
 from harness.outsider import Outsider, standstill_ms
 from harness.sampling import marked, some_now
@@ -192,23 +192,23 @@ def interrupted(latest):
 
 @pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_drill_mends_a_running_cluster(cluster, tmp_path, sent):
-    # An RTO needs requests after the faults, so the signal must not follow them at once.
-    steps = '{ kill = "us-east-1/3" }, { isolate = "eu-west-1" }, { hold = "1s" }, { hold = "10m" }'
+    # An RTO needs a recovery before the signal. CreateKey waits for a leader, which the killed node may have been.
+    steps = """
+      { kill = "us-east-1/3" },
+      { probe = { at = "us-east-1", call = "create-key", within = "60s" } },
+      { isolate = "eu-west-1" },
+      { hold = "2s" },
+      { hold = "10m" },
+    """
     file = definition(tmp_path / "ours.toml", steps)
     with Running(tmp_path / "store", file, "--use-running", "--data-dir", cluster.data_dir) as running:
-        running.until("step 4 of 4")
+        running.until("step 5 of 5")
         code, printed = running.interrupt(sent)
     assert code == 1 and "INTERRUPTED" in printed
     report = interrupted(tmp_path / "store" / "ours" / "latest")
     assert held(report, "what the drill broke is mended")
-    assert [step["outcome"] for step in report["steps"]] == ["done", "done", "done", "interrupted"]
-    assert report["counts"]["encrypts"] > 0
-    # If the killed node was the leader, some clients may still be waiting at the signal.
-    signal_ms = report["steps"][-1]["to_ms"]
-    recent = [it for it in requests_of(tmp_path / "store/ours/latest") if it["to_ms"] > signal_ms - 500]
-    homes = {it["home"] for it in recent if it["kind"] == "decrypt" and it["to_ms"] < signal_ms}
-    have_recovered = len(homes) == 3 and all(it["served_by"] for it in recent if it["kind"] in ("encrypt", "decrypt"))
-    assert measure(report, "crypto RTO", "fault")["value"] is not None or not have_recovered
+    assert [step["outcome"] for step in report["steps"]] == ["done"] * 4 + ["interrupted"]
+    assert report["counts"]["encrypts"] > 0 and measure(report, "crypto RTO", "fault")["value"] is not None
 
     def whole():
         regions = cluster.status()["regions"]

@@ -8,7 +8,7 @@ import pytest
 
 from harness import settings
 from harness.cluster import Cluster, meridian
-from harness.drills import Running, drill, measure, on, requests_of, write_drill
+from harness.drills import Running, drill, measure, on, write_drill
 from harness.fixtures import serve
 
 HOME, OTHER, _ = settings.REGIONS
@@ -26,7 +26,7 @@ def test_quick_does_not_judge_an_outage_that_it_shortened(cluster, tmp_path):
     report = drill(tmp_path / "store", file, "--quick", *on(cluster))
     assert {"crypto RTO", "failed calls"} <= set(report["not_judged"]) and "RPO" not in report["not_judged"]
     assert "reached" not in measure(report, "crypto RTO", "fault")
-    requests = requests_of(tmp_path / "store/ours/latest")
+    requests = [json.loads(line) for line in (tmp_path / "store/ours/latest/requests.jsonl").read_text().splitlines()]
     failed = [it for it in requests if it["kind"] in ("encrypt", "decrypt", "decrypt-earlier") and not it["served_by"]]
     assert len(failed) == measure(report, "failed calls", "throughout")["value"] > 0
 

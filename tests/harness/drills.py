@@ -137,10 +137,6 @@ def measure(report: dict, name: str, phase: str) -> dict:
     return next(m for m in report["measures"] if (m["name"], m["phase"]) == (name, phase))
 
 
-def requests_of(run: pathlib.Path) -> list[dict]:
-    return [json.loads(line) for line in (run / "requests.jsonl").read_text().splitlines()]
-
-
 ESCAPE = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 
 

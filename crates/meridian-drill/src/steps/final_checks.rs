@@ -205,15 +205,14 @@ impl Context<'_> {
                 what: "nothing is broken".to_owned(),
             });
         }
-        let mut successes = self.observer.successes();
+        let mut requests = self.observer.requests();
         if self.interrupted {
             // The healing after a signal ends an outage early, so later successes measure nothing.
             moments.retain(|it| it.at_ms < end_ms);
-            let mut requests = self.observer.requests();
             requests.retain(|it| it.to_ms <= end_ms);
-            successes = requests::successes(&requests);
-            successes.is_interrupted = true;
         }
+        let mut successes = requests::successes(&requests);
+        successes.is_interrupted = self.interrupted;
         // Clients whose every request hangs have no record.
         for home in &self.regions {
             successes.calls.entry(home.clone()).or_default();
