@@ -9,6 +9,7 @@ use kms_transport::{
     PeerLinks, TonicRegionLink,
 };
 use kms_types::{KeyId, KeyIdKind, KeyOrigin, KeySpec, KeyUsage, NodeId, Region};
+use openraft::async_runtime::watch::WatchReceiver;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::atomic::Ordering,
@@ -143,6 +144,13 @@ async fn k4_members_are_known_by_their_keys_once_all_have_said_them() {
     let leader = cluster.leader().await;
     eventually("the keys are pinned everywhere", || {
         (1..=3).all(|node| cluster.group(node).unpinned_members() == 0)
+    })
+    .await;
+    // Until then the earlier members count too, and the commit ends the connection of another key.
+    eventually("the pins are committed", || {
+        let metrics = cluster.group(leader).core.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.committed_membership_config.log_id() == metrics.membership_config.log_id()
     })
     .await;
     // Of the same authority, with the same name, for another key.
