@@ -12,12 +12,13 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from harness import clients, settings
 from harness.cluster import Cluster, meridian
-from harness.drills import on, write_drill
+from harness.drills import on, require_outcome, write_drill
 from harness.fixtures import serve
+from harness.judging import require, until_judged
 
 REGIONS = settings.REGIONS[:2]
 CRYPTO, CHANGE = ("Encrypt", "Decrypt"), "EnableKeyRotation"
-# Either side notices the end of a silence up to a second late. Stalls that the drill reports are added.
+# Either side notices the end of a silence up to a second late.
 TOLERANCE_S = 1.5
 # A drill's client waits this long for a silent Region, and then fails over.
 FAILOVER_S = 3
@@ -27,7 +28,7 @@ NODE_FAULTS = {"kill": "start", "pause": "resume", "disk-hang": None}
 
 @pytest.fixture
 def cluster(binary, tmp_path):
-    yield from serve(Cluster(tmp_path / "data", REGIONS, nodes=1))
+    yield from serve(Cluster(tmp_path / "data", REGIONS, nodes=1), settle=False)
 
 
 def draw(dice, number):
@@ -91,6 +92,10 @@ def outage_s(times, since, until):
 
 @pytest.mark.parametrize("number", range(settings.rounds("generated_drills", 3, 50)))
 def test_the_report_agrees_with_the_observer(cluster, tmp_path, number):
+    until_judged(lambda: compare_with_observer(cluster, tmp_path, number))
+
+
+def compare_with_observer(cluster, tmp_path, number):
     dice = random.Random(f"{settings.SEED}/{number}")
     steps, out, is_silent, seconds = draw(dice, number)
     targets = {name: dice.choice([2, 30]) for name in ("crypto", "control")}
@@ -99,21 +104,25 @@ def test_the_report_agrees_with_the_observer(cluster, tmp_path, number):
         result = meridian("drill", "run", file, "--json", "--store", tmp_path / "store", *on(cluster), check=False)
     report = json.loads(result.stdout)
     since = (report["started_ms"] + report["steps"][1]["from_ms"]) / 1000
-    tolerance = TOLERANCE_S + sum(stall["lost_ms"] for stall in report.get("stalls", [])) / 1000
+    stalled_s = sum(stall["lost_ms"] for stall in report["stalls"]) / 1000
+    errors_s = {}
     for name, operations in (("crypto", CRYPTO), ("control", [CHANGE])):
         observed = max(outage_s(served[operation], since, since + seconds) for operation in operations)
         if is_silent and name == "crypto":
             observed = max(observed, FAILOVER_S)
         reported = report["figures"][f"{name}_rto_ms"] / 1000
         print(f"{name} RTO: reported {reported:.2f} s, observed {observed:.2f} s; {steps[1]}")
-        assert abs(reported - observed) <= tolerance
+        errors_s[f"reported {name} RTO"] = abs(reported - observed)
         [check] = [it for it in report["checks"] if it["name"] == f"target: {name} RTO"]
+        assert check["held"] == (reported <= targets[name])
         if out & set(operations):
-            assert observed > seconds - tolerance
-        if abs(observed - targets[name]) > tolerance:
-            assert check["held"] == (observed < targets[name])
+            errors_s[f"observed {name} outage"] = seconds - observed
     broken = [check for check in report["checks"] if not check["held"]]
     assert all(check["name"].startswith("target: ") for check in broken), broken
     assert result.returncode == bool(broken)
-    assert report["stalls"] or report["outcome"] == ("failed" if broken else "passed")
     assert (report["counts"]["failed_operations"] > 0) == bool(out & set(CRYPTO)) or "error" not in str(steps)
+    # Stalls can explain an error only up to their own length.
+    error_s = max(errors_s.values())
+    stalls = report["stalls"] if error_s < TOLERANCE_S + stalled_s else None
+    require(error_s < TOLERANCE_S, f"each error is below {TOLERANCE_S} s: {errors_s}", excuse=stalls)
+    require_outcome(report, "failed" if broken else "passed")

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness import conda, javascript, network, programs, settings, terraform
+from harness.judging import require, until_judged
 from harness.sampling import marked, some_now
 
 # The run that shows each weakness. Without --full, only that run is made.
@@ -130,15 +131,25 @@ def test_a_correct_program_is_reported_clean(binary, request, tmp_path, language
 @pytest.mark.parametrize("chore", some_now(list(CHORES), 4))
 def test_a_reported_bug_is_found_without_a_check_and_its_fix_passes(binary, tmp_path, chore):
     weakness, *runs = CHORES[chore]
-    flags = [f"--only={run}" for run in runs]
-    code, report = examine_chore(tmp_path, chore, "weak", *flags)
-    assert {finding["name"] for finding in report["findings"]} == {weakness}, json.dumps(report, indent=1)
-    assert code == (weakness in ("data-loss", "plaintext-leak"))
-    assert all(weakness in run["detail"] for run in report["runs"])
-    # On a busy machine, the search for a rare response can outlast the client's timeout.
-    assert all("gave up" in run["reason"] for run in report["skipped"])
-    code, report = examine_chore(tmp_path, chore, "fixed", *flags)
-    assert (code, report["findings"]) == (0, []), json.dumps(report, indent=1)
+    pending = {"weak": runs, "fixed": runs}
+
+    def case(variant):
+        code, report = examine_chore(tmp_path, chore, variant, *(f"--only={run}" for run in pending[variant]))
+        # On a busy machine, the search for a rare response can outlast the client's timeout.
+        timeouts = [run for run in report["skipped"] if "gave up" in run["reason"]]
+        require(len(timeouts) < len(pending[variant]), "a run meets its fault", excuse=timeouts)
+        if variant == "weak":
+            assert {finding["name"] for finding in report["findings"]} == {weakness}, json.dumps(report, indent=1)
+            assert code == (weakness in ("data-loss", "plaintext-leak"))
+            assert all(weakness in run["detail"] for run in report["runs"])
+            assert report["skipped"] == timeouts
+        else:
+            assert (code, report["findings"]) == (0, []), json.dumps(report, indent=1)
+        pending[variant] = [run["name"] for run in timeouts]
+        require(not timeouts, "every run meets its fault", excuse=timeouts)
+
+    until_judged(lambda: case("weak"))
+    until_judged(lambda: case("fixed"))
 
 
 @pytest.fixture

@@ -10,6 +10,7 @@ from harness import settings
 from harness.cluster import Cluster, meridian
 from harness.drills import Running, drill, measure, on, write_drill
 from harness.fixtures import serve
+from harness.judging import require, until_judged
 
 HOME, OTHER, _ = settings.REGIONS
 DECRYPT_OUTAGE = {"fail-calls": {"error": "KMSInternalException", "operations": ["Decrypt"]}}
@@ -17,7 +18,7 @@ DECRYPT_OUTAGE = {"fail-calls": {"error": "KMSInternalException", "operations": 
 
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
-    yield from serve(Cluster(tmp_path_factory.mktemp("verdicts") / "data", nodes=1))
+    yield from serve(Cluster(tmp_path_factory.mktemp("verdicts") / "data", settings.REGIONS, nodes=1))
 
 
 def test_quick_does_not_judge_an_outage_that_it_shortened(cluster, tmp_path):
@@ -82,12 +83,19 @@ def test_failed_requests_count_as_latency_and_earlier_faults_stay(cluster, tmp_p
     cluster.local("delay", HOME, OTHER, "1ms")
     steps = [{"fail-calls": {"silence": True}}, {"run": "true"}, {"hold": "10s"}]
     file = write_drill(tmp_path, *steps, targets={"p99": "8s"})
-    report = drill(tmp_path / "store", file, "--allow-commands", "--rate", 5, *on(cluster), expect=1)
-    assert measure(report, "p99 of calls", "throughout")["reached"] is False
-    # The step must not wait for the silent Regions: the first timeout comes after it.
-    requests = map(json.loads, (tmp_path / "store/ours/latest/requests.jsonl").read_text().splitlines())
-    assert report["stalls"] or report["steps"][1]["to_ms"] < min(it["to_ms"] for it in requests if it["took_us"] >= 3e6)
-    assert len(cluster.status()["faults"]) == 1
+
+    def case():
+        report = drill(tmp_path / "store", file, "--allow-commands", "--rate", 5, *on(cluster), expect=1)
+        assert measure(report, "p99 of calls", "throughout")["reached"] is False
+        assert len(cluster.status()["faults"]) == 1
+        # The step must not wait for the silent Regions: the first timeout comes after it.
+        requests = map(json.loads, (tmp_path / "store/ours/latest/requests.jsonl").read_text().splitlines())
+        timeout_ms = min(it["to_ms"] for it in requests if it["took_us"] >= 3e6)
+        end_ms = report["steps"][1]["to_ms"]
+        stalls = [stall for stall in report["stalls"] if stall["from_ms"] <= end_ms]
+        require(end_ms < timeout_ms, f"the step ends before {timeout_ms} ms, not at {end_ms} ms", excuse=stalls)
+
+    until_judged(case)
     cluster.local("heal")
 
 

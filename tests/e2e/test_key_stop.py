@@ -16,6 +16,7 @@ from harness.cluster import Cluster, meridian, wait_until
 from harness.drills import drill, held
 from harness.fixtures import serve
 from harness.guest import Guest
+from harness.judging import require, until_judged
 from harness.key_stop import SERVED, admin_addresses, confirmed, key_command, operator_folder, try_key
 from harness.machines import Machines
 
@@ -158,23 +159,29 @@ def test_a_partitioned_region_stops_by_its_bound_or_on_contact(regions: Cluster,
 
 
 def test_a_region_that_was_down_during_a_stop_waits_for_it(regions: Cluster, tmp_path: pathlib.Path) -> None:
-    key = multi_region_key(regions, HOME, FAR)
     far = node(regions, FAR, 1)
     access = [*operator_folder(regions, tmp_path / "operator", unreachable=FAR), "--timeout", "2s"]
     timed_out = "starts without some key stops"
-    earlier = regions.logged(timed_out)
-    regions.kill(FAR)
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        try:
-            assert key_command("stop", key, *access)["regions"][HOME]["confirmed_at_ms"]
-        finally:
-            started = pool.submit(regions.start, FAR)
-        deadline = time.monotonic() + 60
-        while (response := try_key(far, key)) not in (SERVED, DISABLED) and time.monotonic() < deadline:
-            time.sleep(0.01)
-        started.result()
-    # On a starved machine the order can miss the node's time limit.
-    assert response == DISABLED or (response == SERVED and regions.logged(timed_out) != earlier)
+
+    def case() -> None:
+        key = multi_region_key(regions, HOME, FAR)
+        earlier = regions.logged(timed_out)
+        regions.kill(FAR)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            try:
+                assert key_command("stop", key, *access)["regions"][HOME]["confirmed_at_ms"]
+            finally:
+                started = pool.submit(regions.start, FAR)
+            deadline = time.monotonic() + 60
+            while (response := try_key(far, key)) not in (SERVED, DISABLED) and time.monotonic() < deadline:
+                time.sleep(0.01)
+            started.result()
+        assert response in (SERVED, DISABLED)
+        # On a starved machine the order can miss the node's time limit.
+        timeouts = [line for line in regions.logged(timed_out) if line not in earlier]
+        require(response == DISABLED, "the stopped key is refused from the start", excuse=timeouts)
+
+    until_judged(case)
 
 
 def test_mistakes_change_nothing(regions: Cluster) -> None:

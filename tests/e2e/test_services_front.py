@@ -23,7 +23,9 @@ from botocore.credentials import Credentials
 
 from harness import audit, programs, settings, terraform
 from harness.cluster import Cluster, meridian, wait_until
+from harness.drills import require_outcome
 from harness.fixtures import serve
+from harness.judging import until_judged
 from harness.machines import Machines
 from harness.services import ACCOUNT, FAR, HOME, Caller, Cloud, fails, start, unique
 
@@ -314,7 +316,8 @@ def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_pat
     s3.put_object(**where, Body=b"x")
     flags = ["--use-running", "--data-dir", cloud.cluster.data_dir, "--json", "--store", tmp_path / "store"]
     flags += ["--probe", s3.generate_presigned_url("get_object", where)]
-    for service, outcome, says in (("sqs", "inconclusive", "affects a request"), ("S3", "failed", "app errors")):
+
+    def case(service: str, outcome: str, says: str) -> None:
         (tmp_path / "drill.toml").write_text(f"""
             version = 1
             name = "throttled"
@@ -332,7 +335,11 @@ def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_pat
         assert result.returncode == 1, result.stdout + result.stderr
         report = json.loads(result.stdout)
         [check] = [it for it in report["checks"] if not it["held"]]
-        assert says in check["name"] and (report["outcome"] == outcome or report["stalls"]), check
+        assert says in check["name"], check
+        require_outcome(report, outcome)
+
+    until_judged(lambda: case("sqs", "inconclusive", "affects a request"))
+    until_judged(lambda: case("S3", "failed", "app errors"))
 
 
 @pytest.mark.slow

@@ -15,6 +15,7 @@ import xml.etree.ElementTree
 
 from harness import settings
 from harness.cluster import Cluster, meridian, wait_until
+from harness.judging import require
 
 VOID = {"meta"}
 
@@ -163,6 +164,14 @@ def held(report: dict, words: str) -> bool:
     found = [check["held"] for check in report["checks"] if words in check["name"]]
     assert found, f"no check about `{words}`"
     return all(found)
+
+
+def require_outcome(report: dict, expected: str) -> None:
+    """For a case of `until_judged`: only a check that the drill itself blames on a stall excuses another outcome."""
+    outcome = report["outcome"]
+    stalled = [check["detail"] for check in report["checks"] if "too slow to judge" in check["detail"]]
+    excuse = stalled if outcome == "inconclusive" and report["stalls"] else None
+    require(outcome == expected, f"the outcome is {expected}, not {outcome}", excuse=excuse)
 
 
 class Running:
