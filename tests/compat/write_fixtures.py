@@ -19,11 +19,11 @@ import tempfile
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from compat.migration import interrupted
-from compat.stored import archive, key_stores, restrictions, services, watch
+from compat.stored import archive, key_stores, recovery, restrictions, services, watch
 from compat.stored.calls import to_json
 from compat.stored.clock import Clock
 from compat.stored.content import CONTEXT, MESSAGE, Content
-from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS, LocalCluster, ProductionRegion
+from compat.stored.deployment import FIXTURE_ROOT, HOME, NODE, REMOVED, REPLICA, WITNESS, LocalCluster, ProductionRegion
 from compat.stored.fixture import DEPLOYMENT, MANIFEST
 from harness import releases
 from harness.cluster import wait_until
@@ -173,6 +173,16 @@ def write_services(release: str, root: pathlib.Path) -> Content:
     return content
 
 
+def write_recovery(release: str, root: pathlib.Path) -> Content:
+    """Two production Regions and a witness, with their kits, and their backups from before and after a recovery."""
+    number = RELEASES.index(release)
+    with recovery.initialize(root, releases.binary(release), subnet=f"127.1.{number}") as site:
+        content = Content(site)
+        add_common(content, release)
+        recovery.RecoveryHistory(site, content).add_all(new_subnet=f"127.2.{number}")
+    return content
+
+
 def add_common(content: Content, release: str) -> None:
     content.add_identities()
     if since("35d5bb8f", release):
@@ -218,10 +228,10 @@ def configure_with_init(release: str, region: ProductionRegion, host: str) -> No
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
     region.needs_founding = release == "01c2dc39"
     (region.directory / "backups").mkdir()
-    # Clients have the machine's clock, by which the certificate of the API will expire: they use plain HTTP.
-    text = region.config.read_text().replace("plain_http = false", "plain_http = true")
-    backup = '[backup]\nto = "../backups"\nrecipients = ["../operator/backup.key.pub"]\n'
-    region.config.write_text(f"usage_interval_s = 1\n{text}\n{backup}")
+    region.allow_plain_http()
+    location = f"{FIXTURE_ROOT}/{DEPLOYMENT}/backups" if since("33660dee", release) else "../backups"
+    backup = f'[backup]\nto = "{location}"\nrecipients = ["../operator/backup.key.pub"]\n'
+    region.config.write_text(f"usage_interval_s = 1\n{region.config.read_text()}\n{backup}")
     if since("35d5bb8f", release):
         region.config.write_text(f"audit_file_mib = 1\n{region.config.read_text()}")
 
@@ -265,6 +275,7 @@ KINDS = {
     "killed": (write_killed, "01c2dc39"),
     "watch": (write_watch, "01c2dc39"),
     "services": (write_services, "01c2dc39"),
+    "recovery": (write_recovery, "33660dee"),
 }
 
 

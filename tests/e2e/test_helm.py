@@ -157,8 +157,11 @@ def test_each_pod_of_a_new_release_gets_only_its_own_secret(helm, control_plane)
     assert status == 422 and "until all schedulingGates have been cleared" in text
 
 
-def test_an_upgrade_of_the_previous_chart_pauses_between_pods_and_keeps_their_volumes(helm, control_plane, tmp_path):
-    chart = subprocess.check_output(["git", "archive", releases.COMMITS[releases.LATEST], CHART], cwd=settings.ROOT)
+@pytest.mark.parametrize("release", releases.since("01c2dc39"))
+def test_an_upgrade_of_the_previous_chart_pauses_between_pods_and_keeps_their_volumes(
+    helm, control_plane, tmp_path, release
+):
+    chart = subprocess.check_output(["git", "archive", releases.COMMITS[release], CHART], cwd=settings.ROOT)
     subprocess.run(["tar", "-x", "-C", tmp_path], input=chart, check=True)
     target = f"--kubeconfig={control_plane.kubeconfig}"
     helm("install", target, tree=tmp_path)

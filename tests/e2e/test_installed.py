@@ -124,10 +124,11 @@ def test_systemd_restarts_a_crashed_node(host):
     assert_decrypts(host, ciphertext)
 
 
-def test_the_previous_package_is_upgraded_and_rolled_back_when_the_operator_restarts(host, tmp_path):
-    sources = subprocess.check_output(["git", "archive", releases.COMMITS[releases.LATEST]], cwd=settings.ROOT)
+@pytest.mark.parametrize("release", releases.since("01c2dc39"))
+def test_the_previous_package_is_upgraded_and_rolled_back_when_the_operator_restarts(host, tmp_path, release):
+    sources = subprocess.check_output(["git", "archive", releases.COMMITS[release]], cwd=settings.ROOT)
     subprocess.run(["tar", "-x", "-C", tmp_path], input=sources, check=True)
-    package(tmp_path, releases.binary(releases.LATEST), tmp_path / "dist")
+    package(tmp_path, releases.binary(release), tmp_path / "dist")
     ciphertext = deploy(host, "/shared/dist")
     for directory in ("/packages", "/shared/dist", "/packages"):
         pid, version = unit(host, "MainPID"), host.run("meridian version")

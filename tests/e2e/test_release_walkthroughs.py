@@ -8,6 +8,7 @@ import pytest
 from compat.walkthroughs import by_hand, copies
 from compat.walkthroughs.deployment import ONE_REGION, THREE_REGIONS, WalkthroughDeployment
 from harness import releases
+from manual import commands
 from manual.shell import Shell
 
 
@@ -93,6 +94,14 @@ def test_every_release_has_walkthroughs_that_these_tests_run():
         assert copies.WALKTHROUGHS.get(release), f"add {release} to tests/compat/walkthroughs/copies.py"
     names = {name for walkthroughs in copies.WALKTHROUGHS.values() for name in walkthroughs}
     assert names == {"one-region", "lost-disk", "all-disks-lost", "three-regions", "by-hand"}, "add a test here"
+
+
+@pytest.mark.parametrize(("release", "earlier"), copies.SAME_COMMANDS_AS.items())
+def test_a_release_that_does_not_run_has_the_commands_of_one_that_does(release, earlier):
+    for walkthrough in copies.WALKTHROUGHS[release]:
+        assert earlier in copies.releases_with(walkthrough)
+        own, other = (commands.split(copies.path(it, walkthrough).read_text()) for it in (release, earlier))
+        assert own == other != []
 
 
 @pytest.mark.parametrize("release", copies.WALKTHROUGHS)

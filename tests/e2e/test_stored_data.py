@@ -29,6 +29,7 @@ BACKUP_HEADERS = {
     "bde43bdd": {"keys": 12, "log_index": 104, "identity_records": 13},
     "35d5bb8f": {"keys": 12, "log_index": 94, "identity_records": 15},
     "01c2dc39": {"keys": 18, "log_index": 131, "identity_records": 18},
+    "33660dee": {"keys": 18, "log_index": 152, "identity_records": 19},
 }
 
 

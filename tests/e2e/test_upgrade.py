@@ -26,7 +26,7 @@ SITE = f"{REGION}=127.0.79.1,127.0.79.2,127.0.79.3"
 # The latest release may have the feature level of this build. An upgrade from this one always raises the level.
 LOWER_LEVEL_RELEASE = "35d5bb8f"
 NAMED_BINARY = os.environ.get("MERIDIAN_PREVIOUS")
-PREVIOUS = [pytest.param(release, marks=pytest.mark.full) for release in (LOWER_LEVEL_RELEASE, releases.LATEST)]
+PREVIOUS = [pytest.param(release, marks=pytest.mark.full) for release in releases.since(LOWER_LEVEL_RELEASE)]
 
 
 @pytest.fixture

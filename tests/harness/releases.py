@@ -16,6 +16,7 @@ COMMITS = {
     "bde43bdd": "bde43bdd54b411fdb991d862b0c2bcc9ef179349",
     "35d5bb8f": "35d5bb8f689d6336ecbe1ae409bc63cbaf6ca9b6",
     "01c2dc39": "01c2dc3908746388d8eb20b33a8c5eb16d27dd71",
+    "33660dee": "33660dee7e7b6f60d0840b7dae372ab5055169bc",
 }
 LATEST = list(COMMITS)[-1]
 

@@ -265,6 +265,7 @@ class Content:
 
     def finish(self) -> None:
         """Records the responses to the reads."""
+        self.reads = [call for call in self.reads if call.subject != LISTINGS]
         for region in self.deployment.regions:
             self.reads += [Call(LISTINGS, operation, {}, region=region) for operation in ("list_keys", "list_aliases")]
 

@@ -17,6 +17,9 @@ HOME, REPLICA, WITNESS = "us-east-1", "eu-west-1", "eu-central-1"
 # A witness that joined the local cluster and was removed again.
 REMOVED = "sa-east-1"
 NODE = f"{HOME}-node-1"
+# An absolute path to the fixture, wherever it is unpacked: it is the working directory of every process. From
+# feature level 6, the state and the kit hold the absolute path of the backup location.
+FIXTURE_ROOT = "/proc/self/cwd"
 
 
 class Deployment(abc.ABC):
@@ -25,7 +28,7 @@ class Deployment(abc.ABC):
     regions: tuple[str, ...]
 
     def __init__(self, directory: pathlib.Path, binary: pathlib.Path, clock: Clock) -> None:
-        self.directory, self.binary, self.clock = directory, binary, clock
+        self.directory, self.binary, self.clock = directory, binary.absolute(), clock
         self.log = directory.with_name(f"{directory.name}.log")
         self.environment = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true", "MIMALLOC_ALLOW_THP": "0"}
         # The temporary directory is on tmpfs on many systems.
@@ -38,7 +41,7 @@ class Deployment(abc.ABC):
         """Returns once every node serves."""
 
     @abc.abstractmethod
-    def endpoint(self) -> str: ...
+    def endpoint(self, region: str = HOME) -> str: ...
 
     @abc.abstractmethod
     def root(self) -> dict[str, str]:
@@ -53,6 +56,7 @@ class Deployment(abc.ABC):
         aws |= {"AWS_ENDPOINT_URL": self.endpoint(), "AWS_REGION": HOME}
         result = subprocess.run(
             [self.binary, *map(str, arguments)],
+            cwd=self.directory.parent,
             env=self.environment | aws,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -70,9 +74,9 @@ class Deployment(abc.ABC):
 
     def client(self, service: str = "kms", region: str = HOME, credentials: dict[str, str] | None = None) -> Any:
         credentials = credentials or self.root()
-        key = (service, region, self.endpoint(), credentials["aws_access_key_id"])
+        key = (service, region, self.endpoint(region), credentials["aws_access_key_id"])
         if key not in self._clients:
-            self._clients[key] = self.clock.client(service, self.endpoint(), region, credentials)
+            self._clients[key] = self.clock.client(service, self.endpoint(region), region, credentials)
         return self._clients[key]
 
     def stop(self) -> None:
@@ -104,7 +108,12 @@ class Deployment(abc.ABC):
         command = [str(self.binary), *map(str, arguments), "--stop-on-stdin-eof"]
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(
-                command, env=self.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log
+                command,
+                cwd=self.directory.parent,
+                env=self.environment,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
             )
         return self._process
 
@@ -118,7 +127,7 @@ class LocalCluster(Deployment):
         process = self._spawn("local", "up", *flags, *self.operator_flags(), "--json")
         assert process.stdout and process.stdout.readline(), f"the cluster did not start:\n{self.log.read_text()}"
 
-    def endpoint(self) -> str:
+    def endpoint(self, region: str = HOME) -> str:
         return f"http://127.0.0.1:{json.loads((self.directory / 'cluster.json').read_text())['gateway']}"
 
     def root(self) -> dict[str, str]:
@@ -135,9 +144,17 @@ class ProductionRegion(Deployment):
     # Whether the first start waits for `meridian region found`.
     needs_founding = False
 
+    def __init__(self, directory: pathlib.Path, binary: pathlib.Path, clock: Clock, name: str = NODE) -> None:
+        super().__init__(directory, binary, clock)
+        self.name = name
+
     @property
     def config(self) -> pathlib.Path:
-        return self.directory / NODE / "meridian.toml"
+        return self.directory / self.name / "meridian.toml"
+
+    def allow_plain_http(self) -> None:
+        """Clients have the machine's clock, by which the certificate of the API will expire."""
+        self.config.write_text(self.config.read_text().replace("plain_http = false", "plain_http = true"))
 
     def start(self) -> None:
         self.spawn()
@@ -167,7 +184,7 @@ class ProductionRegion(Deployment):
         except OSError:
             return False
 
-    def endpoint(self) -> str:
+    def endpoint(self, region: str = HOME) -> str:
         return f"http://{self._settings()['member'][0]['api']}"
 
     def root(self) -> dict[str, str]:
@@ -180,7 +197,10 @@ class ProductionRegion(Deployment):
     def operator_flags(self) -> list[Any]:
         files = self.directory / "operator"
         identity = ["--ca", files / "ca.pem", "--cert", files / "operator.pem", "--key-file", files / "operator.key"]
-        return ["--admin", self._settings()["member"][0]["cluster"], *identity]
+        return ["--admin", self.admin_address(), *identity]
+
+    def admin_address(self) -> str:
+        return self._settings()["member"][0]["cluster"]
 
     def _settings(self) -> dict[str, Any]:
         return tomllib.loads(self.config.read_text())

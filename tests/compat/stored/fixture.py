@@ -13,6 +13,7 @@ from compat.stored import archive
 from compat.stored.calls import Call, differences, from_json
 from compat.stored.clock import Clock
 from compat.stored.deployment import Deployment, LocalCluster, ProductionRegion
+from compat.stored.site import ProductionSite
 from harness import audit, settings
 from harness.cluster import wait_until
 
@@ -48,6 +49,8 @@ class Fixture:
 
     def deployment(self, clock: Clock, directory: pathlib.Path | None = None) -> Any:
         """Returns the current build, not yet started, on the fixture's directory or on one made from it."""
+        if self.kind == "recovery":
+            return ProductionSite(directory or self.directory, settings.BINARY, clock, self.credentials["root"])
         runner = LocalCluster if self.kind in LOCAL_KINDS else ProductionRegion
         return runner(directory or self.directory, settings.BINARY, clock)
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from compat.stored.calls import Call, differences
 from compat.stored.content import Content
-from compat.stored.deployment import REPLICA, Deployment
+from compat.stored.deployment import REPLICA, Deployment, LocalCluster
 from compat.stored.fixture import Fixture
 from harness.cluster import wait_until
 
@@ -24,7 +24,7 @@ STORED_FIELDS = ("status", "has_key", "bound_ms", "bound_guaranteed")
 
 def add(content: Content) -> None:
     cluster = content.deployment
-    if REPLICA in cluster.regions:
+    if isinstance(cluster, LocalCluster):
         _add_key(content, UNCONFIRMED_BOUND, [])
         # The isolated Region stores the bound but gets no lease, so the command never confirms it.
         cluster.operator("local", "isolate", REPLICA)

@@ -22,33 +22,37 @@ _BEFORE_REGION_FOUND = {
     "all-disks-lost": ["docs/operations/first-deployment.md#All three are gone"],
     "three-regions": ["docs/operations/node.md#Make a deployment", "docs/operations/node.md#Start"],
 }
+_WITH_REGION_FOUND = {
+    "one-region": ["docs/operate/deploy.md#Start a Region"],
+    "lost-disk": ["docs/operate/deploy.md#Replace a lost disk"],
+    "all-disks-lost": ["docs/operate/deploy.md#Restore after losing all disks"],
+    "three-regions": [
+        "docs/operate/deploy.md#Deploy two Regions and a witness",
+        "docs/operate/server.md#Run a node",
+        "docs/operate/server.md#Found a Region",
+    ],
+}
 WALKTHROUGHS = {
     "843016f": {"by-hand": ["docs/operations/node.md#Files that a node needs", "docs/operations/node.md#Start"]},
     "bde43bdd": _BEFORE_REGION_FOUND,
     "35d5bb8f": _BEFORE_REGION_FOUND,
-    "01c2dc39": {
-        "one-region": ["docs/operate/deploy.md#Start a Region"],
-        "lost-disk": ["docs/operate/deploy.md#Replace a lost disk"],
-        "all-disks-lost": ["docs/operate/deploy.md#Restore after losing all disks"],
-        "three-regions": [
-            "docs/operate/deploy.md#Deploy two Regions and a witness",
-            "docs/operate/server.md#Run a node",
-            "docs/operate/server.md#Found a Region",
-        ],
-    },
+    "01c2dc39": _WITH_REGION_FOUND,
+    "33660dee": _WITH_REGION_FOUND,
 }
+# Releases whose commands are all those of an earlier release, which a test checks. Only the earlier one runs.
+SAME_COMMANDS_AS = {"33660dee": "01c2dc39"}
 # The sections that deploy nodes and cannot run, with what they need.
-NOT_RUN = {
-    "01c2dc39": {
-        "docs/operate/helm.md#Install": "a kubelet",
-        "docs/operate/server.md#Run as a service": "systemd or a container engine",
-    },
+_NEED_A_SERVICE_MANAGER = {
+    "docs/operate/helm.md#Install": "a kubelet",
+    "docs/operate/server.md#Run as a service": "systemd or a container engine",
 }
+NOT_RUN = {"01c2dc39": _NEED_A_SERVICE_MANAGER, "33660dee": _NEED_A_SERVICE_MANAGER}
 DEPLOYMENT_COMMAND = re.compile(r"\b(meridian (init|server)|helm install|systemctl enable)\b")
 
 
 def releases_with(walkthrough: str) -> list[str]:
-    return [release for release, walkthroughs in WALKTHROUGHS.items() if walkthrough in walkthroughs]
+    """Returns the releases whose copy of this walkthrough needs a run of its own."""
+    return [name for name, its in WALKTHROUGHS.items() if walkthrough in its and name not in SAME_COMMANDS_AS]
 
 
 def path(release: str, walkthrough: str) -> pathlib.Path:
