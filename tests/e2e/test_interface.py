@@ -9,7 +9,7 @@ from compat.interface.program import Program
 from harness import settings
 
 SECTIONS = [section for observer in OBSERVERS.values() for section in observer.sections]
-MARKS = dict.fromkeys(("test-runs", "long"), pytest.mark.slow)
+MARKS = dict.fromkeys(("recovery", "test-runs", "long"), pytest.mark.slow)
 ADVICE = (
     "Programs written against a release must keep working: keep the old name beside the new one. If the old "
     "behaviour was wrong, record that in tests/compat/interface/corrections.toml."

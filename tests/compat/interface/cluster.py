@@ -21,7 +21,7 @@ DENY_ALL = {"Sid": "No", "Effect": "Deny", "Principal": "*", "Action": "kms:*", 
 
 def observe(program: Program) -> snapshot.Surface:
     recorder = Recorder(program, "output-cluster")
-    cluster = Cluster(program.directory / "cluster", (HOME, SECOND))
+    cluster = Cluster(program.directory / "cluster", (HOME, SECOND), nodes=3)
     program.env["MERIDIAN_DATA_DIR"] = str(cluster.data_dir)
     try:
         start(recorder)
@@ -171,7 +171,10 @@ def inject_faults(recorder: Recorder) -> None:
     recorder.run("local isolate", WITNESS)
     recorder.run("local skew", WITNESS, "+1s")
     recorder.run("local fail-calls", "--error", "ThrottlingException", "--operation", "Sign", "--times", 1)
+    recorder.run("local eventual-consistency", "--requests", 1, "--operation", "Sign")
+    recorder.run("local disk-slow", WITNESS, "1ms")
     recorder.query("local faults")
+    recorder.run("local disk-hang", WITNESS)
     recorder.run("local heal")
     for verb in ("pause", "resume", "disk-full", "disk-free", "kill", "start"):
         recorder.run(f"local {verb}", WITNESS)

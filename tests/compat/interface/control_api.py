@@ -33,6 +33,8 @@ FAULTS: list[tuple[dict[str, Any], dict[str, Any]]] = [
     ({"fault": "fail-calls", "delay": "1ms"}, {"share": "50%", "skip": 1, "times": 2, "for": "1h"}),
     ({"fault": "fail-calls", "disconnect": True}, {"after": True}),
     ({"fault": "fail-calls", "silence": True}, {}),
+    ({"fault": "disk-slow", "target": WITNESS, "delay": "1ms"}, {}),
+    ({"fault": "eventual-consistency", "requests": 1}, {"operation": ["Sign"], "region": [HOME], "for": "1h"}),
 ]
 
 
@@ -173,6 +175,8 @@ def schema_facts(subject: str, schema: dict[str, Any], required: str) -> Iterato
         yield from schema_facts(f"{subject}.{name}", inner, required)
     if "items" in schema:
         yield from schema_facts(f"{subject}[]", schema["items"], required)
+    for part in schema.get("allOf", []):
+        yield from schema_facts(subject, part, required)
     for variant in schema.get("oneOf", []):
         yield from schema_facts(f"{subject}({variant.get('$ref', '').rpartition('/')[2]})", variant, required)
 

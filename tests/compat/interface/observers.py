@@ -4,7 +4,17 @@ import pathlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-from compat.interface import apptest, cluster, command_line, control_api, file_formats, harnesses, snapshot, standalone
+from compat.interface import (
+    apptest,
+    cluster,
+    command_line,
+    control_api,
+    file_formats,
+    harnesses,
+    recovery,
+    snapshot,
+    standalone,
+)
 from compat.interface.program import Program
 
 
@@ -22,6 +32,7 @@ OBSERVERS = {
     "offline": Observer(standalone.observe_offline, ("output-offline",)),
     "cluster": Observer(cluster.observe, ("output-cluster", "metrics", "routes"), starts_nodes=True),
     "founding": Observer(standalone.observe_founding, ("output-founding",), starts_nodes=True),
+    "recovery": Observer(recovery.observe, ("output-recovery",), starts_nodes=True),
     "drill": Observer(standalone.observe_drill, ("output-drill",), starts_nodes=True),
     "control-api": Observer(control_api.observe, ("control-api", "control-api-description"), starts_nodes=True),
     "test-reports": Observer(apptest.observe_reports, ("output-test",), starts_nodes=True),

@@ -12,8 +12,11 @@ import tomllib
 DIRECTORY = pathlib.Path(__file__).parent
 # Additions are harmless, except these: a new required argument breaks every existing caller.
 REQUIRES = " requires "
-# Facts that depend on the machine or on chance, and are never added.
-UNSTABLE = re.compile(r" prints \.(machine\.\w+ is |counts\.errors\.)|^GET /v1/status.*\.(last_refusal is|refused\.)")
+# Facts that depend on the machine or on chance, and are never added. A build without git history has no commit.
+UNSTABLE = re.compile(
+    r" prints \.(machine\.\w+ is |counts\.errors\.|stalls\[)|^GET /v1/status.*\.(last_refusal is|refused\.)"
+    r"|\.commit is string"
+)
 
 # Facts by the name of their section.
 Surface = dict[str, set[str]]
