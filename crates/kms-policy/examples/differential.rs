@@ -12,9 +12,9 @@
     reason = "shared with the tests, where a malformed input fails"
 )]
 
-#[path = "../tests/generated/mod.rs"]
+#[path = "../tests/policies/generated/mod.rs"]
 mod generated;
-#[path = "../tests/naive/mod.rs"]
+#[path = "../tests/policies/naive/mod.rs"]
 mod naive;
 
 use generated::{Dice, World};

@@ -1,0 +1,6 @@
+//! Simulated deployments, with and without seeded bugs.
+
+mod empty_disks;
+mod key_stop;
+mod seeded_bugs;
+mod seeds;
