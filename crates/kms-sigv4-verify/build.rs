@@ -1,24 +1,17 @@
-//! Looks for AWS's published SigV4 test suite, so that its tests are reported as ignored when it is
-//! absent. Only tests read the result.
-//!
-//! The suite is expected in `../shared/vectors/sigv4`, seen from the workspace, or in the directory
-//! whose absolute path is in `MERIDIAN_SIGV4_SUITE`.
+//! Reports the tests of AWS's published SigV4 suite as ignored, unless `MERIDIAN_SIGV4_SUITE` has
+//! the suite's absolute path. Only tests read the result.
 
-use std::{env, path::PathBuf};
+use std::env;
 
 const VARIABLE: &str = "MERIDIAN_SIGV4_SUITE";
-/// Build scripts and tests both run in the directory of the crate.
-const DEFAULT: &str = "../../../shared/vectors/sigv4";
 
 fn main() {
-    let suite = PathBuf::from(env::var_os(VARIABLE).unwrap_or_else(|| DEFAULT.into()));
+    let suite = env::var_os(VARIABLE).unwrap_or_default();
     println!("cargo::rustc-check-cfg=cfg(sigv4_suite)");
     println!("cargo::rustc-env=SIGV4_SUITE={}", suite.display());
-    println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed={VARIABLE}");
-    // Watching a missing path would make cargo compile this crate and its dependents on every run.
-    if suite.is_dir() {
+    // The path is not checked here, so that a wrong one fails the tests instead of skipping them.
+    if !suite.is_empty() {
         println!("cargo::rustc-cfg=sigv4_suite");
-        println!("cargo::rerun-if-changed={}", suite.display());
     }
 }

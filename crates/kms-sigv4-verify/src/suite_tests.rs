@@ -21,7 +21,7 @@ use super::{
     claim::{Claim, Form},
 };
 
-/// The directory in which the build script looked for the published suite.
+/// The directory of the published suite, from `MERIDIAN_SIGV4_SUITE`.
 const SUITE: &str = env!("SIGV4_SUITE");
 const MIN_SUITE_CASES: usize = 38;
 const MIN_BOTOCORE_CASES: usize = 16;
