@@ -10,7 +10,7 @@ from harness.fixtures import serve
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
     """Each file has a cluster of its own: these tests hurt it."""
-    yield from serve(Cluster(tmp_path_factory.mktemp("chaos") / "data"))
+    yield from serve(Cluster(tmp_path_factory.mktemp("chaos") / "data", settings.REGIONS, nodes=3), settle=False)
 
 
 @pytest.fixture

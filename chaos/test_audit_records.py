@@ -23,7 +23,7 @@ NODE = f"{REGION}-node-1"
 
 @pytest.fixture
 def region(binary, tmp_path):
-    yield from serve(Cluster(tmp_path / "data", (REGION,)))
+    yield from serve(Cluster(tmp_path / "data", (REGION,), nodes=3), settle=False)
 
 
 @pytest.fixture

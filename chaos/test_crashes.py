@@ -114,7 +114,7 @@ def test_acknowledged_writes_survive_a_kill_of_all_nine_at_once(cluster):
 @pytest.fixture
 def region_alone(binary, tmp_path):
     """One Region, so that all the load of this machine is its own."""
-    yield from serve(Cluster(tmp_path / "data", settings.REGIONS[:1]))
+    yield from serve(Cluster(tmp_path / "data", settings.REGIONS[:1], nodes=3), settle=False)
 
 
 def test_nodes_of_a_region_agree_after_kills_of_all_of_them_under_load(region_alone):

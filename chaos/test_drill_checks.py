@@ -221,7 +221,8 @@ def test_the_drill_fails(binary, tmp_path, monkeypatch, name):
     ]
     with contextlib.ExitStack() as stack:
         if "topology" not in case.tables:
-            cluster = stack.enter_context(contextlib.contextmanager(serve)(Cluster(tmp_path / "data", nodes=1)))
+            cluster = Cluster(tmp_path / "data", settings.REGIONS)
+            stack.enter_context(contextlib.contextmanager(serve)(cluster, settle=False))
             words += on(cluster)
         if case.lie:
             stack.enter_context(lying_proxy(cluster, case.lie))

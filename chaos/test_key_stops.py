@@ -28,7 +28,7 @@ AGENT = "agent"
 
 @pytest.fixture
 def regions(binary: pathlib.Path, tmp_path: pathlib.Path) -> Iterator[Cluster]:
-    yield from serve(Cluster(tmp_path / "data", REGIONS, nodes="3,1", witness=True))
+    yield from serve(Cluster(tmp_path / "data", REGIONS, nodes="3,1", witness=True), settle=False)
 
 
 @pytest.fixture

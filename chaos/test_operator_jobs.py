@@ -20,7 +20,7 @@ def part_of(circuit, part):
 
 def run(directory, jobs, draw):
     print(f"MERIDIAN_TEST_SEED={settings.SEED}")
-    with Production(directory) as site:
+    with Production(directory, settle=False) as site:
         operator = Operator(site, draw)
         operator.do(jobs)
     print(checked := operator.judge.checked)

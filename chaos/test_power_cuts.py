@@ -70,7 +70,7 @@ def disk(tmp_path):
 @pytest.fixture
 def region(binary, disk, monkeypatch):
     monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "2")
-    yield from serve(Cluster(disk.path / "data", (REGION,)))
+    yield from serve(Cluster(disk.path / "data", (REGION,), nodes=3), settle=False)
 
 
 def cut(region: Cluster, disk: Disk):

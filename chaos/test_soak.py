@@ -36,7 +36,7 @@ def region(binary, tmp_path, monkeypatch):
     # Small audit files, so that they are rotated, compressed, copied and deleted many times.
     monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
     monkeypatch.setenv("MERIDIAN_AUDIT_KEEP_MIB", "1")
-    yield from serve(Cluster(tmp_path / "data", (REGION,)))
+    yield from serve(Cluster(tmp_path / "data", (REGION,), nodes=3), settle=False)
 
 
 def heap_mib(pid: int) -> float:

@@ -17,7 +17,7 @@ VICTIM = 3
 @pytest.fixture
 def cluster(binary, tmp_path):
     """One Region of three nodes."""
-    yield from serve(Cluster(tmp_path / "data", (REGION,), nodes=3))
+    yield from serve(Cluster(tmp_path / "data", (REGION,), nodes=3), settle=False)
 
 
 def directory(cluster: Cluster, number: int) -> pathlib.Path:

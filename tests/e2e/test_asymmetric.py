@@ -14,6 +14,8 @@ from harness import audit, public_keys, settings
 from harness.clients import gateway, node, refused, wait_state
 from harness.imports import imported_key, pkcs8
 
+pytestmark = pytest.mark.cluster(1, 1)
+
 HOME, SECOND, THIRD = settings.REGIONS
 TEXT = b"a message of some length"
 CURVES = {spec: curve for spec, curve in public_keys.CURVES.items() if spec.startswith("ECC_NIST_")}

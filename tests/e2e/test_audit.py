@@ -11,6 +11,8 @@ from harness import audit, settings
 from harness.clients import gateway, refused
 from harness.raw import call
 
+pytestmark = pytest.mark.cluster(3)
+
 REGION = settings.REGIONS[0]
 ALWAYS = {
     "eventVersion",

@@ -16,6 +16,8 @@ from harness.clients import CREDENTIALS, NONE, client, gateway, node, refused
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 
+pytestmark = pytest.mark.cluster(3)
+
 HOME, OTHER = settings.REGIONS[:2]
 
 
@@ -92,7 +94,7 @@ def test_safe_to_delete_succeeds_only_for_a_key_that_is_safe(cluster):
 
 @pytest.fixture
 def three(binary, tmp_path):
-    yield from serve(Cluster(tmp_path / "data", (HOME,)))
+    yield from serve(Cluster(tmp_path / "data", (HOME,), nodes=3))
 
 
 def test_each_change_of_a_burst_has_one_record_after_the_loss_of_the_audit_log(three):

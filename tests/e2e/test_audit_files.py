@@ -127,7 +127,7 @@ def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key, tmp_path
 @pytest.fixture
 def three(binary, tmp_path, monkeypatch):
     monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
-    yield from serve(Cluster(tmp_path / "data", (HOME,)))
+    yield from serve(Cluster(tmp_path / "data", (HOME,), nodes=3))
 
 
 def fill_a_file(cluster, number: int, key: str):

@@ -9,6 +9,8 @@ from harness.clients import gateway, node, refused, wait_state
 from harness.cluster import meridian, wait_until
 from harness.guest import views
 
+pytestmark = pytest.mark.cluster(3, 1)
+
 HOME, SECOND, _ = settings.REGIONS
 
 

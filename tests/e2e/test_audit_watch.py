@@ -17,6 +17,8 @@ from harness.fixtures import serve
 from harness.load import Load
 from harness.watch import Watcher, Webhook
 
+pytestmark = pytest.mark.cluster(3, 1)
+
 HOME, OTHER = settings.REGIONS[:2]
 NODES = (1, 2, 3)
 
@@ -24,7 +26,7 @@ NODES = (1, 2, 3)
 @pytest.fixture
 def own_cluster(binary, tmp_path, monkeypatch):
     monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
-    yield from serve(Cluster(tmp_path / "data", regions=[HOME]))
+    yield from serve(Cluster(tmp_path / "data", regions=[HOME], nodes=3))
 
 
 def watched_key(kms, folder, **rule):

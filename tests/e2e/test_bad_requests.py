@@ -8,6 +8,8 @@ from harness import raw, settings
 from harness.clients import gateway
 from harness.raw import call, send, signed
 
+pytestmark = pytest.mark.cluster(1, 1)
+
 REGION, OTHER = settings.REGIONS[:2]
 MISMATCH = "The request signature we calculated does not match the signature you provided."
 
@@ -15,7 +17,7 @@ MISMATCH = "The request signature we calculated does not match the signature you
 @pytest.fixture(scope="module", params=["gateway", "node"])
 def endpoint(request, cluster):
     """The same answers through the gateway and from a node itself."""
-    return cluster.region_endpoint(REGION) if request.param == "gateway" else cluster.api(REGION, 2)
+    return cluster.region_endpoint(REGION) if request.param == "gateway" else cluster.api(REGION, 1)
 
 
 @pytest.fixture(scope="module")

@@ -12,6 +12,8 @@ from harness.clients import gateway, multi_region_key, refused
 from harness.cluster import wait_until
 from harness.prometheus import program
 
+pytestmark = pytest.mark.cluster(3, 1)
+
 BOARD = settings.ROOT / "deploy" / "grafana" / "meridian.json"
 # Nothing happens there that they count, and there are no backups.
 EMPTY = {"Age of the newest backup", "Protocol alarms"}
@@ -42,6 +44,7 @@ def ask(cluster, tmp_path):
     process.wait(20)
 
 
+@pytest.mark.slow
 def test_every_panel_shows_something(cluster, ask):
     key = multi_region_key(cluster, "us-east-1", "eu-west-1")
     kms = gateway(cluster, "us-east-1")

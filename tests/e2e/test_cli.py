@@ -7,6 +7,8 @@ import sysconfig
 import pytest
 from harness import settings
 
+pytestmark = pytest.mark.cluster(1, 1, 1)
+
 HOME, SECOND, THIRD = settings.REGIONS
 
 SCENARIO = r"""

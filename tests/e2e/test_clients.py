@@ -20,6 +20,8 @@ from harness.cluster import wait_until
 from tink import aead
 from tink.integration import awskms
 
+pytestmark = pytest.mark.cluster(1, 1)
+
 HOME, SECOND, _ = settings.REGIONS
 CONTEXT = {"tenant": "blue", "purpose": "päckchen"}
 TEXT = bytes(range(256)) * 400  # more than one frame of a message
@@ -358,7 +360,7 @@ def node_packages(tmp_path_factory):
     return javascript.install(tmp_path_factory.mktemp("javascript"))
 
 
-@pytest.fixture(params=[1, 2], ids=["http1", "http2"])
+@pytest.fixture(params=[pytest.param(http, marks=pytest.mark.slow) for http in (1, 2)], ids=["http1", "http2"])
 def sdk(request, cluster, node_packages):
     with javascript.Sdk(node_packages, cluster.env(), http=request.param) as running:
         yield running

@@ -21,7 +21,7 @@ SLOW, FAST, _ = settings.REGIONS
 
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
-    for cluster in serve(Cluster(tmp_path_factory.mktemp("clocks") / "data", (SLOW, FAST), nodes=1)):
+    for cluster in serve(Cluster(tmp_path_factory.mktemp("clocks") / "data", (SLOW, FAST), nodes=1), settle=False):
         cluster.local("skew", FAST, "+200s")
         wait_until(lambda it=cluster: views(it)[FAST]["region_time_ms"] / 1000 > time.time() + 150, "it is ahead")
         yield cluster
@@ -67,7 +67,7 @@ def query(cluster, *words):
 
 @pytest.fixture
 def own_cluster(binary, tmp_path):
-    yield from serve(Cluster(tmp_path / "data", (SLOW, FAST), nodes=1))
+    yield from serve(Cluster(tmp_path / "data", (SLOW, FAST), nodes=1), settle=False)
 
 
 def test_no_sequence_of_clock_changes_hides_a_record_or_stalls_a_rotation(own_cluster, binary, tmp_path):

@@ -24,7 +24,7 @@ QUESTION = ["authz", "explain", "--action", "Decrypt", "--key", "payments", "--p
 
 @pytest.fixture(scope="module")
 def own(binary, tmp_path_factory):
-    yield from serve(Cluster(tmp_path_factory.mktemp("command-line") / "data", nodes=1))
+    yield from serve(Cluster(tmp_path_factory.mktemp("command-line") / "data", settings.REGIONS, nodes=1))
 
 
 @pytest.fixture(scope="module")

@@ -25,7 +25,7 @@ MOST_BYTES = 100_000
 @pytest.fixture(scope="module")
 def own(binary, tmp_path_factory):
     """A cluster to break."""
-    yield from serve(Cluster(tmp_path_factory.mktemp("console") / "data", nodes=1))
+    yield from serve(Cluster(tmp_path_factory.mktemp("console") / "data", settings.REGIONS, nodes=1))
 
 
 @pytest.fixture(scope="module")
@@ -167,7 +167,7 @@ def test_links_lie_between_their_regions_and_keys_name_theirs(own, browser, paym
 
 @pytest.fixture
 def three_nodes(binary, tmp_path):
-    yield from serve(Cluster(tmp_path / "data", (FIRST,)))
+    yield from serve(Cluster(tmp_path / "data", (FIRST,), nodes=3))
 
 
 @pytest.mark.slow

@@ -25,7 +25,7 @@ EXAMPLES = settings.ROOT / "examples" / "control-api"
 
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
-    for cluster in serve(Cluster(tmp_path_factory.mktemp("control") / "data", nodes=1)):
+    for cluster in serve(Cluster(tmp_path_factory.mktemp("control") / "data", settings.REGIONS, nodes=1)):
         assert "no snapshot" in Api(cluster)("POST", "/v1/reset", expect=409)["error"]
         gateway(cluster, HOME).create_alias(AliasName="alias/kept", TargetKeyId=multi_region_key(cluster, HOME, OTHER))
         Api(cluster)("POST", "/v1/snapshot")

@@ -20,9 +20,10 @@ SHARED = ["primary-failover", "leader-loss", "region-return", "partition", "spli
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
     """Of this file alone: drills move the primaries of every key, also of those of others."""
-    yield from serve(Cluster(tmp_path_factory.mktemp("drills") / "data"))
+    yield from serve(Cluster(tmp_path_factory.mktemp("drills") / "data", settings.REGIONS, nodes=3))
 
 
+@pytest.mark.basic
 def test_region_loss_loses_nothing_and_its_figures_are_those_of_a_client_outside(binary, tmp_path):
     store, data = tmp_path / "store", tmp_path / "cluster"
     with Running(store, "region-loss", "--rto", "10s", "--data-dir", data) as running:

@@ -25,7 +25,7 @@ rate = 10
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
     directory = tmp_path_factory.mktemp("application")
-    for cluster in serve(Cluster(directory / "data", nodes=1)):
+    for cluster in serve(Cluster(directory / "data", settings.REGIONS, nodes=1)):
         subprocess.run(programs.python("notes.py", "setup"), env=cluster.env(), cwd=directory, check=True)
         yield cluster
 

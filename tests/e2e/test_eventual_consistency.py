@@ -20,7 +20,7 @@ ROOT = {"AWS": f"arn:aws:iam::{settings.ACCOUNT}:root"}
 
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
-    yield from serve(Cluster(tmp_path_factory.mktemp("consistency") / "data", (HOME, OTHER), nodes="3,1"))
+    yield from serve(Cluster(tmp_path_factory.mktemp("consistency") / "data", (HOME, OTHER), nodes="3,1"), settle=False)
 
 
 @contextlib.contextmanager
@@ -149,7 +149,7 @@ def test_cosign_fails_and_terraform_waits(binary, tmp_path):
     cosign = conda.program("cosign", "cosign=3.0.4")
     terraform.find()
     shutil.copy(settings.ROOT / "tests" / "samples" / "consistency.tf", tmp_path)
-    own = contextlib.contextmanager(serve)(Cluster(tmp_path / "data", [HOME], nodes=1))
+    own = contextlib.contextmanager(serve)(Cluster(tmp_path / "data", [HOME], nodes=1), settle=False)
     with network.isolated(tmp_path), own as cluster:
         env = cluster.env("--region", HOME)
 

@@ -27,7 +27,7 @@ THROTTLE = ("fail-calls", "--error", "ThrottlingException")
 
 @pytest.fixture(scope="module")
 def shared(binary, tmp_path_factory):
-    yield from serve(Cluster(tmp_path_factory.mktemp("fault-model") / "data", (HOME, OTHER), nodes=1))
+    yield from serve(Cluster(tmp_path_factory.mktemp("fault-model") / "data", (HOME, OTHER), nodes=1), settle=False)
 
 
 @pytest.fixture

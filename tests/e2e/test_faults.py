@@ -18,7 +18,7 @@ US, EU, AP = settings.REGIONS
 @pytest.fixture(scope="module")
 def faulty(binary, tmp_path_factory):
     """Three Regions of three nodes, whose nodes are hurt here."""
-    yield from serve(Cluster(tmp_path_factory.mktemp("faults") / "data"))
+    yield from serve(Cluster(tmp_path_factory.mktemp("faults") / "data", settings.REGIONS, nodes=3))
 
 
 @pytest.fixture(autouse=True)

@@ -7,6 +7,8 @@ import pytest
 from harness import audit, settings
 from harness.clients import gateway, node, refused
 
+pytestmark = pytest.mark.cluster(3)
+
 REGION = settings.REGIONS[0]
 ROOT = f"arn:aws:iam::{settings.ACCOUNT}:root"
 ROUNDS = settings.rounds("grants", short=100, full=100)

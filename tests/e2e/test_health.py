@@ -22,7 +22,7 @@ def deploy(binary, tmp_path, request):
         for node in machines.hosts:
             machines.configure(node, tables)
             machines.start(node)
-        machines.wait_ready()
+        machines.settle()
         return machines
 
     return start

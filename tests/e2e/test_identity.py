@@ -23,6 +23,8 @@ from harness.identities import (
     trust,
 )
 
+pytestmark = pytest.mark.cluster(3, 1, 1)
+
 HOME, SECOND, THIRD = settings.REGIONS
 ACCOUNT = settings.ACCOUNT
 

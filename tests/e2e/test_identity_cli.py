@@ -54,7 +54,7 @@ class Aws:
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
     """Three nodes in each Region: every one of them has to refuse."""
-    yield from serve(Cluster(tmp_path_factory.mktemp("identities") / "data"))
+    yield from serve(Cluster(tmp_path_factory.mktemp("identities") / "data", settings.REGIONS, nodes=3))
 
 
 @pytest.fixture(scope="module")

@@ -26,6 +26,8 @@ from harness.imports import (
     wrapped,
 )
 
+pytestmark = pytest.mark.cluster(1, 1, 1)
+
 HOME, SECOND, THIRD = settings.REGIONS[:3]
 
 

@@ -44,7 +44,7 @@ def single(binary, tmp_path, monkeypatch):
 
 @pytest.fixture
 def regions(binary, tmp_path):
-    yield from serve(Cluster(tmp_path / "data", nodes=1))
+    yield from serve(Cluster(tmp_path / "data", settings.REGIONS, nodes=1))
 
 
 def order(cluster: Cluster, command: str) -> str:

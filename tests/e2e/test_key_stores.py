@@ -55,7 +55,7 @@ def cluster(binary, tokens, proxy, tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("SOFTHSM2_CONF", str(tokens.configuration))
         patch.setenv("MERIDIAN_KEY_STORES", str(tokens.home / "stores.toml"))
-        yield from serve(Cluster(tmp_path_factory.mktemp("stores") / "data", (REGION,)))
+        yield from serve(Cluster(tmp_path_factory.mktemp("stores") / "data", (REGION,), nodes=3))
 
 
 @pytest.fixture(scope="module")

@@ -16,6 +16,8 @@ from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.scripted_kms import KEY_ID, ScriptedKms
 
+pytestmark = pytest.mark.cluster(1, 1)
+
 HOME, SECOND, _ = settings.REGIONS
 SEED = bytes(range(32))
 

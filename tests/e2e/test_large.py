@@ -36,7 +36,7 @@ FILES, RECORDS_EACH = settings.rounds("audit_files", 1, 67), 50_000
 @pytest.fixture
 def cluster(binary, tmp_path, monkeypatch):
     monkeypatch.setenv("MERIDIAN_AUDIT_KEEP_MIB", "100000")
-    yield from serve(Cluster(tmp_path / "data", nodes=1))
+    yield from serve(Cluster(tmp_path / "data", settings.REGIONS, nodes=1))
 
 
 @contextlib.contextmanager
@@ -185,7 +185,7 @@ def test_a_slow_policy_holds_up_no_other_key(cluster):
 
 @pytest.fixture
 def one_region(binary, tmp_path):
-    yield from serve(Cluster(tmp_path / "data", [HOME]))
+    yield from serve(Cluster(tmp_path / "data", [HOME], nodes=3))
 
 
 def test_a_node_is_replaced_although_its_snapshot_takes_a_minute(one_region):

@@ -7,6 +7,8 @@ from harness import settings
 from harness.clients import gateway, multi_region_key
 from harness.cluster import Cluster, meridian
 
+pytestmark = pytest.mark.cluster(3, 1, 1)
+
 
 @pytest.fixture
 def small(binary, tmp_path):

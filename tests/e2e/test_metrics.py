@@ -10,6 +10,8 @@ from harness.fixtures import serve
 from harness.guest import Guest, operator
 from prometheus_client.parser import text_string_to_metric_families
 
+pytestmark = pytest.mark.cluster(3, 1, 1)
+
 HOME, SECOND, THIRD = "us-east-1", "eu-west-1", "ap-southeast-2"
 TYPES = ("gauge", "counter", "histogram")
 # kms-region's `alarm_ms`.

@@ -12,6 +12,8 @@ from harness import settings
 from harness.clients import gateway, node, refused, wait_primary, wait_state
 from harness.imports import external_key, import_material
 
+pytestmark = pytest.mark.cluster(3, 1, 1)
+
 HOME, SECOND, THIRD = settings.REGIONS
 CALLED: set[str] = set()
 SUCCEEDED: set[str] = set()

@@ -8,6 +8,8 @@ import pytest
 from harness.cluster import Cluster, meridian, wait_until
 from harness.machines import Machines
 
+pytestmark = pytest.mark.cluster(1, 1)
+
 REGION = "us-east-1"
 NODES = [f"{REGION}-node-{number}" for number in (1, 2, 3)]
 
@@ -19,7 +21,7 @@ def machines(binary, tmp_path_factory):
     try:
         for node in NODES:
             machines.start(node)
-        machines.wait_ready()
+        machines.settle()
         yield machines
     finally:
         machines.end()

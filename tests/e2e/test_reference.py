@@ -10,6 +10,8 @@ from compat.interface.program import Program
 from harness import settings
 from reference import configuration, metrics, pages
 
+pytestmark = pytest.mark.cluster(1, 1)
+
 
 @pytest.mark.parametrize("name", pages.GENERATORS)
 def test_the_page_is_current(binary, name):

@@ -130,20 +130,9 @@ def test_a_region_begins_anew_under_its_name(regions):
     rotate(regions, HOME, key, (HOME, SECOND, THIRD))
 
 
-def wait_for_record(cluster: Cluster, key: str):
-    """A majority commits a record, and a Region without a replica may learn of it later."""
-
-    def have_same_record():
-        shown = (operator(cluster, "registers", "--key", key, "--in", it, "--json").stdout for it in views(cluster))
-        versions = {json.loads(text or "{}").get("committed") for text in shown}
-        return len(versions) == 1
-
-    wait_until(have_same_record, "every Region has the key's record")
-
-
 def test_a_promotion_names_the_region_that_can_take_the_other_keys(regions):
     near, far = multi_region_key(regions, HOME, SECOND), multi_region_key(regions, HOME, THIRD)
-    wait_for_record(regions, far)
+    regions.settle()
     regions.kill(HOME)
     promote = ("key", "promote", far, "--data-dir", regions.data_dir)
     assert "choose another with --in" in meridian(*promote, check=False).stderr
@@ -159,7 +148,8 @@ def test_a_promotion_names_the_region_that_can_take_the_other_keys(regions):
 def test_a_promotion_names_every_region_that_can_take_a_key(regions):
     fourth = "eu-central-1"
     regions.local("add-region", fourth)
-    wait_for_record(regions, multi_region_key(regions, HOME, SECOND, THIRD))
+    multi_region_key(regions, HOME, SECOND, THIRD)
+    regions.settle()
     regions.kill(HOME)
     promoted = operator(regions, "promote", HOME, "--in", fourth, "--json")
     assert json.loads(promoted.stdout)["keys_elsewhere"] == {SECOND: 1, THIRD: 1}

@@ -44,7 +44,7 @@ def machines(binary, tokens, tmp_path_factory):
     root_key(machines, "seal", "--new-tokens", machines.configuration(NODES[0]))
     try:
         restart(machines)
-        machines.wait_ready()
+        machines.settle()
         yield machines
     finally:
         machines.end()

@@ -20,7 +20,7 @@ MOST_CONNECTIONS = 4096  # of a node
 @pytest.fixture(scope="module")
 def region(binary, tmp_path_factory):
     """One Region of its own, whose nodes may be filled and stopped."""
-    yield from serve(Cluster(tmp_path_factory.mktemp("strangers") / "data", regions=[HOME]))
+    yield from serve(Cluster(tmp_path_factory.mktemp("strangers") / "data", regions=[HOME], nodes=3))
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.skipif(not THIEF.exists(), reason="`tests/run --only bu
 
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
-    yield from serve(Cluster(tmp_path_factory.mktemp("thief") / "data", nodes="3,1,1", witness=True))
+    yield from serve(Cluster(tmp_path_factory.mktemp("thief") / "data", settings.REGIONS, nodes="3,1,1", witness=True))
 
 
 def steal(cluster: Cluster, region: str, node: int, to: pathlib.Path) -> pathlib.Path:

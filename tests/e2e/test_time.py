@@ -17,7 +17,7 @@ DAY_S = 86_400
 @pytest.fixture(scope="module")
 def moving(binary, tmp_path_factory):
     """Three Regions of one node each, whose clocks these tests move."""
-    yield from serve(Cluster(tmp_path_factory.mktemp("time") / "data", nodes=1))
+    yield from serve(Cluster(tmp_path_factory.mktemp("time") / "data", settings.REGIONS, nodes=1))
 
 
 @pytest.fixture

@@ -52,7 +52,7 @@ def record(cluster, answer: dict) -> dict:
 
 
 def test_every_port_speaks_https_beside_http(cluster, environment):
-    endpoints = [cluster.gateway(), cluster.region_endpoint(HOME), cluster.api(HOME, 2)]
+    endpoints = [cluster.gateway(), cluster.region_endpoint(HOME), cluster.api(HOME, 1)]
     for endpoint in endpoints:
         port = urllib.parse.urlsplit(endpoint).port
         for host in ("127.0.0.1", "localhost"):
@@ -99,6 +99,7 @@ def test_the_sdk_for_javascript(environment, tmp_path, http):
         assert sdk(HOME, "Decrypt", CiphertextBlob=sealed)["Plaintext"] == b"from node"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
 def test_curl(environment, version):
     if not shutil.which("curl"):

@@ -57,7 +57,7 @@ def machines(binary, tmp_path_factory):
             machines.configure(name, f'{tenant}\nprefix = "/{usage}"\nservice = "{SERVICE}"\nkey_usage.{ONE_WAY_KEY} = "{usage}"')
         machines.start(name)
     try:
-        machines.wait_ready()
+        machines.settle()
         yield machines
     finally:
         machines.end()
@@ -84,7 +84,6 @@ def key(machines, kms, policy) -> str:
     europe = machines.kms(EU, attempts=5)
     wait_until(lambda: call(machines, f"keys/{key}/encrypt", HELLO, at=EU)[0] == 200, "the replica serves")
     # The root's secret comes from the identity home, by a way of its own.
-    wait_until(lambda: machines.knows_root(EU), "the root may call in Europe")
     wait_state(europe, key)
     return key
 

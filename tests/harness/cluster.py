@@ -7,7 +7,7 @@ import signal
 import subprocess
 import time
 
-from harness import settings
+from harness import settings, settled
 
 
 class CommandFailed(AssertionError):
@@ -45,7 +45,7 @@ def wait_until(condition, what: str, timeout_s: float = 60, every_s: float = 0.1
 class Cluster:
     """One local cluster in one data directory."""
 
-    def __init__(self, data_dir: pathlib.Path, regions=settings.REGIONS, nodes=3, witness: bool = False):
+    def __init__(self, data_dir: pathlib.Path, regions=settings.REGIONS[:1], nodes=1, witness: bool = False):
         """`nodes` in each Region; or `"3,1,1"`, as `--nodes` takes it."""
         self.data_dir = pathlib.Path(data_dir)
         self.region_names = list(regions)
@@ -131,6 +131,16 @@ class Cluster:
         while nodes := late():
             assert time.monotonic() < deadline, f"not ready within {timeout_s} s: {nodes}"
             time.sleep(0.1)
+
+    def settle(self):
+        """Waits for the background work of all that has happened so far."""
+        nodes = [
+            settled.WatchedNode(region["name"], node["api"], self.data_dir / region["name"] / f"node-{node['id']}/data")
+            for region in self.status()["regions"]
+            for node in region["nodes"]
+        ]
+        status = ("region", "status", "--json", "--data-dir", self.data_dir)
+        settled.wait(nodes, lambda: json.loads(meridian(*status, check=False).stdout or "[]"))
 
     def env(self, *flags: str) -> dict[str, str]:
         """The environment of a shell after `eval "$(meridian local env)"`, nothing of ours in it."""

@@ -18,10 +18,15 @@ def binary():
     return settings.BINARY
 
 
-def serve(cluster: Cluster, *flags):
-    """Brings `cluster` up for a fixture; takes it down whatever happens, and fails on any panic in a log."""
+def serve(cluster: Cluster, *flags, settle: bool = True):
+    """Brings `cluster` up for a fixture; takes it down whatever happens, and fails on any panic in a log.
+
+    Chaos, generated and race tests pass `settle=False`.
+    """
     try:
         cluster.up(*flags)
+        if settle:
+            cluster.settle()
         yield cluster
         panics = cluster.panics()
         assert not panics, "\n".join(panics)
@@ -51,20 +56,32 @@ def keep_logs(cluster: Cluster):
 
 @pytest.fixture(scope="module")
 def cluster(binary, request, tmp_path_factory):
-    """Three Regions, shared by the tests of a file that leave every node as it was.
+    """A cluster for the tests of a file that leave every node as it was: one Region of one node.
 
-    Idle nodes cost CPU time: twenty seconds of it cost as much as a new cluster. So only the first Region has three
-    nodes, and the cluster ends with the file.
+    A file declares more with `pytestmark = pytest.mark.cluster(3, 1)`, which gives the nodes of each Region. Idle nodes
+    cost CPU time, so the cluster ends with the file.
     """
-    yield from serve(Cluster(tmp_path_factory.mktemp(request.path.stem) / "data", nodes="3,1,1"))
+    sizes = request.node.get_closest_marker("cluster", pytest.mark.cluster(1).mark).args
+    data_dir = tmp_path_factory.mktemp(request.path.stem) / "data"
+    yield from serve(Cluster(data_dir, settings.REGIONS[: len(sizes)], ",".join(map(str, sizes))))
 
 
 def pytest_report_header():
     return f"meridian: {settings.BINARY}, full: {settings.FULL}, seed: {settings.SEED}"
 
 
+def uses_shared_cluster(item) -> bool:
+    """A file or a folder may define another fixture of that name."""
+    definitions = item._fixtureinfo.name2fixturedefs.get("cluster")
+    return bool(definitions) and definitions[-1].func.__module__ == __name__
+
+
+# Before pytest selects by markers.
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
     for item in items:
+        if uses_shared_cluster(item) and not (item.get_closest_marker("slow") or item.get_closest_marker("full")):
+            item.add_marker(pytest.mark.basic)
         for level, is_enabled in (("full", settings.FULL), ("slow", settings.SLOW)):
             if item.get_closest_marker(level) and not is_enabled:
                 item.add_marker(pytest.mark.skip(reason=f"only with --{level}, or MERIDIAN_TEST_{level.upper()}=1"))

@@ -13,7 +13,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from harness import settings
+from harness import settings, settled
 from harness.cluster import meridian, wait_until
 
 
@@ -81,6 +81,15 @@ class Machines:
         self.found()
         for node in nodes or self.hosts:
             wait_until(lambda node=node: self.is_ready(node), f"{node} serves: {self.log(node)[-2000:]}", timeout_s)
+
+    def settle(self):
+        """Waits until every node serves, and has done its background work."""
+        self.wait_ready()
+        nodes = [
+            settled.WatchedNode(node.split("-node-")[0], f"{host}:8102", self.output / node / "data")
+            for node, host in self.hosts.items()
+        ]
+        settled.wait(nodes, lambda: json.loads(self.operator("region", "status", "--json", check=False).stdout or "[]"))
 
     def operator(self, *arguments, **options):
         """An operator's command, with the folder that is made for it."""

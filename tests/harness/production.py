@@ -20,7 +20,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness import settings
+from harness import settings, settled
 from harness.cluster import wait_until
 
 EAST, WEST, WITNESS, SOUTH = "us-east-1", "eu-west-1", "eu-central-1", "ap-south-1"
@@ -87,8 +87,11 @@ class Production:
         *flags: Any,
         binary: pathlib.Path = settings.BINARY,
         scheduled_backups: bool = True,
+        settle: bool = True,
     ) -> None:
         self.root, self.binary = root, binary
+        # Earlier releases lack some of the barrier's metrics.
+        self.settles = settle and binary == settings.BINARY
         # Not from the seed: tests with one seed run at the same time.
         draw = random.SystemRandom()
         prefix = f"127.{draw.randrange(150, 250)}"
@@ -124,9 +127,12 @@ class Production:
                 wait_until(lambda region=region: region in self.run("region", "status", check=False).stdout, region)
                 self.run("region", "found", "--in", region)
             self.wait_ready(*self.nodes)
+            if self.settles:
+                self.settle()
             for region in self.data_regions():
                 until("ok", self.kms(region).list_keys)
-                wait_until(lambda region=region: self.view(region)["identity"]["ready"], "the identity key")
+                if not self.settles:
+                    wait_until(lambda region=region: self.view(region)["identity"]["ready"], "the identity key")
         except BaseException:
             self.__exit__()
             raise
@@ -182,6 +188,10 @@ class Production:
     def wait_ready(self, *nodes: Node) -> None:
         for node in nodes:
             wait_until(node.is_ready, f"{node.directory} serves at {node.host}")
+
+    def settle(self) -> None:
+        nodes = [settled.WatchedNode(node.region, f"{node.host}:8102", node.directory / "data") for node in self.nodes]
+        settled.wait(nodes, lambda: list(self.views().values()))
 
     def of(self, *regions: str) -> list[Node]:
         return [node for node in self.nodes if node.region in regions]
@@ -278,16 +288,21 @@ class Production:
         wait_until(are_current, "the backups have every change", every_s=0.5)
 
     def grow(self, region: str) -> Node:
+        node, command = self.start_new_node(region)
+        self.run(*command)
+        self.wait_ready(node)
+        return node
+
+    def start_new_node(self, region: str) -> tuple[Node, list[str]]:
+        """Returns an empty node, and the command that adds it."""
         directory = self.path("node")
         number = max(node.number for node in self.started if node.region == region) + 1
         like = ["--like", self.of(region)[0].directory, "--host", next(self.hosts)]
         prepared = self.json("node", "prepare", number, *like, "--kit", self.kit, "--output", directory)
         node = Node(directory)
         self.start(node, wait=False)
-        self.run(*prepared["next"].split()[1:])
         self.nodes.append(node)
-        self.wait_ready(node)
-        return node
+        return node, prepared["next"].split()[1:]
 
     def add_region(self, region: str) -> None:
         """Follows the manual."""

@@ -18,6 +18,7 @@ use kms_transport::{
     async_trait,
 };
 use kms_types::{DeploymentId, Entropy, Incarnation, NodeId, ProposalId, Region, Timestamp};
+use openraft::async_runtime::watch::WatchReceiver;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -166,11 +167,12 @@ impl TestCluster {
         let first = bootstrap(&cluster.region);
         let outcome = cluster.node(1).group.propose_within(first, PATIENCE).await;
         assert_eq!(outcome, Ok(Outcome::Applied));
+        cluster.until_settled().await;
         cluster
     }
 
     /// Waits for the entry that pins the members' keys, after which the log stands still.
-    pub(super) async fn until_pinned(&self) {
+    async fn until_settled(&self) {
         for node in self.nodes.values() {
             let is_pinned = || {
                 node.group
@@ -182,6 +184,13 @@ impl TestCluster {
                     == self.nodes.len()
             };
             eventually("the keys are pinned", is_pinned).await;
+            // Access is decided by the metrics, which may follow the applied state.
+            let is_committed = || {
+                let metrics = node.group.raft().server_metrics();
+                let committed = metrics.borrow_watched().committed_membership_config.clone();
+                committed.log_id() == node.group.applied().membership.log_id()
+            };
+            eventually("the pins are in force", is_committed).await;
         }
     }
 

@@ -228,7 +228,6 @@ async fn a5_a_voter_stays_listed_while_its_removal_lacks_a_quorum() {
     let leader = cluster.leader().await;
     let removed = cluster.follower().await;
     let group = cluster.group(leader).clone();
-    cluster.until_pinned().await;
     for node in (1..=3).filter(|node| *node != leader) {
         cluster.stop(node).await;
     }

@@ -9,7 +9,6 @@ use kms_transport::{
     PeerLinks, TonicRegionLink,
 };
 use kms_types::{KeyId, KeyIdKind, KeyOrigin, KeySpec, KeyUsage, NodeId, Region};
-use openraft::async_runtime::watch::WatchReceiver;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::atomic::Ordering,
@@ -142,17 +141,7 @@ async fn what_a_member_forwards_is_on_record_before_it_is_proposed() {
 async fn k4_members_are_known_by_their_keys_once_all_have_said_them() {
     let mut cluster = TestCluster::start(3).await;
     let leader = cluster.leader().await;
-    eventually("the keys are pinned everywhere", || {
-        (1..=3).all(|node| cluster.group(node).unpinned_members() == 0)
-    })
-    .await;
-    // Until then the earlier members count too, and the commit ends the connection of another key.
-    eventually("the pins are committed", || {
-        let metrics = cluster.group(leader).core.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.committed_membership_config.log_id() == metrics.membership_config.log_id()
-    })
-    .await;
+    assert!((1..=3).all(|node| cluster.group(node).unpinned_members() == 0));
     // Of the same authority, with the same name, for another key.
     let other = cluster.tls(&cluster.region, 2);
     let refused = Holder::of(&cluster, other, leader).forward(&tick(1)).await;
@@ -182,10 +171,6 @@ async fn k4_members_are_known_by_their_keys_once_all_have_said_them() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_away_follows_a_leader_that_it_never_heard_of() {
     let mut cluster = TestCluster::start(3).await;
-    eventually("the keys are pinned everywhere", || {
-        (1..=3).all(|node| cluster.group(node).unpinned_members() == 0)
-    })
-    .await;
     let away = cluster.follower().await;
     cluster.stop(away).await;
     let leader = cluster.leader().await;
