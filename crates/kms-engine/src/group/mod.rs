@@ -26,6 +26,7 @@ mod rest;
 #[cfg_attr(feature = "seeded-bugs", path = "rules_with_bugs.rs")]
 mod rules;
 mod snapshots;
+mod sole_member;
 mod state_check;
 mod status;
 mod stop_lease;

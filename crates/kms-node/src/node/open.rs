@@ -151,7 +151,7 @@ impl Node {
         let certificates =
             Certificates::new(&config, tls.clone(), operators.clone(), clock.clone());
         certificates.trust(&state);
-        let rollback = Arc::new(RollbackCheck::new(group.clone()));
+        let rollback = Arc::new(RollbackCheck::new(group.clone()).await);
         let startup_records = StartupRecords::new(
             group.clone(),
             operators.clone(),

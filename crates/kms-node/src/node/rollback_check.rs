@@ -42,12 +42,9 @@ pub(crate) struct RollbackCheck {
 
 impl RollbackCheck {
     /// Must be called before the node is admitted, and so before its log grows.
-    pub(crate) fn new(group: Group) -> Self {
-        let is_alone =
-            group.applied().membership.nodes().count() == 1 && group.status().members.len() <= 1;
-        let last = group.positions().own().last;
+    pub(crate) async fn new(group: Group) -> Self {
         Self {
-            sole_log_end: last.filter(|_| is_alone).map(|last| last.index),
+            sole_log_end: group.sole_log_end().await,
             is_done: watch::Sender::new(false),
             replaced_in: Mutex::default(),
             group,
@@ -86,14 +83,19 @@ impl RollbackCheck {
     /// Excludes this Region if the peer has a position that it lacks. Returns `false` if there is
     /// no quorum to decide that.
     pub(crate) async fn judge(&self, peer: &Region, reply: &HistoryReply) -> bool {
-        // This node may only be behind its leader.
-        if self.missing_position(reply).is_some() && self.group.read_view().await.is_err() {
+        let evidence = || {
+            self.missing_position(reply)
+                .or_else(|| self.position_of_successor(peer, reply))
+        };
+        if evidence().is_none() {
+            return true;
+        }
+        // This node may only be behind its leader, or count a majority of an outdated directory.
+        // The log cannot refute the index `u64::MAX`, so the evidence must hold in a current state.
+        if self.group.read_view().await.is_err() {
             return false;
         }
-        let Some(memory) = self
-            .missing_position(reply)
-            .or_else(|| self.position_of_successor(peer, reply))
-        else {
+        let Some(memory) = evidence() else {
             return true;
         };
         let command = Command::NoteRollback {
