@@ -25,7 +25,7 @@ sim seed="":
 
 # boto3 and the aws CLI against real processes
 e2e *pytest:
-    ./tests/run --only e2e -- {{ pytest }}
+    ./tests/run --ci --only e2e -- {{ pytest }}
 
 # Real faults on real processes
 chaos *pytest:

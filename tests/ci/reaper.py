@@ -14,7 +14,7 @@ def main() -> int:
         print(f"the CPU time omits detached processes: {os.strerror(ctypes.get_errno())}", flush=True)
     # The command is in the same process group, and decides what an interrupt means.
     signal.signal(signal.SIGINT, lambda *_: None)
-    command = subprocess.Popen(sys.argv[1:])
+    command = subprocess.Popen(sys.argv[1:], env=os.environ | {"MERIDIAN_TEST_REAPER": str(os.getpid())})
     while True:
         pid, status = os.wait()
         if pid == command.pid:

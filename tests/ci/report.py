@@ -1,5 +1,7 @@
 """The text that `tests/run` prints before and after its steps."""
 
+import collections
+import json
 import os
 
 from ci import dependency_cache
@@ -11,23 +13,34 @@ INSTALLED = LOGS / "installed-packages"
 MAX_NAMED_TESTS = 3
 
 
-def installation_notice() -> str:
-    system = "no system packages: a test that lacks a program is skipped, and listed at the end"
-    if os.geteuid() == 0:
-        system = (
-            "SYSTEM PACKAGES with apt-get, because you are root: programs that a test lacks, such as\n"
-            "     chromium, softhsm2 and opensc. They are listed at the end. Other users skip these tests"
-        )
-    return (
-        "-- As its steps need them, this run installs:\n"
-        "   * crates into cargo's cache, and their compiled form into target/ and\n"
-        f"     {dependency_cache.default_directory()}\n"
-        "   * the Python packages of tests/requirements.txt into .venv, and AWS emulators into target/\n"
-        "   * with npm, ESLint into tests/ci/eslint and AWS's SDKs into temporary directories\n"
-        "   * with --full, more programs from these registries and conda-forge into target/,\n"
-        "     and as root a Debian system into target/debian\n"
-        f"   * {system}"
-    )
+def installation_notice(level: Level) -> str:
+    items = [
+        f"crates into cargo's cache, and their compiled form into target/ and {dependency_cache.default_directory()}",
+        "the Python packages of tests/requirements.txt into .venv",
+    ]
+    if level != Level.DEFAULT:
+        items.append("with pip, AWS emulators into target/")
+        items.append("with npm, ESLint into tests/ci/eslint and AWS's SDKs into temporary directories")
+    if level == Level.FULL:
+        items.append("more programs from these registries and conda-forge, and as root a Debian system, into target/")
+    if level != Level.DEFAULT and os.geteuid() == 0:
+        items.append("SYSTEM PACKAGES with apt-get, because you are root: those that tests lack, such as chromium")
+    else:
+        items.append("no system packages")
+    return "\n   * ".join(["-- As its steps need them, this run installs:", *items])
+
+
+def costs_per_file(records: str) -> str:
+    """Returns a table of what `ci.costs` has recorded, the costliest file first."""
+    files: dict[str, collections.Counter[str]] = collections.defaultdict(collections.Counter)
+    for cost in map(json.loads, records.splitlines()):
+        for name in ("all", cost.pop("test").partition("::")[0]):
+            files[name].update(cost)
+    rows = [
+        f"{cost['seconds']:6.0f} s {cost['cpu_s']:6.0f} s {cost['node_starts']:12}  {name}"
+        for name, cost in sorted(files.items(), key=lambda item: -item[1]["cpu_s"])
+    ]
+    return "\n".join(["\n== Python test files", f"{'time':>8} {'CPU':>8}  node starts", *rows]) if rows else ""
 
 
 def summary(results: dict[str, StepResult], seconds: float, repeat: str, level: Level) -> str:
@@ -39,7 +52,7 @@ def summary(results: dict[str, StepResult], seconds: float, repeat: str, level: 
     lines += skipped(results)
     lines.append("")
     if level == Level.DEFAULT:
-        lines.append("The seeded bugs and other slower suites run with `./tests/run --slow`.")
+        lines.append("The lints, the chaos tests and the other process tests run with `./tests/run --slow`.")
     lines.append(f"To repeat this run: {repeat}")
     passed = sum(result.passed for result in results.values())
     failed = sum(result.failed for result in results.values())

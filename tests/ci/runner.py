@@ -15,9 +15,8 @@ import time
 import xml.etree.ElementTree
 
 from ci import skips
-from ci.steps import LOGS, ROOT, WORKERS, Step
+from ci.steps import LOGS, REAPER, ROOT, WORKERS, Step
 
-REAPER = pathlib.Path(__file__).with_name("reaper.py")
 PYTEST_SELECTED_NOTHING = 5
 # How long an interrupted pytest may take to stop its clusters.
 SHUTDOWN_S = 120
@@ -65,7 +64,7 @@ class Runner:
             self.wait()
         filtered = [self.results[step.name] for lane in self.lanes for step in lane if "pytest" in step.command]
         if self.pytest_words and not any(result.passed or result.failed or result.skipped for result in filtered):
-            self.results["pytest"] = StepResult("FAILED: no test of this level matches; try --slow or --full", failed=1)
+            self.results["pytest"] = StepResult("FAILED: no test of this level matches; try --ci or --full", failed=1)
         return self.results
 
     def wait(self) -> None:
@@ -91,6 +90,7 @@ class Runner:
         if missing := step.missing():
             result = StepResult("skipped", skipped=[skips.Skip(step.name, missing)])
         else:
+            step.prepare()
             result = self.execute(step)
         if self.environment.get("CI") == "true" and not result.failed and skips.unlisted(result.skipped):
             result.fail("CI does not allow its skips")
@@ -124,7 +124,7 @@ class Runner:
         """Returns the exit code, and the CPU seconds of the process and all its descendants."""
         with log.open("w") as output:
             process = subprocess.Popen(
-                [sys.executable, str(REAPER), *command],
+                [sys.executable, REAPER, *command],
                 cwd=ROOT,
                 env=self.environment | step.environment,
                 stdin=subprocess.DEVNULL,

@@ -7,19 +7,25 @@ import pathlib
 import sys
 from collections.abc import Callable
 
+from ci import dependency_cache
 from harness import javascript
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 LOGS = ROOT / "target" / "test-logs"
+COSTS = LOGS / "costs.jsonl"
 PYTHON = ".venv/bin/python"
-# The tests of a file share a cluster, so a worker gets whole files. Workers wait more than half of the time.
-WORKERS = ("--numprocesses=3", "--dist=loadfile")
+REAPER = "tests/ci/reaper.py"
+# The tests of a file share a cluster, so a worker gets whole files. Workers wait more than half of the time. Each has
+# a reaper of its own, by which `ci.costs` tells their processes apart.
+WORKERS = (f"--tx=4*popen//python={PYTHON} {REAPER} {PYTHON}", "--dist=loadfile")
+OUR_PYTEST = ("-c", "tests/pytest.ini", "--rootdir=.", "-p", "ci.costs")
 
 
 class Level(enum.Flag):
     DEFAULT = enum.auto()
     SLOW = enum.auto()
     FULL = enum.auto()
+    CI = DEFAULT | SLOW
 
 
 @dataclasses.dataclass
@@ -36,6 +42,7 @@ class Step:
     missing: Callable[[], str | None] = lambda: None
     # The directory under target/ whose dependencies are cached for it.
     profile: str = "debug"
+    prepare: Callable[[], None] = lambda: None
 
     def at(self, levels: Level) -> "Step":
         return dataclasses.replace(self, levels=levels)
@@ -45,15 +52,21 @@ def cargo(name: str, group: str, words: str, *needs: str) -> Step:
     return Step(name, group, ["cargo", *words.split()], needs)
 
 
+def build(name: str, group: str, words: str, profile: str, sibling: str) -> Step:
+    """The first build of a profile, which starts from what the other README command has compiled."""
+    step = cargo(name, group, f"build --locked {words}")
+    return dataclasses.replace(step, profile=profile, prepare=lambda: dependency_cache.share(ROOT, sibling, profile))
+
+
 def rust_tests(name: str, group: str, targets: str, need: str) -> Step:
     """Always of the whole workspace, like plain `cargo test`: other packages would get other features."""
     return cargo(name, group, f"test --locked --workspace --no-fail-fast {targets}", need)
 
 
-def checker(name: str, tests: set[str], need: str) -> Step:
+def checker(name: str, tests: set[str], *filters: str) -> Step:
     """These tests only compute, so they get the CPU time that clusters and compilers leave."""
-    step = rust_tests(name, name, test_flags(tests), need)
-    step.command += ["--config", "target.'cfg(unix)'.runner = ['tests/behind', '19']"]
+    step = rust_tests(name, name, test_flags(tests), "build")
+    step.command += ["--config", "target.'cfg(unix)'.runner = ['tests/behind', '19']", "--", *filters]
     return step
 
 
@@ -72,20 +85,19 @@ def pytest(name: str, group: str, *words: str) -> Step:
 
 def suite(name: str, level: Level, *words: str) -> Step:
     """Our own Python tests of one level. The group is the first word of the name."""
-    markers = {Level.DEFAULT: "not slow and not full", Level.SLOW: "slow and not full", Level.FULL: ""}
-    options = ["-c", "tests/pytest.ini", "--rootdir=.", "--durations=20", "-m", markers[level]]
+    markers = {Level.DEFAULT: "basic", Level.SLOW: "not basic and not full", Level.FULL: ""}
+    options = [*OUR_PYTEST, "--durations=20", "-m", markers[level]]
     if level == Level.FULL:
         # These tests may run long, and dumping the stacks of busy threads can crash Python.
         options.append("--override-ini=faulthandler_timeout=7200")
     step = pytest(name, name.split("-")[0], *options, *words).at(level)
-    if level != Level.DEFAULT:
-        step.environment[f"MERIDIAN_TEST_{level.name}"] = "1"
+    step.environment["MERIDIAN_TEST_BASIC" if level == Level.DEFAULT else f"MERIDIAN_TEST_{level.name}"] = "1"
     return step
 
 
-def shipped(name: str, level: Level, *files: str) -> Step:
+def shipped(name: str, *files: str) -> Step:
     """Tests the build of the README's first command, which has no features for tests."""
-    step = suite(name, level, *files).at(SLOWER)
+    step = suite(name, Level.SLOW, *files, "-m", "not full").at(SLOWER)
     step.needs = ("build-quick", "python")
     step.environment["MERIDIAN_BINARY"] = str(ROOT / "target" / "quick" / "meridian")
     return step
@@ -101,11 +113,12 @@ def without(words: list[str]) -> list[str]:
 
 SLOWER = Level.SLOW | Level.FULL
 # These test the checkers rather than the product.
-SEEDED_BUGS = {"known_bugs", "seeded_bugs"}
-SIMULATION = integration_tests("kms-sim") - SEEDED_BUGS
-MODEL = integration_tests("kms-model") - SEEDED_BUGS
+SEEDED_BUGS = ("known_bugs::", "seeded_bugs::")
+NO_SEEDED_BUGS = [f"--skip={module}" for module in SEEDED_BUGS]
+SIMULATION = integration_tests("kms-sim")
+MODEL = integration_tests("kms-model")
 TESTKIT = integration_tests("meridian-testkit")
-OTHER_TESTS = integration_tests("*") - SEEDED_BUGS - SIMULATION - MODEL - TESTKIT
+OTHER_TESTS = integration_tests("*") - SIMULATION - MODEL - TESTKIT
 EXAMPLE = "--manifest-path examples/rust-envelope/Cargo.toml --target-dir target --config examples/profile.toml"
 
 # Drills promise recovery within seconds, which they cannot keep beside other clusters.
@@ -138,6 +151,7 @@ PARTS = {
     "chaos-drill-judges": ["chaos/test_generated_drills.py", "chaos/test_drill_checks.py"],
     "chaos-hosts-full": [*HOSTS, "--numprocesses=4"],
     "chaos-operator-jobs": ["chaos/test_operator_jobs.py", "-n3"],
+    "chaos-joins": ["chaos/test_joins.py"],
     "chaos-soak": ["chaos/test_soak.py", "-s"],
 }
 OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND)
@@ -145,13 +159,13 @@ OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + F
 # The steps of a lane run one after another, and the lanes side by side.
 LANES = [
     [
-        cargo("fmt", "fmt", "fmt --all --check"),
+        cargo("fmt", "fmt", "fmt --all --check").at(SLOWER),
         # With tests among the targets, every crate gets the features that `cargo test` gives it.
-        cargo("build", "build", "build --locked --workspace --bins --examples --test *"),
-        Step("tidy", "tidy", ["target/debug/xtask", "tidy"], ("build",)),
-        checker("model", MODEL, "build"),
-        checker("sim", SIMULATION, "build"),
-        checker("seeded-bugs", SEEDED_BUGS, "build").at(SLOWER),
+        build("build", "build", "--workspace --bins --examples --test *", "debug", sibling="quick"),
+        Step("tidy", "tidy", ["target/debug/xtask", "tidy"], ("build",), SLOWER),
+        checker("model", MODEL, *NO_SEEDED_BUGS),
+        checker("sim", SIMULATION, *NO_SEEDED_BUGS),
+        checker("seeded-bugs", MODEL | SIMULATION, *SEEDED_BUGS).at(SLOWER),
         Step("fuzz", "fuzz", ["nice", "tests/fuzz/run"], (), Level.FULL),
     ],
     [
@@ -159,42 +173,38 @@ LANES = [
         cargo("cargo-build", "cargo", "test --locked --workspace --no-run", "build"),
         rust_tests("cargo-tests", "cargo", f"--lib --bins {test_flags(OTHER_TESTS)}", "cargo-build"),
         rust_tests("cargo-doc", "cargo", "--doc", "build"),
-        Step("clippy-tests", "clippy", [sys.executable, "tests/ci/clippy.py"]),
+        Step("clippy-tests", "clippy", [sys.executable, "tests/ci/clippy.py"], (), SLOWER),
         cargo("clippy-shipped", "clippy", "clippy --locked --package meridian -- -D warnings").at(Level.FULL),
-        Step(
-            "build-quick",
-            "shipped",
-            "cargo build --locked --profile quick -p meridian".split(),
-            (),
-            SLOWER,
-            profile="quick",
-        ),
+        build("build-quick", "shipped", "--profile quick -p meridian", "quick", sibling="debug").at(SLOWER),
         cargo("example-rust", "examples", f"test --locked {EXAMPLE}", "build").at(SLOWER),
     ],
     [
         Step("python", "python", ["tests/environment"]),
-        suite("e2e-main", Level.DEFAULT, "tests/unit", "tests/e2e", *without(DRILLS), *WORKERS),
-        suite("e2e-drills", Level.DEFAULT, *DRILLS),
-        suite("chaos-main", Level.DEFAULT, "chaos"),
-        suite("e2e-slow", Level.SLOW, "tests/unit", "tests/e2e", *without(DRILLS + FIRST_COMMAND + README), *WORKERS),
-        suite("e2e-drills-slow", Level.SLOW, *DRILLS, *README, "chaos", *without(HOSTS)),
-        shipped("shipped-drill", Level.SLOW, *FIRST_COMMAND),
-        shipped("shipped-api", Level.DEFAULT, *e2e("operations", "first_deployment")),
+        suite("e2e-basic", Level.DEFAULT, "tests/e2e", *without(DRILLS), *WORKERS),
+        # The steps of one process come early, while the other lanes have work for the idle core.
+        suite("e2e-drill", Level.DEFAULT, *DRILLS),
+        suite("e2e-drills", Level.SLOW, *DRILLS),
+        suite("chaos-main", Level.SLOW, "chaos", *without(HOSTS)),
+        suite("e2e-main", Level.SLOW, "tests/unit", "tests/e2e", *without(DRILLS + FIRST_COMMAND + README), *WORKERS),
+        suite("e2e-readme", Level.SLOW, *README),
+        shipped("shipped-drill", *FIRST_COMMAND),
+        shipped("shipped-api", *e2e("operations", "first_deployment")),
         suite("e2e-full", Level.FULL, "tests/unit", "tests/e2e", *OUTSIDE_PARTS, *WORKERS),
         suite("chaos-full", Level.FULL, "chaos", *OUTSIDE_PARTS),
         *(suite(name, Level.FULL, *words) for name, words in PARTS.items()),
         Step("tools", "tools", [PYTHON, "tests/tools/page"], ("build", "python"), Level.FULL),
     ],
     [
-        Step("lint-python", "lint", [PYTHON, "tests/ci/lint.py", "python"], ("python",)),
+        Step("lint-python", "lint", [PYTHON, "tests/ci/lint.py", "python"], ("python",), SLOWER),
         Step(
             "lint-javascript",
             "lint",
             [sys.executable, "tests/ci/lint.py", "javascript"],
+            levels=SLOWER,
             missing=javascript.missing,
         ),
-        pytest("plugin", "plugin", "-c", "tests/pytest.ini", "--rootdir=.", "tests/pytest_meridian/tests"),
-        pytest("example-python", "examples", "examples/python-envelope"),
+        pytest("plugin", "plugin", *OUR_PYTEST, "tests/pytest_meridian/tests").at(SLOWER),
+        pytest("example-python", "examples", "examples/python-envelope").at(SLOWER),
         suite("chaos-hosts", Level.SLOW, *HOSTS),
     ],
 ]
@@ -203,7 +213,7 @@ STEPS = {step.name: step for lane in LANES for step in lane}
 
 def select(level: Level, only: list[str] | None) -> list[list[Step]]:
     """Returns the lanes with the chosen steps and all that they need. Raises LookupError for an unknown name."""
-    of_level = {name for name, step in STEPS.items() if level in step.levels}
+    of_level = {name for name, step in STEPS.items() if level & step.levels}
     names = set() if only else of_level
     for word in only or []:
         matching = {name for name, step in STEPS.items() if word in (name, step.group)}
@@ -240,6 +250,7 @@ def environment(level: Level, seed: int) -> dict[str, str]:
     variables |= dict.fromkeys(("MERIDIAN_TEST_SEED", "PROPTEST_RNG_SEED", "PYTHONHASHSEED"), str(seed))
     # Without bytecode, each of hundreds of processes compiles boto3 anew.
     variables |= {"PYTHONDONTWRITEBYTECODE": "", "AWS_EC2_METADATA_DISABLED": "true"}
+    variables["MERIDIAN_TEST_COSTS"] = str(COSTS)
     # The tests look for the programs in target/.
     variables.pop("CARGO_TARGET_DIR", None)
     # RUSTFLAGS replaces the flags of .cargo/config.toml.

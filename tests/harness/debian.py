@@ -9,10 +9,12 @@ import warnings
 import pytest
 
 from ci.report import INSTALLED
+from harness import settings
 
 
 def program(name: str, *packages: str) -> str:
     """Its path; skips where it cannot be had."""
+    settings.uses_outside_program(name)
     install = ["apt-get", "install", "-y", "-q", *packages]
     if not shutil.which(name) and os.geteuid() == 0 and shutil.which("apt-get"):
         with open(__file__) as turn:  # Tests run side by side, and apt does not.

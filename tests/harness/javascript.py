@@ -15,6 +15,7 @@ OLDEST_NODE = 20  # what the SDK asks for
 
 def missing() -> str | None:
     """Why the SDK cannot run here, if it cannot."""
+    settings.uses_outside_program("npm")
     if not shutil.which("node") or not shutil.which("npm"):
         return f"no npm: install Node.js {OLDEST_NODE} or later"
     version = subprocess.run(["node", "--version"], capture_output=True, text=True, timeout=60, check=True).stdout

@@ -7,9 +7,12 @@ import subprocess
 
 import pytest
 
+from harness import settings
+
 
 def program(name: str, place: pathlib.Path) -> pathlib.Path:
     """`prometheus` or `promtool`: the one on the PATH, or one that is unpacked below `place`."""
+    settings.uses_outside_program(name)
     if found := shutil.which(name):
         return pathlib.Path(found)
     if not shutil.which("apt-get"):

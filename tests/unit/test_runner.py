@@ -12,6 +12,7 @@ import pytest
 from ci import report, steps
 from ci.runner import Runner
 from ci.steps import ROOT, Level, Step
+from harness import debian, javascript
 
 
 def run_steps(tmp_path, *lane, limit_s=300, **variables):
@@ -68,7 +69,39 @@ def test_the_cpu_time_includes_detached_processes(tmp_path):
 @pytest.mark.parametrize("user", [0, 1000])
 def test_root_is_told_about_system_packages(monkeypatch, user):
     monkeypatch.setattr(os, "geteuid", lambda: user)
-    assert ("apt-get" in report.installation_notice()) == (user == 0)
+    assert ("apt-get" in report.installation_notice(Level.CI)) == (user == 0)
+    assert "no system packages" in report.installation_notice(Level.DEFAULT)
+
+
+def test_the_default_level_refuses_an_outside_program_even_if_it_is_installed(monkeypatch):
+    monkeypatch.setattr(os, "environ", os.environ | steps.STEPS["e2e-basic"].environment)
+    for use in (lambda: debian.program("sh", "dash"), javascript.missing):
+        with pytest.raises(AssertionError, match="mark it `slow`"):
+            use()
+
+
+def test_ci_runs_the_very_steps_of_the_default_level_and_the_rest():
+    assert set(map(tuple, commands(Level.CI))) == set(map(tuple, commands(Level.DEFAULT, Level.SLOW)))
+
+
+COSTLY_TEST = """
+import subprocess, sys
+def test(tmp_path):
+    (tmp_path / "server").write_text("import time\\nwhile time.process_time() < 1: pass")
+    detached = ["setsid", "--fork", "bash", "-c", 'exec -a meridian "$0" server', sys._base_executable]
+    subprocess.run(detached, cwd=tmp_path, capture_output=True, env={"PYTHONHOME": sys.base_prefix})
+"""
+
+
+def test_a_detached_node_counts_only_for_the_file_that_started_it(tmp_path):
+    (tmp_path / "test_costly.py").write_text(COSTLY_TEST)
+    (tmp_path / "test_idle.py").write_text("import time\ndef test(): time.sleep(1)")
+    workers = [word.replace("4*", "2*") for word in steps.WORKERS]
+    command = [sys.executable, "-m", "pytest", *steps.OUR_PYTEST, *workers, f"--rootdir={tmp_path}", str(tmp_path)]
+    assert run_steps(tmp_path, Step("a", "", command), MERIDIAN_TEST_COSTS=f"{tmp_path}/costs")["a"].verdict == "ok"
+    rows = report.costs_per_file((tmp_path / "costs").read_text()).splitlines()[3:]
+    costs = [(name, int(cpu_s) >= 1, int(nodes)) for _, _, cpu_s, _, nodes, name in map(str.split, rows)]
+    assert costs == [("all", True, 1), ("test_costly.py", True, 1), ("test_idle.py", False, 0)]
 
 
 def test_workers_use_the_seed_that_is_printed(tmp_path):
@@ -92,13 +125,17 @@ def test_cargo_gets_no_setting_that_plain_cargo_test_lacks(monkeypatch):
 
 def test_ci_and_plain_cargo_test_run_every_rust_test():
     packages = json.loads(output("cargo", "metadata", "--no-deps", "--format-version=1"))["packages"]
-    in_ci = {word for command in commands(Level.DEFAULT, Level.SLOW) for word in command}
-    assert {"seeded_bugs", "known_bugs", "--lib", "--bins", "--doc"} <= in_ci
+    in_ci = {word for command in commands(Level.CI) for word in command}
+    assert {"seeded_bugs::", "known_bugs::", "--lib", "--bins", "--doc"} <= in_ci
+    assert {word.removeprefix("--skip=") for word in in_ci if word.startswith("--skip=")} <= in_ci
     for package in packages:
+        assert [target["kind"] for target in package["targets"]].count(["test"]) <= 1, "link one integration binary"
         for target in (target for target in package["targets"] if target["kind"] == ["test"]):
             assert target["name"] in in_ci
             assert set(target.get("required-features", [])) <= set(package["features"].get("default", []))
             assert "#![cfg(" not in (ROOT / target["src_path"]).read_text()
+            if (main := ROOT / target["src_path"]).name == "main.rs":
+                assert all(f"mod {it.stem};" in main.read_text() for it in main.parent.glob("*.rs") if it != main)
 
 
 def collected(*levels):
@@ -134,7 +171,7 @@ EVERYTHING = [
 
 @pytest.mark.slow
 def test_ci_runs_every_python_test_that_is_not_marked_full():
-    in_ci = collected(Level.DEFAULT, Level.SLOW)
+    in_ci = collected(Level.CI)
     assert in_ci == collect([*EVERYTHING, "-m", "not full"])
     assert "tests/e2e/test_package.py::test_the_wheel_brings_the_program_and_a_green_test" in in_ci
     assert "tests/e2e/test_drill.py::test_region_that_went_back_is_found_out" in in_ci
