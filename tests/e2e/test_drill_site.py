@@ -2,7 +2,9 @@
 
 import json
 import os
+import pty
 import signal
+import subprocess
 
 import pytest
 from harness import drills, settings
@@ -17,7 +19,7 @@ HOME, OTHER, THIRD = settings.REGIONS
 
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
-    yield from serve(Cluster(tmp_path_factory.mktemp("site") / "data", nodes=1, witness=True))
+    yield from serve(Cluster(tmp_path_factory.mktemp("site") / "data", settings.REGIONS, nodes=1, witness=True))
 
 
 def site(cluster: Cluster, *allowed: str) -> dict:
@@ -92,6 +94,36 @@ def test_a_region_of_a_deployment_is_lost_and_comes_back(cluster, tmp_path):
     states = {kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] for key in left}
     assert states <= {"PendingDeletion", "PendingReplicaDeletion"}, states
     assert left
+
+
+def test_the_confirmed_commands_run_although_the_file_is_unsorted_and_then_edited(cluster, tmp_path):
+    path, log = tmp_path / "site.toml", tmp_path / "commands"
+    described = site(cluster, "kill", "start")
+    # A later test promotes every key of HOME, which must not lead one that is pending deletion.
+    described["region"].sort(key=lambda region: region["name"] == HOME)
+    for words in described["commands"].values():
+        words[:0] = ["sh", "-c", f'echo "$3 $4" >> {log} && exec "$@"', "sh"]
+    path.write_text(as_toml(described))
+    file = write_drill(tmp_path, {"kill": "lost"}, parts={"lost": 1}, load={"rate": 5, "keys": 1})
+    env = {**os.environ, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+    command = [settings.BINARY, "drill", "run", file, "--on", path, "--store", tmp_path / "store"]
+    cluster.wait_ready()
+    keyboard, terminal = pty.openpty()
+    printed = []
+    with subprocess.Popen(command, env=env, stdin=terminal, stderr=subprocess.PIPE, text=True) as process:
+        os.close(terminal)
+        with os.fdopen(keyboard, "w") as typing:
+            for line in process.stderr:
+                if line.lstrip().startswith("$ "):
+                    printed.append(line.split(" local ")[1].split(" --data-dir")[0])
+                if "No other key is changed" in line:
+                    break
+            described["region"].sort(key=lambda region: region["name"] != HOME)
+            path.write_text(as_toml(described))
+            print("ours", file=typing, flush=True)
+            progress = process.communicate(timeout=300)[1]
+    assert process.returncode == 0, progress
+    assert printed == log.read_text().splitlines() == [f"kill {OTHER}/1", f"start {OTHER}/1"]
 
 
 @pytest.mark.slow

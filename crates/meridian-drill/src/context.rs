@@ -155,7 +155,10 @@ impl<'a> Context<'a> {
         }: &Run,
     ) -> Result<Self, Error> {
         let regions = environment.data_regions();
-        let parts = parts::assign(definition, &regions)?;
+        let parts = match environment {
+            Ground::Local(_) => parts::resolve(definition, &environment.cluster())?,
+            Ground::Site(plan) => plan.parts().clone(),
+        };
         if let Some(step) = definition
             .steps()
             .find(|written| written.step.needs_own_cluster())
@@ -167,12 +170,8 @@ impl<'a> Context<'a> {
             };
             return Err(needs_own.into());
         }
-        // A name that means nothing here is found before anything is broken.
-        let cluster = environment.cluster();
-        let all = Vec::from_iter(cluster.regions.iter().map(|it| it.name.clone()));
-        parts::check(definition, &regions, &all)?;
         let leader = match &definition.load.led_by {
-            Some(place) => parts::find(&parts, environment, place)?,
+            Some(place) => parts::find(&parts, &environment.cluster(), place)?,
             None => regions.first().cloned().ok_or(SetupError::NoDataRegion)?,
         };
         // Before the keys, which would stay on a deployment if this failed.
@@ -232,7 +231,11 @@ impl<'a> Context<'a> {
 
     /// The Region that a definition means.
     pub fn region(&self, place: &Place) -> Result<Region, Error> {
-        Ok(parts::find(&self.parts, self.environment, place)?)
+        Ok(parts::find(
+            &self.parts,
+            &self.environment.cluster(),
+            place,
+        )?)
     }
 
     /// The data Regions that the drill still counts on.

@@ -216,6 +216,9 @@ pub enum StepError {
     /// The operator has given no command for it.
     #[error("the drill is not allowed to {0} machines of this deployment")]
     NotAllowed(&'static str),
+    /// The operator has not confirmed this fault.
+    #[error("the confirmed plan has no such command for {0}, so it was not run")]
+    NotPlanned(NodeKey),
     /// An operator's own command went wrong.
     #[error("`{command}`: {why}")]
     CommandFailed {

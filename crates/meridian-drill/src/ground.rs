@@ -20,15 +20,15 @@ use crate::{
     callers::Callers,
     error::{Error, SetupError, StepError},
     observer::Observer,
-    site::Site,
+    plan::Plan,
 };
 
 /// Regions to work on.
 pub enum Ground {
     /// On this machine.
     Local(Box<Environment>),
-    /// Anywhere.
-    Site(Box<Site>),
+    /// A deployment, with the plan that its operator has confirmed.
+    Site(Arc<Plan>),
 }
 
 impl Ground {
@@ -36,7 +36,7 @@ impl Ground {
     pub fn cluster(&self) -> Arc<Cluster> {
         match self {
             Self::Local(environment) => environment.cluster(),
-            Self::Site(site) => site.cluster(),
+            Self::Site(plan) => plan.site().cluster(),
         }
     }
 
@@ -86,7 +86,7 @@ impl Ground {
     pub fn operator(&self) -> Result<Operator, Error> {
         match self {
             Self::Local(environment) => Ok(Operator::of_cluster(&environment.dir)?),
-            Self::Site(site) => site.operator(),
+            Self::Site(plan) => plan.site().operator(),
         }
     }
 
@@ -96,7 +96,7 @@ impl Ground {
             Self::Local(environment) => {
                 Callers::new(&environment.cluster().endpoint(), regions, observer)
             }
-            Self::Site(site) => Callers::of_site(site.clients(), observer),
+            Self::Site(plan) => Callers::of_site(plan.site().clients(), observer),
         }
     }
 
@@ -118,7 +118,7 @@ impl Ground {
                 }
                 Ok(variables)
             }
-            Self::Site(site) => site.command_environment().await,
+            Self::Site(plan) => plan.site().command_environment().await,
         }
     }
 
@@ -138,7 +138,7 @@ impl Ground {
                 control::request(&environment.dir, &Request::Fault { action, nodes }).await?;
                 Ok(())
             }
-            Self::Site(site) => site.act(action, nodes).await,
+            Self::Site(plan) => plan.act(action, nodes).await,
         }
     }
 
@@ -153,7 +153,7 @@ impl Ground {
                     region.name == node.region && seen.id == node.id && seen.ready
                 }))
             }
-            Self::Site(site) => Ok(site.is_ready(node).await),
+            Self::Site(plan) => Ok(plan.site().is_ready(node).await),
         }
     }
 

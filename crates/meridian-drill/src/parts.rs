@@ -1,13 +1,13 @@
 //! Parts: the names that a definition gives to Regions, so that one file fits any cluster.
 
 use kms_types::Region;
+use meridian_local::layout::Cluster;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
 use crate::{
     definition::{Definition, Part, Place},
     error::SetupError,
-    ground::Ground,
 };
 
 /// The Region of each part.
@@ -50,7 +50,7 @@ pub fn named<'a>(definition: &'a mut Definition, name: &str) -> Option<&'a mut P
 
 /// Gives each part a Region. Parts with a name come first; where they take a Region that a number
 /// means, the first free one takes its place.
-pub fn assign(definition: &Definition, regions: &[Region]) -> Result<Parts, SetupError> {
+fn assign(definition: &Definition, regions: &[Region]) -> Result<Parts, SetupError> {
     let mut assigned = Parts::new();
     for (name, part) in &definition.parts {
         let Part::Named(wanted) = part else { continue };
@@ -100,8 +100,19 @@ pub fn assign(definition: &Definition, regions: &[Region]) -> Result<Parts, Setu
     Ok(assigned)
 }
 
+/// Gives each part a Region of `cluster`. Positions count its data Regions in their listed order.
+pub fn resolve(definition: &Definition, cluster: &Cluster) -> Result<Parts, SetupError> {
+    let data = Vec::from_iter(cluster.data_regions().map(|it| it.name.clone()));
+    let all = Vec::from_iter(cluster.regions.iter().map(|it| it.name.clone()));
+    check(definition, &data, &all)
+}
+
 /// Checks that a cluster has every Region that the definition names. `all` includes the witness.
-pub fn check(definition: &Definition, data: &[Region], all: &[Region]) -> Result<(), SetupError> {
+pub fn check(
+    definition: &Definition,
+    data: &[Region],
+    all: &[Region],
+) -> Result<Parts, SetupError> {
     let parts = assign(definition, data)?;
     let names: Vec<&str> = all.iter().map(Region::as_str).collect();
     let is_unknown =
@@ -116,16 +127,16 @@ pub fn check(definition: &Definition, data: &[Region], all: &[Region]) -> Result
         }
     }
     let led_by = definition.load.led_by.as_ref().filter(is_unknown);
-    led_by.map_or(Ok(()), |place| Err(SetupError::NoRegion(place.clone())))
+    led_by.map_or(Ok(parts), |place| Err(SetupError::NoRegion(place.clone())))
 }
 
 /// The Region that a definition means: one of its parts, or a Region by its own name.
-pub fn find(parts: &Parts, environment: &Ground, place: &Place) -> Result<Region, SetupError> {
+pub fn find(parts: &Parts, cluster: &Cluster, place: &Place) -> Result<Region, SetupError> {
     let region = parts
         .get(place.as_str())
         .cloned()
         .or_else(|| place.as_str().parse().ok());
-    let known = region.filter(|region| environment.region(region).is_some());
+    let known = region.filter(|region| cluster.region(region).is_some());
     known.ok_or_else(|| SetupError::NoRegion(place.clone()))
 }
 

@@ -32,6 +32,7 @@ struct Seen {
 type Nodes = Arc<Mutex<Vec<SocketAddr>>>;
 
 /// Watches every data Region until dropped.
+#[derive(Default)]
 pub struct Prober {
     seen: BTreeMap<Region, watch::Receiver<Seen>>,
     nodes: BTreeMap<Region, Nodes>,

@@ -26,7 +26,7 @@ use std::{
 use tokio::process::Command;
 
 use crate::{
-    definition::{Aim, Call, Condition, Definition, Promote, Step, Time, Written},
+    definition::{Call, Condition, Definition, Promote, Step, Time, Written},
     error::{Error, SetupError, StepError},
 };
 
@@ -248,7 +248,7 @@ impl Site {
     }
 
     /// Runs the operator's command for each of the nodes, side by side.
-    pub async fn act(&self, action: Action, nodes: &[NodeKey]) -> Result<(), Error> {
+    pub(crate) async fn act(&self, action: Action, nodes: &[NodeKey]) -> Result<(), Error> {
         let ran = nodes.iter().map(|node| self.run(action, node));
         let ran = futures::future::join_all(ran).await;
         ran.into_iter().collect()
@@ -280,7 +280,13 @@ impl Site {
         Ok(())
     }
 
-    fn command(&self, action: Action, region: &Region, node: &str) -> Option<Vec<String>> {
+    /// Returns the program and its arguments; `None` if the file has no such command.
+    pub(crate) fn command(
+        &self,
+        action: Action,
+        region: &Region,
+        node: &str,
+    ) -> Option<Vec<String>> {
         let filled = |word: &String| {
             word.replace("{region}", region.as_str())
                 .replace("{node}", node)
@@ -346,34 +352,6 @@ impl Site {
             | Step::Check(_) => Ok(()),
             _ => Err("it needs a local cluster".to_owned()),
         }
-    }
-
-    /// The commands of a step as they would be run; `{leader}` for whoever leads then.
-    pub fn commands_of(&self, step: &Step, region: impl Fn(&Aim) -> Option<Region>) -> Vec<String> {
-        let (actions, aim): (&[Action], _) = match step {
-            Step::Kill(aim) => (&[Action::Kill], aim),
-            Step::Stop(aim) => (&[Action::Stop], aim),
-            Step::Start(aim) => (&[Action::Start], aim),
-            Step::Pause(aim) => (&[Action::Pause], aim),
-            Step::Resume(aim) => (&[Action::Resume], aim),
-            Step::Restart(aim) => (&[Action::Stop, Action::Start], aim),
-            _ => return Vec::new(),
-        };
-        let Some(plan) = region(aim).and_then(|region| self.cluster.region(&region).cloned())
-        else {
-            return Vec::new();
-        };
-        let nodes: Vec<String> = match aim.nodes {
-            Selector::All => plan.nodes.iter().map(|node| node.id.to_string()).collect(),
-            Selector::Id(id) => vec![id.to_string()],
-            Selector::Leader => vec!["{leader}".to_owned()],
-        };
-        let of_node = |node: &String| {
-            let commands = actions.iter();
-            let commands = commands.filter_map(|action| self.command(*action, &plan.name, node));
-            commands.map(|words| words.join(" ")).collect::<Vec<_>>()
-        };
-        nodes.iter().flat_map(of_node).collect()
     }
 }
 

@@ -133,6 +133,10 @@ impl Terminal {
     fn write(&self, text: &str, lives: usize) {
         let mut alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
         let back = take_back(std::mem::replace(&mut *alive, lives));
+        if cfg!(test) {
+            // The test harness captures only this macro, which panics on a closed pipe.
+            return eprint!("{text}");
+        }
         let mut out = stderr().lock();
         let _ = write!(out, "{back}{text}").and_then(|()| out.flush());
     }

@@ -301,24 +301,28 @@ pub(super) async fn run(
     if !args.dry_run {
         check_programs(&definition)?;
     }
+    let pace = args.pace(&definition);
+    let mut confirmed = None;
     if let Some(path) = &args.on {
         let site = Site::read(path, aws)?;
-        let plan = Plan::new(&definition, &site)?;
+        let plan = Plan::new(definition.clone(), site, pace, args.repeat.unwrap_or(1))?;
         if args.dry_run {
             say!("{plan}.");
             return Ok(());
         }
         args.confirm.of(&Cost {
             losses: vec![plan.to_string()],
-            name: site.name().to_owned(),
+            name: plan.site().name().to_owned(),
         })?;
+        confirmed = Some(Arc::new(plan));
     }
     let store = RunDir::create(&args.store, &definition.name)?;
     let interrupt = interrupts()?;
     let runner = Runner {
         definition: &definition,
         args,
-        aws,
+        pace,
+        plan: confirmed,
         interrupt: &interrupt,
     };
     match args.repeat {
@@ -330,7 +334,9 @@ pub(super) async fn run(
 struct Runner<'a> {
     definition: &'a Definition,
     args: &'a RunFlags,
-    aws: &'a AwsEnvironment,
+    pace: f64,
+    /// Set for a drill on a deployment.
+    plan: Option<Arc<Plan>>,
     interrupt: &'a CancellationToken,
 }
 
@@ -452,10 +458,9 @@ impl Runner<'_> {
     }
 
     async fn open(&self, store: &RunDir, observer: &Observer) -> Result<Ground, Error> {
-        if let Some(path) = &self.args.on {
-            let site = Site::read(path, self.aws)?;
-            return match site.serves().await {
-                true => Ok(Ground::Site(Box::new(site))),
+        if let Some(plan) = &self.plan {
+            return match plan.site().serves().await {
+                true => Ok(Ground::Site(plan.clone())),
                 false => Err(SetupError::NotServing.into()),
             };
         }
@@ -544,7 +549,7 @@ impl Runner<'_> {
     fn described(&self, seed: u64) -> Run {
         Run {
             seed,
-            pace: self.args.pace(self.definition),
+            pace: self.pace,
             command: again(seed),
             is_first_on_cluster: true,
         }

@@ -143,18 +143,20 @@ impl Context<'_> {
         let limit = match self.environment {
             Ground::Local(_) => MEND_TIMEOUT,
             // Frozen machines first, then those that are down.
-            Ground::Site(site) => MEND_TIMEOUT + 2 * site.patience(),
+            Ground::Site(plan) => MEND_TIMEOUT + 2 * plan.site().patience(),
         };
         let mending = async {
             // Links and disks before processes: a node that starts on a full disk ends again.
             self.heal_own_faults().await?;
+            let mut result = Ok(());
             for (ill, action) in [(Ill::Frozen, Action::Resume), (Ill::Down, Action::Start)] {
                 let nodes = self.faults.ill(ill);
                 if !nodes.is_empty() {
-                    self.bring_up(action, nodes).await?;
+                    // A failed resume must not leave the stopped nodes down.
+                    result = result.and(self.bring_up(action, nodes).await);
                 }
             }
-            followed
+            result.and(followed)
         };
 
         tokio::time::timeout(limit, mending)

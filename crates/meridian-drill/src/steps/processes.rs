@@ -17,6 +17,7 @@ use crate::{
     definition::{Aim, Place},
     error::{Error, StepError},
     figures::{Stretch, keep_longest},
+    ground::Ground,
     in_force::Ill,
 };
 
@@ -54,6 +55,15 @@ impl Context<'_> {
             "{} goes down",
             what.replace(&format!(": {past}"), "")
         ));
+        if let Ground::Site(_) = self.environment {
+            // Recorded first: a command that fails or is interrupted may have stopped its node.
+            // A stopped node still needs its start command after a pause.
+            let down = self.faults.ill(Ill::Down);
+            let mut affected = nodes.clone();
+            affected.retain(|node| ill == Ill::Down || !down.contains(node));
+            self.faults.nodes(what, &affected, ill, at_ms);
+            return self.act(action, &nodes).await;
+        }
         self.act(action, &nodes).await?;
         self.faults.nodes(what, &nodes, ill, at_ms);
         Ok(())
