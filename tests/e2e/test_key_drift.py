@@ -12,6 +12,8 @@ from harness.clients import gateway, key_state, multi_region_key, refused
 from harness.cluster import Cluster, meridian
 from harness.fixtures import serve
 
+pytestmark = pytest.mark.cluster(1, 1)
+
 HOME, OTHER, THIRD = settings.REGIONS
 ROOT = f"arn:aws:iam::{settings.ACCOUNT}:root"
 ADMIN = {"Effect": "Allow", "Principal": {"AWS": ROOT}, "Action": "kms:*", "Resource": "*"}
@@ -133,7 +135,12 @@ def test_sync_of_all_keys_widens_access_only_with_the_flag(own_cluster):
     every += ["--confirm", "all"]
     assert run(env, *every, "--json", code=1)["withheld"] == 1
     assert other.list_grants(KeyId=first)["Grants"] == []
-    run(env, *every, "--allow-widening", "--prune")
+    pruning = ["sync", "--all", "--from", HOME, "--allow-widening", "--prune", "--json"]
+    planned, applied = (
+        [(change["operation"], change["input"]) for plan in output["keys"] for change in plan["changes"]]
+        for output in (run(env, *pruning, "--plan"), run(env, *pruning, "--confirm", "all"))
+    )
+    assert planned == applied
     run(env, "diff", "--all")
     home.revoke_grant(KeyId=first, GrantId=grant)
     assert "a copy of a revoked grant" in run(env, *every)

@@ -147,6 +147,16 @@ impl<'a> SettingsReader<'a> {
         self.aliases.borrow_mut().remove(region);
     }
 
+    /// Lets later keys of a dry run see an alias as the real run would have left it.
+    pub(crate) fn assume_alias(&self, region: &str, name: &str, key_id: Option<&str>) {
+        if let Some(Ok(aliases)) = self.aliases.borrow_mut().get_mut(region) {
+            match key_id {
+                Some(key_id) => Rc::make_mut(aliases).insert(name.to_owned(), key_id.to_owned()),
+                None => Rc::make_mut(aliases).remove(name),
+            };
+        }
+    }
+
     async fn describe(&self, region: &str, key: &str) -> Result<KeyMetadata, Error> {
         let input = json!({ "KeyId": key });
         let response: DescribeResponse = self.api.read(region, "DescribeKey", &input).await?;

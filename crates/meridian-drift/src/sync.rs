@@ -137,13 +137,14 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
         if !args.plan {
             print_targets(api, &plan)?;
             failures += apply(api, &mut plan).await;
-            // Otherwise the next key would delete an alias that has just moved to this one.
-            for change in plan
-                .changes
-                .iter()
-                .filter(|it| it.operation.ends_with("Alias"))
-            {
-                reader.forget_aliases(&change.region);
+        }
+        // Otherwise the next key would delete an alias that has just moved to this one.
+        for change in &plan.changes {
+            let target = (change.operation != "DeleteAlias").then_some(id.as_str());
+            match change.input.get("AliasName").and_then(|name| name.as_str()) {
+                Some(name) if args.plan => reader.assume_alias(&change.region, name, target),
+                Some(_) => reader.forget_aliases(&change.region),
+                None => {}
             }
         }
         plans.push(plan);
