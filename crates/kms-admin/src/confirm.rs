@@ -52,7 +52,7 @@ impl ConfirmArgs {
     /// Like [`Self::of`], but [`ASSUME_YES`] can replace the question. A wrong `--confirm` is
     /// refused even then.
     pub fn of_or_assumed(&self, cost: &Cost) -> Result<(), ConfirmError> {
-        if self.confirm.is_none() && env::var_os(ASSUME_YES).is_some_and(|value| value == "1") {
+        if self.confirm.is_none() && is_assumed() {
             for loss in &cost.losses {
                 kms_os::say_err!("meridian: {loss}; accepted because {ASSUME_YES}=1");
             }
@@ -64,8 +64,22 @@ impl ConfirmArgs {
         }
     }
 
-    /// The typed name for a command to a node. The node compares it once more: what it would cost
-    /// may have changed.
+    /// Like [`Self::of_or_assumed`], for a cost that can change while the prompt is open.
+    pub async fn of_current_or_assumed<
+        E: From<ConfirmError>,
+        F: Future<Output = Result<Cost, E>>,
+    >(
+        &self,
+        mut query: impl FnMut() -> F,
+    ) -> Result<(), E> {
+        match self.confirm.is_some() || is_assumed() {
+            true => Ok(self.of_or_assumed(&query().await?)?),
+            false => confirm_until_unchanged(query, |cost| self.of_or_assumed(cost)).await,
+        }
+    }
+
+    /// Returns the typed name for a command to a node. The node checks only that name, and not
+    /// which losses were shown.
     pub async fn of_command(
         &self,
         client: &mut AdminClient,
@@ -75,13 +89,16 @@ impl ConfirmArgs {
             return Ok(typed.clone());
         }
         // Before the operator's signature is under anything.
-        let command = Some(command);
-        let answer = client.cost(CostRequest { command }).await;
-        let cost = answer.map_err(OperatorError::Refused)?;
-        Ok(self.of(&Cost {
-            losses: cost.losses,
-            name: cost.name,
-        })?)
+        let query = || async {
+            let command = Some(command.clone());
+            let answer = client.clone().cost(CostRequest { command }).await;
+            let cost = answer.map_err(OperatorError::Refused)?;
+            Ok(Cost {
+                losses: cost.losses,
+                name: cost.name,
+            })
+        };
+        confirm_until_unchanged(query, |cost| self.of(cost)).await
     }
 
     /// The typed name: from the flag, or now at a terminal. Empty when nothing is lost.
@@ -122,6 +139,30 @@ impl ConfirmError {
     }
 }
 
+fn is_assumed() -> bool {
+    env::var_os(ASSUME_YES).is_some_and(|value| value == "1")
+}
+
+/// A prompt can stay open for hours, and its answer accepts only the losses that it showed.
+async fn confirm_until_unchanged<T, E: From<ConfirmError>, F: Future<Output = Result<Cost, E>>>(
+    mut query: impl FnMut() -> F,
+    mut confirm: impl FnMut(&Cost) -> Result<T, ConfirmError>,
+) -> Result<T, E> {
+    let mut shown = query().await?;
+    loop {
+        let answer = confirm(&shown)?;
+        if shown.losses.is_empty() {
+            return Ok(answer);
+        }
+        let current = query().await?;
+        if current == shown {
+            return Ok(answer);
+        }
+        kms_os::say_err!("What would be lost has changed since the prompt was shown.");
+        shown = current;
+    }
+}
+
 fn ask(cost: &Cost) -> String {
     for loss in &cost.losses {
         kms_os::say_err!("{loss}.");
@@ -136,6 +177,24 @@ fn ask(cost: &Cost) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_loss_that_changes_during_the_prompt_is_confirmed_again() {
+        let mut losses = ["1 key", "5 keys", "5 keys"].into_iter();
+        let query = || {
+            std::future::ready(Ok::<_, ConfirmError>(Cost {
+                losses: vec![losses.next().unwrap().to_owned()],
+                name: "eu-west-1".to_owned(),
+            }))
+        };
+        let mut shown = Vec::new();
+        let confirm = |cost: &Cost| {
+            shown.extend(cost.losses.clone());
+            Ok(())
+        };
+        confirm_until_unchanged(query, confirm).await.unwrap();
+        assert_eq!(shown, ["1 key", "5 keys"]);
+    }
 
     #[test]
     fn only_the_name_accepts_a_loss() {

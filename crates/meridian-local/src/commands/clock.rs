@@ -89,11 +89,15 @@ async fn advance(args: &AdvanceArgs) -> Result<(), Error> {
     // Nothing is moved while a Region cannot be: the Regions' clocks stay together.
     let before = clocks.show().await?;
     let start_ms = furthest(&before);
-    let losses = clocks
-        .losses(start_ms.saturating_add(args.by.as_ms()))
-        .await?;
-    let name = dir.name();
-    args.confirm.of_or_assumed(&Cost { losses, name })?;
+    let end_ms = start_ms.saturating_add(args.by.as_ms());
+    let cost = || async {
+        let name = dir.name();
+        clocks
+            .losses(end_ms)
+            .await
+            .map(|losses| Cost { losses, name })
+    };
+    args.confirm.of_current_or_assumed(cost).await?;
     let mut times = before;
     let wait = Duration::from_secs(args.wait);
     // A schedule fires once in a jump, however often it came round in that time; in steps it fires

@@ -50,12 +50,13 @@ pub(super) async fn down(args: &DownArgs) -> Result<(), Error> {
         args.dir.data_dir()?
     };
     let cluster = Cluster::open(&dir)?;
-    let was_running = is_supervised(&dir);
     if args.wipe {
         // While its nodes can still say what they hold.
-        let cost = cost_of_wipe(&dir, &cluster).await?;
-        args.confirm.of_or_assumed(&cost)?;
+        let cost = || cost_of_wipe(&dir, &cluster);
+        args.confirm.of_current_or_assumed(cost).await?;
     }
+    // After the prompt, during which the cluster may have been started.
+    let was_running = is_supervised(&dir);
     if was_running {
         control::request(&dir, &Request::Down).await?;
         ended(&dir).await?;

@@ -19,6 +19,10 @@ pub struct ClockArgs {
     /// due then take effect.
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
+    /// The time of the clocks that a run without --confirm has shown. The confirmation is refused
+    /// if they differ from it by more than an hour [default: whatever they show now].
+    #[arg(long, value_name = "TIME", requires = "confirm", value_parser = parse_time)]
+    clocks: Option<Timestamp>,
     /// The Region [default: that of --admin, or a local cluster's first].
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
@@ -32,16 +36,18 @@ pub struct ClockArgs {
 /// Runs the command.
 pub(super) async fn run(args: &ClockArgs) -> Result<(), Failure> {
     let mut leader = args.access.open()?.leader(args.region.as_ref()).await?;
-    let shown = leader.clock(messages::ClockRequest {}).await?;
+    let current = leader.clock(messages::ClockRequest {}).await?;
     let reply = match &args.confirm {
         Some(region) => {
             let request = messages::ConfirmClockRequest {
                 confirmation: region.to_string(),
-                calendar_ms: shown.calendar_ms,
+                calendar_ms: args
+                    .clocks
+                    .map_or(current.calendar_ms, Timestamp::as_millis),
             };
             leader.confirm_clock(request).await?
         }
-        None => shown,
+        None => current,
     };
     say::answer(args.json, &as_json(&reply), || print(&reply));
     Ok(())
@@ -85,7 +91,12 @@ fn print(reply: &messages::ClockReply) {
     }
     let region = &reply.region;
     say!("If the clocks are wrong, correct them; nothing is lost. If they are correct, run:");
-    say!("  meridian region clock --in {region} --confirm {region}");
+    let clocks = date(reply.calendar_ms);
+    say!("  meridian region clock --in {region} --confirm {region} --clocks {clocks}");
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    Timestamp::parse_iso(text).ok_or("write a time such as 2026-02-03T08:14:09Z")
 }
 
 fn date(ms: u64) -> String {
