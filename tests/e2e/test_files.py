@@ -1,12 +1,15 @@
 """`meridian encrypt` and `decrypt`, and the AWS Encryption SDK on the other side."""
 
+import base64
 import contextlib
+import json
 import os
 import pathlib
 import signal
 import socket
 import stat
 import subprocess
+import threading
 
 import aws_encryption_sdk
 import pytest
@@ -15,6 +18,8 @@ from harness import settings
 from harness.clients import gateway, multi_region_key
 from harness.cluster import meridian, wait_until
 from harness.scripted_kms import ScriptedKms
+
+pytestmark = pytest.mark.cluster(1, 1)
 
 HOME, SECOND, _ = settings.REGIONS
 # One frame, another one, and a rest.
@@ -66,6 +71,34 @@ def test_a_region_that_is_silent_is_passed_over(key, run, tmp_path):
     silent = ["--endpoint", f"{HOME}=http://127.0.0.1:9"]
     run("decrypt", tmp_path / "text.encrypted", *keys, *silent, "--output", tmp_path / "there")
     assert (tmp_path / "there").read_bytes() == TEXT
+
+
+class LateKms(ScriptedKms):
+    """Responds to the first attempt of an operation only when a second one arrives, which fails."""
+
+    def __init__(self) -> None:
+        super().__init__(HOME)
+        self.resent: dict[str, threading.Event] = {}
+
+    def _respond(self, operation: str, request: dict[str, str]) -> tuple[int, bytes]:
+        own = threading.Event()
+        if self.resent.setdefault(operation, own) is not own:
+            self.resent[operation].set()
+            return 503, b"{}"
+        own.wait(60)
+        data_key = base64.b64encode(bytes(32)).decode()
+        return 200, json.dumps({"KeyId": self.arn, "Plaintext": data_key, "CiphertextBlob": data_key}).encode()
+
+
+def test_the_first_attempt_stays_open_while_a_request_is_resent(binary, tmp_path):
+    (tmp_path / "text").write_bytes(TEXT)
+    env = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_EC2_METADATA_DISABLED": "true"}
+    env["HOME"] = str(tmp_path)
+    with contextlib.closing(LateKms()) as kms:
+        flags = ("--key", kms.arn, "--endpoint", kms.endpoint)
+        meridian("encrypt", tmp_path / "text", *flags, env=env)
+        meridian("decrypt", tmp_path / "text.encrypted", *flags, "--output", tmp_path / "back", env=env)
+    assert (tmp_path / "back").read_bytes() == TEXT
 
 
 def test_any_key_uses_the_replica_unless_the_first_region_refuses(cluster, key, run, variables, tmp_path):

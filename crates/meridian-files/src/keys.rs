@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{StreamExt, stream::FuturesUnordered};
-use kms_client::{AwsEnvironment, CallError, Client, Credentials, retry::PAUSES, service};
+use kms_client::{AwsEnvironment, CallError, Client, Credentials, retry::with_hedging, service};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha384};
@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
-use tokio::time::{Instant, error::Elapsed, sleep, timeout};
+use tokio::time::{error::Elapsed, timeout};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -297,21 +297,9 @@ impl Keys {
         )?;
         // Outside the time limit, because a credential process may wait for a person.
         self.credentials.current(kms_os::system::now()).await?;
-        let mut pauses = PAUSES.into_iter().skip(1);
-        let mut limit = self.timeout / 3;
-        let mut left = self.timeout;
-        loop {
-            let sent = Instant::now();
-            let result = kms.call_once(operation, question, limit).await;
-            left = left.saturating_sub(sent.elapsed());
-            limit = left;
-            match (result, pauses.next()) {
-                (Err(error), Some(pause)) if error.is_retryable() && !left.is_zero() => {
-                    sleep(pause).await
-                }
-                (result, _) => return Ok(result?),
-            }
-        }
+        // Attempts may overlap, because none of these operations changes a key.
+        let attempt = |limit| kms.call_once(operation, question, limit);
+        Ok(with_hedging(self.timeout, CallError::is_retryable, attempt).await?)
     }
 }
 
