@@ -167,6 +167,22 @@ def test_another_cluster_can_be_started_after_a_selection(sites: dict[str, Site]
         third.end()
 
 
+def test_up_says_that_it_restarts_another_directorys_cluster(binary: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    first = Cluster(tmp_path / ".meridian/local", (REGION,), nodes=1)
+    (tmp_path / "other").mkdir()
+    stop, up = 'eval "$(meridian local env)"; meridian local down &>/dev/null', "meridian local up --detach --json"
+    try:
+        first.up()
+        result = shell(tmp_path, stop, "cd other", up)
+        assert json.loads(result.stdout)["data_dir"] == str(first.data_dir)
+        assert f"restarting the cluster in `{first.data_dir}`" in result.stderr
+        assert "--data-dir .meridian/local" in result.stderr
+        at_home = shell(tmp_path, stop, up)
+        assert at_home.returncode == 0 and "restarting" not in at_home.stderr
+    finally:
+        first.end()
+
+
 def test_a_selection_alone_destroys_no_keys(sites: dict[str, Site], tmp_path: pathlib.Path) -> None:
     b = sites["b"]
     for command in ("down --wipe", "reset"):

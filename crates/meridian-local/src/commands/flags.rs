@@ -42,7 +42,22 @@ impl DirArgs {
     pub fn dir_to_start(&self, is_taken: impl Fn(&DataDir) -> bool) -> Result<DataDir, Error> {
         let named = self.data_dir()?;
         let default = DataDir::new(DEFAULT_DIR.as_ref())?;
-        if !self.is_selection() || !is_taken(&named) || is_taken(&default) {
+        if !self.is_selection() || named.root() == default.root() {
+            return Ok(named);
+        }
+        if !is_taken(&named) {
+            let verb = match named.cluster_file().exists() {
+                true => "restarting the",
+                false => "creating a",
+            };
+            kms_os::say_err!(
+                "meridian: {verb} cluster in `{}`, which `meridian local env` has selected; for \
+                 one in the working directory, add --data-dir {DEFAULT_DIR}",
+                named.root().display()
+            );
+            return Ok(named);
+        }
+        if is_taken(&default) {
             return Ok(named);
         }
         kms_os::say_err!(
