@@ -81,8 +81,8 @@ class Runner:
             self.ended[step.name].set()
 
     def run_step(self, step: Step) -> StepResult:
-        for need in step.needs:
-            self.ended[need].wait()
+        for earlier in self.ended.keys() & {*step.needs, *step.waits_for}:
+            self.ended[earlier].wait()
         if self.is_interrupted:
             return StepResult("interrupted", failed=1)
         if lacking := [need for need in step.needs if self.results[need].verdict != "ok"]:

@@ -43,6 +43,11 @@ class Step:
     # The directory under target/ whose dependencies are cached for it.
     profile: str = "debug"
     prepare: Callable[[], None] = lambda: None
+    # Steps that must have ended first, if they are selected, whatever their result.
+    waits_for: tuple[str, ...] = ()
+
+    def after(self, *names: str) -> "Step":
+        return dataclasses.replace(self, waits_for=names)
 
     def at(self, levels: Level) -> "Step":
         return dataclasses.replace(self, levels=levels)
@@ -138,7 +143,8 @@ PARTS = {
     "e2e-large": e2e("large"),
     "e2e-outside": e2e("helm", "kubernetes", "services", "services_front", "storage_recipes", "twin"),
     "e2e-drop-in": e2e("services_differential", "services_drop_in"),
-    "e2e-releases": e2e("interface", "interface_clients", "migrate", "recover", "stored_data", "upgrade"),
+    "e2e-releases": e2e("interface", "interface_clients", "migrate", "recover", "stored_data", "upgrade")
+    + e2e("stored_recovery"),
     "e2e-install": e2e("install"),
     "e2e-installed": e2e("installed"),
     "e2e-platforms": e2e("platforms"),
@@ -171,7 +177,7 @@ LANES = [
     [
         rust_tests("sdk", "sdk", test_flags(TESTKIT), "build"),
         cargo("cargo-build", "cargo", "test --locked --workspace --no-run", "build"),
-        rust_tests("cargo-tests", "cargo", f"--lib --bins {test_flags(OTHER_TESTS)}", "cargo-build"),
+        rust_tests("cargo-tests", "cargo", f"--lib --bins {test_flags(OTHER_TESTS)}", "cargo-build").after("e2e-drills"),
         rust_tests("cargo-doc", "cargo", "--doc", "build"),
         Step("clippy-tests", "clippy", [sys.executable, "tests/ci/clippy.py"], (), SLOWER),
         cargo("clippy-shipped", "clippy", "clippy --locked --package meridian -- -D warnings").at(Level.FULL),
@@ -182,8 +188,8 @@ LANES = [
         Step("python", "python", ["tests/environment"]),
         suite("e2e-basic", Level.DEFAULT, "tests/e2e", *without(DRILLS), *WORKERS),
         # The steps of one process come early, while the other lanes have work for the idle core.
-        suite("e2e-drill", Level.DEFAULT, *DRILLS),
-        suite("e2e-drills", Level.SLOW, *DRILLS),
+        suite("e2e-drill", Level.DEFAULT, *DRILLS).after("sdk"),
+        suite("e2e-drills", Level.SLOW, *DRILLS).after("plugin", "example-python"),
         suite("chaos-main", Level.SLOW, "chaos", *without(HOSTS)),
         suite("e2e-main", Level.SLOW, "tests/unit", "tests/e2e", *without(DRILLS + FIRST_COMMAND + README), *WORKERS),
         suite("e2e-readme", Level.SLOW, *README),
@@ -205,7 +211,7 @@ LANES = [
         ),
         pytest("plugin", "plugin", *OUR_PYTEST, "tests/pytest_meridian/tests").at(SLOWER),
         pytest("example-python", "examples", "examples/python-envelope").at(SLOWER),
-        suite("chaos-hosts", Level.SLOW, *HOSTS),
+        suite("chaos-hosts", Level.SLOW, *HOSTS).after("e2e-drills"),
     ],
 ]
 STEPS = {step.name: step for lane in LANES for step in lane}

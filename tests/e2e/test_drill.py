@@ -23,7 +23,6 @@ def cluster(binary, tmp_path_factory):
     yield from serve(Cluster(tmp_path_factory.mktemp("drills") / "data", settings.REGIONS, nodes=3))
 
 
-@pytest.mark.basic
 def test_region_loss_loses_nothing_and_its_figures_are_those_of_a_client_outside(binary, tmp_path):
     store, data = tmp_path / "store", tmp_path / "cluster"
     with Running(store, "region-loss", "--rto", "10s", "--data-dir", data) as running:
@@ -102,6 +101,7 @@ def test_node_is_replaced_and_the_new_one_is_one_of_the_cluster(binary, tmp_path
     assert processes_under(tmp_path) == []
 
 
+@pytest.mark.basic
 def test_unsafe_promotion_asks_and_is_audited(binary, tmp_path):
     data = tmp_path / "cluster"
     report = drill(tmp_path / "store", "unsafe-promotion", "--quick", "--nodes", 1, "--data-dir", data, "--keep")

@@ -1,5 +1,6 @@
 """`tests/run` leaves no test out, and reports what it has run, skipped and spent."""
 
+import graphlib
 import json
 import os
 import re
@@ -32,6 +33,21 @@ def test_a_failed_step_stops_only_those_that_need_it(tmp_path):
     results = run_steps(tmp_path, *lane)
     assert [result.verdict for result in results.values()] == ["FAILED (137)", "not run: a failed", "ok"]
     assert report.summary(results, 0, "", Level.DEFAULT).endswith("\n1 passed, 2 failed, 0 skipped")
+
+
+def test_a_step_waits_for_an_earlier_one_without_needing_it(tmp_path):
+    first = Step("a", "", ["sh", "-c", f"sleep 0.5; touch {tmp_path}/ended; false"])
+    second = Step("b", "", ["test", "-e", f"{tmp_path}/ended"]).after("a", "not-selected")
+    assert Runner([[first], [second]], dict(os.environ), [], 300, tmp_path).run()["b"].verdict == "ok"
+
+
+def test_no_steps_wait_for_each_other():
+    earlier = {
+        step.name: {*step.needs, *step.waits_for, *(it.name for it in lane[:index])}
+        for lane in steps.LANES
+        for index, step in enumerate(lane)
+    }
+    assert set(graphlib.TopologicalSorter(earlier).static_order()) == set(steps.STEPS)
 
 
 def test_a_filter_that_matches_no_test_fails_the_run(tmp_path):
