@@ -54,7 +54,10 @@ pub enum ChangeError {
     #[error("{0}")]
     Refused(String),
     /// Not finished in time; it may still happen.
-    #[error("the change did not finish within {0:?}; it may still take effect")]
+    #[error(
+        "the change did not finish within {0:?}; it may still take effect. Check with `meridian \
+         status` that the nodes run, and repeat the command"
+    )]
     TimedOut(Duration),
     /// A learner takes no entries.
     #[error(

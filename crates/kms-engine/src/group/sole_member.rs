@@ -5,6 +5,9 @@ use kms_raft::NodePosition;
 use kms_types::NodeId;
 use std::collections::BTreeSet;
 
+/// `meridian migrate` stores a vote for this number, which no node has.
+const MIGRATION_LEADER: NodeId = 0;
+
 impl Group {
     /// Returns the last index of this node's log, if no other node can hold a later entry.
     pub async fn sole_log_end(&self) -> Option<u64> {
@@ -22,7 +25,9 @@ impl Group {
 fn sole_log_end(node: NodeId, members: &BTreeSet<NodeId>, position: &NodePosition) -> Option<u64> {
     // A joining node replays old memberships, which may list only the founder. A founder that was
     // emptied and added again even finds itself there, but it has followed another leader since.
-    let follows_another = position.voted.is_some_and(|leader| leader.node_id != node);
+    let follows_another = position
+        .voted
+        .is_some_and(|leader| ![node, MIGRATION_LEADER].contains(&leader.node_id));
     let is_sole_member = members.iter().eq([&node]) && !follows_another;
     is_sole_member.then_some(position.last?.index)
 }
@@ -50,6 +55,7 @@ mod tests {
     fn the_log_of_the_sole_member_stands_for_its_region() {
         assert_eq!(judged(1, &[1], Some(1)), Some(40));
         assert_eq!(judged(1, &[1], None), Some(40));
+        assert_eq!(judged(1, &[1], Some(MIGRATION_LEADER)), Some(40));
     }
 
     #[test]

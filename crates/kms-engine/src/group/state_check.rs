@@ -113,7 +113,7 @@ impl Group {
 
     async fn compare_states(&self) -> Verdict {
         let mut members = self.core.members();
-        members.remove(&self.node());
+        let is_member = members.remove(&self.node()).is_some();
         let asked = members.iter().map(async |(node, peer)| {
             let answer = self.core.client.state_hashes(*node, peer, CALL_TIMEOUT);
             Some((*node, answer.await.ok()?))
@@ -132,7 +132,7 @@ impl Group {
         }
         all.insert(self.node(), own.clone());
         let voters: BTreeSet<NodeId> = self.core.raft.voter_ids().collect();
-        let verdict = judge(&own, &all, &voters);
+        let verdict = judge(&own, &all, &voters, is_member);
         if let Verdict::Confirmed(index) = verdict {
             results.confirmed_index = Some(index);
         }
@@ -150,7 +150,12 @@ fn judge(
     own: &StateHashes,
     all: &BTreeMap<NodeId, StateHashes>,
     voters: &BTreeSet<NodeId>,
+    is_member: bool,
 ) -> Verdict {
+    // A joining node replays old memberships, whose majority may be a single node of today's.
+    if !is_member {
+        return Verdict::Undecided;
+    }
     for (index, own_hash) in own.iter().rev() {
         let hashes = voters.iter().filter_map(|voter| all.get(voter)?.get(index));
         let hashes: Vec<_> = hashes.collect();
@@ -174,7 +179,16 @@ mod tests {
             pairs.iter().map(|(at, hash)| (*at, [*hash; 32])).collect()
         };
         let all: BTreeMap<NodeId, StateHashes> = (1..).zip(nodes.iter().map(hashes)).collect();
-        judge(&all[&1], &all, &BTreeSet::from([1, 2, 3]))
+        judge(&all[&1], &all, &BTreeSet::from([1, 2, 3]), true)
+    }
+
+    #[test]
+    fn a_joining_node_is_not_judged_by_the_voters_of_the_past() {
+        let own = StateHashes::from([(5, [1; 32])]);
+        let all = BTreeMap::from([(1, StateHashes::from([(5, [2; 32])])), (4, own.clone())]);
+        let founder = BTreeSet::from([1]);
+        assert_eq!(judge(&own, &all, &founder, false), Verdict::Undecided);
+        assert_eq!(judge(&own, &all, &founder, true), Verdict::Diverged(5));
     }
 
     #[test]

@@ -78,7 +78,6 @@ async fn changes_go_on_after_the_loss_of_a_holder() {
 
 /// Stops a node's clock, and lets it get a lease, which then lasts.
 async fn hold_lease(cluster: &TestCluster, holder: u64) {
-    // A holder does not serve while it has an entry that is not committed.
     let group = cluster.group(holder);
     let clock = &cluster.nodes[&holder].clock;
     let now = group.core.lease_time() + LEASE;
