@@ -158,7 +158,11 @@ async fn confirm_until_unchanged<T, E: From<ConfirmError>, F: Future<Output = Re
         if current == shown {
             return Ok(answer);
         }
-        kms_os::say_err!("What would be lost has changed since the prompt was shown.");
+        kms_os::say_err!(
+            "What would be lost has changed since the prompt was shown. If it keeps changing, stop \
+             the clients that change it, or pass --confirm {}.",
+            current.name
+        );
         shown = current;
     }
 }

@@ -207,7 +207,8 @@ impl RegionHealth {
             "the last leader has lost its quorum",
         );
         raise(
-            self.unreachable.len() * 2 >= best.members.len().max(1),
+            !self.unreachable.is_empty()
+                && !is_majority(best, |member| !self.unreachable.contains(&member.node)),
             "no majority of nodes responds",
         );
         let directory = best.directory.as_ref();

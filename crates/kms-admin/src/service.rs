@@ -198,6 +198,10 @@ impl From<Status> for AdminError {
             Code::InvalidArgument => Self::Invalid(text),
             Code::FailedPrecondition => Self::Refused(text),
             Code::PermissionDenied | Code::Unauthenticated => Self::NotOperator(text),
+            Code::Unknown if text == "transport error" => Self::Unavailable(format!(
+                "{text}: the connection to the node broke, so the command may or may not have \
+                 taken effect; check with `meridian status` before you repeat it"
+            )),
             // Also what tonic makes of a connection that breaks: the command may have been carried
             // out.
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => {

@@ -99,3 +99,18 @@ fn separate_copies_of_a_region_are_an_alarm() {
     assert_eq!(health.availability, Availability::Degraded);
     assert!(health.alarms[0].contains("separate copies"));
 }
+
+#[test]
+fn only_voters_count_towards_the_majority() {
+    for are_voters in [false, true] {
+        let mut seen = World(0).observe();
+        seen.views.truncate(1);
+        for member in &mut seen.views[0].members[1..] {
+            member.voter = are_voters;
+            member.last_heard_ms = None;
+        }
+        let alarms = seen.judge("").alarms.join("; ");
+        assert!(alarms.contains("does not respond"), "{alarms}");
+        assert_eq!(alarms.contains("no majority"), are_voters, "{alarms}");
+    }
+}
