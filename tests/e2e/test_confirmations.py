@@ -52,7 +52,7 @@ def test_the_printed_confirmation_of_a_clock_jump_does_not_confirm_a_later_jump(
         return round(int(json.loads(run("region", "clock", "--json").stdout)["held_back_ms"]) / 3_600_000)
 
     outdated, current = confirmation_of_jump(3), confirmation_of_jump(240)
-    assert "no longer match" in run(*outdated).stderr
+    assert "no longer match" in meridian(*outdated, check=False).stderr
     assert held_back_hours() == 240
-    assert run(*current).returncode == 0
+    meridian(*current)
     assert held_back_hours() == 0

@@ -42,6 +42,7 @@ def test_a_second_up_is_refused_and_harmless(small):
     small.up()
     again = small.local("up", "--detach", check=False)
     assert again.returncode != 0 and "already running" in again.stderr
+    assert f"`meridian local down --data-dir {small.data_dir}`" in again.stderr
     assert gateway(small, settings.REGIONS[0]).list_keys()["Keys"] == []
 
 

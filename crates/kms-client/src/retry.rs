@@ -79,9 +79,14 @@ pub async fn with_hedging<T, E, F: Future<Output = Result<T, E>>>(
         },
     };
     if is_final(&result) {
-        result
-    } else {
-        retries.await
+        return result;
+    }
+    // The timeout of a resent request would name only a part of the limit.
+    let has_timed_out = start.elapsed() >= limit;
+    let last = retries.await;
+    match has_timed_out && !is_final(&last) {
+        true => result,
+        false => last,
     }
 }
 
@@ -135,6 +140,16 @@ mod tests {
             request(9, &[(4_000, denied), SILENT]).await,
             (4_000, denied)
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_names_the_whole_limit() {
+        let limit = Duration::from_secs(9);
+        let silent = |limit: Duration| async move {
+            sleep(limit).await;
+            Err::<(), _>(limit)
+        };
+        assert_eq!(with_hedging(limit, |_| true, silent).await, Err(limit));
     }
 
     #[tokio::test(start_paused = true)]

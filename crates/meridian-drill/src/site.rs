@@ -258,7 +258,7 @@ impl Site {
         let words = self.command(action, &node.region, &node.id.to_string());
         let words = words.ok_or(StepError::NotAllowed(word(action)))?;
         let failed = |why: String| StepError::CommandFailed {
-            command: words.join(" "),
+            command: shell_words::join(&words),
             why,
         };
         let Some((program, arguments)) = words.split_first() else {

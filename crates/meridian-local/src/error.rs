@@ -164,8 +164,9 @@ pub enum SpecError {
     /// An existing cluster was asked to be another one.
     #[error(
         "the cluster in `{}` has {has}, not {asked}: leave the flag out, use another --data-dir, \
-         or `meridian local down --wipe` first",
-        dir.display()
+         or `meridian local down --wipe {}` first",
+        dir.display(),
+        data_dir_flag(dir)
     )]
     Differs {
         /// The data directory.
@@ -208,15 +209,16 @@ pub enum ClusterError {
     NoCluster(PathBuf),
     /// The cluster's supervisor does not run.
     #[error(
-        "the local cluster in `{}` is not running: start it with `meridian local up`",
-        .0.display()
+        "the local cluster in `{}` is not running: start it with `meridian local up {}`",
+        .0.display(),
+        data_dir_flag(.0)
     )]
     NotRunning(PathBuf),
     /// Another supervisor owns the directory.
     #[error(
-        "the local cluster in `{}` is already running: `meridian local status` shows it, `meridian \
-         local down` stops it",
-        .0.display()
+        "the local cluster in `{}` is already running: `meridian local down {}` stops it",
+        .0.display(),
+        data_dir_flag(.0)
     )]
     AlreadyRunning(PathBuf),
     /// A node ended before it served.
@@ -421,4 +423,9 @@ impl Error {
 /// [`kms_os::error::io_error`] as an error of this crate.
 pub fn io_error<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a {
     move |source| kms_os::error::io_error(action, path)(source).into()
+}
+
+/// Advice names its cluster, because the shell may have selected another.
+fn data_dir_flag(dir: &Path) -> String {
+    format!("--data-dir {}", shell_words::quote(&dir.to_string_lossy()))
 }

@@ -49,7 +49,7 @@ pub(super) async fn run(args: &ClockArgs) -> Result<(), Failure> {
         }
         None => current,
     };
-    say::answer(args.json, &as_json(&reply), || print(&reply));
+    say::answer(args.json, &as_json(&reply), || print(&reply, &args.access));
     Ok(())
 }
 
@@ -64,7 +64,7 @@ fn as_json(reply: &messages::ClockReply) -> serde_json::Value {
     })
 }
 
-fn print(reply: &messages::ClockReply) {
+fn print(reply: &messages::ClockReply, target: &Target) {
     let held_back_ms = held_back_ms(reply);
     say!(
         "{}  Region time {}",
@@ -92,7 +92,11 @@ fn print(reply: &messages::ClockReply) {
     let region = &reply.region;
     say!("If the clocks are wrong, correct them; nothing is lost. If they are correct, run:");
     let clocks = date(reply.calendar_ms);
-    say!("  meridian region clock --in {region} --confirm {region} --clocks {clocks}");
+    let flags = target.flags().into_iter();
+    let flags = shell_words::join(
+        flags.flat_map(|(flag, value)| [flag.to_owned(), value.display().to_string()]),
+    );
+    say!("  meridian region clock --in {region} --confirm {region} --clocks {clocks} {flags}");
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
