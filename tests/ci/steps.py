@@ -128,6 +128,7 @@ EXAMPLE = "--manifest-path examples/rust-envelope/Cargo.toml --target-dir target
 
 # Drills promise recovery within seconds, which they cannot keep beside other clusters.
 DRILLS = e2e("drill", "drill_application")
+DRILL_STEPS = ("e2e-drill", "e2e-drills")
 FIRST_COMMAND = e2e("first_command")
 # It compiles what the Rust example compiles, and would wait for it.
 README = e2e("readme")
@@ -177,11 +178,11 @@ LANES = [
     [
         rust_tests("sdk", "sdk", test_flags(TESTKIT), "build"),
         cargo("cargo-build", "cargo", "test --locked --workspace --no-run", "build"),
-        rust_tests("cargo-tests", "cargo", f"--lib --bins {test_flags(OTHER_TESTS)}", "cargo-build").after("e2e-drills"),
+        build("build-quick", "shipped", "--profile quick -p meridian", "quick", sibling="debug").at(SLOWER),
+        rust_tests("cargo-tests", "cargo", f"--lib --bins {test_flags(OTHER_TESTS)}", "cargo-build").after(*DRILL_STEPS),
         rust_tests("cargo-doc", "cargo", "--doc", "build"),
         Step("clippy-tests", "clippy", [sys.executable, "tests/ci/clippy.py"], (), SLOWER),
         cargo("clippy-shipped", "clippy", "clippy --locked --package meridian -- -D warnings").at(Level.FULL),
-        build("build-quick", "shipped", "--profile quick -p meridian", "quick", sibling="debug").at(SLOWER),
         cargo("example-rust", "examples", f"test --locked {EXAMPLE}", "build").at(SLOWER),
     ],
     [
@@ -211,7 +212,7 @@ LANES = [
         ),
         pytest("plugin", "plugin", *OUR_PYTEST, "tests/pytest_meridian/tests").at(SLOWER),
         pytest("example-python", "examples", "examples/python-envelope").at(SLOWER),
-        suite("chaos-hosts", Level.SLOW, *HOSTS).after("e2e-drills"),
+        suite("chaos-hosts", Level.SLOW, *HOSTS).after(*DRILL_STEPS),
     ],
 ]
 STEPS = {step.name: step for lane in LANES for step in lane}

@@ -26,7 +26,7 @@ NODES = (1, 2, 3)
 @pytest.fixture
 def own_cluster(binary, tmp_path, monkeypatch):
     monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
-    yield from serve(Cluster(tmp_path / "data", regions=[HOME], nodes=3))
+    yield from serve(Cluster(tmp_path / "data", regions=[HOME], nodes=3), settle=False)
 
 
 def watched_key(kms, folder, **rule):

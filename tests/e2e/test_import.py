@@ -26,7 +26,7 @@ from harness.imports import (
     wrapped,
 )
 
-pytestmark = pytest.mark.cluster(1, 1, 1)
+pytestmark = pytest.mark.cluster(3, 1, 1)
 
 HOME, SECOND, THIRD = settings.REGIONS[:3]
 

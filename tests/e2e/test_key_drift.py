@@ -12,7 +12,7 @@ from harness.clients import gateway, key_state, multi_region_key, refused
 from harness.cluster import Cluster, meridian
 from harness.fixtures import serve
 
-pytestmark = pytest.mark.cluster(1, 1)
+pytestmark = pytest.mark.cluster(1, 1, 1)
 
 HOME, OTHER, THIRD = settings.REGIONS
 ROOT = f"arn:aws:iam::{settings.ACCOUNT}:root"

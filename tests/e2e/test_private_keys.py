@@ -19,7 +19,7 @@ MESSAGE = {"Message": b"x", "SigningAlgorithm": "RSASSA_PSS_SHA_256"}
 
 @pytest.fixture(scope="module")
 def region(binary, tmp_path_factory):
-    yield from serve(Cluster(tmp_path_factory.mktemp("private-keys") / "data", [HOME], nodes=3))
+    yield from serve(Cluster(tmp_path_factory.mktemp("private-keys") / "data", [HOME], nodes=3), settle=False)
 
 
 @pytest.mark.parametrize("end", ["disabled", "stopped", "expired", "material deleted", "pending deletion"])

@@ -353,7 +353,7 @@ def test_the_front_differs_from_the_emulator_only_as_aws_does(binary, tmp_path_f
         wait_until(lambda: behind.is_listening() and bare.is_listening(), "the emulators listen", timeout_s=180)
         cluster = Cluster(tmp_path_factory.mktemp("differential") / "data", regions=[HOME], nodes=1)
         flags = ["--services", behind.url, *["--drop-in"] * is_drop_in]
-        stack.enter_context(contextlib.contextmanager(serve)(cluster, *flags))
+        stack.enter_context(contextlib.contextmanager(serve)(cluster, *flags, settle=False))
         key, counts = "testing" if is_drop_in else "123456789012", collections.Counter()
         sides = Side(cluster.gateway(), behind.url, key), Side(bare.url, bare.url, key)
         rounds = settings.rounds("differential", 2, 20)

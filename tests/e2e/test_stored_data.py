@@ -18,7 +18,7 @@ from harness.clients import key_state
 from harness.cluster import wait_until
 
 RELEASES = releases.since("bde43bdd")
-# Every release opens, and restores its backup, in each run. Other tests repeat for the older releases only in CI.
+# For a run of pytest by hand. CI runs every case for every release.
 older_releases_are_slow = pytest.mark.parametrize(
     "release", [pytest.param(name, marks=[pytest.mark.slow] * (name != releases.LATEST)) for name in RELEASES]
 )

@@ -8,7 +8,7 @@ from harness import settings
 
 
 def some_now(cases: list[Any], share: int) -> list[Any]:
-    """Returns the cases as parameters. The seed picks one in `share` for the default level; the others are slow."""
+    """Returns the cases as parameters. The seed picks one in `share`, and the others are marked `slow`."""
     chosen = settings.some(cases, share)
     return [case if case in chosen else marked(case, pytest.mark.slow) for case in cases]
 
