@@ -123,11 +123,11 @@ NO_SEEDED_BUGS = [f"--skip={module}" for module in SEEDED_BUGS]
 SIMULATION = integration_tests("kms-sim")
 MODEL = integration_tests("kms-model")
 TESTKIT = integration_tests("meridian-testkit")
-OTHER_TESTS = integration_tests("*") - SIMULATION - MODEL - TESTKIT
+OTHER_TARGETS = "--lib --bins " + test_flags(integration_tests("*") - SIMULATION - MODEL - TESTKIT)
 EXAMPLE = "--manifest-path examples/rust-envelope/Cargo.toml --target-dir target --config examples/profile.toml"
 
 # Drills promise recovery within seconds, which they cannot keep beside other clusters.
-DRILLS = e2e("drill", "drill_application")
+DRILLS = e2e("drill", "drill_application", "drill_definitions")
 DRILL_STEPS = ("e2e-drill", "e2e-drills")
 FIRST_COMMAND = e2e("first_command")
 # It compiles what the Rust example compiles, and would wait for it.
@@ -179,7 +179,7 @@ LANES = [
         rust_tests("sdk", "sdk", test_flags(TESTKIT), "build"),
         cargo("cargo-build", "cargo", "test --locked --workspace --no-run", "build"),
         build("build-quick", "shipped", "--profile quick -p meridian", "quick", sibling="debug").at(SLOWER),
-        rust_tests("cargo-tests", "cargo", f"--lib --bins {test_flags(OTHER_TESTS)}", "cargo-build").after(*DRILL_STEPS),
+        rust_tests("cargo-tests", "cargo", OTHER_TARGETS, "cargo-build").after(*DRILL_STEPS),
         rust_tests("cargo-doc", "cargo", "--doc", "build"),
         Step("clippy-tests", "clippy", [sys.executable, "tests/ci/clippy.py"], (), SLOWER),
         cargo("clippy-shipped", "clippy", "clippy --locked --package meridian -- -D warnings").at(Level.FULL),
