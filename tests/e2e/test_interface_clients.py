@@ -14,6 +14,13 @@ RELEASE = "843016f"
 PLUGIN_TESTS = "tests/pytest_meridian/tests/test_plugin.py"
 # These two use `--lose-keys` and move the clock past a deletion.
 GUARDED = "regions_come_and_go or grow_old"
+COMMAND_LINE = """
+def command_line(pid):
+    try:
+        return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes()
+    except OSError:
+        return b""
+"""
 
 
 @pytest.fixture(scope="module")
@@ -24,6 +31,11 @@ def release(binary, tmp_path_factory) -> pathlib.Path:
         pytest.skip(f"needs commit {RELEASE} in the git history: {archive.stderr.decode().strip()}")
     tree = tmp_path_factory.mktemp("release")
     subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+    # The release's own helper for finding processes fails if any node on the machine ends meanwhile.
+    racy = 'here in pathlib.Path(f"/proc/{p}/cmdline").read_bytes()'
+    text = (tree / PLUGIN_TESTS).read_text()
+    assert racy in text
+    (tree / PLUGIN_TESTS).write_text(text.replace(racy, "here in command_line(p)") + COMMAND_LINE)
     return tree
 
 

@@ -228,7 +228,7 @@ class Node(ProductionRegion):
         # Without a supervisor, nodes connect directly.
         self.config.write_text(re.sub(r"(?m)^exit = .*$", "", text))
 
-    def endpoint(self):
+    def endpoint(self, region=HOME):
         return f"http://{self._settings()['listen']['api']}"
 
 
