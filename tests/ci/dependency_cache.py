@@ -19,8 +19,6 @@ from collections.abc import Iterator
 LOCK_FILES = ("Cargo.lock", "examples/rust-envelope/Cargo.lock")
 # These change the compiled code in ways that cargo does not notice.
 COMPILER_FILES = ("tests/rustc",)
-# Fingerprints come last: cargo trusts a unit only when it has one, so an interrupted copy is harmless.
-PARTS = ("deps", "build", ".fingerprint")
 MAX_ENTRIES = 4
 # Entries are filled from their predecessors, so units of replaced dependencies must expire.
 MAX_UNIT_AGE_S = 90 * 24 * 3600
@@ -44,19 +42,6 @@ def in_use(root: pathlib.Path, profiles: set[str]) -> Iterator[None]:
     for profile in profiles:
         with best_effort("save"):
             DependencyCache(root, default_directory(), profile).save()
-
-
-def share(root: pathlib.Path, source: str, destination: str) -> None:
-    """Starts an unbuilt profile with the dependencies of another.
-
-    Cargo reuses the macros, build scripts and C libraries. It compiles Rust libraries again, because tests must unwind
-    on a panic, while the `quick` build aborts.
-    """
-    with best_effort("share"):
-        built, unbuilt = DependencyCache(root, default_directory(), source), root / "target" / destination
-        if not (unbuilt / "deps").exists() and (units := built.third_party_units()):
-            print(f"-- target/{destination} starts with the dependencies of target/{source}", flush=True)
-            built.copy(units, unbuilt)
 
 
 @contextlib.contextmanager
@@ -86,7 +71,8 @@ class DependencyCache:
             return None
         source = self.entry if self.entry in candidates else candidates[-1]
         self.profile.mkdir(parents=True, exist_ok=True)
-        for part in PARTS:
+        # Fingerprints come last: cargo trusts a unit only when it has one, so an interrupted copy is harmless.
+        for part in ("deps", "build", ".fingerprint"):
             shutil.copytree(source / part, self.profile / part, symlinks=True, dirs_exist_ok=True)
         source.touch()
         return source
@@ -97,20 +83,17 @@ class DependencyCache:
         if units <= units_in(self.entry):
             return False
         self.directory.mkdir(parents=True, exist_ok=True)
+        hashes = {unit.rsplit("-", 1)[1] for unit in units}
         with tempfile.TemporaryDirectory(prefix=".partial-", dir=self.directory) as temporary:
             new = pathlib.Path(temporary) / "new"
-            self.copy(units, new)
+            for part in ("deps", "build", ".fingerprint"):
+                copy_units(self.profile / part, new / part, hashes)
             if self.entry.exists():
                 self.entry.rename(pathlib.Path(temporary) / "old")
             new.rename(self.entry)
         for outdated in sorted(self.directory.iterdir(), key=modified_at)[:-MAX_ENTRIES]:
             shutil.rmtree(outdated)
         return True
-
-    def copy(self, units: set[str], destination: pathlib.Path) -> None:
-        hashes = {unit.rsplit("-", 1)[1] for unit in units}
-        for part in PARTS:
-            copy_units(self.profile / part, destination / part, hashes)
 
     def third_party_units(self) -> set[str]:
         """Returns the names of the recently compiled units of packages from a registry."""

@@ -90,7 +90,6 @@ class Runner:
         if missing := step.missing():
             result = StepResult("skipped", skipped=[skips.Skip(step.name, missing)])
         else:
-            step.prepare()
             result = self.execute(step)
         if self.environment.get("CI") == "true" and not result.failed and skips.unlisted(result.skipped):
             result.fail("CI does not allow its skips")

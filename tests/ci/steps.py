@@ -7,7 +7,6 @@ import pathlib
 import sys
 from collections.abc import Callable
 
-from ci import dependency_cache
 from harness import javascript
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -42,7 +41,6 @@ class Step:
     missing: Callable[[], str | None] = lambda: None
     # The directory under target/ whose dependencies are cached for it.
     profile: str = "debug"
-    prepare: Callable[[], None] = lambda: None
     # Steps that must have ended first, if they are selected, whatever their result.
     waits_for: tuple[str, ...] = ()
 
@@ -55,12 +53,6 @@ class Step:
 
 def cargo(name: str, group: str, words: str, *needs: str) -> Step:
     return Step(name, group, ["cargo", *words.split()], needs)
-
-
-def build(name: str, group: str, words: str, profile: str, sibling: str) -> Step:
-    """The first build of a profile, which starts from what the other README command has compiled."""
-    step = cargo(name, group, f"build --locked {words}")
-    return dataclasses.replace(step, profile=profile, prepare=lambda: dependency_cache.share(ROOT, sibling, profile))
 
 
 def rust_tests(name: str, group: str, targets: str, need: str) -> Step:
@@ -124,6 +116,7 @@ SIMULATION = integration_tests("kms-sim")
 MODEL = integration_tests("kms-model")
 TESTKIT = integration_tests("meridian-testkit")
 OTHER_TARGETS = "--lib --bins " + test_flags(integration_tests("*") - SIMULATION - MODEL - TESTKIT)
+QUICK_BUILD = "cargo build --locked --profile quick -p meridian"
 EXAMPLE = "--manifest-path examples/rust-envelope/Cargo.toml --target-dir target --config examples/profile.toml"
 
 # Drills promise recovery within seconds, which they cannot keep beside other clusters.
@@ -168,7 +161,7 @@ LANES = [
     [
         cargo("fmt", "fmt", "fmt --all --check").at(SLOWER),
         # With tests among the targets, every crate gets the features that `cargo test` gives it.
-        build("build", "build", "--workspace --bins --examples --test *", "debug", sibling="quick"),
+        cargo("build", "build", "build --locked --workspace --bins --examples --test *"),
         Step("tidy", "tidy", ["target/debug/xtask", "tidy"], ("build",), SLOWER),
         checker("model", MODEL, *NO_SEEDED_BUGS),
         checker("sim", SIMULATION, *NO_SEEDED_BUGS),
@@ -178,7 +171,7 @@ LANES = [
     [
         rust_tests("sdk", "sdk", test_flags(TESTKIT), "build"),
         cargo("cargo-build", "cargo", "test --locked --workspace --no-run", "build"),
-        build("build-quick", "shipped", "--profile quick -p meridian", "quick", sibling="debug").at(SLOWER),
+        Step("build-quick", "shipped", QUICK_BUILD.split(), (), SLOWER, profile="quick"),
         rust_tests("cargo-tests", "cargo", OTHER_TARGETS, "cargo-build").after(*DRILL_STEPS),
         rust_tests("cargo-doc", "cargo", "--doc", "build"),
         Step("clippy-tests", "clippy", [sys.executable, "tests/ci/clippy.py"], (), SLOWER),

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from ci import lint, skips
-from ci.dependency_cache import COMPILER_FILES, LOCK_FILES, DependencyCache, share
+from ci.dependency_cache import COMPILER_FILES, LOCK_FILES, DependencyCache
 from harness import javascript
 
 LOCK = '[[package]]\nname = "serde"\nsource = "registry"\n[[package]]\nname = "kms-state"\n'
@@ -42,21 +42,6 @@ def test_a_fresh_clone_gets_only_dependencies_of_the_same_compiler(tmp_path):
         assert copy.name == f"libserde-{THEIRS}.rlib"
         assert copy.stat().st_mtime_ns == (built.profile / "deps" / copy.name).stat().st_mtime_ns
     assert clone(tmp_path, "other-compiler", compiler="-O").restore() is None
-
-
-def test_an_unbuilt_profile_starts_with_the_dependencies_of_the_other(tmp_path):
-    built = clone(tmp_path, "built")
-    share(built.root, "debug", "quick")
-    assert not (built.root / "target").exists()
-    for package, unit in (("serde", THEIRS), ("kms-state", OURS)):
-        write(built.profile / ".fingerprint" / f"{package}-{unit}" / "lib.json")
-        write(built.profile / "deps" / f"lib{package}-{unit}.rlib")
-    share(built.root, "debug", "quick")
-    [copy] = (built.root / "target/quick/deps").iterdir()
-    assert copy.name == f"libserde-{THEIRS}.rlib"
-    copy.write_text("compiled again")
-    share(built.root, "debug", "quick")
-    assert copy.read_text() == "compiled again"
 
 
 def test_only_listed_skips_are_allowed(tmp_path):
