@@ -32,7 +32,9 @@ class Browser:
 
     def __init__(self, profile: pathlib.Path):
         sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []
-        command = [debian.program("chromium", "chromium"), *FLAGS, *sandbox, f"--user-data-dir={profile}", "about:blank"]
+        # It recommends a hundred packages for desktops, among them daemons for printing and mDNS.
+        chromium = debian.program("chromium", "chromium", "fonts-liberation", with_recommended=False)
+        command = [chromium, *FLAGS, *sandbox, f"--user-data-dir={profile}", "about:blank"]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         port_file = profile / "DevToolsActivePort"
         try:

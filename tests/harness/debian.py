@@ -12,10 +12,10 @@ from ci.report import INSTALLED
 from harness import settings
 
 
-def program(name: str, *packages: str) -> str:
+def program(name: str, *packages: str, with_recommended: bool = True) -> str:
     """Its path; skips where it cannot be had."""
     settings.uses_outside_program(name)
-    install = ["apt-get", "install", "-y", "-q", *packages]
+    install = ["apt-get", "install", "-y", "-q", *([] if with_recommended else ["--no-install-recommends"]), *packages]
     if not shutil.which(name) and os.geteuid() == 0 and shutil.which("apt-get"):
         with open(__file__) as turn:  # Tests run side by side, and apt does not.
             fcntl.flock(turn, fcntl.LOCK_EX)

@@ -50,6 +50,8 @@ def environment(home: pathlib.Path, port: int) -> dict[str, str]:
     env |= {"BIND_HOST": "127.0.0.1", "GATEWAY_PORT": str(port), "SFTP_ENABLED": "0", "IOT_MTLS_ENABLED": "0"}
     # It would clear away containers that it takes for its own.
     env["DOCKER_HOST"] = f"unix://{home}/no-docker"
+    # moto would create a thousand images and snapshots for each account and Region that a test touches.
+    env["MOTO_AMIS_PATH"] = str(pathlib.Path(__file__).with_name("moto_images.json"))
     return env | {"AWS_EC2_METADATA_DISABLED": "true"}
 
 
