@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import http.client
 import http.server
+import itertools
 import json
 import pathlib
 import re
@@ -21,7 +22,7 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from harness import audit, programs, settings, terraform
+from harness import audit, aws_cli, programs, settings, terraform
 from harness.cluster import Cluster, meridian, wait_until
 from harness.drills import require_outcome
 from harness.fixtures import serve
@@ -264,8 +265,8 @@ def test_the_aws_cli_transfers_a_large_file_over_tls(cloud: Cloud, tmp_path: pat
     env = programs.environment(tmp_path) | json.loads(cloud.cluster.local("env", "--json", "--https").stdout)
     bucket, data = f"s3://{cloud.bucket(cloud.key())}", bytes(range(256)) * 40_000
     (tmp_path / "in").write_bytes(data)
-    for paths in (("in", f"{bucket}/a"), (f"{bucket}/a", f"{bucket}/b"), (f"{bucket}/b", "out")):
-        subprocess.run(["aws", "s3", "cp", *paths], env=env, cwd=tmp_path, check=True, timeout=120)
+    for paths in itertools.pairwise([f"{tmp_path}/in", f"{bucket}/a", f"{bucket}/b", f"{tmp_path}/out"]):
+        assert aws_cli.run(["s3", "cp", *paths], env)[0] == 0
     assert (tmp_path / "out").read_bytes() == data
 
 
@@ -305,7 +306,7 @@ def test_meridian_test_finds_a_program_that_ignores_its_replica(cloud: Cloud, tm
 def test_a_drill_reads_the_replica_after_the_loss(cloud: Cloud, tmp_path: pathlib.Path) -> None:
     bucket = unique()
     flags = ["--quick", "--nodes", "1", "--json", "--store", tmp_path / "store", "--services", cloud.emulator.url]
-    flags += ["--setup", documents("setup", bucket), "--probe-command", documents("read", bucket)]
+    flags += ["--setup", documents("setup", bucket), "--probe-command", documents("read", bucket), "--rate", "5"]
     result = meridian("drill", "region-loss", *flags, env=programs.environment(tmp_path), timeout_s=280)
     assert json.loads(result.stdout)["passed"]
 

@@ -18,7 +18,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from harness import clients, emulator, planted, settings, terraform
+from harness import aws_cli, clients, emulator, planted, settings, terraform
 from harness.cluster import Cluster, meridian
 from harness.seeded_account import DELETED, PARTNER, SeededAccount, Use, allow, policy
 
@@ -402,9 +402,7 @@ def nothing_is_found_again(mended: Twin, folder: pathlib.Path):
 @pytest.mark.slow
 def test_the_commands_mend_everything(aws, tmp_path):
     mended = with_faults(aws, tmp_path, settings.SEED + 2).judge()
-    subprocess.run(
-        ["sh", tmp_path / "report" / "mends.sh"], env=mended.env, check=True, timeout=600, stdout=subprocess.DEVNULL
-    )
+    aws_cli.run_script(tmp_path / "report" / "mends.sh", mended.env, tmp_path)
     nothing_is_found_again(mended, tmp_path / "again")
 
 
