@@ -17,9 +17,10 @@ from harness.cluster import meridian, wait_until
 from harness.drills import Page
 from harness.services import free_port
 
-# Meridian's own client starts much faster than an SDK. It cannot create keys, so the AWS CLI does.
-SETUP = """sh -c 'aws kms create-alias --alias-name alias/a --target-key-id \
-$(aws kms create-key --query KeyMetadata.KeyId --output text)'"""
+# Meridian's own client starts much faster than an SDK. It cannot create keys, so botocore does.
+CREATE_KEY = """import botocore.session; kms = botocore.session.Session().create_client("kms"); \
+kms.create_alias(AliasName="alias/a", TargetKeyId=kms.create_key()["KeyMetadata"]["KeyId"])"""
+SETUP = shlex.join([sys.executable, "-c", CREATE_KEY])
 ENCRYPT = f"echo text | {settings.BINARY} encrypt --key alias/a -o - >/dev/null"
 SEED = ["--seed", str(programs.SAMPLES / "chores.toml")]
 SEAL = f"{settings.BINARY} encrypt --key alias/data"
@@ -137,7 +138,7 @@ def test_a_file_sets_the_options_and_a_finding_can_be_waived(binary, tmp_path):
 
 
 def test_ignored_errors_are_not_judged_without_a_check(binary, tmp_path):
-    words = ["--setup", SETUP, "--only", "throttle:GenerateDataKey", "--", "sh", "-c", f"{ENCRYPT}; true"]
+    words = [*SEED, "--only", "throttle:GenerateDataKey", "--", "sh", "-c", f"echo text | {SEAL} -o - >/dev/null; true"]
     assert "only --check can tell" in run(tmp_path, *words, expect=3)
 
 

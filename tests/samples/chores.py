@@ -15,17 +15,19 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-import boto3
+import botocore.session
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
+# The same clients as those of boto3, which takes longer to import. The tests start this program hundreds of times.
+SESSION = botocore.session.Session()
 IS_FIXED = sys.argv[2] == "fixed"
 KEY = "alias/data"
 ROOT_USER = "arn:aws:iam::000000000000:root"
 CURVE_ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
 INPUT, OUTPUT = pathlib.Path("input"), pathlib.Path("output")
 CONFIG = Config(read_timeout=4, retries={"mode": "standard", "total_max_attempts": 2})
-kms = boto3.client("kms", config=CONFIG)
+kms = SESSION.create_client("kms", config=CONFIG)
 
 
 def encrypt(text: bytes, key: str = KEY) -> Any:
@@ -101,14 +103,15 @@ def uses_new_alias() -> None:
 
 
 def uses_new_role() -> None:
-    iam = boto3.client("iam")
+    iam = SESSION.create_client("iam")
     key = key_id()
     user = iam.create_user(UserName="worker")["User"]["Arn"]
     access = iam.create_access_key(UserName="worker")["AccessKey"]
     trust = {"Effect": "Allow", "Principal": {"AWS": user}, "Action": "sts:AssumeRole"}
     document = json.dumps({"Version": "2012-10-17", "Statement": [trust]})
     role = iam.create_role(RoleName="reader", AssumeRolePolicyDocument=document)["Role"]["Arn"]
-    sts = boto3.Session(access["AccessKeyId"], access["SecretAccessKey"]).client("sts")
+    worker = {"aws_access_key_id": access["AccessKeyId"], "aws_secret_access_key": access["SecretAccessKey"]}
+    sts = SESSION.create_client("sts", **worker)
     once_visible(lambda: sts.assume_role(RoleArn=role, RoleSessionName=key))
 
 
@@ -133,7 +136,7 @@ def creates_alias() -> None:
 
 
 def retries_itself() -> None:
-    client = boto3.client("kms", config=Config(read_timeout=4, retries={"total_max_attempts": 1}))
+    client = SESSION.create_client("kms", config=Config(read_timeout=4, retries={"total_max_attempts": 1}))
     try:
         client.encrypt(KeyId=KEY, Plaintext=b"text")
     except ClientError as error:

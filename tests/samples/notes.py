@@ -14,11 +14,13 @@ import sys
 import time
 from typing import Any
 
-import boto3
+import botocore.session
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+# The same clients as those of boto3, which takes longer to import. The tests start this program hundreds of times.
+SESSION = botocore.session.Session()
 ACTION, *TRAITS = sys.argv[1:]
 HOME, OTHER = "us-east-1", "eu-west-1"
 ALIAS = "alias/notes"
@@ -39,7 +41,7 @@ class Kms:
         timeout_s = 300 if has("hang") else 0.25 if has("fails-when-slow") else 4
         config = Config(read_timeout=timeout_s, retries={"total_max_attempts": 1})
         regions = [HOME] if has("no-failover") else [HOME, OTHER]
-        self.clients = [boto3.client("kms", region, config=config, **credentials) for region in regions]
+        self.clients = [SESSION.create_client("kms", region, config=config, **credentials) for region in regions]
 
     def call(self, operation: str, **parameters: Any) -> Json:
         while True:
@@ -108,12 +110,12 @@ def allow(kms: Any, key: str, user: str) -> None:
 
 def setup() -> None:
     STATE.mkdir(exist_ok=True)
-    iam = boto3.client("iam")
+    iam = SESSION.create_client("iam")
     user = iam.create_user(UserName="notes")["User"]["Arn"]
     access = iam.create_access_key(UserName="notes")["AccessKey"]
     credentials = {"aws_access_key_id": access["AccessKeyId"], "aws_secret_access_key": access["SecretAccessKey"]}
     (STATE / "user").write_text(json.dumps({"arn": user, "credentials": credentials}))
-    home, other = (boto3.client("kms", region) for region in (HOME, OTHER))
+    home, other = (SESSION.create_client("kms", region) for region in (HOME, OTHER))
     key = home.create_key(MultiRegion=not has("single-region-key"))["KeyMetadata"]["KeyId"]
     home.create_alias(AliasName=ALIAS, TargetKeyId=key)
     allow(home, key, user)

@@ -164,7 +164,8 @@ def collected(*levels):
 COLLECT = """
 import json, sys, pytest
 for python, dash_m, module, *words in json.loads(sys.argv[1]):
-    assert pytest.main([*words, "--collect-only", "--quiet"]) == 0
+    # That plugin would collect the garbage of the whole process several times for each command.
+    assert pytest.main([*words, "--collect-only", "--quiet", "-p", "no:unraisableexception"]) == 0
 """
 
 

@@ -26,11 +26,13 @@ class Call:
     credentials: dict[str, str] | None = None
     response: dict[str, Any] = dataclasses.field(default_factory=dict)
 
+    def client(self, deployment: Deployment) -> Any:
+        return deployment.client(self.service, self.region, self.credentials)
+
     def send(self, deployment: Deployment) -> dict[str, Any]:
         """Returns the response, or `{"Error": code}`."""
-        client = deployment.client(self.service, self.region, self.credentials)
         try:
-            response = getattr(client, self.operation)(**self.parameters)
+            response = getattr(self.client(deployment), self.operation)(**self.parameters)
         except ClientError as error:
             return {"Error": error.response["Error"]["Code"]}
         del response["ResponseMetadata"]

@@ -1,8 +1,10 @@
 """An unpacked fixture: what a release stored, and what it returned."""
 
+import concurrent.futures
 import contextlib
 import datetime
 import errno
+import itertools
 import json
 import pathlib
 import socket
@@ -62,7 +64,13 @@ class Fixture:
     def compare(self, deployment: Deployment, without: Collection[str] = ()) -> None:
         """Repeats every recorded call, except those about the subjects `without`, and fails on any difference."""
         calls = [call for call in self.calls if call.subject not in without]
-        found = [f"{call}: {text}" for call in calls for text in differences(call.response, call.send(deployment))]
+        found = []
+        # Nodes batch the quorum checks and fsyncs of concurrent calls. Calls about usage keep their place in the
+        # order, and so do those of other kinds of fixture, whose emulators and tokens have state.
+        with concurrent.futures.ThreadPoolExecutor(8 if self.kind in ("local", "production") else 1) as pool:
+            for _, group in itertools.groupby(calls, lambda call: (call.subject == USAGE, call.client(deployment))):
+                for call, response in pool.map(lambda call: (call, call.send(deployment)), group):
+                    found += [f"{call}: {text}" for text in differences(call.response, response)]
         assert not found, f"{len(found)} differences in {len(calls)} calls:\n" + "\n".join(found[:30])
 
     def compare_audit(self, deployment: Deployment) -> None:
