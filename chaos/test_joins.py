@@ -29,11 +29,11 @@ def gauge(node, name):
         return None
 
 
-def fill_log(site):
+def fill_log(site, keys=KEYS):
     """Returns a ciphertext under the last key, whose replication shows the end of the log to the peer."""
     kms = site.kms(WEST)
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
-        list(pool.map(lambda _: kms.create_key(), range(KEYS)))
+        list(pool.map(lambda _: kms.create_key(), range(keys)))
     return site.encrypt(WEST, site.create_key(WEST, EAST))
 
 
@@ -105,3 +105,19 @@ def test_a_replaced_founder_joins_although_its_log_lists_only_itself(tmp_path, d
             site.start(founder, wait=False)
             join_with_restarts(site, dice, founder, ["node", "replace", 1, "--in", WEST])
             assert_joined(site, ciphertext)
+
+
+def test_a_replaced_node_joins_although_a_removed_one_remembers_its_old_disk(tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 3}, scheduled_backups=False, settle=False) as site:
+        _, removed, replaced = site.of(WEST)
+        # The replay must outlast the 200 ms between two announcements.
+        ciphertext = fill_log(site, keys=1500)
+        site.grow(WEST)
+        # It keeps running, with the members that it last knew.
+        site.run("node", "remove", removed.number, "--in", WEST)
+        site.nodes.remove(removed)
+        replaced.kill()
+        shutil.rmtree(replaced.directory / "data")
+        site.start(replaced, wait=False)
+        site.run("node", "replace", replaced.number, "--in", WEST)
+        assert_joined(site, ciphertext)

@@ -7,7 +7,7 @@
 
 use super::Group;
 use kms_crypto::KeyPin;
-use kms_raft::LogId;
+use kms_raft::{LogId, NodeIncarnation};
 use kms_transport::{Found, MembersOpinion, Opinion};
 use kms_types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -32,6 +32,13 @@ impl ReportedMembers {
         {
             self.lists().insert(by, members.clone());
         }
+    }
+
+    /// Returns `true` if a list that is newer than `set_by` gives this node another incarnation.
+    pub(super) fn supersede(&self, set_by: Option<LogId>, incarnation: NodeIncarnation) -> bool {
+        self.lists().values().any(|list| {
+            list.set_by > set_by && list.incarnation.is_some_and(|newer| newer != incarnation)
+        })
     }
 
     /// Whether a list that is newer than `own` has the node with this key.
@@ -153,6 +160,21 @@ mod tests {
             !heard.vouch_for(5, &key(5), at(9)),
             "the own list is as new"
         );
+    }
+
+    #[test]
+    fn only_a_newer_list_supersedes_an_incarnation() {
+        let old = NodeIncarnation([0; 16]);
+        let new = NodeIncarnation([1; 16]);
+        let heard = ReportedMembers::default();
+        for (by, set_at, incarnation) in [(1, 9, new), (2, 5, old)] {
+            let mut opinion = list(set_at, &[1, 3]);
+            opinion.members.as_mut().unwrap().incarnation = Some(incarnation);
+            heard.note(by, &opinion);
+        }
+        assert!(heard.supersede(at(3), old));
+        assert!(!heard.supersede(at(7), new));
+        assert!(!heard.supersede(at(9), new));
     }
 
     #[test]

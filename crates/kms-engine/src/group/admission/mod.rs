@@ -432,6 +432,7 @@ impl Admission {
         repeat_every: Duration,
     ) -> Option<Refusal> {
         let core = &self.group.core;
+        let set_by = core.own_membership()?.set_by;
         let mut members = core.members();
         // Nobody keeps the position of a node that is no member.
         let Peer {
@@ -469,7 +470,12 @@ impl Admission {
             let same_incarnation = opinion
                 .members
                 .is_some_and(|members| members.incarnation == Some(incarnation));
-            let remembered = opinion.remembered.filter(|_| same_incarnation);
+            // A replaced node replays the lists of its earlier incarnation, whose position a
+            // removed or lagging node still remembers.
+            let is_current = !self.group.reported.supersede(set_by, incarnation);
+            let remembered = opinion
+                .remembered
+                .filter(|_| same_incarnation && is_current);
             // Compared with the position of now: the node may have announced a further one since.
             let own = core.positions.own();
             let rollback = remembered.and_then(|remembered| rules::rollback(&own, &remembered));
