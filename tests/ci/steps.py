@@ -187,7 +187,7 @@ LANES = [
         suite("chaos-main", Level.SLOW, "chaos", *without(HOSTS)),
         suite("e2e-main", Level.SLOW, "tests/unit", "tests/e2e", *without(DRILLS + FIRST_COMMAND + README), *WORKERS),
         suite("e2e-readme", Level.SLOW, *README),
-        shipped("shipped-drill", *FIRST_COMMAND),
+        shipped("shipped-drill", *FIRST_COMMAND).after("cargo-tests"),
         shipped("shipped-api", *e2e("operations", "first_deployment")),
         suite("e2e-full", Level.FULL, "tests/unit", "tests/e2e", *OUTSIDE_PARTS, *WORKERS),
         suite("chaos-full", Level.FULL, "chaos", *OUTSIDE_PARTS),
