@@ -1,6 +1,7 @@
 //! `meridian drill list|show|run|trend|region-loss`.
 
 mod again;
+mod flags;
 mod programs;
 mod run;
 
@@ -17,7 +18,7 @@ use serde_json::json;
 use std::path::PathBuf;
 
 use crate::{built_in, definition::Definition, error::Error, history};
-use run::RunFlags;
+use flags::RunFlags;
 
 /// Commands of `meridian drill`.
 #[derive(Debug, Subcommand)]

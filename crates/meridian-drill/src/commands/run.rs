@@ -1,10 +1,9 @@
-//! `meridian drill run` and its short forms: flags, the cluster, the files of a run.
+//! `meridian drill run` and its short forms: the cluster, and the files of a run.
 
-use clap::{Args, error::ErrorKind};
-use kms_admin::confirm::{ConfirmArgs, Cost};
+use clap::error::ErrorKind;
+use kms_admin::confirm::Cost;
 use kms_client::AwsEnvironment;
 use kms_os::{say, system::OsEntropy};
-use kms_types::{NodeId, Region};
 use meridian_local::{
     control,
     environment::Environment,
@@ -15,17 +14,17 @@ use meridian_local::{
 };
 use meridian_report::Verdict;
 use std::{
-    io::{IsTerminal, stderr, stdout},
-    path::{Path, PathBuf},
+    io::{stderr, stdout},
+    path::Path,
     sync::Arc,
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{again::again, programs::check_programs};
+use super::{again::again, flags::RunFlags, programs::check_programs};
 use crate::{
     conditions::Run,
-    definition::{ApplicationPlan, Definition, Part, Step, Targets, Time},
+    definition::Definition,
     engine,
     error::{Error, SetupError},
     ground::Ground,
@@ -39,249 +38,9 @@ use crate::{
     series::Series,
     site::Site,
     store::RunDir,
-    terminal::Paint,
     verdict::RunStatus,
     wording::counted,
 };
-
-/// What `hold` steps are multiplied by in quick form, and how many keys there are.
-const QUICK_PACE: f64 = 0.125;
-const QUICK_KEYS: usize = 2;
-
-/// Flags of every drill.
-#[derive(Debug, Args)]
-pub(super) struct RunFlags {
-    /// Use the running local cluster in --data-dir instead of a temporary one.
-    #[arg(long)]
-    #[arg(conflicts_with = "EmulatorArgs")]
-    use_running: bool,
-    /// Run on a live deployment. This file has its addresses and the actions that the drill may
-    /// take. See docs/test/drills.md.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "fresh", "EmulatorArgs"])]
-    on: Option<PathBuf>,
-    #[command(flatten)]
-    services: meridian_local::emulator::EmulatorArgs,
-    /// Let the `run` steps of the definition execute their commands, with your permissions.
-    #[arg(long)]
-    allow_commands: bool,
-    /// With --on: show every step and command, and do nothing.
-    #[arg(long, requires = "on")]
-    dry_run: bool,
-    #[command(flatten)]
-    confirm: ConfirmArgs,
-    /// The directory of the cluster to use, or to create [default: below the report].
-    #[arg(long, value_name = "DIR", env = "MERIDIAN_DATA_DIR")]
-    data_dir: Option<PathBuf>,
-    #[command(flatten)]
-    shape: Shape,
-    /// Assign a Region to a part, overriding the definition. May be repeated.
-    #[arg(long, value_name = "PART=REGION", value_parser = part)]
-    part: Vec<(String, Region)>,
-    /// How long the `hold` steps last together, in seconds [default: as the definition says].
-    #[arg(long, value_name = "SECS")]
-    duration: Option<f64>,
-    /// Quick form: an eighth of the definition's `hold` times, two keys. Targets that this makes
-    /// easier are not judged.
-    #[arg(long, conflicts_with = "duration")]
-    quick: bool,
-    /// Operations per second in each Region.
-    #[arg(long)]
-    rate: Option<u32>,
-    /// The number of multi-Region keys whose primary is the definition's `led-by` Region.
-    #[arg(long, value_name = "N")]
-    keys: Option<usize>,
-    /// How many rotations a `rotate-under-faults` step makes.
-    #[arg(long, value_name = "N")]
-    rotations: Option<usize>,
-    /// The random seed [default: the definition's, or random, and reported].
-    #[arg(long)]
-    seed: Option<u64>,
-    #[command(flatten)]
-    targets: TargetArgs,
-    /// Run this many times on one cluster, with consecutive seeds. Stops at the first failure.
-    #[arg(long, value_name = "N")]
-    repeat: Option<u32>,
-    /// With --repeat: a fresh cluster for each run.
-    #[arg(long, requires = "repeat", conflicts_with = "use_running")]
-    fresh: bool,
-    /// Where reports are kept.
-    #[arg(long, value_name = "DIR", default_value = "store")]
-    store: PathBuf,
-    /// Keep the data of the drill's own cluster even if every check passed.
-    #[arg(long)]
-    keep: bool,
-    /// Print the report as JSON; progress goes to standard error either way.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    wanted: Wanted,
-    #[command(flatten)]
-    application: ApplicationPlan,
-    /// Start this application, with the environment pointing to the cluster, for the whole drill.
-    #[arg(last = true, value_name = "COMMAND")]
-    command: Vec<String>,
-}
-
-/// What the environment says about colours, for a person and for a terminal.
-#[derive(Debug, Args)]
-struct Wanted {
-    #[arg(long, env = "NO_COLOR", default_value = "", hide = true)]
-    no_color: String,
-    #[arg(long, env = "TERM", default_value = "", hide = true)]
-    term: String,
-}
-
-impl Wanted {
-    fn paint(&self, out: &impl IsTerminal) -> Paint {
-        Paint::of(out, &self.no_color, &self.term)
-    }
-}
-
-#[derive(Debug, Args)]
-struct Shape {
-    /// The data Regions of the drill's own cluster [default: as the definition says].
-    #[arg(
-        long,
-        value_delimiter = ',',
-        value_name = "REGION,...",
-        conflicts_with_all = ["use_running", "on"]
-    )]
-    regions: Vec<Region>,
-    /// Nodes per Region of the drill's own cluster [default: as the definition says, or 3].
-    #[arg(long, conflicts_with_all = ["use_running", "on"])]
-    nodes: Option<NodeId>,
-    /// Add a witness Region to the drill's own cluster.
-    #[arg(long, value_name = "REGION", num_args = 0..=1, default_missing_value = "eu-central-1", conflicts_with_all = ["use_running", "on"])]
-    witness: Option<Region>,
-}
-
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Targets (override the definition)")]
-struct TargetArgs {
-    /// Fail if an outage of calls or shared changes lasts longer than this, such as `5s`.
-    #[arg(long, value_name = "TIME")]
-    rto: Option<Time>,
-    /// Fail if more acknowledged changes than this are missing.
-    #[arg(long, value_name = "N")]
-    rpo: Option<usize>,
-    /// Fail if probes noticed the fault later than this.
-    #[arg(long, value_name = "TIME")]
-    detection: Option<Time>,
-    /// Fail if more than this many operations could not be served by any Region.
-    #[arg(long, value_name = "N")]
-    failed_calls: Option<u64>,
-    /// Fail if the 99th percentile of client latency is above this.
-    #[arg(long, value_name = "TIME")]
-    p99: Option<Time>,
-    /// Fail if more probes of your application failed [default: 0, unless --app-rto is set].
-    #[arg(long, value_name = "N")]
-    app_errors: Option<u64>,
-    /// Fail if your application went longer than this without a successful probe.
-    #[arg(long, value_name = "TIME")]
-    app_rto: Option<Time>,
-}
-
-/// `PART=REGION`.
-fn part(text: &str) -> Result<(String, Region), String> {
-    let (name, region) = text
-        .split_once('=')
-        .ok_or_else(|| format!("`{text}` is not PART=REGION"))?;
-    Ok((
-        name.to_owned(),
-        region
-            .parse()
-            .map_err(|error: kms_types::ParseError| error.to_string())?,
-    ))
-}
-
-impl RunFlags {
-    /// Gives a part to a Region.
-    pub(super) fn assign(&mut self, part: &str, region: Option<Region>) {
-        self.part
-            .extend(region.map(|region| (part.to_owned(), region)));
-    }
-
-    /// The definition as the flags change it.
-    fn apply(&self, mut definition: Definition) -> Result<Definition, Error> {
-        for (name, region) in &self.part {
-            let unknown = || SetupError::NoPart(name.clone());
-            let part = parts::named(&mut definition, name).ok_or_else(unknown)?;
-            *part = Part::Named(region.clone());
-        }
-        if let Some(rotations) = self.rotations
-            && !definition.set_rotations(rotations.max(1))
-        {
-            return Err(SetupError::NoRotations.into());
-        }
-        if let Some(step) = definition
-            .steps()
-            .find(|it| matches!(it.step, Step::Run(_)))
-            && !(self.allow_commands || self.dry_run)
-        {
-            return Err(SetupError::CommandsNotAllowed(step.line).into());
-        }
-        let load = &mut definition.load;
-        load.rate = self.rate.unwrap_or(load.rate);
-        load.keys = self
-            .keys
-            .unwrap_or(if self.quick { QUICK_KEYS } else { load.keys });
-        let TargetArgs {
-            rto,
-            rpo,
-            detection,
-            failed_calls,
-            p99,
-            app_errors,
-            app_rto,
-        } = self.targets;
-        let flags = Targets {
-            rto,
-            rpo,
-            detection,
-            failed_calls,
-            p99,
-            app_errors,
-            app_rto,
-            ..Targets::default()
-        };
-        definition.targets = definition.targets.or(flags);
-        self.apply_application(&mut definition)
-            .map_err(SetupError::Application)?;
-        Ok(definition)
-    }
-
-    fn apply_application(&self, definition: &mut Definition) -> Result<(), String> {
-        let flags = ApplicationPlan {
-            command: (!self.command.is_empty()).then(|| shell_words::join(&self.command)),
-            ..self.application.clone()
-        };
-        definition.application = definition.application.clone().or(flags);
-        let plan = &definition.application;
-        let targets = &mut definition.targets;
-        plan.check()?;
-        let has_target = targets.app_errors.is_some() || targets.app_rto.is_some();
-        let has_probe = plan.probe.is_some() || plan.probe_command.is_some();
-        if has_target && !plan.exists() {
-            return Err("its targets need --probe, --probe-command or `-- COMMAND`".to_owned());
-        }
-        if plan.exists() && !has_probe && self.on.is_some() {
-            return Err("with --on, it needs --probe or --probe-command".to_owned());
-        }
-        if plan.exists() && !has_target {
-            targets.app_errors = Some(0);
-        }
-        Ok(())
-    }
-
-    fn pace(&self, definition: &Definition) -> f64 {
-        match (self.duration, definition.held_ms()) {
-            // `--duration` is the length of all `hold` steps together; their proportions stay.
-            (Some(seconds), held_ms) if held_ms > 0 => seconds.max(0.0) * 1000.0 / held_ms as f64,
-            _ if self.quick => QUICK_PACE,
-            _ => 1.0,
-        }
-    }
-}
 
 /// Runs `definition` once or as often as the flags say; an error if anything was not as promised.
 pub(super) async fn run(
@@ -598,19 +357,5 @@ fn verdict(report: &Report) -> Result<(), Error> {
                 .count(),
         )),
         RunStatus::Interrupted => Err(Error::Interrupted),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn part_is_a_name_and_a_region() {
-        assert_eq!(
-            part("lost=eu-west-1").unwrap(),
-            ("lost".to_owned(), "eu-west-1".parse().unwrap())
-        );
-        assert!(part("lost").is_err() && part("lost=Europe").is_err());
     }
 }
