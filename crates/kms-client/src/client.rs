@@ -27,6 +27,7 @@ pub struct Client {
     credentials: Credentials,
     clock: Clock,
     user_agent: Option<HeaderValue>,
+    signed_headers: http::HeaderMap,
 }
 
 /// A request without a result.
@@ -109,6 +110,7 @@ impl Client {
             credentials,
             clock: Arc::new(now),
             user_agent: None,
+            signed_headers: http::HeaderMap::new(),
         }
     }
 
@@ -139,6 +141,13 @@ impl Client {
     #[must_use]
     pub fn with_user_agent(mut self, user_agent: &'static str) -> Self {
         self.user_agent = Some(HeaderValue::from_static(user_agent));
+        self
+    }
+
+    /// Adds a header to every request, under its signature.
+    #[must_use]
+    pub fn with_header(mut self, name: &'static str, value: HeaderValue) -> Self {
+        self.signed_headers.insert(name, value);
         self
     }
 
@@ -235,6 +244,7 @@ impl Client {
             Protocol::Rest => return Err(io::ErrorKind::Unsupported.into()),
         };
         let mut request = request.map_err(io::Error::other)?.map(Bytes::from);
+        request.headers_mut().extend(self.signed_headers.clone());
         keys.sign(
             &mut request,
             &context(self.service, &self.region, (self.clock)()),

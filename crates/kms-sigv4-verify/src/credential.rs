@@ -19,6 +19,9 @@ pub struct Credential {
     pub validity: Validity,
     /// Whether it is a service that may call with the identity of whoever called it.
     pub acts_for_callers: bool,
+    /// Whether policies see such a call as the caller's own. Only a local cluster has such a
+    /// credential, to check a program's permissions without holding its secret.
+    pub impersonates: bool,
 }
 
 /// Whether a credential can still be used.
@@ -45,6 +48,7 @@ impl Credential {
             reference,
             validity: Validity::Current,
             acts_for_callers: false,
+            impersonates: false,
         }
     }
 }

@@ -47,8 +47,12 @@ pub(super) fn complete(
         principal,
         reference,
         acts_for_callers,
+        impersonates,
         ..
     } = known;
+    if impersonates {
+        return with_identity_of_caller(None, access_key_id, headers, credentials);
+    }
     match (principal, named) {
         (Principal::Service(service), Some(_)) => {
             let on_behalf_of = Some(read(headers)?);
@@ -57,13 +61,11 @@ pub(super) fn complete(
                 ..service
             };
             if headers.contains_key(CALLER) {
-                return with_identity_of_caller(
-                    service,
-                    acts_for_callers,
-                    access_key_id,
-                    headers,
-                    credentials,
-                );
+                // Key policies tell such calls from others by the service's host name.
+                if !acts_for_callers || !headers.contains_key(VIA_SERVICE) {
+                    return Err(invalid(CALLER));
+                }
+                return with_identity_of_caller(Some(service), access_key_id, headers, credentials);
             }
             let principal = Principal::Service(service);
             // A service is a configured credential, which is looked up again by the whole
@@ -92,17 +94,11 @@ fn invalid(name: &str) -> SignatureError {
 /// The service hands on by which credential it was called. So its caller keeps every limit: session
 /// policies, tags, the end of the session.
 fn with_identity_of_caller(
-    service: ServicePrincipal,
-    acts_for_callers: bool,
+    via: Option<ServicePrincipal>,
     access_key_id: String,
     headers: &HeaderMap,
     credentials: &dyn Credentials,
 ) -> Result<Caller, SignatureError> {
-    let says = service.on_behalf_of.as_ref();
-    // Key policies tell such calls from others by the service's host name.
-    if !acts_for_callers || says.is_none_or(|says| says.via_service.is_none()) {
-        return Err(invalid(CALLER));
-    }
     let id = text(headers, CALLER, MOST_BYTES)?.unwrap_or_default();
     let token = text(headers, CALLER_TOKEN, MOST_TOKEN_BYTES)?;
     let caller = credentials
@@ -115,7 +111,7 @@ fn with_identity_of_caller(
         (Validity::Current, principal) => Ok(Caller {
             principal,
             credential: caller.reference,
-            via: Some(Arc::new(service)),
+            via: via.map(Arc::new),
             access_key_id,
         }),
     }
