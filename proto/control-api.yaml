@@ -292,6 +292,7 @@ components:
         seed: { type: integer, description: Repeats the choices of share. }
         skip: { type: integer, description: Let so many matching requests pass first. }
         times: { type: integer, description: End after so many requests. }
+        flap: { $ref: "#/components/schemas/Duration" }
         for: { $ref: "#/components/schemas/Duration" }
     SlowDiskFault:
       type: object
@@ -348,6 +349,7 @@ components:
         skip: { type: integer }
         times: { type: integer }
         for_ms: { type: integer }
+        flap_ms: { type: integer }
         way: { enum: [both, one-way] }
         moment: { enum: [before, after] }
     InjectedFault:

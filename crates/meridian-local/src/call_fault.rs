@@ -37,6 +37,9 @@ pub struct CallFault {
     /// For how long, in milliseconds from when it was ordered; without it no time ends the fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<u64>,
+    /// The fault is on for so many milliseconds, then off for as long, and so on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flap_ms: Option<u64>,
 }
 
 /// What a client meets.
@@ -80,7 +83,16 @@ impl CallFault {
             skip: None,
             times: None,
             for_ms: None,
+            flap_ms: None,
         }
+    }
+
+    /// Returns `false` while a flapping fault of this age lets requests pass.
+    fn is_on(&self, age: std::time::Duration) -> bool {
+        let turn = self
+            .flap_ms
+            .and_then(|ms| age.as_millis().checked_div(ms.into()));
+        turn.is_none_or(|turn| turn % 2 == 0)
     }
 }
 
@@ -126,6 +138,15 @@ impl fmt::Display for CallFault {
         if self.share_ppm < Share::ALL.ppm {
             let ppm = self.share_ppm;
             write!(f, ", {} of them", Share { ppm })?;
+        }
+        if let Some(ms) = self.flap_ms {
+            write!(
+                f,
+                ", flapping every {}",
+                Latency {
+                    us: ms.saturating_mul(1_000)
+                }
+            )?;
         }
         if let Some(skip) = self.skip {
             write!(f, ", after {skip} calls")?;

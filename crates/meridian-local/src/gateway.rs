@@ -9,6 +9,7 @@ mod identity;
 mod kms_call;
 mod on_demand;
 mod pool;
+mod query_call;
 mod refusal;
 mod route;
 mod services;
@@ -49,12 +50,13 @@ use crate::{
     health::HealthTable,
     layout::{Cluster, DataDir, RegionPlan, Serving},
     ports,
+    recording::Recorder,
     seen_calls::SeenCalls,
 };
 use identity::IdentityRoute;
 use on_demand::OnDemand;
 use pool::RegionPool;
-use refusal::{Body, Refusal, refuse};
+use refusal::{Body, Refusal, as_query_error, refuse};
 pub use route::signed_by;
 use strangers::Client;
 pub use tls::GatewayTls;
@@ -67,6 +69,7 @@ pub struct Gateway {
     tls: Option<GatewayTls>,
     pub(crate) call_faults: CallFaults,
     pub(crate) seen_calls: SeenCalls,
+    pub(crate) recorder: Recorder,
     on_demand: OnceLock<Arc<OnDemand>>,
     pub(crate) services: OnceLock<Arc<Front>>,
     /// Held while `--drop-in` restarts the nodes, so that clients wait instead of failing.
@@ -101,6 +104,7 @@ impl Gateway {
             tls,
             call_faults: CallFaults::default(),
             seen_calls: SeenCalls::default(),
+            recorder: Recorder::default(),
             on_demand: OnceLock::new(),
             services: OnceLock::new(),
             restarting: Arc::default(),
@@ -229,6 +233,11 @@ impl Gateway {
         client: Client,
         fixed: Option<Region>,
     ) -> Result<Response<Body>, Disconnected> {
+        let is_query = route::query_service(&request).is_some();
+        let refuse = |refusal: &Refusal| match is_query {
+            true => as_query_error(refuse(refusal)),
+            false => refuse(refusal),
+        };
         // A node would refuse it without reading it, and its answer could get lost while the body
         // is still on its way.
         if states_too_long(request.headers()) {
@@ -251,6 +260,18 @@ impl Gateway {
     }
 
     async fn route(
+        &self,
+        request: Request<Bytes>,
+        client: Client,
+        fixed: Option<Region>,
+    ) -> Result<Response<Body>, Disconnected> {
+        match route::query_service(&request) {
+            Some(service) => Box::pin(self.route_query(service, request, client, fixed)).await,
+            None => self.route_by_scope(request, client, fixed).await,
+        }
+    }
+
+    async fn route_by_scope(
         &self,
         request: Request<Bytes>,
         client: Client,
@@ -299,16 +320,18 @@ impl Gateway {
         request: Request<Bytes>,
     ) -> Result<Response<Body>, Disconnected> {
         let pools = self.pools();
-        match pools.get(&region) {
-            Some(pool) => self.forward(request, &region, pool).await,
-            None => Ok(refuse(
-                &route::Unroutable::UnknownRegion {
-                    region,
-                    known: pools.keys().cloned().collect(),
-                }
-                .into(),
-            )),
-        }
+        let operation = route::operation(request.headers());
+        let pending = operation
+            .filter(|_| !route::is_own_client(request.headers()))
+            .and_then(|operation| self.recorder.begin("kms", operation, &region, &request));
+        let response = match pools.get(&region) {
+            Some(pool) => self.forward(request, &region, pool).await?,
+            None => {
+                let known = pools.keys().cloned().collect();
+                refuse(&route::Unroutable::UnknownRegion { region, known }.into())
+            }
+        };
+        kms_call::recorded(pending, response).await
     }
 }
 

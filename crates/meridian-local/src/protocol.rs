@@ -10,6 +10,7 @@ use crate::{
     layout::RegionPlan,
     links::Sides,
     node_key::NodeKey,
+    recording::{RecordedRequest, RecordingCommand},
     report::Report,
     seen_calls::SeenCall,
 };
@@ -48,6 +49,13 @@ pub enum Request {
     },
     /// Empty that list.
     ClearCalls,
+    /// Records the requests of other programs for a drill.
+    Record {
+        /// Chosen by the drill.
+        id: u64,
+        /// What to do.
+        action: RecordingCommand,
+    },
     /// Responds once a cluster with `--drop-in` has its first snapshot.
     AwaitServices,
     /// Empties the emulator.
@@ -90,6 +98,11 @@ pub enum Reply {
     Calls {
         /// Oldest first.
         calls: Vec<SeenCall>,
+    },
+    /// The answer to [`Request::Record`].
+    Recorded {
+        /// Oldest first.
+        requests: Vec<RecordedRequest>,
     },
     /// The faults that were listed, or the one that was injected or healed.
     Faults {

@@ -194,6 +194,12 @@ impl Supervisor {
             Request::Calls { after } => Reply::Calls {
                 calls: self.gateway.seen_calls.page(*after),
             },
+            Request::Record { id, action } => match self.gateway.recorder.execute(*id, *action) {
+                Ok(requests) => Reply::Recorded { requests },
+                Err(reason) => Reply::Refused {
+                    message: reason.to_owned(),
+                },
+            },
             Request::ClearCalls => {
                 self.gateway.seen_calls.clear();
                 Reply::Done

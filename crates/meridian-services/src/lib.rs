@@ -37,7 +37,7 @@ pub use emulator_url::EmulatorUrl;
 pub use error::Error;
 pub use front::{Cluster, Front, FrontSettings, ServicesReport, is_signature_check};
 pub use payload::{Body, full};
-pub use protocol::{is_for_emulator, reject};
+pub use protocol::{is_for_emulator, query_error, reject};
 pub use replay::Checkpoint;
 pub use services::{ENDPOINT_VARIABLES, MANAGED_KEYS, service_name};
 

@@ -49,6 +49,16 @@ pub fn reject(head: &Parts, error: Error) -> Response<Body> {
     closing(Protocol::of(head).error_response(error))
 }
 
+/// Returns the body of an error in the Query protocol, which STS and IAM speak.
+pub fn query_error(status: u16, code: &str, message: &str, request_id: &str) -> String {
+    let fault = if status < 500 { "Sender" } else { "Receiver" };
+    let details = Element::new(
+        "Error",
+        &[("Code", code), ("Message", message), ("Type", fault)],
+    );
+    format!("<ErrorResponse>{details}<RequestId>{request_id}</RequestId></ErrorResponse>")
+}
+
 /// Makes this response the last one of its connection.
 pub(crate) fn closing(mut response: Response<Body>) -> Response<Body> {
     response
@@ -148,13 +158,7 @@ impl Protocol {
                     "<Response><Errors>{details}</Errors><RequestID>{id}</RequestID></Response>"
                 ),
             ),
-            Self::Query => {
-                details.set("Type", fault);
-                (
-                    "text/xml",
-                    format!("<ErrorResponse>{details}<RequestId>{id}</RequestId></ErrorResponse>"),
-                )
-            }
+            Self::Query => ("text/xml", query_error(status, code, &message, &id)),
             Self::Json => {
                 response = response.header("x-amzn-errortype", code);
                 (

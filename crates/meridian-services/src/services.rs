@@ -62,9 +62,11 @@ const SIGNING_NAMES: [&str; 9] = [
 pub fn service_name(text: &str) -> Result<String, String> {
     match text.to_ascii_lowercase().as_str() {
         "ebs" => Ok("ec2".to_owned()),
-        name if name == "kms" || SIGNING_NAMES.contains(&name) => Ok(name.to_owned()),
+        name if matches!(name, "kms" | "sts" | "iam") || SIGNING_NAMES.contains(&name) => {
+            Ok(name.to_owned())
+        }
         _ => Err(format!(
-            "`{text}` is not one of kms, {}",
+            "`{text}` is not one of kms, sts, iam, {}",
             SIGNING_NAMES.join(", ")
         )),
     }

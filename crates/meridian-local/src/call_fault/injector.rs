@@ -156,7 +156,8 @@ impl CallFaults {
         let mut entries = self.entries();
         let mut matching = entries
             .iter_mut()
-            .filter(|entry| entry.staleness().is_none() && entry.fault.calls.has(asked));
+            .filter(|entry| entry.staleness().is_none() && entry.fault.calls.has(asked))
+            .filter(|entry| entry.fault.is_on(entry.meter.age()));
         let entry = matching.find_map(|entry| {
             if let Some(skip) = entry.fault.skip {
                 entry.fault.skip = skip.checked_sub(1).filter(|left| *left > 0);
@@ -209,7 +210,7 @@ pub async fn befall<R>(
 /// Status and message as AWS has them for the codes that pass, and 400 for all others.
 fn error(code: &str) -> InjectedError<'_> {
     let (status, message) = match code {
-        "ThrottlingException" => (400, "Rate exceeded"),
+        "ThrottlingException" | "Throttling" => (400, "Rate exceeded"),
         "KMSInternalException" => (
             500,
             "The request was rejected because an internal exception occurred.",
@@ -220,9 +221,11 @@ fn error(code: &str) -> InjectedError<'_> {
         ),
         "KeyUnavailableException" => (500, "The key is not available. Retry the request."),
         "SlowDown" => (503, "Please reduce your request rate."),
-        "InternalError" | "InternalFailure" | "InternalServerError" | "InternalServiceError" => {
-            (500, "An internal error occurred.")
-        }
+        "InternalError"
+        | "ServiceFailure"
+        | "InternalFailure"
+        | "InternalServerError"
+        | "InternalServiceError" => (500, "An internal error occurred."),
         "ServiceUnavailableException" | "ServiceUnavailable" => {
             (503, "The service is unavailable.")
         }
@@ -253,6 +256,7 @@ mod tests {
             skip: None,
             times,
             for_ms,
+            flap_ms: None,
         }
     }
 
@@ -302,6 +306,17 @@ mod tests {
         let met = ["Encrypt", "Decrypt", "Encrypt", "Encrypt", "Encrypt"]
             .map(|name| meets(&faults, name));
         assert_eq!(met, [false, false, false, true, false]);
+    }
+
+    #[test]
+    fn a_flapping_fault_begins_on_and_then_alternates() {
+        let flapping = CallFault {
+            flap_ms: Some(2_000),
+            ..fault(Outcome::Silence, None, None)
+        };
+        let on =
+            [0, 1_999, 2_000, 3_999, 4_000].map(|ms| flapping.is_on(Duration::from_millis(ms)));
+        assert_eq!(on, [true, true, false, false, true]);
     }
 
     #[test]

@@ -51,8 +51,8 @@ pub struct FailCallsOptions<R: RegionName> {
     #[arg(long)]
     #[serde(default)]
     after: bool,
-    /// Requests to these services of `local up --services`, such as `s3` [default: kms]. With a KMS
-    /// operation or a key, the KMS requests that they make.
+    /// Requests to `sts`, `iam`, or services of `local up --services`, such as `s3` [default: kms].
+    /// With a KMS operation or a key, the KMS requests that the latter make.
     #[arg(long = "service", value_name = "NAME,...", value_delimiter = ',')]
     #[serde(default, alias = "service", deserialize_with = "names")]
     services: Vec<String>,
@@ -76,6 +76,10 @@ pub struct FailCallsOptions<R: RegionName> {
     #[arg(long = "for", value_name = "TIME")]
     #[serde(default, rename = "for", deserialize_with = "duration")]
     lasts: Option<Span>,
+    /// Switch the fault off and on again at this interval, such as `2s`.
+    #[arg(long, value_name = "TIME")]
+    #[serde(default, deserialize_with = "duration")]
+    flap: Option<Span>,
     /// The percentage of matching requests to affect, chosen at random.
     #[arg(long, value_name = "SHARE", default_value = "100%")]
     #[serde(default, deserialize_with = "parsed")]
@@ -168,6 +172,7 @@ impl<R: RegionName> FailCallsOptions<R> {
             share_ppm: self.share.unwrap_or(Share::ALL).ppm,
             skip: self.skip.filter(|skip| *skip > 0),
             times: self.times,
+            flap_ms: self.flap.map(Span::as_ms),
             for_ms: self.lasts.map(Span::as_ms),
         })
     }
@@ -210,6 +215,9 @@ fn checked(fault: CallFault) -> Result<CallFault, String> {
         return Err(format!(
             "a fault's options have at most {MAX_OPTION_BYTES} bytes, and no control characters"
         ));
+    }
+    if fault.flap_ms == Some(0) {
+        return Err("`flap` is at least 1ms".into());
     }
     check_operations(&fault.calls.services, &fault.calls.operations)?;
     Ok(fault)

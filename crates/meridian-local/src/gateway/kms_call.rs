@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     call_fault::{Asked, Disconnected, befall},
+    recording::PendingRequest,
     seen_calls::SeenCall,
 };
 
@@ -84,6 +85,20 @@ impl Gateway {
         }
         stale::count_hit(meter, response)
     }
+}
+
+/// Shows the response to a drill's recording, if there is one.
+pub(super) async fn recorded(
+    pending: Option<PendingRequest<'_>>,
+    response: Response<Body>,
+) -> Result<Response<Body>, Disconnected> {
+    let Some(pending) = pending else {
+        return Ok(response);
+    };
+    let (head, body) = response.into_parts();
+    let body = body.collect().await.map_err(|_| Disconnected)?.to_bytes();
+    pending.respond(head.status, &body);
+    Ok(Response::from_parts(head, Either::Right(Full::new(body))))
 }
 
 fn error_code(body: &[u8]) -> Option<String> {

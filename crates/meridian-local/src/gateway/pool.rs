@@ -79,6 +79,11 @@ impl RegionPool {
         Err(Refusal::NoNode(self.region.clone()))
     }
 
+    /// Whether none of the nodes is ready.
+    pub(super) fn is_down(&self) -> bool {
+        self.nodes.iter().all(|node| node.rank() > 0)
+    }
+
     fn order(&self, turn: usize) -> Vec<&Upstream> {
         let start = turn % self.nodes.len().max(1);
         let mut order: Vec<&Upstream> = self

@@ -89,7 +89,46 @@ pub(super) fn answer_with(status: StatusCode, code: &str, message: &str) -> Resp
     if let Ok(id) = http::HeaderValue::from_str(&id) {
         headers.insert("x-amzn-requestid", id);
     }
+    response.extensions_mut().insert(OwnError {
+        code: code.to_owned(),
+        message: message.to_owned(),
+        request_id: id,
+    });
     response
+}
+
+/// Marks an error that the gateway wrote itself.
+#[derive(Clone)]
+struct OwnError {
+    code: String,
+    message: String,
+    request_id: String,
+}
+
+/// Rewrites an error of the gateway's own as STS and IAM would send it.
+pub(super) fn as_query_error(mut response: Response<Body>) -> Response<Body> {
+    let Some(error) = response.extensions_mut().remove::<OwnError>() else {
+        return response;
+    };
+    let code = match error.code.as_str() {
+        "ServiceUnavailableException" => "ServiceUnavailable",
+        "KMSInternalException" => "InternalFailure",
+        "ThrottlingException" => "Throttling",
+        "UnrecognizedClientException" => "InvalidClientTokenId",
+        "InvalidSignatureException" => "SignatureDoesNotMatch",
+        code => code,
+    };
+    let text = meridian_services::query_error(
+        response.status().as_u16(),
+        code,
+        &error.message,
+        &error.request_id,
+    );
+    response.headers_mut().insert(
+        http::header::CONTENT_TYPE,
+        http::HeaderValue::from_static("text/xml"),
+    );
+    response.map(|_| Either::Right(Full::from(text)))
 }
 
 /// Reads a whole body; for tests.

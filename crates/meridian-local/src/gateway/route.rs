@@ -68,6 +68,20 @@ pub(super) fn is_identity<B>(request: &Request<B>) -> bool {
     }
 }
 
+/// Returns the service of a request for STS or IAM.
+pub(super) fn query_service<B>(request: &Request<B>) -> Option<&'static str> {
+    // The front verifies the signatures of other services at other paths.
+    if operation(request.headers()).is_some() || request.uri().path() != "/" {
+        return None;
+    }
+    match credential(request.headers(), request.uri()) {
+        Some(credential) => ["sts", "iam"]
+            .into_iter()
+            .find(|name| credential.rsplit('/').nth(1) == Some(name)),
+        None => is_identity(request).then_some("sts"),
+    }
+}
+
 /// The access key id that a request claims to be signed with.
 pub(super) fn caller(headers: &HeaderMap, uri: &Uri) -> Option<String> {
     let credential = credential(headers, uri)?;

@@ -31,7 +31,7 @@ pub(super) struct ListedFault {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FaultRefusal {
-    #[error("this cluster serves only KMS; start it with --services URL")]
+    #[error("this cluster serves only KMS, STS and IAM; start it with --services URL")]
     NoServices,
     #[error("{MAX_FAULTS} faults are active; end some with `meridian local heal`")]
     TooMany,
@@ -188,7 +188,11 @@ impl Supervisor {
     }
 
     fn check_selection(&self, calls: &Selection) -> Result<(), FaultRefusal> {
-        if self.gateway.services.get().is_none() && calls.services.iter().any(|name| name != "kms")
+        if self.gateway.services.get().is_none()
+            && calls
+                .services
+                .iter()
+                .any(|name| !matches!(name.as_str(), "kms" | "sts" | "iam"))
         {
             return Err(FaultRefusal::NoServices);
         }

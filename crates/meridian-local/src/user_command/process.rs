@@ -3,12 +3,13 @@
 use kms_os::error::io_error;
 use rustix::{
     io::Errno,
-    process::{Pid, Signal, kill_process, kill_process_group},
+    process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group},
 };
 use std::{
     fs, io,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
+    sync::Arc,
     thread,
     time::Duration,
 };
@@ -16,6 +17,7 @@ use tokio::{
     io::AsyncReadExt,
     net::unix::pipe,
     process::{Child, Command},
+    sync::Mutex,
     task::JoinHandle,
     time::timeout,
 };
@@ -41,7 +43,8 @@ pub struct Process {
     child: Child,
     group: Option<Pid>,
     id: PathBuf,
-    output: JoinHandle<Vec<u8>>,
+    output: Arc<Mutex<Vec<u8>>>,
+    reader: JoinHandle<()>,
 }
 
 impl Process {
@@ -77,12 +80,14 @@ impl Process {
             Ok((command.spawn()?, reader))
         };
         let (child, reader) = spawn().map_err(failed(&program))?;
+        let output = Arc::<Mutex<Vec<u8>>>::default();
         let process = Self {
             program,
             group: child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)),
             child,
             id,
-            output: tokio::spawn(read_end(reader)),
+            reader: tokio::spawn(read_end(reader, output.clone())),
+            output,
         };
         if let Some(group) = process.group {
             let file = process.id.with_extension(GROUP_EXTENSION);
@@ -114,8 +119,24 @@ impl Process {
         // The command itself may have become another user's.
         let _ = timeout(GRACE, self.child.wait()).await;
         // A process that has escaped may keep the pipe open.
-        let output = timeout(Duration::from_secs(1), &mut self.output).await;
-        output.ok().and_then(Result::ok).unwrap_or_default()
+        let _ = timeout(Duration::from_secs(1), &mut self.reader).await;
+        std::mem::take(&mut *self.output.lock().await)
+    }
+
+    /// Returns `true` while the command, or any process that it started, runs.
+    pub fn has_processes(&self) -> bool {
+        let mut marked = kms_os::platform::processes_with_variable(MARKER).into_iter();
+        marked.any(|(_, value)| Path::new(&value) == self.id)
+            || self
+                .group
+                .is_some_and(|group| test_kill_process_group(group).is_ok())
+    }
+
+    /// Returns the end of the output so far, and leaves the processes running.
+    pub async fn output_so_far(&self) -> String {
+        // They keep the pipe open, so nothing shows that the reader has caught up.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        output_end(&self.output.lock().await)
     }
 
     fn kill_all(&mut self) {
@@ -226,14 +247,14 @@ fn failed(program: &str) -> impl Fn(io::Error) -> CommandError {
     }
 }
 
-async fn read_end(mut reader: pipe::Receiver) -> Vec<u8> {
-    let mut end = Vec::new();
+async fn read_end(mut reader: pipe::Receiver, output: Arc<Mutex<Vec<u8>>>) {
     let mut buffer = vec![0; 1 << 16];
     while let Ok(length @ 1..) = reader.read(&mut buffer).await {
+        let mut end = output.lock().await;
         end.extend(buffer.iter().take(length));
         if end.len() > 2 * KEPT_OUTPUT_BYTES {
-            end.drain(..end.len() - KEPT_OUTPUT_BYTES);
+            let excess = end.len() - KEPT_OUTPUT_BYTES;
+            end.drain(..excess);
         }
     }
-    end
 }

@@ -1,0 +1,121 @@
+//! One use of a key by a user's program: enough to repeat it elsewhere, and no plaintext.
+
+use kms_types::KeyArn;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::fmt;
+
+use crate::gateway::signed_by;
+
+/// Names whoever signed a request. It has no secret access key, so it cannot sign one.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerId {
+    /// The access key id.
+    pub access_key_id: String,
+    /// Holds the role and the policies of a session.
+    pub session_token: Option<String>,
+}
+
+/// A successful cryptographic operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyUse {
+    /// The key, in the Region that served the request.
+    pub key: KeyArn,
+    /// `alias/NAME`, if the request named the key by an alias or an alias ARN.
+    pub alias: Option<String>,
+    /// Who sent the request.
+    pub caller: CallerId,
+    /// Absent for signatures and MACs.
+    pub ciphertext: Option<String>,
+    /// Whether the program presented the ciphertext, instead of receiving it.
+    pub is_presented: bool,
+    /// The ciphertext's encryption context.
+    pub context: Value,
+    /// The ciphertext's encryption algorithm.
+    pub algorithm: Option<String>,
+}
+
+impl CallerId {
+    /// Reads the caller that a request claims.
+    pub fn of<B>(request: &http::Request<B>) -> Self {
+        let token = request.headers().get("x-amz-security-token");
+        Self {
+            access_key_id: signed_by(request).map(|(id, _)| id).unwrap_or_default(),
+            session_token: token.and_then(|it| it.to_str().ok()).map(str::to_owned),
+        }
+    }
+
+    /// Returns `true` for an AWS service that calls for the program.
+    pub fn is_service(&self) -> bool {
+        self.access_key_id.ends_with(".amazonaws.com")
+    }
+}
+
+impl fmt::Debug for CallerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.access_key_id)
+    }
+}
+
+impl KeyUse {
+    /// Returns the uses in a successful request. ReEncrypt has two.
+    pub fn all_of(operation: &str, caller: &CallerId, input: &Value, output: &Value) -> Vec<Self> {
+        let text = |of: &Value, name: &str| Some(of.get(name)?.as_str()?.to_owned());
+        let side = |prefix: &str, key: &str, is_presented: bool| {
+            let name = text(input, &format!("{prefix}KeyId"));
+            let holder = if is_presented { input } else { output };
+            Some(Self {
+                key: text(output, key)?.parse().ok()?,
+                alias: name.as_deref().and_then(alias_in).map(str::to_owned),
+                caller: caller.clone(),
+                ciphertext: text(holder, "CiphertextBlob")
+                    .or(text(holder, "PrivateKeyCiphertextBlob")),
+                is_presented,
+                context: input
+                    .get(format!("{prefix}EncryptionContext"))
+                    .cloned()
+                    .unwrap_or_default(),
+                algorithm: text(input, &format!("{prefix}EncryptionAlgorithm")),
+            })
+        };
+        match operation {
+            "ReEncrypt" => side("Source", "SourceKeyId", true)
+                .into_iter()
+                .chain(side("Destination", "KeyId", false))
+                .collect(),
+            _ if uses_key(operation) => Vec::from_iter(side("", "KeyId", operation == "Decrypt")),
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// Returns `alias/NAME` for an alias or an alias ARN.
+pub fn alias_in(key_name: &str) -> Option<&str> {
+    key_name.get(key_name.find("alias/")?..)
+}
+
+/// Returns `true` for an operation that returns a ciphertext.
+pub fn encrypts(operation: &str) -> bool {
+    operation.ends_with("Encrypt") || operation.starts_with("GenerateDataKey")
+}
+
+/// Returns `true` for a cryptographic operation with a key.
+pub fn uses_key(operation: &str) -> bool {
+    const OTHERS: [&str; 8] = [
+        "Decrypt",
+        "Sign",
+        "Verify",
+        "GenerateMac",
+        "VerifyMac",
+        "DeriveSharedSecret",
+        "Encapsulate",
+        "Decapsulate",
+    ];
+    encrypts(operation) || OTHERS.contains(&operation)
+}
+
+/// Returns `false` only for operations that are known to leave the cluster as it is.
+pub fn may_write(operation: &str) -> bool {
+    let reads = ["Describe", "Get", "List", "GenerateRandom", "AssumeRole"];
+    !uses_key(operation) && !reads.iter().any(|start| operation.starts_with(start))
+}

@@ -1,0 +1,319 @@
+//! Hands the requests of other programs to a drill, which judges the user's application by them.
+//!
+//! The gateway records only while a drill collects, and only in memory. It keeps no plaintext and
+//! no secret access key.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use kms_crypto::ciphertext::Header;
+use kms_os::span::whole_ms;
+use kms_types::Region;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::{
+    collections::VecDeque,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use crate::key_use::{CallerId, KeyUse};
+
+/// How many requests one reply of the supervisor has; they must fit its line.
+pub const PAGE_SIZE: usize = 100;
+const MAX_UNCOLLECTED: usize = 20_000;
+const MAX_TEXT_CHARS: usize = 300;
+/// A recording ends by itself, because a drill that is killed cannot end it.
+const LEASE: Duration = Duration::from_secs(60);
+
+/// What a drill asks of the recording with its id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RecordingCommand {
+    /// Starts it, in the place of any other.
+    Start {
+        /// Whether STS and IAM share the outages of Regions, as on AWS.
+        aws_rules: bool,
+    },
+    /// Takes the next page of requests.
+    Collect,
+    /// Ends it.
+    Stop,
+}
+
+/// A request for KMS, STS or IAM. It is reported on arrival, and again when it has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedRequest {
+    /// The same in both reports.
+    pub id: u64,
+    /// The time of arrival, since the start of the recording.
+    pub at_ms: u64,
+    /// Absent while it is pending.
+    pub took_ms: Option<u64>,
+    /// The client's `AWS_SDK_UA_APP_ID`.
+    pub app_id: Option<String>,
+    /// What was asked.
+    pub target: RequestTarget,
+    /// What the client received.
+    pub result: RequestResult,
+    /// The keys that it used successfully.
+    pub uses: Vec<KeyUse>,
+}
+
+/// What a request asks, and of whom.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RequestTarget {
+    /// `kms`, `sts` or `iam`.
+    pub service: String,
+    /// The name of the operation.
+    pub operation: String,
+    /// The Region that it needs.
+    pub region: Region,
+    /// The key as the request names it, or else that of its ciphertext.
+    pub key: Option<String>,
+}
+
+/// What a client received.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RequestResult {
+    /// The operation's result.
+    Succeeded,
+    /// A client error with this code, which a retry would not fix.
+    Refused(String),
+    /// A server error or throttling, with this code.
+    Failed(String),
+    /// Nothing.
+    NoResponse,
+}
+
+/// The gateway's recording, if there is one.
+#[derive(Default)]
+pub(crate) struct Recorder(Mutex<Option<Recording>>);
+
+struct Recording {
+    id: u64,
+    aws_rules: bool,
+    started: Instant,
+    collected: Instant,
+    last_request: u64,
+    requests: VecDeque<RecordedRequest>,
+    has_overflowed: bool,
+}
+
+/// A request under way. Dropping it records the result, also when the client hangs up.
+pub(crate) struct PendingRequest<'a> {
+    recorder: &'a Recorder,
+    recording: u64,
+    started: Instant,
+    caller: CallerId,
+    input: Value,
+    request: RecordedRequest,
+}
+
+impl Recorder {
+    /// Carries out a drill's command. An error says why requests have been missed.
+    pub(crate) fn execute(
+        &self,
+        id: u64,
+        command: RecordingCommand,
+    ) -> Result<Vec<RecordedRequest>, &'static str> {
+        let mut current = self.current();
+        match (command, current.as_mut().filter(|it| it.id == id)) {
+            (RecordingCommand::Start { aws_rules }, _) => {
+                *current = Some(Recording {
+                    id,
+                    aws_rules,
+                    started: Instant::now(),
+                    collected: Instant::now(),
+                    last_request: 0,
+                    requests: VecDeque::new(),
+                    has_overflowed: false,
+                });
+            }
+            (_, None) => return Err("the recording has expired, or another drill has replaced it"),
+            (RecordingCommand::Stop, Some(_)) => *current = None,
+            (RecordingCommand::Collect, Some(recording)) => {
+                recording.collected = Instant::now();
+                if std::mem::take(&mut recording.has_overflowed) {
+                    return Err("requests arrived faster than the drill could read them");
+                }
+                let count = recording.requests.len().min(PAGE_SIZE);
+                return Ok(recording.requests.drain(..count).collect());
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    pub(crate) fn has_aws_rules(&self) -> bool {
+        self.current().as_ref().is_some_and(|it| it.aws_rules)
+    }
+
+    /// Records the arrival of a request, if a drill collects.
+    pub(crate) fn begin(
+        &self,
+        service: &str,
+        operation: &str,
+        region: &Region,
+        request: &http::Request<bytes::Bytes>,
+    ) -> Option<PendingRequest<'_>> {
+        let mut current = self.current();
+        let recording = current.as_mut()?;
+        let input: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+        let user_agent = request.headers().get(http::header::USER_AGENT);
+        let mut words = user_agent
+            .and_then(|it| it.to_str().ok())
+            .unwrap_or_default()
+            .split(' ');
+        recording.last_request += 1;
+        let arrived = RecordedRequest {
+            id: recording.last_request,
+            at_ms: whole_ms(recording.started.elapsed()).unwrap_or_default(),
+            took_ms: None,
+            app_id: words
+                .find_map(|word| word.strip_prefix("app/"))
+                .map(shortened),
+            target: RequestTarget {
+                service: service.to_owned(),
+                operation: shortened(operation),
+                region: region.clone(),
+                key: named_key(&input),
+            },
+            result: RequestResult::NoResponse,
+            uses: Vec::new(),
+        };
+        recording.push(arrived.clone());
+        Some(PendingRequest {
+            recorder: self,
+            recording: recording.id,
+            started: Instant::now(),
+            caller: CallerId::of(request),
+            input,
+            request: arrived,
+        })
+    }
+
+    fn current(&self) -> MutexGuard<'_, Option<Recording>> {
+        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        current.take_if(|it| it.collected.elapsed() > LEASE);
+        current
+    }
+}
+
+impl Recording {
+    fn push(&mut self, request: RecordedRequest) {
+        match self.requests.len() < MAX_UNCOLLECTED {
+            true => self.requests.push_back(request),
+            false => self.has_overflowed = true,
+        }
+    }
+}
+
+impl PendingRequest<'_> {
+    pub(crate) fn respond(mut self, status: http::StatusCode, body: &[u8]) {
+        let output: Value = serde_json::from_slice(body).unwrap_or_default();
+        if status.is_success() {
+            self.request.result = RequestResult::Succeeded;
+            self.request.uses = KeyUse::all_of(
+                &self.request.target.operation,
+                &self.caller,
+                &self.input,
+                &output,
+            );
+            return;
+        }
+        let in_xml = || {
+            str::from_utf8(body)
+                .ok()?
+                .split_once("<Code>")?
+                .1
+                .split('<')
+                .next()
+        };
+        let code = output.get("__type").and_then(Value::as_str).or_else(in_xml);
+        let code = shortened(code.unwrap_or(status.as_str()));
+        self.request.result = match status.is_server_error() || code.starts_with("Throttling") {
+            true => RequestResult::Failed(code),
+            false => RequestResult::Refused(code),
+        };
+    }
+}
+
+impl Drop for PendingRequest<'_> {
+    fn drop(&mut self) {
+        self.request.took_ms = Some(whole_ms(self.started.elapsed()).unwrap_or_default());
+        if let Some(recording) = self
+            .recorder
+            .current()
+            .as_mut()
+            .filter(|it| it.id == self.recording)
+        {
+            recording.push(self.request.clone());
+        }
+    }
+}
+
+fn named_key(input: &Value) -> Option<String> {
+    let text = |name| input.get(name).and_then(Value::as_str);
+    text("KeyId")
+        .or(text("DestinationKeyId"))
+        .map(shortened)
+        .or_else(|| {
+            let blob = STANDARD.decode(text("CiphertextBlob")?).ok()?;
+            Some(Header::parse(&blob).ok()?.key_id.to_string())
+        })
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RecordingCommand::*, *};
+
+    const START: RecordingCommand = Start { aws_rules: false };
+
+    fn begin(recorder: &Recorder) -> Option<PendingRequest<'_>> {
+        let request = http::Request::builder()
+            .header("user-agent", "Boto3/1 app/ours")
+            .body(r#"{"KeyId":"alias/a","Plaintext":"c2VjcmV0"}"#.into());
+        recorder.begin(
+            "kms",
+            "Encrypt",
+            &"us-east-1".parse().unwrap(),
+            &request.unwrap(),
+        )
+    }
+
+    #[test]
+    fn a_request_is_reported_twice_with_its_ciphertext_and_without_its_plaintext() {
+        let recorder = Recorder::default();
+        assert!(begin(&recorder).is_none());
+        recorder.execute(1, START).unwrap();
+        let key = "arn:aws:kms:us-east-1:000000000000:key/1234abcd-12ab-44cd-96ef-1234567890ab";
+        let output =
+            serde_json::json!({ "KeyId": key, "CiphertextBlob": "AQID", "Plaintext": "c2VjcmV0" });
+        begin(&recorder)
+            .unwrap()
+            .respond(http::StatusCode::OK, output.to_string().as_bytes());
+        let page = recorder.execute(1, Collect).unwrap();
+        assert_eq!(
+            (page[0].took_ms, page[0].app_id.as_deref()),
+            (None, Some("ours"))
+        );
+        assert_eq!(page[1].uses[0].ciphertext.as_deref(), Some("AQID"));
+        assert_eq!(page[1].uses[0].alias.as_deref(), Some("alias/a"));
+        assert!(!serde_json::to_string(&page).unwrap().contains("c2VjcmV0"));
+    }
+
+    #[test]
+    fn a_drill_learns_that_it_has_missed_requests() {
+        let recorder = Recorder::default();
+        recorder.execute(1, START).unwrap();
+        (0..=MAX_UNCOLLECTED / 2).for_each(|_| drop(begin(&recorder)));
+        assert!(recorder.execute(1, Collect).is_err());
+        assert_eq!(recorder.execute(1, Collect).unwrap().len(), PAGE_SIZE);
+        recorder.execute(2, START).unwrap();
+        assert!(recorder.execute(1, Collect).is_err() && recorder.execute(1, Stop).is_err());
+        assert_eq!(recorder.execute(2, Collect), Ok(Vec::new()));
+    }
+}
