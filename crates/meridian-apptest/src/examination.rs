@@ -124,7 +124,6 @@ impl<'j, 'a> Examination<'j, 'a> {
             described.extend(job.keys.describe(arn).await.ok().flatten());
         }
         self.cost = Cost::of(&baseline.calls, &described);
-        let secrets = job.proxy.secrets();
         // Services treat every key as a single-Region key, and replicate by re-encrypting.
         let mut calls: Vec<&Call> = baseline
             .calls
@@ -132,12 +131,11 @@ impl<'j, 'a> Examination<'j, 'a> {
             .filter(|call| !call.is_by_service())
             .collect();
         // These only name the cause of a failed failover, which is reported with or without them.
-        self.reference.replica_problems = replicas::check(&job.keys, &secrets, &calls)
-            .await
-            .unwrap_or_default();
+        self.reference.replica_problems =
+            replicas::check(&job.keys, &calls).await.unwrap_or_default();
         calls.retain(|call| call.encrypts());
         if !calls.is_empty() {
-            let found = replicas::check(&job.keys, &secrets, &calls).await;
+            let found = replicas::check(&job.keys, &calls).await;
             self.replicas = Some(
                 found.map_or_else(|error| Judgement::doubt(explain(&error)), Judgement::found),
             );

@@ -20,6 +20,7 @@ use kms_types::{AccountId, Region, limits::MAX_REQUEST_BYTES};
 use meridian_local::{
     call_fault::{InjectedError, befall},
     gateway::signed_by,
+    key_use::CallerId,
     layout::DataDir,
 };
 use meridian_services::{Body, Front, FrontSettings, full, is_for_emulator};
@@ -40,7 +41,6 @@ use crate::{
     trace::{Call, Outcome, text},
 };
 
-use credentials::Secrets;
 use recording::{OpenCall, Recording};
 
 /// Returns the number of KMS requests so far, from which the pytest plugin learns who makes them.
@@ -51,7 +51,6 @@ pub(crate) struct Shared {
     account: AccountId,
     gateway: Mutex<Option<Endpoint>>,
     recording: Mutex<Arc<Mutex<Recording>>>,
-    secrets: Mutex<Secrets>,
     front: Mutex<Option<Arc<Front>>>,
 }
 
@@ -70,7 +69,6 @@ impl Proxy {
             account,
             gateway: Mutex::default(),
             recording: Mutex::new(Arc::new(Mutex::new(Recording::new(None)))),
-            secrets: Mutex::default(),
             front: Mutex::default(),
         });
         let mut server = JoinSet::new();
@@ -133,11 +131,6 @@ impl Proxy {
         let recording = Arc::new(Mutex::new(Recording::new(scenario.cloned())));
         *lock(&self.shared.recording) = recording.clone();
         recording
-    }
-
-    /// Returns the credentials that IAM and STS of the test's cluster have issued.
-    pub(crate) fn secrets(&self) -> Secrets {
-        lock(&self.shared.secrets).clone()
     }
 }
 
@@ -215,7 +208,6 @@ impl Shared {
     pub(crate) async fn forward_own(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
         let response = self.forward(request).await?;
         lock(&lock(&self.recording)).has_written |= response.status().is_success();
-        lock(&self.secrets).extend(credentials::issued(response.body()));
         Ok(response)
     }
 
@@ -241,7 +233,8 @@ impl Shared {
                 text(&parse(request.body()), "/ReplicaRegion").and_then(|name| name.parse().ok());
             lock(&recording).regions.extend::<Option<Region>>(replica);
         }
-        let call = Call::new(region, operation, &caller, request.body());
+        let mut call = Call::new(region, operation, &caller, request.body());
+        call.session_token = CallerId::of(&request).session_token;
         let (open, fault) = OpenCall::admit(&recording, call.clone(), request.headers());
         let forwarded = self.carry_out(&recording, &open, &call, request);
         let result = match &fault {
@@ -326,7 +319,6 @@ impl Shared {
             };
             drop(OpenCall::admit(recording, call, response.headers()));
         }
-        lock(&self.secrets).extend(credentials::issued(response.body()));
         Ok(response)
     }
 

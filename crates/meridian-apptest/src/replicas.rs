@@ -2,13 +2,14 @@
 //! with the same alias, and a policy or grant that allows the caller.
 
 use kms_client::CallError;
-use kms_types::KeyArn;
-use serde_json::{Value, json};
+use meridian_local::{
+    key_use::{CallerId, KeyUse},
+    replica_check::{Decryption, ObstacleKind, RegionAccess},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    keys::{Key, Keys, items},
-    proxy::credentials::{Secrets, development_secret},
+    keys::{Key, Keys},
     trace::Call,
     weakness::{Observation, Weakness},
 };
@@ -17,11 +18,7 @@ use crate::{
 const MAX_SAMPLES: usize = 50;
 
 /// Returns the weaknesses of the keys that `calls` have used successfully.
-pub(crate) async fn check(
-    keys: &Keys,
-    secrets: &Secrets,
-    calls: &[&Call],
-) -> Result<Vec<Observation>, CallError> {
+pub(crate) async fn check(keys: &Keys, calls: &[&Call]) -> Result<Vec<Observation>, CallError> {
     let mut regions_of_data: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for call in calls
         .iter()
@@ -55,7 +52,7 @@ pub(crate) async fn check(
             continue;
         };
         for call in samples.into_values() {
-            let problems = problems(keys, secrets, &key, call).await?;
+            let problems = problems(keys, &key, call).await?;
             found.extend(problems.iter().map(|(weakness, happened)| Observation {
                 weakness: *weakness,
                 call: Some(call.clone()),
@@ -72,7 +69,6 @@ pub(crate) async fn check(
 /// Returns nothing if one replica serves the call, and otherwise what each replica lacks.
 async fn problems(
     keys: &Keys,
-    secrets: &Secrets,
     key: &Key,
     call: &Call,
 ) -> Result<Vec<(Weakness, String)>, CallError> {
@@ -81,45 +77,41 @@ async fn problems(
         let happened = format!("key {id} exists only in {}", key.arn.region);
         return Ok(vec![(Weakness::SingleRegionKey, happened)]);
     }
+    let used = KeyUse {
+        key: key.arn.clone(),
+        alias: call.alias().map(str::to_owned),
+        caller: CallerId {
+            access_key_id: call.caller.clone(),
+            session_token: call.session_token.clone(),
+        },
+        ciphertext: call.ciphertext.clone(),
+        is_presented: !call.encrypts(),
+        context: call.context.clone(),
+        algorithm: call.algorithm.clone(),
+    };
+    let callers = std::slice::from_ref(&used.caller);
+    let copies = key.copies();
+    let access = |region| RegionAccess {
+        endpoint: &keys.0,
+        region,
+    };
+    let home = access(&key.arn.region);
+    let home_grants = home.grant_count(&key.arn).await?;
     let mut all = Vec::new();
-    for replica in key.copies().iter().filter(|copy| **copy != key.arn) {
-        let region = &replica.region;
-        let before = all.len();
-        if let Some(alias) = call.alias()
-            && keys
-                .find(replica, alias)
-                .await?
-                .is_none_or(|target| target.arn != *replica)
+    for replica in copies.iter().filter(|copy| **copy != key.arn) {
+        let mut found = access(&replica.region)
+            .obstacles(&used, callers, home_grants)
+            .await?;
+        // A caller that may only encrypt is denied at home too.
+        if found.iter().any(|it| it.kind.is_denial())
+            && matches!(home.decrypt(&used, callers).await?, Decryption::Refused(_))
         {
-            let happened = format!("{alias} does not name the replica in {region}");
-            all.push((Weakness::AliasMissing, happened));
+            found.retain(|it| !it.kind.is_denial());
         }
-        match decrypt(keys, secrets, replica, call).await?.as_deref() {
-            // A caller that may only encrypt is denied at home too.
-            Some("AccessDeniedException")
-                if decrypt(keys, secrets, &key.arn, call).await?.is_none() =>
-            {
-                let lacks_grant =
-                    grant_count(keys, replica).await? < grant_count(keys, &key.arn).await?;
-                let weakness = if lacks_grant {
-                    Weakness::GrantMissing
-                } else {
-                    Weakness::PolicyMissing
-                };
-                all.push((
-                    weakness,
-                    format!("the same caller is denied Decrypt in {region}"),
-                ));
-            }
-            None | Some("AccessDeniedException") => {}
-            Some(code) => all.push((
-                Weakness::NoReplica,
-                format!("Decrypt in {region} fails with {code}"),
-            )),
-        }
-        if all.len() == before {
+        if found.is_empty() {
             return Ok(Vec::new());
         }
+        all.extend(found.into_iter().map(|it| (weakness(it.kind), it.detail)));
     }
     if all.is_empty() {
         all.push((Weakness::NoReplica, format!("key {id} has no replica")));
@@ -127,44 +119,12 @@ async fn problems(
     Ok(all)
 }
 
-/// Decrypts the call's ciphertext with `key`, as the call's caller. Returns the code of a refusal.
-async fn decrypt(
-    keys: &Keys,
-    secrets: &Secrets,
-    key: &KeyArn,
-    call: &Call,
-) -> Result<Option<String>, CallError> {
-    // Signatures and MACs have no ciphertext.
-    let Some(ciphertext) = &call.ciphertext else {
-        return Ok(None);
-    };
-    let credentials = match secrets.get(&call.caller) {
-        Some((secret, token)) => [call.caller.as_str(), secret, token],
-        None => [call.caller.as_str(), development_secret(&call.caller), ""],
-    };
-    let input = json!({
-        "KeyId": key.to_string(),
-        "CiphertextBlob": ciphertext,
-        "EncryptionContext": call.context,
-        "EncryptionAlgorithm": call.algorithm,
-    });
-    match keys
-        .client(&key.region, credentials)
-        .call::<Value>("Decrypt", &input)
-        .await
-    {
-        Ok(_) => Ok(None),
-        Err(CallError::Refused { code, .. }) if is_about_key(&code) => Ok(Some(code)),
-        Err(error) => Err(error),
+fn weakness(kind: ObstacleKind) -> Weakness {
+    match kind {
+        ObstacleKind::SingleRegionKey => Weakness::SingleRegionKey,
+        ObstacleKind::NoReplica => Weakness::NoReplica,
+        ObstacleKind::AliasMissing => Weakness::AliasMissing,
+        ObstacleKind::GrantMissing => Weakness::GrantMissing,
+        ObstacleKind::PolicyMissing => Weakness::PolicyMissing,
     }
-}
-
-fn is_about_key(code: &str) -> bool {
-    ["AccessDenied", "Disabled", "KMSInvalidState", "NotFound"]
-        .iter()
-        .any(|start| code.starts_with(start))
-}
-
-async fn grant_count(keys: &Keys, key: &KeyArn) -> Result<usize, CallError> {
-    Ok(items(&keys.call_on(key, "ListGrants").await?, "Grants").len())
 }

@@ -2,6 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_types::{KeyArn, Region};
+use meridian_local::key_use;
 use serde_json::Value;
 use std::{
     collections::BTreeSet,
@@ -21,6 +22,7 @@ pub(crate) struct Call {
     pub(crate) operation: String,
     /// The access key id.
     pub(crate) caller: String,
+    pub(crate) session_token: Option<String>,
     /// The key as the request names it.
     pub(crate) key_name: Option<String>,
     /// Equal for requests with the same Region, operation and parameters.
@@ -73,6 +75,7 @@ impl Call {
             region,
             operation: operation.to_owned(),
             caller: caller.to_owned(),
+            session_token: None,
             key_name: ["/KeyId", "/DestinationKeyId", "/TargetKeyId"]
                 .iter()
                 .find_map(|it| text(&input, it)),
@@ -134,34 +137,22 @@ impl Call {
     }
 
     pub(crate) fn encrypts(&self) -> bool {
-        self.operation.ends_with("Encrypt") || self.operation.starts_with("GenerateDataKey")
+        key_use::encrypts(&self.operation)
     }
 
     /// Returns `true` for a cryptographic operation with a key.
     pub(crate) fn uses_key(&self) -> bool {
-        const OTHERS: [&str; 8] = [
-            "Decrypt",
-            "Sign",
-            "Verify",
-            "GenerateMac",
-            "VerifyMac",
-            "DeriveSharedSecret",
-            "Encapsulate",
-            "Decapsulate",
-        ];
-        self.encrypts() || OTHERS.contains(&self.operation.as_str())
+        key_use::uses_key(&self.operation)
     }
 
     /// Returns `false` only for operations that are known to leave the cluster as it is.
     pub(crate) fn may_write(&self) -> bool {
-        let reads = ["Describe", "Get", "List", "GenerateRandom"];
-        !self.uses_key() && !reads.iter().any(|start| self.operation.starts_with(start))
+        key_use::may_write(&self.operation)
     }
 
     /// Returns `alias/NAME` if the request names its key by an alias or an alias ARN.
     pub(crate) fn alias(&self) -> Option<&str> {
-        let name = self.key_name.as_deref()?;
-        name.get(name.find("alias/")?..)
+        key_use::alias_in(self.key_name.as_deref()?)
     }
 }
 

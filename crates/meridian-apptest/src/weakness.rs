@@ -1,6 +1,7 @@
 //! The catalogue of weaknesses. Users waive them by these names, so the names never change.
 
 use clap::ValueEnum;
+use meridian_local::replica_check::ObstacleKind;
 use serde::Serialize;
 use std::fmt;
 
@@ -118,19 +119,11 @@ impl Weakness {
                 "Send the request to a replica's Region when the first Region fails, or \
                  run the program behind `meridian agent`, with --alias for each alias that it uses."
             }
-            Self::SingleRegionKey => {
-                "Use a multi-Region key with a replica, or encrypt each data key under \
-                 a key in a second Region too."
-            }
-            Self::NoReplica => "Create an enabled replica in another Region with ReplicateKey.",
-            Self::AliasMissing => {
-                "Create the alias in the replica's Region too. Aliases are not replicated."
-            }
-            Self::GrantMissing => "Create the grant on the replica too. Grants are not replicated.",
-            Self::PolicyMissing => {
-                "Allow the caller to use the replica, in its key policy and in IAM. Key \
-                 policies are not replicated."
-            }
+            Self::SingleRegionKey => ObstacleKind::SingleRegionKey.fix(),
+            Self::NoReplica => ObstacleKind::NoReplica.fix(),
+            Self::AliasMissing => ObstacleKind::AliasMissing.fix(),
+            Self::GrantMissing => ObstacleKind::GrantMissing.fix(),
+            Self::PolicyMissing => ObstacleKind::PolicyMissing.fix(),
             Self::PinnedArn => {
                 "Name the key by its id or alias, or change the Region in the ARN on \
                  failover."

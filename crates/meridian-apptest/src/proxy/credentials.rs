@@ -7,12 +7,8 @@ use meridian_local::{
     credentials::{ACCESS_KEY_ID, SECOND_ACCESS_KEY, SECRET_ACCESS_KEY},
     gateway::signed_by,
 };
-use std::collections::BTreeMap;
 
-/// The secret access key and the session token of an access key id.
-pub(crate) type Secrets = BTreeMap<String, (String, String)>;
-
-pub(crate) fn development_secret(key_id: &str) -> &'static str {
+fn development_secret(key_id: &str) -> &'static str {
     match key_id {
         SECOND_ACCESS_KEY => SECOND_ACCESS_KEY,
         _ => SECRET_ACCESS_KEY,
@@ -57,20 +53,4 @@ pub(super) fn replace_placeholder(request: &mut Request<Bytes>, account: Account
         &service,
     )
     .ok()
-}
-
-/// Reads the access key from a response of CreateAccessKey, AssumeRole and the like.
-pub(super) fn issued(response: &[u8]) -> Option<(String, (String, String))> {
-    let document = roxmltree::Document::parse(str::from_utf8(response).ok()?).ok()?;
-    let member = |name: &str| {
-        let node = document
-            .descendants()
-            .find(|node| node.has_tag_name(name))?;
-        node.text().map(str::to_owned)
-    };
-    let secrets = (
-        member("SecretAccessKey")?,
-        member("SessionToken").unwrap_or_default(),
-    );
-    Some((member("AccessKeyId")?, secrets))
 }
