@@ -162,6 +162,8 @@ ELSEWHERE = {
     "what the drill broke is mended",
     # tests/e2e/test_drill_runbooks.py fails this one.
     "the runbook promotes every drill key of {region}",
+    # tests/e2e/test_drill_survival.py fails this one.
+    "no request depends on a lost Region",
 }
 
 

@@ -1,10 +1,11 @@
 """A web service that needs KMS for every request: `service.py PORT REGION ...`.
 
 It tries the Regions in order. `notes.py setup` creates its key. With port 0, it makes the same
-request in a loop instead of serving.
+request in a loop instead of serving. ALIAS names another key. With CACHED set, only its start needs KMS.
 """
 
 import http.server
+import os
 import sys
 import time
 
@@ -20,7 +21,7 @@ CLIENTS = [boto3.client("kms", region, config=CONFIG) for region in REGIONS]
 def encrypts() -> bool:
     for client in CLIENTS:
         try:
-            client.encrypt(KeyId="alias/notes", Plaintext=b"order")
+            client.encrypt(KeyId=os.environ.get("ALIAS", "alias/notes"), Plaintext=b"order")
             return True
         except (BotoCoreError, ClientError) as error:
             print(f"<b>{error}", flush=True)
@@ -29,13 +30,15 @@ def encrypts() -> bool:
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        self.send_response(200 if self.path == "/static" or encrypts() else 500)
+        self.send_response(200 if self.path == "/static" or "CACHED" in os.environ or encrypts() else 500)
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
         pass
 
 
+if "CACHED" in os.environ and not encrypts():
+    sys.exit("no data key")
 while PORT == "0":
     encrypts()
     time.sleep(0.1)

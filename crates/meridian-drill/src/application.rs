@@ -1,18 +1,37 @@
 //! Runs and probes the user's application beside the steps of a drill.
+//!
+//! ```text
+//!   probe ──► probing ──► recovery ───────┐
+//!   gateway ──► evidence ──► requests ────┼──► judge, diagnosis ──► report
+//!                  └──► data_check ──► data ┘
+//! ```
 
+mod data;
+mod data_check;
+mod diagnosis;
+mod evidence;
+mod judge;
 mod probe;
-mod report;
+mod probing;
+mod recovery;
+pub(crate) mod report;
+mod requests;
 
 use kms_os::{error::explain, table::escape_text};
-use meridian_local::user_command::{Process, Workspace, split};
+use meridian_local::user_command::{Environment, Process, Workspace, split};
 use std::{sync::Arc, time::Duration};
 use tokio::{
-    sync::watch,
+    sync::{Mutex, watch},
     time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
-pub use report::{ApplicationReport, Outage};
+pub use diagnosis::Finding;
+pub use evidence::{APP_ID_VARIABLE, EvidenceCollector, GatewayEvidence, SharedEvidence};
+pub use judge::{Judgement, RecordedRun, judge};
+pub use probing::{ApplicationHealth, ProbeLog};
+pub use report::{APP_ERRORS, APP_RTO, ApplicationReport, Outage};
+pub use requests::UnmetRequest;
 
 use crate::{
     definition::{ApplicationPlan, Time},
@@ -20,27 +39,38 @@ use crate::{
     ground::Ground,
     observer::Observer,
     recovery::LONG_MS,
+    timeline::FaultWindow,
 };
 use probe::Probe;
-use report::Sample;
+use probing::{PROBE_INTERVAL, keep_probing};
+use recovery::Sample;
+use report::RestartAttempt;
+use requests::{RequestSource, UserRequest};
 
-/// The pause between the end of one probe and the start of the next.
-const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const START_TIMEOUT: Time = Time::from_ms(60_000);
 /// How long the application may take to recover after the cluster has.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An application that has passed its first probe.
 pub struct Application {
-    /// The URL or the command, for the report.
-    description: String,
-    samples: watch::Receiver<Vec<Sample>>,
+    plan: ApplicationPlan,
+    environment: Environment,
+    observer: Arc<Observer>,
+    evidence: Option<SharedEvidence>,
+    log: watch::Sender<ProbeLog>,
     /// The successful KMS requests of other clients that are not the application's.
     earlier_calls: u64,
-    _prober: AbortOnDropHandle<()>,
-    process: Option<Process>,
+    /// How long its first start took.
+    start_ms: u64,
+    restarts: Vec<RestartAttempt>,
+    /// What it printed before each restart.
+    earlier_output: Vec<String>,
+    prober: Option<AbortOnDropHandle<()>>,
+    process: Mutex<Option<Process>>,
+    /// The `run` steps whose processes still run, such as a service that they have restarted.
+    adopted: Vec<(Process, Workspace)>,
     /// Last, so that it is dropped after the processes.
-    _workspace: Arc<Workspace>,
+    workspace: Arc<Workspace>,
 }
 
 impl Application {
@@ -49,22 +79,24 @@ impl Application {
         plan: &ApplicationPlan,
         ground: &Ground,
         observer: &Arc<Observer>,
+        evidence: Option<SharedEvidence>,
         needs_setup: bool,
     ) -> Result<Self, Error> {
-        let mut environment = ground.command_environment().await?;
-        let workspace = Arc::new(
-            Workspace::create(&mut environment)
-                .map_err(|error| SetupError::Application(explain(&error)))?,
-        );
-        let limit = plan.start_within.unwrap_or(START_TIMEOUT);
-        let start = |text: &str| {
-            let process =
-                split(text).and_then(|words| Process::start(&words, &environment, &workspace));
-            process.map_err(|error| SetupError::Application(explain(&error)))
+        let setup_ends = |at_ms| {
+            evidence
+                .iter()
+                .for_each(|it| it.lock().application_from_ms = Some(at_ms))
         };
+        setup_ends(u64::MAX);
+        let mut environment = ground.command_environment().await?;
+        let workspace = Workspace::create(&mut environment)
+            .map_err(|error| SetupError::Application(explain(&error)))?;
+        let limit = plan.start_within.unwrap_or(START_TIMEOUT);
         if let Some(command) = plan.setup.as_ref().filter(|_| needs_setup) {
             observer.event("running the application's setup");
-            let ran = run_to_end(start(command)?, limit.duration()).await;
+            let process =
+                spawn(command, &environment, &workspace).map_err(SetupError::Application)?;
+            let ran = run_to_end(process, limit.duration()).await;
             ran.map_err(|why| SetupError::Application(format!("the setup {why}")))?;
         }
         let earlier_calls = match (&plan.command, &plan.probe_command) {
@@ -72,53 +104,125 @@ impl Application {
             (None, None) => 0,
             _ => successful_calls(ground).await?.unwrap_or_default(),
         };
-        let mut probe = Probe::new(plan, ground, &environment, &workspace).await?;
-        let mut process = plan.command.as_deref().map(start).transpose()?;
-        observer.event("waiting for the application");
-        if let Err(why) = first_success(&mut probe, process.as_mut(), limit).await {
-            let output = match process {
-                Some(process) => quoted(&process.finish().await),
-                None => String::new(),
-            };
-            return Err(SetupError::Application(format!("{why}{output}")).into());
+        if plan.command.is_some() && evidence.is_some() {
+            environment.set(APP_ID_VARIABLE, evidence::APPLICATION_ID);
         }
-        observer.event("the application serves");
-        let (sender, samples) = watch::channel(Vec::new());
-        let description = [&plan.probe, &plan.probe_command, &plan.command]
-            .into_iter()
-            .flatten()
-            .next();
-        Ok(Self {
-            description: description.cloned().unwrap_or_default(),
-            samples,
+        let from_ms = observer.event("waiting for the application");
+        setup_ends(from_ms);
+        let mut application = Self {
+            plan: plan.clone(),
+            environment,
+            observer: observer.clone(),
+            evidence,
+            log: watch::Sender::default(),
             earlier_calls,
-            _prober: AbortOnDropHandle::new(tokio::spawn(keep_probing(
-                probe,
-                sender,
-                observer.clone(),
-            ))),
-            process,
-            _workspace: workspace,
-        })
+            start_ms: 0,
+            restarts: Vec::new(),
+            earlier_output: Vec::new(),
+            prober: None,
+            process: Mutex::default(),
+            adopted: Vec::new(),
+            workspace: Arc::new(workspace),
+        };
+        let mut probe = application.new_probe(ground).await?;
+        if let Err(why) = application.launch(&mut probe, limit).await {
+            let hint = match application.exit_status().await {
+                Some(_) => "; for a command that ends, use --probe-command",
+                None => "",
+            };
+            return Err(SetupError::Application(format!("before any fault, {why}{hint}")).into());
+        }
+        application.start_ms = observer.event("the application serves") - from_ms;
+        application.resume_probing(probe);
+        Ok(application)
     }
 
-    /// Waits, for a limited time, until a probe that ends after `now_ms` succeeds.
-    pub async fn wait_for_recovery(&mut self, now_ms: u64) {
-        let has_recovered = |samples: &Vec<Sample>| {
-            samples
+    /// Returns a view of the probes for the stop conditions.
+    pub fn probes(&self) -> watch::Receiver<ProbeLog> {
+        self.log.subscribe()
+    }
+
+    /// Whether the drill has started it, and so can restart it.
+    pub fn is_started_by_drill(&self) -> bool {
+        self.plan.command.is_some()
+    }
+
+    /// Stops and starts it. The time without service is planned, so no probe counts as failed.
+    pub async fn restart(
+        &mut self,
+        ground: &Ground,
+        within: Option<Time>,
+        rto: Option<Time>,
+    ) -> Result<(), Error> {
+        if self.has_failed_restart() {
+            self.observer
+                .event("skipped, because the last restart failed");
+            return Ok(());
+        }
+        let by_rto = rto.map(|it| {
+            Time::from_ms(
+                it.as_ms()
+                    .saturating_add(self.start_ms.next_multiple_of(1_000)),
+            )
+        });
+        let limit = within
+            .or(by_rto)
+            .or(self.plan.start_within)
+            .unwrap_or(START_TIMEOUT);
+        let attempt = self.relaunch(ground, limit).await?;
+        self.restarts.push(attempt);
+        Ok(())
+    }
+
+    /// Keeps what a `run` step has left running, until the end of the drill.
+    pub fn adopt(&mut self, process: Process, workspace: Workspace) {
+        self.adopted.push((process, workspace));
+    }
+
+    /// Waits until its process ends, and returns how. A command that kills the process sees it as
+    /// running until then.
+    pub async fn exit(&self) -> String {
+        match &mut *self.process.lock().await {
+            Some(process) => process
+                .wait()
+                .await
+                .map_or_else(|error| explain(&error), |status| status.to_string()),
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Returns `true` if the active faults must last longer to show whether it recovers.
+    pub fn needs_more_time(&self, faults: &[FaultWindow], rto: Option<Time>) -> bool {
+        let samples = self.log.borrow().samples();
+        !self.has_failed_restart()
+            && recovery::needs_more_time(
+                &samples,
+                faults,
+                &self.observer.stalls(),
+                rto.map(Time::as_ms),
+                self.observer.now_ms(),
+            )
+    }
+
+    /// Waits, for a limited time, until another probe succeeds. `had_runbook` is set if a command
+    /// may have replaced its process.
+    pub async fn wait_for_recovery(&mut self, ground: &Ground, had_runbook: bool) {
+        let now_ms = self.observer.now_ms();
+        // In each case, the report shows it if the application has not recovered.
+        if self.has_failed_restart() {
+            let _ = self
+                .relaunch(ground, self.plan.start_within.unwrap_or(START_TIMEOUT))
+                .await;
+        }
+        let has_recovered = |log: &ProbeLog| {
+            log.ended
                 .last()
                 .is_some_and(|last| last.error.is_none() && last.to_ms >= now_ms)
         };
-        let ended = async {
-            match &mut self.process {
-                Some(process) => drop(process.wait().await),
-                None => std::future::pending().await,
-            }
-        };
-        // The report shows it if the application has not recovered.
+        let mut probes = self.probes();
         tokio::select! {
-            _ = timeout(RECOVERY_TIMEOUT, self.samples.wait_for(has_recovered)) => {}
-            () = ended => {}
+            _ = timeout(RECOVERY_TIMEOUT, probes.wait_for(has_recovered)) => {}
+            _ = self.exit(), if !had_runbook => {}
         }
     }
 
@@ -126,89 +230,170 @@ impl Application {
     pub async fn finish(
         mut self,
         ground: &Ground,
-        since_ms: u64,
-        end_ms: u64,
+        period: std::ops::Range<u64>,
         is_interrupted: bool,
+        had_runbook: bool,
     ) -> ApplicationReport {
-        let mut samples = self.samples.borrow().clone();
+        self.pause_probing().await;
+        let mut samples = self.log.borrow().ended.clone();
         // The healing after a signal ends an outage early.
-        samples.retain(|it| !is_interrupted || it.to_ms <= end_ms);
-        let mut report = ApplicationReport::new(&self.description, &samples, since_ms, end_ms);
-        if is_interrupted && samples.last().is_none_or(|it| it.to_ms + LONG_MS <= end_ms) {
+        samples.retain(|it| !is_interrupted || it.to_ms <= period.end);
+        let plan = &self.plan;
+        let description = plan
+            .probe
+            .as_ref()
+            .or(plan.probe_command.as_ref())
+            .or(plan.command.as_ref());
+        let mut report = ApplicationReport::new(
+            description.map_or("", String::as_str),
+            &samples,
+            period.start,
+            period.end,
+        );
+        if is_interrupted
+            && samples
+                .last()
+                .is_none_or(|it| it.to_ms + LONG_MS <= period.end)
+        {
             // A probe hangs.
             report.rto_ms = None;
         }
+        let foreign = self.evidence.as_ref().map_or(0, |evidence| {
+            let requests = &evidence.lock().requests;
+            [RequestSource::Runbook, RequestSource::Other]
+                .map(|it| requests.count(it, UserRequest::has_succeeded))
+                .iter()
+                .sum()
+        });
         let calls = successful_calls(ground).await.ok().flatten();
-        report.kms_calls = calls.map(|calls| calls.saturating_sub(self.earlier_calls));
-        if let Some(mut process) = self.process.take() {
-            if let Ok(ended) = timeout(Duration::ZERO, process.wait()).await {
-                report.ended =
-                    Some(ended.map_or_else(|error| explain(&error), |status| status.to_string()));
-            }
-            report.output = Some(process.finish().await);
-        }
+        report.kms_calls = calls.map(|calls| calls.saturating_sub(self.earlier_calls + foreign));
+        let is_replaced = had_runbook
+            && report.rto_ms.is_some()
+            && (plan.probe.is_some() || !self.adopted.is_empty());
+        report.ended = self.exit_status().await.filter(|_| !is_replaced);
+        self.stop(true).await;
+        report.output = self
+            .is_started_by_drill()
+            .then(|| self.earlier_output.join("\n").trim().to_owned());
+        report.restarts = std::mem::take(&mut self.restarts);
         report
     }
+
+    fn has_failed_restart(&self) -> bool {
+        self.restarts.iter().any(|it| it.error.is_some())
+    }
+
+    async fn exit_status(&self) -> Option<String> {
+        timeout(Duration::ZERO, self.exit()).await.ok()
+    }
+
+    async fn new_probe(&self, ground: &Ground) -> Result<Probe, Error> {
+        Probe::new(
+            &self.plan,
+            ground,
+            &self.environment,
+            &self.workspace,
+            self.evidence.clone(),
+        )
+        .await
+    }
+
+    fn resume_probing(&mut self, probe: Probe) {
+        let probing = keep_probing(probe, self.log.clone(), self.observer.clone());
+        self.prober = Some(AbortOnDropHandle::new(tokio::spawn(probing)));
+    }
+
+    async fn pause_probing(&mut self) {
+        if let Some(prober) = self.prober.take() {
+            prober.abort();
+            let _ = prober.await;
+        }
+        self.log.send_modify(|log| log.pending_ms = None);
+    }
+
+    async fn stop(&mut self, with_adopted: bool) {
+        if let Some(process) = self.process.get_mut().take() {
+            self.earlier_output
+                .push(self.environment.redact(process.finish().await));
+        }
+        while with_adopted && let Some((process, _workspace)) = self.adopted.pop() {
+            self.earlier_output
+                .push(self.environment.redact(process.finish().await));
+        }
+    }
+
+    async fn relaunch(&mut self, ground: &Ground, limit: Time) -> Result<RestartAttempt, Error> {
+        self.pause_probing().await;
+        let exit = self.exit_status().await;
+        let had_ended = exit.clone().filter(|_| self.adopted.is_empty());
+        self.stop(exit.is_some()).await;
+        // The old process's last requests must not count as a success of the new one.
+        sleep(3 * PROBE_INTERVAL).await;
+        let mut probe = self.new_probe(ground).await?;
+        let from_ms = self.observer.event("restarting the application");
+        let error = self.launch(&mut probe, limit).await.err();
+        let to_ms = self.observer.event(match &error {
+            Some(why) => format!("the application did not restart: {why}"),
+            None => "the application has restarted".to_owned(),
+        });
+        let sample = Sample {
+            from_ms: if error.is_some() { from_ms } else { to_ms },
+            to_ms,
+            error: error.clone(),
+        };
+        self.log.send_modify(|log| log.ended.push(sample));
+        self.resume_probing(probe);
+        Ok(RestartAttempt {
+            from_ms,
+            to_ms,
+            error,
+            had_ended,
+        })
+    }
+
+    /// Starts the command, if there is one, and waits until a probe succeeds.
+    async fn launch(&mut self, probe: &mut Probe, limit: Time) -> Result<(), String> {
+        let command = self.plan.command.as_ref();
+        *self.process.get_mut() = command
+            .map(|it| spawn(it, &self.environment, &self.workspace))
+            .transpose()?;
+        let mut last = if probe.is_active() {
+            "no response"
+        } else {
+            "it made no KMS request"
+        }
+        .to_owned();
+        let probing = async {
+            while let Err(error) = probe.check().await.1 {
+                last = error;
+                sleep(PROBE_INTERVAL).await;
+            }
+        };
+        let why = tokio::select! {
+            () = probing => return Ok(()),
+            () = sleep(limit.duration()) => format!("no probe succeeded within {limit} ({last})"),
+            how = self.exit() => format!("it ended with {how}"),
+        };
+        Err(match self.process.get_mut() {
+            Some(process) => why + &quoted(&self.environment.redact(process.output_so_far().await)),
+            None => why,
+        })
+    }
+}
+
+fn spawn(
+    command: &str,
+    environment: &Environment,
+    workspace: &Workspace,
+) -> Result<Process, String> {
+    split(command)
+        .and_then(|words| Process::start(&words, environment, workspace))
+        .map_err(|error| explain(&error))
 }
 
 async fn successful_calls(ground: &Ground) -> Result<Option<u64>, Error> {
     let clients = ground.other_clients().await?;
     Ok(clients.map(|clients| clients.iter().map(|client| client.succeeded).sum()))
-}
-
-async fn first_success(
-    probe: &mut Probe,
-    process: Option<&mut Process>,
-    limit: Time,
-) -> Result<(), String> {
-    let mut last = "it made no KMS request".to_owned();
-    let probing = async {
-        while let Err(error) = probe.check().await.1 {
-            last = error;
-            sleep(PROBE_INTERVAL).await;
-        }
-    };
-    let ended = async {
-        match process {
-            Some(process) => process
-                .wait()
-                .await
-                .map_or_else(|error| explain(&error), |status| status.to_string()),
-            None => std::future::pending().await,
-        }
-    };
-    let probed = tokio::select! {
-        probed = timeout(limit.duration(), probing) => probed,
-        how = ended => return Err(format!(
-            "it ended before the first fault ({how}); for a command that ends, use --probe-command"
-        )),
-    };
-    probed.map_err(|_| format!("no probe succeeded within {limit}, before any fault: {last}"))
-}
-
-async fn keep_probing(
-    mut probe: Probe,
-    samples: watch::Sender<Vec<Sample>>,
-    observer: Arc<Observer>,
-) {
-    let mut is_failing = false;
-    loop {
-        let (started, result) = probe.check().await;
-        if result.is_err() != is_failing {
-            observer.event(match &result {
-                Err(error) => format!("the application fails: {error}"),
-                Ok(()) => "the application serves again".to_owned(),
-            });
-        }
-        is_failing = result.is_err();
-        let sample = Sample {
-            from_ms: observer.at_ms(started),
-            to_ms: observer.now_ms(),
-            error: result.err(),
-        };
-        samples.send_modify(|samples| samples.push(sample));
-        sleep(PROBE_INTERVAL).await;
-    }
 }
 
 /// Waits for a command. An error says how it ended, with the end of its output.

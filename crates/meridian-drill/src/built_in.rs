@@ -25,6 +25,7 @@ macro_rules! built_in {
 /// All of them, in the order in which one would try them.
 pub const ALL: &[BuiltIn] = built_in![
     "region-loss",
+    "aws-outage",
     "primary-failover",
     "leader-loss",
     "rolling-restart",

@@ -11,13 +11,15 @@ use std::{
 use tokio::task::JoinSet;
 
 use crate::{
-    application::{Application, ApplicationReport},
+    application::{
+        Application, ApplicationReport, EvidenceCollector, GatewayEvidence, UnmetRequest,
+    },
     callers::Callers,
     catching_up::CatchingUp,
     changes::Changes,
     checks::Checks,
     conditions::Run,
-    definition::{Definition, Place, StopConditions},
+    definition::{Definition, Place, Step, StopConditions, Targets},
     error::{Error, SetupError},
     failover::RegionOutage,
     figures::{Figures, Measure, Rpo, Stretches},
@@ -45,6 +47,20 @@ pub struct Context<'a> {
     pub prober: Prober,
     /// The user's application, until the drill has judged it.
     pub application: Option<Application>,
+    /// Records the requests of the application and the runbook, on a local cluster.
+    pub collector: Option<EvidenceCollector>,
+    /// What it has recorded by the end, or why there is nothing.
+    pub evidence: Result<GatewayEvidence, String>,
+    /// What must be reached.
+    pub targets: Targets,
+    /// Whether faults last until the application's recovery can be judged.
+    pub may_prolong: bool,
+    /// Whether outages are as on AWS.
+    pub aws_rules: bool,
+    /// Whether those rules have refused a command's promotion.
+    pub has_tried_promotion: bool,
+    /// Whether a command has moved a key, begun or ended a fault, or left a process running.
+    pub has_runbook_effect: bool,
     /// The requests of other clients before the drill.
     pub earlier_clients: Option<Vec<ClientTally>>,
     /// The drill's keys.
@@ -108,6 +124,10 @@ pub struct Findings {
     pub checks: Checks,
     /// Findings that do not change the verdict.
     pub warnings: Vec<String>,
+    /// The targets that were not judged, each with the reason.
+    pub not_judged: BTreeMap<String, &'static str>,
+    /// The requests of the user's programs that needed a lost Region.
+    pub unmet_requests: Vec<UnmetRequest>,
     /// Times that the steps have measured.
     pub stretches: Stretches,
     /// What clients felt of each fault.
@@ -176,10 +196,22 @@ impl<'a> Context<'a> {
         };
         // Before the keys, which would stay on a deployment if this failed.
         let plan = &definition.application;
+        let has_runbook = definition.steps().any(|it| matches!(it.step, Step::Run(_)));
+        let collector = match plan.exists() || has_runbook || definition.aws_rules {
+            true => EvidenceCollector::start(environment, observer, definition.aws_rules).await,
+            false => Err("there is no application".to_owned()),
+        };
+        let (collector, unrecorded) = match collector {
+            Ok(collector) => (Some(collector), "the drill ended early".to_owned()),
+            Err(why) if definition.aws_rules => return Err(SetupError::Application(why).into()),
+            Err(why) => (None, why),
+        };
+        let evidence = collector.as_ref().map(|it| it.evidence.clone());
         let application = match plan.exists() {
-            true => {
-                Some(Application::start(plan, environment, observer, is_first_on_cluster).await?)
-            }
+            true => Some(
+                Application::start(plan, environment, observer, evidence, is_first_on_cluster)
+                    .await?,
+            ),
             false => None,
         };
         let earlier_clients = environment.other_clients().await?;
@@ -198,6 +230,14 @@ impl<'a> Context<'a> {
             callers,
             prober: Prober::start(environment, observer),
             application,
+            collector,
+            evidence: Err(unrecorded),
+            targets: definition.targets.clone(),
+            may_prolong: definition.targets.app_recovery == Some(true)
+                && !definition.has_fixed_timing,
+            aws_rules: definition.aws_rules,
+            has_tried_promotion: false,
+            has_runbook_effect: false,
             earlier_clients,
             keys,
             regions,

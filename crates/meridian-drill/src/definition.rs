@@ -17,7 +17,7 @@ use serde::Deserialize;
 use std::{collections::BTreeMap, ops::Range};
 use toml::Spanned;
 
-pub use application::{ApplicationPlan, probe_endpoint};
+pub use application::{ApplicationPlan, RestartApp, probe_endpoint};
 pub use fault::{
     Call, Delay, DiskSlow, JumpClocks, Latencies, Loss, Partition, Probe, Rate, Service, SkewClock,
     SlowReplication, Word,
@@ -44,6 +44,9 @@ pub struct Definition {
     pub name: String,
     /// What it rehearses, one sentence or a few.
     pub description: String,
+    /// Whether outages are as on AWS: nothing is promoted, and STS and IAM fail with their Regions.
+    #[serde(default)]
+    pub aws_rules: bool,
     /// The cluster it starts for itself.
     #[serde(default)]
     pub topology: Topology,
@@ -66,6 +69,9 @@ pub struct Definition {
     pub seed: Option<u64>,
     /// The steps of the experiment, in order.
     steps: Vec<Spanned<Step>>,
+    /// Set by flags under which no fault may be prolonged.
+    #[serde(skip)]
+    pub has_fixed_timing: bool,
     #[serde(skip)]
     text: String,
 }
@@ -233,6 +239,9 @@ impl Definition {
 
     fn check_step(&self, written: &Written<'_>) -> Result<(), String> {
         written.step.check()?;
+        if self.aws_rules && matches!(written.step, Step::Promote(_) | Step::Evict(_)) {
+            return Err("AWS cannot do this; remove the step, or `aws-rules`".to_owned());
+        }
         if let Step::HealStep(number) = written.step {
             let mut earlier = self.steps().take(written.number - 1);
             if !earlier.any(|it| it.number == *number && it.step.can_be_healed()) {

@@ -63,9 +63,11 @@ async fn experiment(
     let stop = definition.stop.clone();
     let watched = observer.clone();
     let began_ms = observer.now_ms();
+    let probes = context.application.as_ref().map(|it| it.probes());
     let ended = tokio::select! {
         ended = context.carry_out_all(definition) => Ended::ByItself(ended),
         reason = stop.watch(&watched) => Ended::Stopped(reason),
+        reason = stop.watch_application(&watched, probes) => Ended::ApplicationSuffers(reason),
         () = interrupt.cancelled() => Ended::Interrupted,
     };
     // A step that fails ends the steps and not the drill (ADR 0017): the final checks follow all
@@ -88,6 +90,9 @@ async fn experiment(
             };
             let since_ms = observer.violations().is_empty().then_some(since_ms);
             Some(context.cut_short(StepOutcome::Stopped, &reason, since_ms))
+        }
+        Ended::ApplicationSuffers(reason) => {
+            Some(context.cut_short(StepOutcome::Stopped, &reason, None))
         }
         Ended::Interrupted => {
             let reason = context.cut_short(StepOutcome::Interrupted, INTERRUPTED, None);
@@ -112,6 +117,7 @@ const INTERRUPTED: &str = "interrupted by a signal";
 enum Ended {
     ByItself(Result<(), Error>),
     Stopped(String),
+    ApplicationSuffers(String),
     Interrupted,
 }
 
@@ -163,6 +169,14 @@ impl Context<'_> {
             self.update_faults(self.observer.now_ms()).await?;
             self.follow_failover().await?;
             self.watch_catching_up();
+            // The final checks end the faults that remain after the last step.
+            if definition
+                .steps()
+                .nth(written.number)
+                .is_none_or(|next| next.step.ends_fault())
+            {
+                self.prolong_faults().await?;
+            }
             self.end_step(StepOutcome::Done);
         }
         Ok(())
@@ -246,6 +260,19 @@ impl Context<'_> {
             false => RunStatus::Failed,
         };
         let unjudged = self.findings.measures.iter().filter(|it| it.is_unjudged());
+        let mut not_judged = Vec::from_iter(unjudged.map(|it| it.full_name()));
+        let mut reasons = self.findings.not_judged;
+        not_judged.extend(Vec::from_iter(
+            reasons
+                .keys()
+                .filter(|it| !not_judged.contains(it))
+                .cloned(),
+        ));
+        for name in &not_judged {
+            reasons
+                .entry(name.clone())
+                .or_insert(crate::targets::SHORTENED);
+        }
         let began = self.observer.began();
         let disturbances = self.findings.disturbances;
         let timeline = with_ends(self.observer.events(), &disturbances);
@@ -283,7 +310,9 @@ impl Context<'_> {
                 .iter()
                 .map(|(name, region)| (name.clone(), region.to_string()))
                 .collect(),
-            not_judged: unjudged.map(|it| it.full_name()).collect(),
+            not_judged,
+            not_judged_because: reasons,
+            unmet_requests: self.findings.unmet_requests,
             measures: self.findings.measures,
             figures: self.findings.figures,
             rpo: self.findings.rpo,

@@ -172,7 +172,12 @@ impl Measure {
         }
     }
 
-    /// Whether it has a target that a shortened drill cannot judge.
+    /// Whether it describes the user's application, and not Meridian's own clients.
+    pub fn is_of_application(&self) -> bool {
+        [crate::application::APP_ERRORS, crate::application::APP_RTO].contains(&self.name)
+    }
+
+    /// Whether it has a target that this run cannot judge.
     pub fn is_unjudged(&self) -> bool {
         self.target.is_some() && self.reached.is_none()
     }

@@ -29,10 +29,11 @@ const MOST_RUNS: usize = 12;
 pub fn page(report: &Report, runs: &[Past]) -> String {
     let body = html! {
         (header(report))
+        (application(report))
         (timeline::section(report))
+        @if report.application.is_some() { h2 { "Meridian itself" } p { (own_totals(report)) } }
         (chart::section(report))
         (figures(report))
-        (application(report))
         (checks(report))
         (run_details(report))
         (counts(report))
@@ -52,6 +53,12 @@ fn application(report: &Report) -> Markup {
     let Some(application) = &report.application else {
         return Markup::default();
     };
+    let measures = report.measures.iter().filter(|it| it.is_of_application());
+    let events = html! {
+        @for (at_ms, what, result) in application.timeline() {
+            tr { td.number { (time(at_ms)) } td { (what) } td { (result) } }
+        }
+    };
     let rows = html! {
         tr { td.number { (application.probes) } td { "probes" } }
         @for (reason, count) in &application.reasons {
@@ -60,7 +67,13 @@ fn application(report: &Report) -> Markup {
     };
     html! {
         section {
-            h2 { "Application" }
+            h2 { "Your application" }
+            @for finding in &application.findings {
+                p { b { "Cause: " } code { (finding.cause) } " " (finding.detail) }
+                p { b { "Fix: " } (finding.fix) }
+            }
+            (table(None, &["Time", "Event", "Your application"], events))
+            section.cards { @for measure in measures { (card(measure, report.verdict)) } }
             (table(None, &[], rows))
             @if let Some(output) = application.output.as_ref().filter(|it| !it.is_empty()) {
                 details { summary { "The end of its output" } pre.wide { (output) } }
@@ -88,26 +101,37 @@ fn px(value: f64) -> String {
     format!("{value:.1}")
 }
 
-fn header(report: &Report) -> Markup {
-    let class = report.outcome.class();
+fn own_totals(report: &Report) -> Markup {
     let sweeps = report
         .checkpoints
         .iter()
         .map(|checkpoint| &checkpoint.sweep);
     let undecryptable: usize = sweeps.map(|sweep| sweep.failed).sum();
     html! {
+        "The drill's own clients: " (report.counts.encrypts) " ciphertexts, "
+        (undecryptable) " undecryptable; " (report.rpo.acknowledged)
+        " changes acknowledged, " (report.rpo.missing()) " missing."
+    }
+}
+
+fn header(report: &Report) -> Markup {
+    let class = report.outcome.class();
+    let warnings = report
+        .warnings
+        .iter()
+        .filter(|it| !report.is_in_headline(it));
+    html! {
         header {
             h1 { (report.drill) " " span.badge.(class) { (report.word()) } }
             p { (report.description) }
             div.verdict.(class) {
-                (report.headline()) " " (report.counts.encrypts) " ciphertexts, "
-                (undecryptable) " undecryptable; " (report.rpo.acknowledged)
-                " changes acknowledged, " (report.rpo.missing()) " missing."
+                (report.headline())
+                @if report.application.is_none() { " " (own_totals(report)) }
                 @if let Some(reason) = &report.stopped { p { "Stopped early: " (reason) } }
-                @for warning in &report.warnings { p { b { "Warning: " } (warning) } }
+                @for warning in warnings { p { b { "Warning: " } (warning) } }
                 @if !report.passed {
                     ul {
-                        @for check in report.failed() {
+                        @for check in report.failed().filter(|it| !report.is_in_headline(&it.detail)) {
                             li { b { (check.name) } ": " (check.detail) }
                         }
                     }
@@ -139,7 +163,7 @@ fn figures(report: &Report) -> Markup {
         report
             .measures
             .iter()
-            .filter(move |measure| measure.phase == phase)
+            .filter(move |measure| measure.phase == phase && !measure.is_of_application())
     };
     html! {
         @for phase in [Phase::Fault, Phase::Return, Phase::Throughout] {

@@ -256,6 +256,7 @@ impl InForce {
 fn fails_every_request(fault: &CallFault, region: &Region) -> bool {
     let whole_regions = Selection {
         regions: fault.calls.regions.clone(),
+        services: fault.calls.services.clone(),
         ..Selection::default()
     };
     matches!(
@@ -263,6 +264,7 @@ fn fails_every_request(fault: &CallFault, region: &Region) -> bool {
         Outcome::Error { .. } | Outcome::Disconnect | Outcome::Silence
     ) && fault.share_ppm == 1_000_000
         && fault.calls == whole_regions
+        && (fault.calls.services.is_empty() || fault.calls.services.iter().any(|it| it == "kms"))
         && fault.calls.regions.contains(region)
 }
 

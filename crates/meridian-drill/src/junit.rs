@@ -24,10 +24,13 @@ fn suite(report: &Report) -> TestSuite {
         .checks
         .iter()
         .map(|it| case(it.name.clone(), Some(it.outcome), &it.detail));
-    let unjudged = report
-        .not_judged
-        .iter()
-        .map(|name| case(format!("target: {name}"), None, "the outage was shortened"));
+    let unjudged = report.not_judged.iter().map(|name| {
+        case(
+            format!("target: {name}"),
+            None,
+            report.not_judged_because.get(name).unwrap_or(&""),
+        )
+    });
     TestSuite {
         name: report.drill.clone(),
         class: format!("drill.{}", report.drill),

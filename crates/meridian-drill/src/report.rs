@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 use crate::{
-    application::ApplicationReport,
+    application::{ApplicationReport, UnmetRequest},
     checks::Check,
     conditions::{Load, Machine, Program, Run},
     definition::Definition,
@@ -81,8 +81,12 @@ pub struct Report {
     pub verdict: RunStatus,
     /// The worst outcome of any check. Unlike `verdict`, it can be inconclusive.
     pub outcome: Verdict,
-    /// The targets that were not judged, because `--quick` or `--duration` shortened the outage.
+    /// The targets that were not judged.
     pub not_judged: Vec<String>,
+    /// The reason for each of them.
+    pub not_judged_because: BTreeMap<String, &'static str>,
+    /// The requests of the application and the runbook that needed a lost Region.
+    pub unmet_requests: Vec<UnmetRequest>,
     /// When the machine itself was too slow.
     pub stalls: Vec<Stall>,
     /// True if every check held.
@@ -174,6 +178,13 @@ impl Report {
         self.verdict.word(Some(self.outcome))
     }
 
+    /// Returns `true` if the headline already says this about the application.
+    pub fn is_in_headline(&self, sentence: &str) -> bool {
+        self.application
+            .as_ref()
+            .is_some_and(|it| it.summary.contains(sentence))
+    }
+
     /// The checks that did not hold.
     pub fn failed(&self) -> impl Iterator<Item = &Check> {
         self.checks.iter().filter(|check| !check.held)
@@ -228,6 +239,8 @@ impl Report {
             checks: vec![check],
             warnings: Vec::new(),
             not_judged: Vec::new(),
+            not_judged_because: BTreeMap::new(),
+            unmet_requests: Vec::new(),
             stalls,
             verdict,
             passed: false,

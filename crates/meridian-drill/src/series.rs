@@ -20,7 +20,8 @@ pub struct Series {
     first_seed: u64,
     wanted: u32,
     runs: Vec<OneRun>,
-    not_judged: BTreeSet<String>,
+    /// With the reason for each.
+    not_judged: BTreeMap<String, &'static str>,
 }
 
 #[derive(Debug, Clone)]
@@ -101,13 +102,13 @@ impl Series {
             first_seed,
             wanted,
             runs: Vec::new(),
-            not_judged: BTreeSet::new(),
+            not_judged: BTreeMap::new(),
         }
     }
 
     /// One more.
     pub fn add(&mut self, report: &Report, took: Duration) {
-        self.not_judged.extend(report.not_judged.iter().cloned());
+        self.not_judged.extend(report.not_judged_because.clone());
         self.runs.push(OneRun {
             seed: report.seed,
             passed: report.passed,
@@ -149,7 +150,7 @@ impl Series {
             wanted: self.wanted,
             runs: runs.len(),
             passed: runs.iter().filter(|run| run.passed).count(),
-            not_judged: self.not_judged.clone(),
+            not_judged: self.not_judged.keys().cloned().collect(),
             first_seed: self.first_seed,
             failed_seeds: runs
                 .iter()
@@ -205,11 +206,8 @@ impl Series {
             "\n  {ciphertexts} ciphertexts, {decrypts} decrypts in the checks, {undecryptable} \
              undecryptable\n  {acknowledged} acknowledged changes, {missing} missing"
         );
-        for name in &self.not_judged {
-            let _ = writeln!(
-                text,
-                "  not judged, because the drill was shortened: {name}"
-            );
+        for (name, reason) in &self.not_judged {
+            let _ = writeln!(text, "  not judged, because {reason}: {name}");
         }
         for seed in &summary.failed_seeds {
             let _ = writeln!(text, "  not passed with seed {seed}");
@@ -241,7 +239,9 @@ mod tests {
     #[test]
     fn the_summary_names_the_targets_that_were_not_judged() {
         let mut report = crate::html::tests::report();
-        report.not_judged.push("failed calls".into());
+        report
+            .not_judged_because
+            .insert("failed calls".into(), crate::targets::SHORTENED);
         let mut series = Series::new("ours", 1, 1);
         series.add(&report, Duration::ZERO);
         assert!(series.summary().not_judged.contains("failed calls"));

@@ -104,22 +104,26 @@ impl StallMonitor {
     }
 }
 
+impl Stall {
+    /// Returns the share of its lost time that falls into a period.
+    pub fn lost_between(&self, from_ms: u64, to_ms: u64) -> u64 {
+        let overlap_ms = self
+            .to_ms
+            .min(to_ms)
+            .saturating_sub(self.from_ms.max(from_ms));
+        self.lost_ms * overlap_ms / (self.to_ms - self.from_ms).max(1)
+    }
+}
+
 impl Overrun {
     /// Returns the time lost to stalls in this period, if that can explain the overrun.
     pub fn excused_by(self, stalls: &[Stall]) -> Option<u64> {
-        let lost_in = |stall: &Stall| {
-            let overlap_ms = stall
-                .to_ms
-                .min(self.to_ms)
-                .saturating_sub(stall.from_ms.max(self.from_ms));
-            stall.lost_ms * overlap_ms / (stall.to_ms - stall.from_ms).max(1)
-        };
         // A stall that begins after the limit cannot be why it was missed, but each one moves it.
         let limit_ms = self.to_ms.saturating_sub(self.excess_ms.unwrap_or(0));
         let mut lost_ms = 0;
         for stall in stalls {
             if stall.from_ms <= limit_ms + lost_ms {
-                lost_ms += lost_in(stall);
+                lost_ms += stall.lost_between(self.from_ms, self.to_ms);
             }
         }
         let disruptive_ms = DISRUPTIVE_MS.max(self.to_ms.saturating_sub(self.from_ms) / 20);

@@ -1,6 +1,7 @@
 //! Carries out the steps of a drill, one file per kind. A step that cannot be done, or not in time,
 //! is an error, and ends the experiment; what the drill promises beyond that is a check.
 
+mod application;
 mod calling;
 mod checking;
 mod clock_jump;
@@ -30,6 +31,7 @@ use crate::{
     error::Error,
 };
 
+pub use runbook::is_promotion_forbidden;
 pub(crate) use runbook::search_path;
 
 impl Context<'_> {
@@ -88,6 +90,7 @@ impl Context<'_> {
             }
             Step::HealStep(number) => self.heal_step(*number).await,
             Step::Run(run) => self.run_command(run).await,
+            Step::RestartApp(restart) => self.restart_app(restart).await,
             Step::Skew(skew) => {
                 let skew_ms = skew.by.0.ms;
                 self.node_fault(&skew.of, NodeFault::Skew { skew_ms }).await

@@ -2,8 +2,10 @@
 //! mended, everything is checked as always, and the drill fails.
 
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 use crate::{
+    application::{ApplicationHealth, ProbeLog},
     definition::StopConditions,
     observer::{Counts, Observer},
 };
@@ -25,6 +27,43 @@ impl StopConditions {
             }
             tokio::time::sleep(POLL).await;
         }
+    }
+
+    /// Ends with the reason once the application suffers too much.
+    pub async fn watch_application(
+        &self,
+        observer: &Observer,
+        probes: Option<watch::Receiver<ProbeLog>>,
+    ) -> String {
+        let since_ms = observer.now_ms();
+        loop {
+            let health = probes
+                .as_ref()
+                .map(|it| it.borrow().health(since_ms, observer.now_ms()));
+            if let Some(reason) = health.and_then(|it| self.application_reason(it)) {
+                return reason;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    fn application_reason(&self, health: ApplicationHealth) -> Option<String> {
+        // Zero stops at the first error, and not at once.
+        if let Some(limit) = self
+            .app_errors
+            .filter(|limit| health.errors >= 1.max(*limit))
+        {
+            return Some(format!(
+                "{} probes of the application failed, and the drill stops at {limit}",
+                health.errors
+            ));
+        }
+        let limit = self
+            .app_rto
+            .filter(|limit| health.down_ms > limit.as_ms())?;
+        Some(format!(
+            "the application has had no successful probe for {limit}"
+        ))
     }
 
     fn reason(
@@ -78,6 +117,19 @@ mod tests {
             ..stop
         };
         assert_eq!(stop.reason(SOON, Some(&violation), &counts), None);
+    }
+
+    #[test]
+    fn the_application_stops_a_drill_by_its_errors_or_by_its_time_without_a_success() {
+        let stops = |table: &str, errors, down_ms| {
+            let stop: StopConditions = toml::from_str(table).unwrap();
+            stop.application_reason(ApplicationHealth { errors, down_ms })
+                .is_some()
+        };
+        assert!(!stops("", 1_000, 60_000));
+        assert!(!stops("app-errors = 3", 2, 60_000) && stops("app-errors = 3", 3, 0));
+        assert!(!stops("app-errors = 0", 0, 0) && stops("app-errors = 0", 1, 0));
+        assert!(!stops("app-rto = '2s'", 50, 2_000) && stops("app-rto = '2s'", 0, 2_001));
     }
 
     #[test]

@@ -1,16 +1,18 @@
 //! Turns figures with a target into checks, and says which have none. Pure.
 
 use crate::{
-    application::Outage,
+    application::{APP_RTO, ApplicationReport},
     checks::Check,
     definition::Time,
     figures::{CONTROL_RTO, CRYPTO_RTO, FAILED_CALLS, Measure, P99, Phase, RPO, Unit, phase_of},
-    recovery::{Disturbance, LONG_MS, Standstill},
+    recovery::{Disturbance, Kind, LONG_MS, NOTABLE_MS, Standstill},
     requests::ClientRequest,
     stalls::{Overrun, Stall},
     wording::counted,
 };
 
+/// Why `--quick` and `--duration` leave some targets unjudged.
+pub(crate) const SHORTENED: &str = "the drill was shortened";
 /// Requests can fail this long after a stall, while Regions elect leaders.
 pub(crate) const AFTERMATH_MS: u64 = 2_000;
 /// Requests under single-Region keys do not count for an RTO, and several may come in a row.
@@ -22,8 +24,8 @@ pub struct Evidence<'a> {
     pub requests: &'a [ClientRequest],
     /// What they felt of each fault.
     pub disturbances: &'a [Disturbance],
-    /// The outages of the user's application.
-    pub app_outages: &'a [Outage],
+    /// The probes of the user's application.
+    pub application: Option<&'a ApplicationReport>,
     /// The stalls of the machine.
     pub stalls: &'a [Stall],
 }
@@ -48,6 +50,13 @@ pub fn judge(measures: &[Measure], evidence: &Evidence<'_>) -> Vec<Check> {
             measure.reached?,
             detail,
         );
+        let at_best = evidence
+            .application
+            .and_then(|it| it.without_stalls(measure.name, evidence.stalls));
+        if !check.held && at_best.is_some() && at_best <= measure.target {
+            let detail = format!("the machine was too slow to judge this; {}", check.detail);
+            return Some(Check::inconclusive(check.name, detail));
+        }
         Some(check.unless_stalled(evidence.overrun(measure), evidence.stalls))
     });
     judged.collect()
@@ -83,6 +92,52 @@ pub fn withdraw_shortened(
     }
 }
 
+/// For a runbook that changed nothing: withdraws the RTOs that were reached only because the drill
+/// ended the fault, or because nothing happened. Returns their names. `is_only_event` is set if
+/// the drill had no fault and no planned change.
+pub fn withdraw_unearned(
+    measures: &mut [Measure],
+    evidence: &Evidence<'_>,
+    is_only_event: bool,
+) -> Vec<String> {
+    let (returns, faults): (Vec<_>, Vec<_>) = evidence
+        .disturbances
+        .iter()
+        .partition(|it| it.moment.kind == Kind::Return);
+    let needed_return = |it: &Standstill| {
+        it.ms() >= NOTABLE_MS
+            && returns
+                .iter()
+                .any(|end| (it.from_ms..=it.to_ms).contains(&end.moment.at_ms))
+    };
+    // A command may cause a fault that the drill cannot see, but its clients then feel it.
+    let is_calm = is_only_event
+        && evidence
+            .requests
+            .iter()
+            .all(|it| !it.can_fail_over() || it.errors.is_empty())
+        && evidence.application.is_none_or(|it| it.errors == 0);
+    let mut names = Vec::new();
+    for measure in measures
+        .iter_mut()
+        .filter(|it| it.reached == Some(true) && it.phase != Phase::Return)
+    {
+        let was_rescued = match measure.name {
+            CRYPTO_RTO => faults.iter().any(|it| it.calls.values().any(needed_return)),
+            CONTROL_RTO => faults.iter().any(|it| needed_return(&it.changes)),
+            APP_RTO => evidence
+                .application
+                .is_some_and(ApplicationReport::needed_fault_to_end),
+            _ => continue,
+        };
+        if was_rescued || is_calm {
+            measure.reached = None;
+            names.push(measure.full_name());
+        }
+    }
+    names
+}
+
 impl Evidence<'_> {
     /// Returns a stalled period, if the target would have been reached without all such periods.
     fn overrun(&self, measure: &Measure) -> Option<Overrun> {
@@ -114,7 +169,6 @@ impl Evidence<'_> {
             .iter()
             .filter(|it| phase_of(it) == measure.phase);
         let requests = self.requests.iter().filter(|it| it.can_fail_over());
-        let app = self.app_outages.iter();
         // The periods that count against the target with their weights, and the weight it allows.
         let (periods, allowed): (Vec<(Overrun, u64)>, u64) = match (measure.name, measure.phase) {
             (RPO, _) => return None,
@@ -146,16 +200,7 @@ impl Evidence<'_> {
                     .filter_map(|it| too_long(it.began_ms(), it.to_ms));
                 (slow.collect(), requests.count() as u64 / 100)
             }
-            (_, Phase::Throughout) if measure.unit == Unit::Count => (
-                app.map(|it| failed(it.from_ms, it.to_ms, it.errors))
-                    .collect(),
-                target,
-            ),
-            (_, Phase::Throughout) => (
-                app.filter_map(|it| too_long(it.from_ms, it.to_ms))
-                    .collect(),
-                0,
-            ),
+            (_, Phase::Throughout) => return None,
             _ => (vec![too_long(measure.from_ms?, measure.until_ms?)?], 0),
         };
         let is_stalled = |(period, _): &(Overrun, u64)| period.excused_by(self.stalls).is_some();
@@ -220,15 +265,21 @@ mod tests {
 
     /// Each outage lasts 3 s and has two errors. The machine stalls from 30 s to 32 s.
     fn verdict(name: &'static str, unit: Unit, target: u64, starts_s: &[u64]) -> Verdict {
-        let outage = |start_s: &u64| Outage {
-            from_ms: start_s * 1_000,
-            to_ms: start_s * 1_000 + 3_000,
-            errors: 2,
+        let outage = |start_s: &u64| {
+            let at = |offset_ms| start_s * 1_000 + offset_ms;
+            [
+                (at(0), at(900), false),
+                (at(1_000), at(1_900), false),
+                (at(2_000), at(3_000), true),
+            ]
         };
+        let application = crate::application::report::tests::report(&Vec::from_iter(
+            starts_s.iter().flat_map(outage),
+        ));
         let evidence = Evidence {
             requests: &[],
             disturbances: &[],
-            app_outages: &Vec::from_iter(starts_s.iter().map(outage)),
+            application: Some(&application),
             stalls: &[Stall {
                 from_ms: 30_000,
                 to_ms: 32_000,

@@ -206,6 +206,9 @@ pub enum Failure {
     /// Neither a lost Region nor a key was named.
     #[error("pass --lost REGION or --key KEY_ID")]
     NothingToPromote,
+    /// A drill's runbook asks for what AWS cannot do.
+    #[error("this drill has `aws-rules`, and AWS cannot promote a replica; use it as it is")]
+    PromotionUnderAwsRules,
     /// The Region that a promotion chose by default does not respond.
     #[error("cannot promote {region}, the default Region; choose another with --in")]
     DefaultCandidate {

@@ -17,7 +17,11 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::run_to_end;
+use super::{
+    SharedEvidence,
+    requests::{RequestSource, UserRequest},
+    run_to_end,
+};
 use crate::{
     definition::{ApplicationPlan, Time, probe_endpoint},
     error::{Error, SetupError},
@@ -43,9 +47,15 @@ enum Kind {
     },
     /// Watches the KMS requests of other clients at the gateway.
     Calls {
-        dir: DataDir,
+        source: CallSource,
         seen: CallCounts,
     },
+}
+
+enum CallSource {
+    Recording(SharedEvidence),
+    /// The supervisor of an earlier release only counts the requests of all clients.
+    Tallies(DataDir),
 }
 
 #[derive(Clone, Copy)]
@@ -60,6 +70,7 @@ impl Probe {
         ground: &Ground,
         environment: &Environment,
         workspace: &Arc<Workspace>,
+        evidence: Option<SharedEvidence>,
     ) -> Result<Self, Error> {
         let invalid = SetupError::Application;
         let (kind, default_timeout) = if let Some(url) = &plan.probe {
@@ -78,14 +89,22 @@ impl Probe {
                 PROBE_TIMEOUT,
             )
         } else {
-            let dir = ground.dir()?.clone();
-            let seen = count_calls(&dir).await.map_err(invalid)?;
-            (Kind::Calls { dir, seen }, FAILOVER_TIMEOUT)
+            let source = evidence.map_or(
+                CallSource::Tallies(ground.dir()?.clone()),
+                CallSource::Recording,
+            );
+            let seen = count_calls(&source).await.map_err(invalid)?;
+            (Kind::Calls { source, seen }, FAILOVER_TIMEOUT)
         };
         Ok(Self {
             kind,
             timeout: plan.probe_timeout.map_or(default_timeout, Time::duration),
         })
+    }
+
+    /// Returns `false` if it only watches requests, so that a long check means an idle application.
+    pub(super) fn is_active(&self) -> bool {
+        !matches!(self.kind, Kind::Calls { .. })
     }
 
     /// Returns when the application was asked, and what went wrong.
@@ -109,7 +128,7 @@ impl Probe {
                     .map_err(|why| format!("the probe {why}")),
                 Err(error) => Err(explain(&error)),
             },
-            Kind::Calls { dir, seen } => next_call(dir, seen, limit, &mut started).await,
+            Kind::Calls { source, seen } => next_call(source, seen, limit, &mut started).await,
         };
         (started, result)
     }
@@ -133,14 +152,21 @@ async fn get(endpoint: &Endpoint) -> io::Result<http::StatusCode> {
 /// Waits until a request succeeds, or until `limit` after one has failed. `started` follows the
 /// time for as long as the application is idle.
 async fn next_call(
-    dir: &DataDir,
+    source: &CallSource,
     seen: &mut CallCounts,
     limit: Duration,
     started: &mut Instant,
 ) -> Result<(), String> {
-    let before = *seen;
+    let mut before = *seen;
     loop {
-        *seen = count_calls(dir).await?;
+        *seen = count_calls(source).await?;
+        // The counts drop when earlier requests turn out to be another program's.
+        if seen.succeeded < before.succeeded || seen.failed < before.failed {
+            before = CallCounts {
+                succeeded: 0,
+                failed: 0,
+            };
+        }
         if seen.succeeded > before.succeeded {
             return Ok(());
         }
@@ -155,7 +181,17 @@ async fn next_call(
     }
 }
 
-async fn count_calls(dir: &DataDir) -> Result<CallCounts, String> {
+async fn count_calls(source: &CallSource) -> Result<CallCounts, String> {
+    let dir = match source {
+        CallSource::Tallies(dir) => dir,
+        CallSource::Recording(evidence) => {
+            let requests = &evidence.lock().requests;
+            return Ok(CallCounts {
+                succeeded: requests.count(RequestSource::Application, UserRequest::has_succeeded),
+                failed: requests.count(RequestSource::Application, UserRequest::has_failed),
+            });
+        }
+    };
     let clients = control::report(dir)
         .await
         .map_err(|error| error.explain())?

@@ -3,21 +3,38 @@
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+use super::{
+    Finding,
+    data::DataReport,
+    recovery::{FaultRecovery, Sample},
+};
 use crate::{
     checks::Checks,
     definition::{Targets, Time},
     figures::{Measure, Phase, Unit},
+    html::time,
+    stalls::Stall,
 };
 
 /// Further kinds of errors are counted, but not listed.
 const MAX_ERROR_KINDS: usize = 20;
 
-/// One probe, with times since the start of the drill.
-#[derive(Debug, Clone)]
-pub(super) struct Sample {
-    pub(super) from_ms: u64,
-    pub(super) to_ms: u64,
-    pub(super) error: Option<String>,
+/// The name of the figure that counts failed probes.
+pub const APP_ERRORS: &str = "app errors";
+/// The name of the application's longest time without a success.
+pub const APP_RTO: &str = "app RTO";
+
+/// One `restart-app` step.
+#[derive(Debug, Clone, Serialize)]
+pub struct RestartAttempt {
+    /// When the new process was started.
+    pub from_ms: u64,
+    /// When a probe succeeded, or the drill gave up.
+    pub to_ms: u64,
+    /// Why it gave up.
+    pub error: Option<String>,
+    /// How the old process had ended, if it did so by itself.
+    pub had_ended: Option<String>,
 }
 
 /// How the application fared.
@@ -41,6 +58,18 @@ pub struct ApplicationReport {
     pub ended: Option<String>,
     /// The end of its output, if the drill started it.
     pub output: Option<String>,
+    /// The verdict on it, as the headline states it.
+    pub summary: String,
+    /// The causes of its failures, with their fixes.
+    pub findings: Vec<Finding>,
+    /// How it fared during each fault.
+    pub recovery: Vec<FaultRecovery>,
+    /// Its data without each lost Region.
+    pub data: Vec<DataReport>,
+    /// Its restarts.
+    pub restarts: Vec<RestartAttempt>,
+    #[serde(skip)]
+    pub(super) samples: Vec<Sample>,
 }
 
 /// The time from the start of a failed probe to the end of the next successful one.
@@ -64,6 +93,7 @@ impl ApplicationReport {
             .iter()
             .filter(|sample| sample.to_ms >= since_ms)
             .collect();
+        report.samples = samples.iter().copied().cloned().collect();
         report.probes = samples.len() as u64;
         let mut longest_ms = 0;
         for period in samples.split_inclusive(|sample| sample.error.is_none()) {
@@ -96,6 +126,67 @@ impl ApplicationReport {
         report
     }
 
+    /// Returns the figure of this name, without the probes that a stall excuses.
+    pub fn without_stalls(&self, name: &str, stalls: &[Stall]) -> Option<u64> {
+        let length = |period: &[Sample]| {
+            let ends = period
+                .iter()
+                .skip(1)
+                .map(|it| it.from_ms)
+                .chain(period.last().map(|it| it.to_ms));
+            let counted = period
+                .iter()
+                .zip(ends)
+                .filter(|(it, _)| !it.is_excused(stalls));
+            counted
+                .map(|(it, end_ms)| end_ms.saturating_sub(it.from_ms))
+                .sum()
+        };
+        let errors = self
+            .samples
+            .iter()
+            .filter(|it| it.error.is_some() && !it.is_excused(stalls));
+        match name {
+            APP_ERRORS => Some(errors.count() as u64),
+            APP_RTO => self.rto_ms.and(
+                self.samples
+                    .split_inclusive(|it| it.error.is_none())
+                    .map(length)
+                    .max(),
+            ),
+            _ => None,
+        }
+    }
+
+    /// Whether it served again only because a fault ended.
+    pub fn needed_fault_to_end(&self) -> bool {
+        self.recovery.iter().any(FaultRecovery::needed_fault_to_end)
+            || self.restarts.iter().any(|it| it.error.is_some())
+    }
+
+    /// Returns each fault and restart: its time, what it was, and how the application fared.
+    pub fn timeline(&self) -> Vec<(u64, &str, String)> {
+        let faults = self
+            .recovery
+            .iter()
+            .map(|it| (it.from_ms, it.fault.as_str(), it.in_words()));
+        let restarts = self.restarts.iter().map(|it| {
+            let result = if it.error.is_some() {
+                "failed"
+            } else {
+                "served"
+            };
+            (
+                it.from_ms,
+                "restart",
+                format!("{result} after {}", time(it.to_ms - it.from_ms)),
+            )
+        });
+        let mut all = Vec::from_iter(faults.chain(restarts));
+        all.sort();
+        all
+    }
+
     /// Returns the application's two figures.
     pub fn measures(&self, targets: &Targets) -> [Measure; 2] {
         let measure = |name, unit, value, until| Measure {
@@ -112,14 +203,14 @@ impl ApplicationReport {
         };
         [
             measure(
-                "app errors",
+                APP_ERRORS,
                 Unit::Count,
                 Some(self.errors),
                 "failed probes of your application",
             )
             .with_target(targets.app_errors),
             measure(
-                "app RTO",
+                APP_RTO,
                 Unit::Ms,
                 self.rto_ms,
                 "its longest time without a success",
@@ -151,10 +242,10 @@ impl ApplicationReport {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn report(probes: &[(u64, u64, bool)]) -> ApplicationReport {
+    pub(crate) fn report(probes: &[(u64, u64, bool)]) -> ApplicationReport {
         let sample = |&(from_ms, to_ms, is_ok): &(u64, u64, bool)| Sample {
             from_ms,
             to_ms,
@@ -188,6 +279,25 @@ mod tests {
                 to_ms: 450,
                 errors: 2
             }]
+        );
+    }
+
+    #[test]
+    fn a_stall_excuses_only_the_probes_that_it_overlaps_and_the_next_two_seconds() {
+        let probes = (10..=70).map(|tenths| (tenths * 100, tenths * 100 + 10, tenths == 70));
+        let report = report(&Vec::from_iter(probes));
+        let stalls = [Stall {
+            from_ms: 2_050,
+            to_ms: 2_650,
+            lost_ms: 600,
+        }];
+        assert_eq!(
+            (report.errors, report.without_stalls(APP_ERRORS, &stalls)),
+            (60, Some(34))
+        );
+        assert_eq!(
+            (report.rto_ms, report.without_stalls(APP_RTO, &stalls)),
+            (Some(6_010), Some(3_410))
         );
     }
 

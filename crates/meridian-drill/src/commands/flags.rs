@@ -147,6 +147,13 @@ struct TargetArgs {
     /// Fail if your application went longer than this without a successful probe.
     #[arg(long, value_name = "TIME")]
     app_rto: Option<Time>,
+    /// Fail unless your application recovers while each fault lasts, and stays up. On a local
+    /// cluster, faults are prolonged until it has, or --app-rto has passed.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    app_recovery: Option<bool>,
+    /// Fail if more of your application's ciphertexts are unreadable without a lost Region.
+    #[arg(long, value_name = "N")]
+    app_unreadable: Option<u64>,
 }
 
 /// `PART=REGION`.
@@ -201,6 +208,8 @@ impl RunFlags {
             p99,
             app_errors,
             app_rto,
+            app_recovery,
+            app_unreadable,
         } = self.targets;
         let flags = Targets {
             rto,
@@ -210,11 +219,14 @@ impl RunFlags {
             p99,
             app_errors,
             app_rto,
+            app_recovery,
+            app_unreadable,
             ..Targets::default()
         };
         definition.targets = definition.targets.or(flags);
         self.apply_application(&mut definition)
             .map_err(SetupError::Application)?;
+        definition.has_fixed_timing = self.quick || self.duration.is_some() || self.on.is_some();
         Ok(definition)
     }
 
@@ -229,8 +241,27 @@ impl RunFlags {
         plan.check()?;
         let has_target = targets.app_errors.is_some() || targets.app_rto.is_some();
         let has_probe = plan.probe.is_some() || plan.probe_command.is_some();
-        if has_target && !plan.exists() {
-            return Err("its targets need --probe, --probe-command or `-- COMMAND`".to_owned());
+        let flags = &self.targets;
+        let stop = &definition.stop;
+        let needs_application = [
+            // A file with `app-recovery`, such as a built-in drill, also runs without one.
+            has_target && targets.app_recovery.is_none(),
+            flags
+                .app_errors
+                .or(flags.app_unreadable)
+                .or(stop.app_errors)
+                .is_some(),
+            flags.app_rto.or(stop.app_rto).is_some(),
+            flags.app_recovery == Some(true),
+        ];
+        if self.on.is_some() && (definition.aws_rules || targets.app_unreadable.is_some()) {
+            return Err("`aws-rules` and `app-unreadable` need a local cluster".to_owned());
+        }
+        if needs_application.contains(&true) && !plan.exists() {
+            return Err(
+                "its targets and stop conditions need --probe, --probe-command or `-- COMMAND`"
+                    .to_owned(),
+            );
         }
         if plan.exists() && !has_probe && self.on.is_some() {
             return Err("with --on, it needs --probe or --probe-command".to_owned());

@@ -32,6 +32,14 @@ pub struct ApplicationPlan {
     pub command: Option<String>,
 }
 
+/// The step `restart-app`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RestartApp {
+    /// How long it may take until a probe succeeds.
+    pub within: Option<Time>,
+}
+
 impl ApplicationPlan {
     /// Returns `true` if there is an application to judge.
     pub fn exists(&self) -> bool {

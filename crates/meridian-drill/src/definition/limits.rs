@@ -26,6 +26,10 @@ pub struct Targets {
     pub app_errors: Option<u64>,
     /// The longest time that the application may go without a successful probe.
     pub app_rto: Option<Time>,
+    /// Whether the application must recover while each fault lasts, and stay up.
+    pub app_recovery: Option<bool>,
+    /// The maximum number of its ciphertexts that it cannot decrypt without a lost Region.
+    pub app_unreadable: Option<u64>,
 }
 
 impl Targets {
@@ -41,6 +45,8 @@ impl Targets {
             p99: other.p99.or(self.p99),
             app_errors: other.app_errors.or(self.app_errors),
             app_rto: other.app_rto.or(self.app_rto),
+            app_recovery: other.app_recovery.or(self.app_recovery),
+            app_unreadable: other.app_unreadable.or(self.app_unreadable),
         }
     }
 }
@@ -58,6 +64,10 @@ pub struct StopConditions {
     pub missing_change: bool,
     /// Stop once this many operations under multi-Region keys were served by no Region.
     pub failed_calls: Option<u64>,
+    /// Stop once this many probes of the application have failed.
+    pub app_errors: Option<u64>,
+    /// Stop once the application has gone this long without a successful probe.
+    pub app_rto: Option<Time>,
 }
 
 impl Default for StopConditions {
@@ -67,6 +77,8 @@ impl Default for StopConditions {
             undecryptable: true,
             missing_change: true,
             failed_calls: None,
+            app_errors: None,
+            app_rto: None,
         }
     }
 }

@@ -16,7 +16,7 @@ use super::fault::{
     SlowReplication, Word, check_link,
 };
 use super::run::{RunCommand, command_or_table};
-use crate::definition::{Aim, Place, Time};
+use crate::definition::{Aim, Place, RestartApp, Time};
 
 /// One step.
 #[derive(Debug, Clone, Deserialize)]
@@ -75,6 +75,8 @@ pub enum Step {
     HealStep(usize),
     /// Run a command of the user.
     Run(#[serde(deserialize_with = "command_or_table")] RunCommand),
+    /// Stop the user's application, start it, and wait until it serves.
+    RestartApp(RestartApp),
     /// Make a call and see whether it is served.
     Probe(Probe),
     /// Make a Region primary of every key that another one leads, by the operators' command.
@@ -402,6 +404,7 @@ impl Step {
             Self::Hold(_)
             | Self::HealStep(_)
             | Self::Run(_)
+            | Self::RestartApp(_)
             | Self::Check(_)
             | Self::AdvanceClock(_)
             | Self::RotateUnderFaults(_) => Vec::new(),
@@ -419,6 +422,22 @@ impl Step {
                 | Self::Rebuild(_)
                 | Self::LoseAndRestore(_)
         )
+    }
+
+    /// Whether the step's purpose is to end a fault.
+    pub fn ends_fault(&self) -> bool {
+        match self {
+            Self::Skew(skew) => skew.by.0.ms == 0,
+            Self::DiskSlow(slow) => slow.by.as_ms() == 0,
+            _ => matches!(
+                self,
+                Self::Start(_)
+                    | Self::Resume(_)
+                    | Self::Heal(_)
+                    | Self::HealStep(_)
+                    | Self::DiskFree(_)
+            ),
+        }
     }
 
     pub(super) fn can_be_healed(&self) -> bool {

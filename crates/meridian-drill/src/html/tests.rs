@@ -87,6 +87,8 @@ pub(crate) fn report() -> Report {
         verdict: crate::verdict::RunStatus::Failed,
         outcome: meridian_report::Verdict::Failed,
         not_judged: Vec::new(),
+        not_judged_because: BTreeMap::new(),
+        unmet_requests: Vec::new(),
         stalls: Vec::new(),
         stopped: Some("step 2: it's \"over\"".into()),
         steps: vec![StepRun {

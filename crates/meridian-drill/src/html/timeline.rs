@@ -161,7 +161,7 @@ fn rows(report: &Report) -> Vec<(String, Vec<Bar>)> {
                 label: vec![length],
             }
         });
-        rows.push(("application".to_owned(), bars.collect()));
+        rows.insert(0, ("application".to_owned(), bars.collect()));
     }
     rows
 }

@@ -2,12 +2,20 @@
 
 use kms_os::table::escape_text;
 use meridian_report::Verdict;
+use std::collections::BTreeSet;
 
 use crate::{report::Report, targets::without_target, verdict::RunStatus, wording::counted};
 
 impl Report {
     /// What the word is about, and what it says nothing about.
     pub fn headline(&self) -> String {
+        let application = self.application.as_ref().map_or("", |it| &it.summary);
+        format!("{application} {}", self.checks_in_words())
+            .trim()
+            .to_owned()
+    }
+
+    fn checks_in_words(&self) -> String {
         let all = self.checks.len();
         let held = all - self.failed().count();
         match self.verdict {
@@ -61,23 +69,42 @@ impl Report {
         let names = |reached| {
             let judged = self.measures.iter();
             let judged = judged.filter(move |measure| measure.reached == Some(reached));
-            let names: Vec<String> = judged.map(|measure| measure.full_name()).collect();
+            let mut names: Vec<String> = judged.map(|measure| measure.full_name()).collect();
+            let outcome = if reached {
+                Verdict::Passed
+            } else {
+                Verdict::Failed
+            };
+            // Some of the application's targets have no figure.
+            for check in self.checks.iter().filter(|it| it.outcome == outcome) {
+                let name = check.name.strip_prefix("target: ").map(str::to_owned);
+                names.extend(name.filter(|it| !names.contains(it)));
+            }
             names.join(", ")
         };
         let open = without_target(&self.measures).join(" and ");
         let sentences = [
             ("Targets missed: ", names(false)),
             ("Targets reached: ", names(true)),
-            (
-                "Not judged, because the drill was shortened: ",
-                self.not_judged.join(", "),
-            ),
             ("No target was set for ", open),
         ];
         let said = sentences.into_iter().filter(|(_, names)| !names.is_empty());
-        let said: Vec<String> = said
+        let mut said: Vec<String> = said
             .map(|(about, names)| format!("{about}{names}."))
             .collect();
+        for reason in BTreeSet::from_iter(self.not_judged_because.values()) {
+            let names = self
+                .not_judged_because
+                .iter()
+                .filter(|(_, why)| *why == reason);
+            let names = Vec::from_iter(names.map(|(name, _)| name.as_str())).join(", ");
+            let verb = if names == "app restart" {
+                "checked"
+            } else {
+                "judged"
+            };
+            said.push(format!("Not {verb}, because {reason}: {names}."));
+        }
         said.join(" ")
     }
 }

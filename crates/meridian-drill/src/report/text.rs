@@ -24,6 +24,7 @@ impl Report {
         let mut text = format!("{} {}\n", self.word(), self.drill);
         let _ = writeln!(text, "{}", wrapped(&self.headline(), ""));
         self.write_warnings(&mut text, Paint::Plain);
+        self.write_application(&mut text, Paint::Plain);
         for (name, value) in self.about() {
             let _ = writeln!(text, "{name:<9}{value}");
         }
@@ -60,12 +61,18 @@ impl Report {
         let mut text = format!("{word}  {}, {length:.1} s\n", self.drill);
         let _ = writeln!(text, "{}", wrapped(&self.headline(), ""));
         self.write_warnings(&mut text, paint);
+        self.write_application(&mut text, paint);
         self.write_figures(&mut text, paint);
         if !self.passed {
             let _ = writeln!(text);
             for check in self.failed() {
                 let word = check.outcome.word();
-                let lines = brief(&format!("{word} {}: {}", check.name, check.detail), "  ");
+                let detail = if self.is_in_headline(&check.detail) {
+                    "see above"
+                } else {
+                    &check.detail
+                };
+                let lines = brief(&format!("{word} {}: {detail}", check.name), "  ");
                 let mark = colour(check.outcome).paint(paint, word);
                 let _ = writeln!(text, "{}", lines.replacen(word, &mark, 1));
             }
@@ -146,9 +153,37 @@ impl Report {
     fn write_warnings(&self, text: &mut String, paint: Paint) {
         let word = "WARNING";
         let mark = Colour::Doubtful.paint(paint, word);
-        for warning in &self.warnings {
+        for warning in self.warnings.iter().filter(|it| !self.is_in_headline(it)) {
             let lines = wrapped(&format!("{word} {warning}"), "  ");
             let _ = writeln!(text, "{}", lines.replacen(word, &mark, 1));
+        }
+    }
+
+    /// Causes, fixes and what the application did when.
+    fn write_application(&self, text: &mut String, paint: Paint) {
+        let Some(application) = &self.application else {
+            return;
+        };
+        for finding in &application.findings {
+            let cause = brief(
+                &format!("Cause: {}: {}", finding.cause, finding.detail),
+                "  ",
+            );
+            let fix = wrapped(&format!("Fix: {}", finding.fix), "  ");
+            let _ = writeln!(text, "\n{cause}\n{fix}");
+        }
+        let _ = writeln!(
+            text,
+            "\n{}",
+            Colour::Strong.paint(paint, "Your application")
+        );
+        for (at_ms, what, result) in application.timeline() {
+            let line = format!("{:>7.1} s {what}: {result}", at_ms as f64 / 1_000.0);
+            let _ = writeln!(text, "{}", brief(&line, "          "));
+        }
+        let _ = writeln!(text, "{:<15}{:>9}{:>9}", "", "measured", "at most");
+        for measure in self.measures.iter().filter(|it| it.is_of_application()) {
+            let _ = writeln!(text, "{}", row(measure, self.verdict, paint));
         }
     }
 
@@ -156,9 +191,18 @@ impl Report {
         if self.measures.is_empty() {
             return;
         }
-        let _ = writeln!(text, "\n{:<15}{:>9}{:>9}", "", "measured", "at most");
+        let title = if self.application.is_some() {
+            "Meridian itself"
+        } else {
+            ""
+        };
+        let _ = writeln!(text, "\n{title:<15}{:>9}{:>9}", "measured", "at most");
         for phase in [Phase::Fault, Phase::Return, Phase::Throughout] {
-            let mut measures = self.measures.iter().filter(|m| m.phase == phase).peekable();
+            let mut measures = self
+                .measures
+                .iter()
+                .filter(|m| m.phase == phase && !m.is_of_application())
+                .peekable();
             if measures.peek().is_some() {
                 let heading: String = self.heading(phase).chars().take(COLUMNS).collect();
                 let _ = writeln!(text, "{}", Colour::Strong.paint(paint, &heading));

@@ -38,6 +38,14 @@ impl Context<'_> {
                 (Some(_), Some(_)) | (None, None) => {}
             }
         }
+        if let Some(collector) = &self.collector {
+            let open = self.region_outages.iter().filter(|it| it.to_ms.is_none());
+            let lost = open.map(|it| (it.region.clone(), it.from_ms)).collect();
+            collector
+                .evidence
+                .lock()
+                .set_lost(&lost, self.remaining(), self.observer.now_ms());
+        }
     }
 
     pub(super) fn is_unavailable(&self, region: &Region) -> bool {

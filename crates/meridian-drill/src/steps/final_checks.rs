@@ -55,7 +55,9 @@ impl Context<'_> {
             // `judge` names what has not happened by then.
             let _ = tokio::time::timeout(FIRST_OF_EACH, self.first_of_each()).await;
             if let Some(application) = &mut self.application {
-                application.wait_for_recovery(self.observer.now_ms()).await;
+                application
+                    .wait_for_recovery(self.environment, self.last_command.is_some())
+                    .await;
             }
         }
         // Before the last look at everything, so that nothing comes in behind it.
@@ -166,18 +168,7 @@ impl Context<'_> {
 
     /// Stops the user's application, and notes which other clients had failing requests.
     async fn observe_other_clients(&mut self, end_ms: u64) {
-        if let Some(application) = self.application.take() {
-            let since_ms = self
-                .findings
-                .steps
-                .first()
-                .map_or(end_ms, |step| step.from_ms);
-            self.findings.application = Some(
-                application
-                    .finish(self.environment, since_ms, end_ms, self.interrupted)
-                    .await,
-            );
-        }
+        self.finish_application(end_ms).await;
         // A supervisor that does not respond fails the other checks.
         let now = self.environment.other_clients().await.ok().flatten();
         let mut clients = now.unwrap_or_default();
@@ -328,12 +319,7 @@ impl Context<'_> {
             .extend(activity.map(|check| check.unless_stalled(whole_run, &stalls)));
         self.judge_hits();
         self.judge_failovers();
-        if let Some(application) = &self.findings.application {
-            application.judge(&mut self.findings.checks);
-        }
         self.measure(targets);
-        let findings = &mut self.findings;
-        let holds = &findings.shortened_holds;
         let is_under_fault = |end_ms: &u64| {
             let mut faults = self.faults.windows().iter();
             // The drill cannot see every fault that a command causes.
@@ -341,18 +327,39 @@ impl Context<'_> {
                 || faults
                     .any(|it| it.from_ms < *end_ms && it.to_ms.is_none_or(|to_ms| *end_ms <= to_ms))
         };
+        let is_shortened = self.findings.shortened_holds.iter().any(is_under_fault);
+        self.judge_application(is_shortened);
+        let findings = &mut self.findings;
         targets::withdraw_shortened(
             &mut findings.measures,
             &findings.disturbances,
-            holds,
-            holds.iter().any(is_under_fault),
+            &findings.shortened_holds,
+            is_shortened,
         );
         let evidence = Evidence {
             requests: &self.observer.requests(),
-            app_outages: findings.application.as_ref().map_or(&[], |it| &it.outages),
+            application: findings.application.as_ref(),
             disturbances: &findings.disturbances,
             stalls: &stalls,
         };
+        let has_written = self
+            .evidence
+            .as_ref()
+            .is_ok_and(|it| it.has_runbook_write());
+        if self.last_command.is_some() && !self.has_runbook_effect && !has_written {
+            let commands = findings
+                .steps
+                .iter()
+                .filter(|it| it.output.is_some())
+                .count();
+            let is_only_event = self.faults.windows().is_empty() && self.planned.len() <= commands;
+            for name in targets::withdraw_unearned(&mut findings.measures, &evidence, is_only_event)
+            {
+                findings
+                    .not_judged
+                    .insert(name, "the runbook changed nothing");
+            }
+        }
         findings
             .checks
             .extend(targets::judge(&findings.measures, &evidence));

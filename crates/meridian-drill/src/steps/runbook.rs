@@ -19,6 +19,7 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
+    application::APP_ID_VARIABLE,
     catch_up,
     context::Context,
     definition::RunCommand,
@@ -34,6 +35,17 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two queries about a key grows with the number of keys, to limit the load.
 const POLL_PER_KEY: Duration = Duration::from_millis(50);
 const MAX_POLL: Duration = Duration::from_secs(1);
+
+/// Set for commands under AWS's rules. It names the file that reports an attempted promotion.
+const NO_PROMOTION_VARIABLE: &str = "MERIDIAN_DRILL_NO_PROMOTION";
+
+/// Returns `true` in a command of a drill with AWS's rules, and tells that drill of the attempt.
+pub fn is_promotion_forbidden() -> bool {
+    // The refusal stands even if the drill cannot be told.
+    env::var_os(NO_PROMOTION_VARIABLE)
+        .map(std::fs::File::create_new)
+        .is_some()
+}
 
 /// Returns the directories that are searched for a command's program, unless it is `meridian`.
 pub(crate) fn search_path() -> OsString {
@@ -70,8 +82,30 @@ impl Context<'_> {
         ));
         self.unfinished_command = Some((self.observer.now_ms(), newest_fault));
         self.moved_at_ms.clear();
+        let attempted_promotion = programs.path().join("promotion");
+        if self.aws_rules {
+            environment.set(
+                NO_PROMOTION_VARIABLE,
+                &attempted_promotion.to_string_lossy(),
+            );
+        }
+        let app_id = format!("meridian-step-{}", self.findings.steps.len() + 1);
+        let evidence = self.collector.as_ref().map(|it| it.evidence.clone());
+        if let Some(evidence) = &evidence {
+            environment.set(APP_ID_VARIABLE, &app_id);
+            evidence.lock().set_command_end(&app_id, u64::MAX);
+        }
+        let fault_ends = |it: &Self| Vec::from_iter(it.faults.windows().iter().map(|it| it.to_ms));
+        let ends_before = fault_ends(self);
         let result = self.execute(run, &mut environment).await;
+        if let Some(evidence) = &evidence {
+            evidence
+                .lock()
+                .set_command_end(&app_id, self.observer.now_ms());
+        }
+        self.has_tried_promotion |= attempted_promotion.exists();
         let followed = self.follow_command().await;
+        self.has_runbook_effect |= fault_ends(self) != ends_before;
         result.map_err(StepError::from)??;
         followed
     }
@@ -137,6 +171,7 @@ impl Context<'_> {
         let found = join_all(keys.iter().map(|key| self.new_primary(key, limit))).await;
         for (key, to) in keys.into_iter().zip(found) {
             let Some(to) = to else { continue };
+            self.has_runbook_effect = true;
             self.observer
                 .event(format!("{to} is primary of `{}`", key.id));
             // Only these keys were queried long enough after the command to rule out a move.
@@ -168,10 +203,36 @@ impl Context<'_> {
         let from_ms = self.observer.now_ms();
         let mut process = Process::start(&split(&run.command)?, environment, &workspace)?;
         let command = timeout(run.within.duration(), process.wait());
-        let (ended, moved_at_ms) = self.watch_primaries(command).await;
+        // The command may kill the application, and wait until its process is gone.
+        let reaping = async {
+            if let Some(application) = &self.application {
+                application.exit().await;
+            }
+            std::future::pending().await
+        };
+        let (ended, moved_at_ms) = tokio::select! {
+            watched = self.watch_primaries(command) => watched,
+            never = reaping => never,
+        };
         self.moved_at_ms = moved_at_ms;
         let took_ms = self.observer.now_ms() - from_ms;
-        let output = environment.redact(process.finish().await);
+        let output = match &mut self.application {
+            Some(application) if ended.is_ok() && process.has_processes() => {
+                let output = process.output_so_far().await;
+                application.adopt(process, workspace);
+                self.has_runbook_effect = true;
+                if !application.is_started_by_drill() {
+                    self.findings.warnings.push(format!(
+                        "the processes that `{}` started have ended with the drill; if your \
+                         service was among them, start it again",
+                        kms_os::table::escape_text(&run.command)
+                    ));
+                }
+                output
+            }
+            _ => process.finish().await,
+        };
+        let output = environment.redact(output);
         for line in output.lines() {
             self.observer.event(format!("| {line}"));
         }

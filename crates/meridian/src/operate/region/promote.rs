@@ -92,6 +92,9 @@ pub async fn promote_key(args: PromoteKeyArgs) -> Result<(), Failure> {
 
 /// Runs `region promote`.
 pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
+    if meridian_drill::steps::is_promotion_forbidden() {
+        return Err(Failure::PromotionUnderAwsRules);
+    }
     let access = args.how.access.open()?;
     let kit = args
         .how

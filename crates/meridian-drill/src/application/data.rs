@@ -1,0 +1,334 @@
+//! The application's ciphertexts, and which of them it could read without a Region. Pure.
+
+use kms_types::{KeyArn, Region};
+use meridian_local::{
+    key_use::{CallerId, KeyUse},
+    replica_check::{Decryption, Obstacle, ObstacleKind},
+};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::requests::RegionLoss;
+
+const MAX_PER_KEY: usize = 1_000;
+const MAX_CIPHERTEXTS: usize = 10_000;
+/// An application may have one role that writes and one that reads, and others in each Region.
+const MAX_CALLERS_PER_REGION: usize = 4;
+
+/// A ciphertext, or one use of a key that has none.
+#[derive(Debug, Clone)]
+pub(super) struct DataItem {
+    pub(super) used: KeyUse,
+    /// When the application first had it. Without that, it counts only as a copy of another.
+    pub(super) seen_ms: Option<u64>,
+    was_decrypted: bool,
+    /// The drill's attempt in the Region that it comes from, as soon as it was recorded.
+    pub(super) at_home: Option<Decryption>,
+    /// The drill's attempts in the surviving Regions.
+    pub(super) elsewhere: BTreeMap<Region, Vec<Obstacle>>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct DataLedger {
+    pub(super) items: Vec<DataItem>,
+    positions: HashMap<String, usize>,
+    per_key: BTreeMap<KeyArn, usize>,
+    /// The keys with further ciphertexts, beyond the limits.
+    truncated: BTreeSet<KeyArn>,
+    callers: BTreeMap<Region, Vec<CallerId>>,
+    /// The aliases by which the application decrypts in each Region; `None` for any other way.
+    decrypts_by: BTreeMap<Region, BTreeSet<Option<String>>>,
+    /// Whether services such as S3 have used keys for the application.
+    pub(super) has_service_data: bool,
+}
+
+/// The application's data without some Regions.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct DataReport {
+    /// Those Regions.
+    pub lost: BTreeSet<Region>,
+    /// The ciphertexts that it could decrypt while they were available.
+    pub ciphertexts: u64,
+    /// Those of them that have no readable copy in any surviving Region.
+    pub unreadable: u64,
+    /// Those of them that the drill could not check.
+    pub unchecked: u64,
+    /// Whether it has more ciphertexts than the drill records.
+    pub truncated: bool,
+    #[serde(skip)]
+    pub(super) obstacles: BTreeSet<Obstacle>,
+}
+
+enum Readability<'a> {
+    Readable,
+    Unreadable(&'a Obstacle),
+    Unknown,
+}
+
+impl DataItem {
+    fn digest(&self) -> Option<u64> {
+        match self.at_home {
+            Some(Decryption::Succeeded(digest)) => Some(digest),
+            _ => None,
+        }
+    }
+
+    /// Whether its own Region survives, where the application's permissions were already tried.
+    fn stays_home(&self, loss: &RegionLoss) -> bool {
+        self.seen_ms.is_some() && !loss.lost.contains(&self.used.key.region)
+    }
+
+    /// Returns the next Region to try, until one has no obstacle.
+    pub(super) fn next_region<'a>(&self, loss: &'a RegionLoss) -> Option<&'a Region> {
+        let is_done = self.stays_home(loss)
+            || self.seen_ms > Some(loss.to_ms)
+            || loss
+                .survivors
+                .iter()
+                .any(|it| self.elsewhere.get(it).is_some_and(Vec::is_empty));
+        loss.survivors
+            .iter()
+            .find(|it| !is_done && !self.elsewhere.contains_key(*it))
+    }
+
+    /// Adds the alias, by which users know their keys.
+    pub(super) fn explain(&self, obstacle: &Obstacle) -> Obstacle {
+        let alias = self
+            .used
+            .alias
+            .as_ref()
+            .filter(|_| obstacle.kind != ObstacleKind::AliasMissing);
+        let prefix = alias.map(|it| format!("{it}: ")).unwrap_or_default();
+        Obstacle {
+            kind: obstacle.kind,
+            detail: prefix + &obstacle.detail,
+        }
+    }
+}
+
+impl DataLedger {
+    /// Records a use. `seen_ms` is absent if it is not the application's own.
+    pub(super) fn add(&mut self, used: KeyUse, seen_ms: Option<u64>) {
+        // Services treat every key as a single-Region key, and replicate by re-encrypting.
+        if used.caller.is_service() {
+            self.has_service_data |= seen_ms.is_some();
+            return;
+        }
+        let was_decrypted = used.is_presented && seen_ms.is_some();
+        if seen_ms.is_some() {
+            let callers = self.callers.entry(used.key.region.clone()).or_default();
+            callers.retain(|it| *it != used.caller);
+            callers.insert(0, used.caller.clone());
+            callers.truncate(MAX_CALLERS_PER_REGION);
+        }
+        if was_decrypted {
+            self.decrypts_by
+                .entry(used.key.region.clone())
+                .or_default()
+                .insert(used.alias.clone());
+        }
+        let name = used
+            .ciphertext
+            .clone()
+            .unwrap_or_else(|| used.key.to_string());
+        if let Some(item) = self
+            .positions
+            .get(&name)
+            .and_then(|at| self.items.get_mut(*at))
+        {
+            if was_decrypted && !item.was_decrypted {
+                item.was_decrypted = true;
+                item.seen_ms = item.seen_ms.or(seen_ms);
+                // The reader's permissions count, and the writer's may have been refused.
+                item.used.caller = used.caller;
+                item.at_home
+                    .take_if(|it| matches!(it, Decryption::Refused(_)));
+            }
+            return;
+        }
+        let count = self.per_key.entry(used.key.clone()).or_default();
+        // A large setup must leave room for the application.
+        let share = if seen_ms.is_some() { 1 } else { 2 };
+        if *count >= MAX_PER_KEY / share || self.items.len() >= MAX_CIPHERTEXTS / share {
+            self.truncated.insert(used.key);
+            return;
+        }
+        *count += 1;
+        self.positions.insert(name, self.items.len());
+        self.items.push(DataItem {
+            used,
+            seen_ms,
+            was_decrypted,
+            at_home: None,
+            elsewhere: BTreeMap::new(),
+        });
+    }
+
+    /// Forgets what has so far counted as the application's.
+    pub(super) fn disown(&mut self) {
+        self.callers.clear();
+        self.decrypts_by.clear();
+        for item in &mut self.items {
+            item.seen_ms = None;
+            item.was_decrypted = false;
+        }
+    }
+
+    /// Returns the application's identities that may decrypt `item` in `region`.
+    pub(super) fn callers(&self, item: &DataItem, region: &Region) -> Vec<CallerId> {
+        let mut all = Vec::from_iter(item.seen_ms.map(|_| item.used.caller.clone()));
+        for caller in self
+            .callers
+            .get(region)
+            .into_iter()
+            .chain(self.callers.values())
+            .flatten()
+        {
+            if !all.contains(caller) {
+                all.push(caller.clone());
+            }
+        }
+        all
+    }
+
+    /// Returns one report for each set of Regions that was lost.
+    pub(super) fn reports(&self, losses: &[RegionLoss]) -> Vec<DataReport> {
+        let first_ms = losses.first().map_or(0, |it| it.from_ms);
+        let latest = BTreeMap::from_iter(losses.iter().map(|it| (&it.lost, it)));
+        latest
+            .into_values()
+            .map(|loss| self.report(loss, first_ms))
+            .collect()
+    }
+
+    fn report(&self, loss: &RegionLoss, first_loss_ms: u64) -> DataReport {
+        let copies = CopyIndex::new(self, loss, first_loss_ms);
+        let mut report = DataReport {
+            lost: loss.lost.clone(),
+            truncated: !self.truncated.is_empty(),
+            ..DataReport::default()
+        };
+        for item in &self.items {
+            let is_write_only =
+                matches!(item.at_home, Some(Decryption::Refused(_))) && !item.was_decrypted;
+            if is_write_only
+                || item.used.ciphertext.is_none()
+                || item.seen_ms.is_none_or(|ms| ms > loss.to_ms)
+            {
+                continue;
+            }
+            let mut mirrors = copies
+                .mirrors
+                .get(&item.used.key)
+                .into_iter()
+                .flatten()
+                .peekable();
+            // Data from before the recording may have a copy that the drill has never seen.
+            let may_have_copy = item.used.is_presented && mirrors.peek().is_some();
+            match self.readability(item, loss) {
+                Readability::Readable => {}
+                _ if copies.has_readable(item) => {}
+                _ if mirrors.any(|key| self.truncated.contains(*key)) => continue,
+                Readability::Unreadable(obstacle) if item.digest().is_some() && !may_have_copy => {
+                    report.unreadable += 1;
+                    report.obstacles.insert(item.explain(obstacle));
+                }
+                _ => report.unchecked += 1,
+            }
+            report.ciphertexts += 1;
+        }
+        report
+    }
+
+    fn readability<'a>(&self, item: &'a DataItem, loss: &RegionLoss) -> Readability<'a> {
+        if item.stays_home(loss) && (item.digest().is_some() || item.was_decrypted) {
+            return Readability::Readable;
+        }
+        let mut blocked = Vec::new();
+        for region in &loss.survivors {
+            let Some(obstacles) = item.elsewhere.get(region) else {
+                continue;
+            };
+            // Decrypt needs no key name, so the alias matters only if the application passes it.
+            let needs_alias = self
+                .decrypts_by
+                .get(region)
+                .is_some_and(|names| names.contains(&item.used.alias) && !names.contains(&None));
+            match obstacles
+                .iter()
+                .find(|it| needs_alias || it.kind != ObstacleKind::AliasMissing)
+            {
+                Some(obstacle) => blocked.push(obstacle),
+                None => return Readability::Readable,
+            }
+        }
+        let is_complete = blocked.len() == loss.survivors.len();
+        // The Region that comes closest to working is the one that the user meant.
+        let closest = blocked.into_iter().rev().max_by_key(|it| it.kind);
+        closest
+            .filter(|_| is_complete)
+            .map_or(Readability::Unknown, Readability::Unreadable)
+    }
+}
+
+/// Recognizes ciphertexts of the same data under different keys.
+struct CopyIndex<'a> {
+    by_digest: HashMap<u64, BTreeMap<&'a KeyArn, CopyGroup>>,
+    /// For each key, the keys with readable copies of some of its data.
+    mirrors: BTreeMap<&'a KeyArn, BTreeSet<&'a KeyArn>>,
+}
+
+/// The ciphertexts of one plaintext under one key.
+#[derive(Default)]
+struct CopyGroup {
+    count: usize,
+    is_before_loss: bool,
+    is_readable: bool,
+}
+
+impl<'a> CopyIndex<'a> {
+    fn new(ledger: &'a DataLedger, loss: &RegionLoss, first_loss_ms: u64) -> Self {
+        let mut by_digest: HashMap<_, BTreeMap<_, CopyGroup>> = HashMap::new();
+        for (item, digest) in ledger
+            .items
+            .iter()
+            .filter_map(|it| Some((it, it.digest()?)))
+        {
+            let group = by_digest
+                .entry(digest)
+                .or_default()
+                .entry(&item.used.key)
+                .or_default();
+            group.count += 1;
+            group.is_before_loss |= item.used.is_presented || item.seen_ms < Some(first_loss_ms);
+            group.is_readable |= matches!(ledger.readability(item, loss), Readability::Readable);
+        }
+        let mut mirrors: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for groups in by_digest.values() {
+            for (key, group) in groups {
+                // A service that encrypts the same text for each record does not copy its old
+                // records when it fails over to another key.
+                let copies = groups.iter().filter(|(other, copy)| {
+                    other != &key
+                        && copy.is_readable
+                        && (group.count + copy.count == 2 || copy.is_before_loss)
+                });
+                mirrors
+                    .entry(*key)
+                    .or_default()
+                    .extend(copies.map(|(other, _)| *other));
+            }
+        }
+        Self { by_digest, mirrors }
+    }
+
+    fn has_readable(&self, item: &DataItem) -> bool {
+        let groups = item.digest().and_then(|it| self.by_digest.get(&it));
+        let mut mirrors = self.mirrors.get(&item.used.key).into_iter().flatten();
+        mirrors.any(|key| {
+            groups
+                .and_then(|it| it.get(key))
+                .is_some_and(|it| it.is_readable)
+        })
+    }
+}

@@ -1,0 +1,496 @@
+//! The verdict on the user's application and runbook, as a pure function of the recorded run.
+
+#[cfg(test)]
+mod tests;
+
+use kms_os::table::escape_text;
+use kms_types::Region;
+use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
+use std::{collections::BTreeSet, ops::Range};
+
+use super::{
+    ApplicationReport, GatewayEvidence,
+    data::DataReport,
+    diagnosis::{FailureCause, Finding, diagnose},
+    recovery::{FaultRecovery, RecoveryState, recoveries, without_stalls},
+    requests::{RequestSource, UnmetRequest},
+};
+use crate::{
+    checks::Check,
+    definition::{Targets, Time},
+    html::time,
+    stalls::{Overrun, Stall},
+    targets::SHORTENED,
+    timeline::FaultWindow,
+    wording::counted,
+};
+
+const MAX_FINDINGS: usize = 10;
+const MAX_NAMED_REQUESTS: usize = 10;
+
+/// Everything that the verdict depends on.
+pub struct RecordedRun<'a> {
+    /// The application's probes and restarts.
+    pub application: Option<&'a ApplicationReport>,
+    /// The requests and ciphertexts, or why the drill could not see them.
+    pub evidence: Result<&'a GatewayEvidence, &'a str>,
+    /// Every fault.
+    pub faults: &'a [FaultWindow],
+    /// The stalls of the machine.
+    pub stalls: &'a [Stall],
+    /// The drill's targets.
+    pub targets: &'a Targets,
+    /// Whether the drill plays by AWS's rules.
+    pub aws_rules: bool,
+    /// Whether a command has promoted a key of a lost Region, or tried to.
+    pub has_promoted: bool,
+    /// Whether `--quick` or `--duration` has shortened a fault.
+    pub is_shortened: bool,
+    /// The end of the recording.
+    pub end_ms: u64,
+}
+
+/// The result.
+#[derive(Debug, Default)]
+pub struct Judgement {
+    /// They decide the drill's verdict.
+    pub checks: Vec<Check>,
+    /// Problems that no target covers. The summary has them too.
+    pub warnings: Vec<String>,
+    /// The targets that were not judged, each with the reason.
+    pub not_judged: Vec<(String, &'static str)>,
+    /// The sentences of the headline.
+    pub summary: Vec<String>,
+    /// Causes and fixes.
+    pub findings: Vec<Finding>,
+    /// The application during each fault.
+    pub recovery: Vec<FaultRecovery>,
+    /// Its data without each lost Region.
+    pub data: Vec<DataReport>,
+    /// What needed a lost Region.
+    pub unmet: Vec<UnmetRequest>,
+}
+
+/// Judges a run that has reached its final checks.
+pub fn judge(run: &RecordedRun<'_>) -> Judgement {
+    let mut judgement = Judgement::default();
+    if let Some(application) = run.application {
+        judgement.judge_recovery(run, application);
+        judgement.judge_restarts(run, application);
+    }
+    if let Ok(evidence) = run.evidence {
+        judgement.judge_requests(run, evidence);
+    }
+    if run.application.is_some() {
+        judgement.judge_data(run);
+    }
+    judgement
+}
+
+impl RecordedRun<'_> {
+    /// Whether the application's own requests show that it would have failed on any machine: it
+    /// had most of the time, and each one went to a lost Region or was refused.
+    fn had_no_way_out(&self, period: Range<u64>) -> bool {
+        let Ok(evidence) = self.evidence else {
+            return false;
+        };
+        let lost_ms: u64 = self
+            .stalls
+            .iter()
+            .map(|it| it.lost_between(period.start, period.end))
+            .sum();
+        let requests = evidence.requests.of(RequestSource::Application);
+        let mut requests = requests.filter(|it| period.contains(&it.at_ms)).peekable();
+        lost_ms * 4 < (period.end - period.start) * 3
+            && requests.peek().is_some()
+            && requests.all(|it| {
+                let mut losses = evidence
+                    .losses
+                    .iter()
+                    .filter(|loss| (loss.from_ms..loss.to_ms).contains(&it.at_ms));
+                !it.has_succeeded()
+                    && (!it.has_failed()
+                        || losses.any(|loss| loss.lost.contains(&it.target.region)))
+            })
+    }
+}
+
+impl Judgement {
+    fn judge_recovery(&mut self, run: &RecordedRun<'_>, application: &ApplicationReport) {
+        let rto_ms = run.targets.app_rto.map(Time::as_ms);
+        let samples = &application.samples;
+        // What follows a failed restart is judged and explained with that.
+        let failed_restart = application.restarts.iter().find(|it| it.error.is_some());
+        let end_ms = failed_restart.map_or(run.end_ms, |it| it.from_ms);
+        self.recovery = recoveries(samples, run.faults, end_ms);
+        let at_best = recoveries(&without_stalls(samples, run.stalls), run.faults, end_ms);
+        let verdict_of =
+            |all: &[FaultRecovery]| Verdict::overall(all.iter().map(|it| it.verdict(rto_ms)));
+        let mut verdict = verdict_of(&self.recovery);
+        // Of several failures, the later ones often follow from the first.
+        let worst = self
+            .recovery
+            .iter()
+            .rev()
+            .filter(|it| it.verdict(rto_ms) == verdict);
+        let worst = worst
+            .max_by_key(|it| if verdict == Passed { it.took_ms } else { 0 })
+            .cloned();
+        let mut sentence = match &worst {
+            None => "The drill saw no fault that your application could recover from".to_owned(),
+            Some(it) if it.state == RecoveryState::Unaffected => {
+                "Your application kept serving during every fault".to_owned()
+            }
+            Some(it) if verdict == Passed => format!(
+                "Your application recovered within {} while each fault lasted",
+                time(it.took_ms)
+            ),
+            Some(it) => format!(
+                "During the fault \"{}\", your application {}",
+                it.fault,
+                it.in_words()
+            ),
+        };
+        let is_certain = worst
+            .as_ref()
+            .is_some_and(|it| run.had_no_way_out(it.from_ms..it.to_ms));
+        let is_excused = verdict_of(&at_best) < verdict && !is_certain;
+        if is_excused {
+            verdict = Inconclusive;
+            sentence += "; the machine was too slow to judge this";
+        }
+        let mut is_required = run.targets.app_recovery == Some(true);
+        if failed_restart.is_some() && verdict != Failed {
+            return self
+                .not_judged
+                .extend(is_required.then(|| ("app recovery".to_owned(), "the restart failed")));
+        }
+        if is_required && run.is_shortened && (verdict != Failed || rto_ms.is_none()) {
+            self.not_judged.push(("app recovery".to_owned(), SHORTENED));
+            is_required = false;
+        }
+        if is_required || worst.is_some() {
+            self.conclude(
+                is_required.then_some("target: app recovery"),
+                verdict,
+                sentence,
+            );
+        }
+        let has_too_many = run
+            .targets
+            .app_errors
+            .is_some_and(|limit| application.errors > limit);
+        let is_too_slow =
+            rto_ms.is_some_and(|limit| application.rto_ms.is_none_or(|ms| ms > limit));
+        if verdict == Passed && (has_too_many || is_too_slow) {
+            self.summary.push(format!(
+                "It missed a target: {} of {} probes failed, and its longest wait for a success was {}.",
+                application.errors, application.probes, application.rto_ms.map_or("endless".to_owned(), time)
+            ));
+        }
+        let is_bad = |it: &FaultRecovery| {
+            verdict == Failed
+                || it.needed_fault_to_end()
+                || it.relapses > 0 && verdict != Passed
+                || has_too_many
+                || is_too_slow
+        };
+        if let Some(it) = worst.filter(|it| !is_excused && it.took_ms > 0 && is_bad(it)) {
+            self.explain(run, application, it.from_ms..it.to_ms, it.relapses > 0);
+        }
+        let mut exits = application
+            .restarts
+            .iter()
+            .filter_map(|it| it.had_ended.as_ref());
+        if let Some(how) = exits.next().or(application.ended.as_ref()) {
+            self.add_finding(FailureCause::Crash.because(format!("it ended with {how}")));
+        }
+    }
+
+    fn judge_restarts(&mut self, run: &RecordedRun<'_>, application: &ApplicationReport) {
+        let restarts = application.restarts.iter();
+        let Some(restart) = restarts.max_by_key(|it| (it.error.is_some(), it.to_ms - it.from_ms))
+        else {
+            return;
+        };
+        let overrun = Overrun {
+            from_ms: restart.from_ms,
+            to_ms: restart.to_ms,
+            excess_ms: None,
+        };
+        let (verdict, sentence) = match &restart.error {
+            None => (
+                Passed,
+                format!("It restarted in {}", time(restart.to_ms - restart.from_ms)),
+            ),
+            Some(why)
+                if overrun.excused_by(run.stalls).is_some()
+                    && !run.had_no_way_out(restart.from_ms..restart.to_ms) =>
+            {
+                (
+                    Inconclusive,
+                    format!(
+                        "Your application did not restart, but the machine was too slow to judge this: {why}"
+                    ),
+                )
+            }
+            Some(why) => (Failed, format!("Your application could not restart: {why}")),
+        };
+        self.conclude(Some("the application restarts"), verdict, sentence);
+        if verdict == Failed {
+            self.explain(run, application, restart.from_ms..restart.to_ms, false);
+        }
+    }
+
+    fn judge_requests(&mut self, run: &RecordedRun<'_>, evidence: &GatewayEvidence) {
+        let under_rules = |name| run.aws_rules.then_some(name);
+        let lost = BTreeSet::from_iter(evidence.losses.iter().flat_map(|it| it.lost.clone()));
+        let mut own = evidence.requests.of(RequestSource::Application);
+        if run.application.is_some()
+            && !lost.is_empty()
+            && !own.any(|it| it.target.service == "kms" && lost.contains(&it.target.region))
+        {
+            let sentence = format!(
+                "It sent no KMS request to {}, so that outage tested nothing; lose its own Region \
+                 with --part, and probe something that needs KMS",
+                names(&lost)
+            );
+            self.conclude(
+                under_rules("the application uses the lost Region"),
+                Inconclusive,
+                sentence,
+            );
+        }
+        let others = evidence.requests.count(RequestSource::Other, |_| true);
+        if run.application.is_some() && others > 0 {
+            self.summary.push(format!(
+                "The drill ignored {} of other programs.",
+                counted(others, "request")
+            ));
+        }
+        if run.aws_rules && run.has_promoted {
+            self.conclude(
+                Some("the runbook promotes no key"),
+                Failed,
+                "The runbook promotes keys, which AWS cannot do".to_owned(),
+            );
+            self.add_finding(FailureCause::Promotion.because("a command asked for a promotion"));
+        }
+        self.unmet = evidence.requests.unmet(&evidence.losses);
+        let (essential, optional): (Vec<_>, Vec<_>) = self
+            .unmet
+            .iter()
+            .cloned()
+            .partition(UnmetRequest::is_essential);
+        let is_explained = !self.findings.is_empty();
+        let name = "no request depends on a lost Region";
+        if !essential.is_empty() && (run.aws_rules || run.application.is_some() && !is_explained) {
+            self.conclude(
+                under_rules(name),
+                Failed,
+                format!("No other Region made up for {}", list(&essential)),
+            );
+            for unmet in essential
+                .iter()
+                .filter(|it| it.source == RequestSource::Runbook)
+            {
+                self.add_finding(
+                    FailureCause::of_unmet(&unmet.target)
+                        .because(format!("{} failed", unmet.in_words())),
+                );
+            }
+            if !is_explained
+                && essential
+                    .iter()
+                    .any(|it| it.source == RequestSource::Application)
+            {
+                let mut causes = evidence
+                    .losses
+                    .iter()
+                    .map(|it| diagnose(evidence, it.from_ms..it.to_ms, false, 0));
+                causes
+                    .find(|it| !it.is_empty())
+                    .into_iter()
+                    .flatten()
+                    .for_each(|it| self.add_finding(it));
+            }
+        } else if run.aws_rules {
+            self.checks.push(match &evidence.gap {
+                Some(gap) => Check::inconclusive(name, gap),
+                None => Check::new(
+                    name,
+                    true,
+                    "other Regions made up for each essential request",
+                ),
+            });
+        }
+        if run.aws_rules && !optional.is_empty() {
+            self.conclude(
+                None,
+                Failed,
+                format!(
+                    "No other Region made up for {}, which may be harmless",
+                    list(&optional)
+                ),
+            );
+        }
+    }
+
+    fn judge_data(&mut self, run: &RecordedRun<'_>) {
+        let limit = run.targets.app_unreadable;
+        let name = limit.map(|_| "target: app unreadable");
+        let not_checked = |why: &str| format!("Your data was not checked: {why}");
+        let evidence = match run.evidence {
+            Ok(evidence) => evidence,
+            Err(why) if limit.is_some() => {
+                return self.conclude(name, Inconclusive, not_checked(why));
+            }
+            Err(why) => return self.summary.push(not_checked(why) + "."),
+        };
+        self.data = evidence.data.reports(&evidence.losses);
+        let Some(worst) = self
+            .data
+            .iter()
+            .max_by_key(|it| (it.unreadable, it.unchecked))
+            .cloned()
+        else {
+            if limit.is_some() {
+                self.conclude(
+                    name,
+                    Inconclusive,
+                    not_checked("no Region was lost while another survived"),
+                );
+            }
+            return;
+        };
+        let DataReport {
+            ciphertexts,
+            unreadable,
+            unchecked,
+            ..
+        } = worst;
+        let all = counted(ciphertexts, "ciphertext");
+        let lost = names(&worst.lost);
+        let mut sentence = match worst.obstacles.first() {
+            Some(cause) => format!(
+                "{unreadable} of your {all} would be unreadable without {lost} ({})",
+                cause.detail
+            ),
+            None if ciphertexts == 0 => {
+                "The drill saw no ciphertext that it may decrypt".to_owned()
+            }
+            None => format!(
+                "{} of your {all} would be readable without {lost}",
+                ciphertexts - unchecked
+            ),
+        };
+        let caveats = [
+            (unchecked > 0).then(|| format!("; {unchecked} could not be checked")),
+            evidence
+                .gap
+                .as_ref()
+                .map(|gap| format!("; others were missed, because {gap}")),
+            worst
+                .truncated
+                .then(|| "; further ones were not recorded".to_owned()),
+            evidence
+                .data
+                .has_service_data
+                .then(|| "; data in other AWS services was not checked".to_owned()),
+        ];
+        sentence.extend(caveats.into_iter().flatten());
+        let allowed = limit.unwrap_or(0);
+        let may_exceed = self
+            .data
+            .iter()
+            .any(|it| it.unreadable + it.unchecked > allowed);
+        let verdict = match unreadable > allowed {
+            true => Failed,
+            false if may_exceed || evidence.gap.is_some() => Inconclusive,
+            false => Passed,
+        };
+        self.conclude(name, verdict, sentence);
+        worst
+            .obstacles
+            .into_iter()
+            .for_each(|it| self.add_finding(it.into()));
+    }
+
+    /// States a result. Without a check of this name, a bad one is only a warning.
+    fn conclude(&mut self, name: Option<&str>, verdict: Verdict, sentence: String) {
+        let sentence = escape_text(sentence.trim_end_matches('.'));
+        match name {
+            Some(name) => self.checks.push(Check {
+                outcome: verdict,
+                ..Check::new(name, verdict == Passed, &sentence)
+            }),
+            None if verdict == Passed => {}
+            None => {
+                self.summary.push("WARNING:".to_owned());
+                self.warnings.push(sentence.clone());
+            }
+        }
+        self.summary.push(sentence + ".");
+    }
+
+    fn explain(
+        &mut self,
+        run: &RecordedRun<'_>,
+        application: &ApplicationReport,
+        period: Range<u64>,
+        has_relapsed: bool,
+    ) {
+        let probes = application
+            .samples
+            .iter()
+            .filter(|it| period.contains(&it.from_ms));
+        let wait_ms = probes
+            .clone()
+            .map(|it| it.to_ms.min(period.end) - it.from_ms)
+            .max();
+        let found = run
+            .evidence
+            .map(|it| diagnose(it, period.clone(), has_relapsed, wait_ms.unwrap_or(0)));
+        let found = found.unwrap_or_default();
+        if found.is_empty() && self.findings.is_empty() {
+            let error = probes
+                .filter_map(|it| it.error.as_deref())
+                .next()
+                .unwrap_or("no response");
+            let why = run
+                .evidence
+                .err()
+                .unwrap_or("none of its requests to the cluster failed");
+            self.add_finding(FailureCause::Unexplained.because(format!("{error}; {why}")));
+        }
+        found.into_iter().for_each(|it| self.add_finding(it));
+    }
+
+    fn add_finding(&mut self, mut finding: Finding) {
+        finding.detail = escape_text(&finding.detail);
+        // The last clause names the key or the request that is at fault.
+        let subject = |it: &Finding| (it.cause, it.detail.rsplit(": ").next().map(str::to_owned));
+        if self.findings.len() < MAX_FINDINGS
+            && !self
+                .findings
+                .iter()
+                .any(|it| subject(it) == subject(&finding))
+        {
+            self.findings.push(finding);
+        }
+    }
+}
+
+fn names(regions: &BTreeSet<Region>) -> String {
+    Vec::from_iter(regions.iter().map(Region::as_str)).join(" and ")
+}
+
+fn list(requests: &[UnmetRequest]) -> String {
+    let named = requests
+        .iter()
+        .take(MAX_NAMED_REQUESTS)
+        .map(UnmetRequest::in_words);
+    let rest =
+        (requests.len() > MAX_NAMED_REQUESTS).then(|| "and others in report.json".to_owned());
+    Vec::from_iter(named.chain(rest)).join(", ")
+}

@@ -1,0 +1,127 @@
+"""A drill's verdict is about the user's service: its recovery, its data, its restart and its runbook."""
+
+import json
+import shlex
+import subprocess
+import sys
+
+import boto3
+import pytest
+
+from harness import drills, programs, settings
+from harness.cluster import Cluster
+from harness.daemons import free_ports
+from harness.fixtures import serve
+from harness.judging import until_judged
+
+HOME, OTHER, _ = settings.REGIONS
+OUTAGE = {"fail-calls": {"region": HOME, "error": "KMSInternalException"}}
+HOLD = {"hold": "1.5s"}
+
+
+@pytest.fixture(scope="module")
+def cluster(binary, tmp_path_factory):
+    """`alias/notes` is missing on its key's replica, and `alias/twins` names an unrelated key in each Region."""
+    for cluster in serve(Cluster(tmp_path_factory.mktemp("survival") / "data", [HOME, OTHER])):
+        keys = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
+        home, other = (boto3.client("kms", it, endpoint_url=cluster.gateway(), **keys) for it in (HOME, OTHER))
+        for kms in (home, other):
+            kms.create_alias(AliasName="alias/twins", TargetKeyId=kms.create_key()["KeyMetadata"]["KeyId"])
+        key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
+        home.create_alias(AliasName="alias/notes", TargetKeyId=key)
+        home.replicate_key(KeyId=key, ReplicaRegion=OTHER)
+        cluster.settle()
+        yield cluster
+
+
+def service(*regions, port=None, **variables):
+    port = port or free_ports(1)[0]
+    command = ["env", *(f"{name}={value}" for name, value in variables.items())]
+    return ["--probe", f"http://127.0.0.1:{port}/", "--", *command, *programs.python("service.py", port, *regions)]
+
+
+def drill(cluster, directory, steps, flags, outcome, **tables):
+    """Returns the report and the printed summary of a run that was judged, and had this outcome."""
+    file = drills.write_drill(directory, *steps, load={"keys": 1, "rate": 5, "changes": 2}, **tables)
+    command = [settings.BINARY, "drill", "run", file, "--allow-commands", *drills.on(cluster), *flags]
+    results = []
+
+    def case():
+        env = programs.environment(directory)
+        done = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, timeout=280)
+        print(done.stderr[-3000:], done.stdout)
+        report = json.loads((directory / "store/ours/latest/report.json").read_text())
+        assert programs.left_behind(directory) == [] and cluster.status()["faults"] == []
+        drills.require_outcome(report, outcome)
+        assert done.returncode == int(outcome != "passed")
+        results.extend([report, " ".join(done.stdout.split())])
+
+    until_judged(case)
+    return results
+
+
+def causes(report):
+    return {finding["cause"] for finding in report["application"]["findings"]}
+
+
+def test_the_target_prolongs_the_fault_until_the_rto_and_the_report_names_the_missing_alias(cluster, tmp_path):
+    targets = {"app-recovery": True, "app-rto": "3s"}
+    report, printed = drill(cluster, tmp_path, [OUTAGE, HOLD], service(HOME, OTHER), "failed", targets=targets)
+    [fault] = report["faults"]
+    assert fault["to_ms"] - fault["from_ms"] > 3000 and not drills.held(report, "app recovery")
+    assert causes(report) == {"alias-missing"}
+    page = " ".join(drills.Page((tmp_path / "store/ours/latest/report.html").read_text()).text)
+    order = ["never recovered", f"alias/notes in {OTHER} got NotFoundException", "Fix:", "Meridian itself"]
+    for text in (printed, page):
+        assert sorted(order, key=text.index) == order
+
+
+def test_without_the_targets_a_drill_keeps_its_timing_and_exit_code_and_warns(cluster, tmp_path):
+    steps = [{"kill": HOME}, {"run": "true"}, HOLD, {"start": HOME}]
+    targets = {"app-rto": "60s", "rto": "60s"}
+    report, printed = drill(cluster, tmp_path, steps, service(HOME, ALIAS="alias/twins"), "passed", targets=targets)
+    assert not any("fault continues" in event["event"] for event in report["timeline"])
+    [data] = report["application"]["data"]
+    assert data["unreadable"] > 0 and f"WARNING: {data['unreadable']} of your" in printed and "(alias/twins:" in printed
+    assert "WARNING: During the fault" in printed
+    for name in ("app RTO", "control RTO"):
+        assert report["not_judged_because"][name] == "the runbook changed nothing"
+
+
+def test_a_service_that_lives_on_a_cached_key_cannot_restart(cluster, tmp_path):
+    steps = [OUTAGE, {"restart-app": {}}]
+    report, _ = drill(cluster, tmp_path, steps, service(HOME, CACHED=1), "failed", targets={"app-rto": "60s"})
+    assert [check["name"] for check in report["checks"] if not check["held"]] == ["the application restarts"]
+    assert causes(report) == {"no-failover"}
+
+
+def test_a_runbook_may_restart_the_service_in_another_region(cluster, tmp_path):
+    [port] = free_ports(1)
+    old, new = (shlex.join(service(it, port=port, ALIAS="alias/twins")[3:]) for it in (HOME, OTHER))
+    script = f"kill $(cat pid); while kill -0 $(cat pid); do sleep 0.1; done; {new} &"
+    steps = [OUTAGE, {"run": shlex.join(["sh", "-c", script])}, HOLD]
+    flags = ["--app-recovery", "--app-rto", "60s", *service(port=port)[:3], "sh", "-c", f"echo $$ > pid; exec {old}"]
+    report, _ = drill(cluster, tmp_path, steps, flags, "passed")
+    assert [it["state"] for it in report["application"]["recovery"]] == ["recovered"] and report["not_judged"] == []
+
+
+def test_a_service_that_suffers_stops_the_drill(cluster, tmp_path):
+    report, _ = drill(cluster, tmp_path, [OUTAGE, {"hold": "10m"}], service(HOME), "failed", stop={"app-errors": 3})
+    assert "probes of the application failed, and the drill stops at 3" in report["stopped"]
+
+
+def test_under_aws_rules_a_runbook_can_neither_promote_nor_use_iam_or_the_lost_sts(cluster, tmp_path):
+    (tmp_path / "runbook.py").write_text(
+        "import boto3, botocore.exceptions, contextlib, subprocess\n"
+        f"assert subprocess.run('meridian region promote --lost {HOME} --to {OTHER}'.split()).returncode\n"
+        "with contextlib.suppress(botocore.exceptions.ClientError): boto3.client('iam').create_user(UserName='a')\n"
+        "with contextlib.suppress(botocore.exceptions.ClientError): boto3.client('sts').get_session_token()\n"
+        f"boto3.client('sts', '{OTHER}').get_caller_identity()\n"
+    )
+    steps = [OUTAGE, {"run": f"env AWS_MAX_ATTEMPTS=1 {sys.executable} runbook.py"}, {"restart-app": {}}]
+    report, printed = drill(cluster, tmp_path, steps, [], "failed", **{"aws-rules": True})
+    failed = [check["name"] for check in report["checks"] if not check["held"]]
+    assert failed == ["the runbook promotes no key", "no request depends on a lost Region"]
+    unmet = [(it["source"], it["operation"], it["region"]) for it in report["unmet_requests"]]
+    assert unmet == [("runbook", "CreateUser", HOME), ("runbook", "GetSessionToken", HOME)]
+    assert "Not checked, because the drill did not start the application: app restart" in printed
