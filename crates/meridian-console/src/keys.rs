@@ -94,6 +94,16 @@ pub(crate) struct Keys {
     backlog: BTreeMap<Region, Vec<String>>,
 }
 
+/// The user's keys of a lost Region, counted by their replicas in the surviving Regions.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaCoverage {
+    pub(crate) total: usize,
+    /// Regions without an enabled replica are left out.
+    pub(crate) enabled: BTreeMap<Region, usize>,
+    pub(crate) unavailable: usize,
+    pub(crate) unchecked: usize,
+}
+
 /// Which keys are looked at. Each look is on the key's record, where people search for those who
 /// use it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -272,10 +282,41 @@ impl Keys {
         self.all.values().filter(led).count()
     }
 
-    /// Keys that no other Region has.
-    pub(crate) fn only_in(&self, region: &Region) -> usize {
-        let only = |key: &&Key| key.members.len() == 1 && key.members.contains(region);
-        self.all.values().filter(only).count()
+    /// Counts the user's keys of `lost` by whether `survivors` have an enabled replica.
+    pub(crate) fn coverage(&self, lost: &Region, survivors: &[&Region]) -> ReplicaCoverage {
+        let mut coverage = ReplicaCoverage::default();
+        let is_affected = |key: &&Key| key.members.contains(lost) && !key.is_ours();
+        for key in self.all.values().filter(is_affected) {
+            let mut is_covered = false;
+            let mut is_unknown = false;
+            for &region in survivors {
+                match self.is_enabled_in(key, region) {
+                    Some(true) => {
+                        *coverage.enabled.entry(region.clone()).or_default() += 1;
+                        is_covered = true;
+                    }
+                    Some(false) => {}
+                    None => is_unknown = true,
+                }
+            }
+            coverage.total += 1;
+            match (is_covered, is_unknown) {
+                (true, _) => {}
+                (false, true) => coverage.unchecked += 1,
+                (false, false) => coverage.unavailable += 1,
+            }
+        }
+        coverage
+    }
+
+    /// Returns `None` if the Region has the key but has not reported its current state.
+    fn is_enabled_in(&self, key: &Key, region: &Region) -> Option<bool> {
+        if !key.members.contains(region) {
+            return Some(false);
+        }
+        let place = key.places.get(region)?;
+        let is_current = !place.key_state.is_empty() && !self.unread.contains_key(region);
+        is_current.then(|| ["Enabled", "Updating"].contains(&place.effective_state()))
     }
 
     /// Those that a person asks for by a part of a name, an id or an ARN.
@@ -501,7 +542,8 @@ mod tests {
         );
         before.add(&left, listed(vec![place("mrk-1", &["eu-west-1"])]));
         before.all.values_mut().for_each(join);
-        assert_eq!((before.led_by(&lost), before.only_in(&lost)), (1, 1));
+        assert_eq!(before.led_by(&lost), 1);
+        assert_eq!(before.coverage(&lost, &[&left]).unavailable, 1);
         let mut now = Keys::default();
         let refusal = Refusal {
             code: "NoAnswer".into(),
@@ -511,7 +553,8 @@ mod tests {
         now.add(&left, listed(vec![place("mrk-1", &["eu-west-1"])]));
         now.remember(&before);
         now.all.values_mut().for_each(join);
-        assert_eq!((now.led_by(&lost), now.only_in(&lost)), (1, 1));
+        assert_eq!(now.led_by(&lost), 1);
+        assert_eq!(now.coverage(&lost, &[&left]).unavailable, 1);
         assert_eq!(now.search("PAYM")[0].members.len(), 2);
     }
 }

@@ -122,7 +122,11 @@ pub(crate) fn tell(now: &Now) -> Story {
         [] => all_serve(now, &all),
         [one, ..] => Story {
             say: format!("{} {}", losses(&lost), others(&left, all.len())),
-            cost: costs(now, one, &left),
+            cost: lost
+                .iter()
+                .flat_map(|region| replicas(now, &region.name, &left))
+                .chain(blocked_changes(now, one, &left))
+                .collect(),
             next: next(now, one, &left),
         },
     }
@@ -166,9 +170,7 @@ fn all_serve(now: &Now, all: &[&RegionView]) -> Story {
     };
     let mut cost: Vec<String> = tries(now).into_iter().collect();
     if let Some(link) = cut {
-        cost.push(
-            "Encryption and decryption continue. Shared changes need a majority of Regions.".into(),
-        );
+        cost.push("Each Region keeps serving. Shared changes need a majority of Regions.".into());
         let next = Some(Step {
             label: "Heal the link".into(),
             order: format!("local heal {} {}", link.from, link.to),
@@ -211,30 +213,42 @@ fn tries(now: &Now) -> Option<String> {
     match (outcomes.len(), failed) {
         (0, _) => None,
         (all, 0) => Some(format!(
-            "All {all} cross-Region decryption tests passed in the last minute."
+            "All {all} cross-Region decryption tests of the console's own key passed in the last \
+             minute."
         )),
         (all, failed) => Some(format!(
-            "{} of {all} cross-Region decryption tests passed in the last minute; {failed} \
-             failed.",
+            "{} of {all} cross-Region decryption tests of the console's own key passed in the \
+             last minute; {failed} failed.",
             all - failed
         )),
     }
 }
 
-fn costs(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Vec<String> {
-    let mut costs = Vec::new();
-    let name = &lost.name;
-    let opens = |region: &&&RegionView| {
-        let cell = now.heart.cells.get(&(name.clone(), region.name.clone()));
-        cell.is_some_and(|cell| cell.trouble.is_none())
-    };
-    let proven: Vec<&RegionView> = left.iter().filter(opens).copied().collect();
-    if !proven.is_empty() {
-        costs.push(format!(
-            "Its ciphertexts still decrypt in {}.",
-            list(&proven)
-        ));
+/// Says where the user's keys of a lost Region are enabled. It does not promise that ciphertexts
+/// decrypt: that also depends on permissions, and the heartbeat tests only its own key.
+fn replicas(now: &Now, lost: &Region, left: &[&RegionView]) -> Vec<String> {
+    let survivors: Vec<&Region> = left.iter().map(|region| &region.name).collect();
+    let coverage = now.keys.coverage(lost, &survivors);
+    let noun = if coverage.total == 1 { "key" } else { "keys" };
+    let share = |count: usize| format!("{count} of {} known {noun} of {lost}", coverage.total);
+    let mut sentences = Vec::new();
+    if coverage.unavailable > 0 {
+        let keys = share(coverage.unavailable);
+        sentences.push(format!("No available Region can use {keys}."));
     }
+    for (region, count) in &coverage.enabled {
+        let keys = share(*count);
+        sentences.push(format!("{region} has an enabled replica of {keys}."));
+    }
+    if coverage.unchecked > 0 {
+        let keys = share(coverage.unchecked);
+        sentences.push(format!("The replicas of {keys} could not be checked."));
+    }
+    sentences
+}
+
+fn blocked_changes(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option<String> {
+    let name = &lost.name;
     let led = now.keys.led_by(name);
     let is_home = now.view.identity_home.as_ref() == Some(name);
     let keys = match led {
@@ -244,18 +258,8 @@ fn costs(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Vec<String> {
     };
     let users = is_home.then(|| "users and roles cannot be changed".to_owned());
     let waits: Vec<String> = keys.into_iter().chain(users).collect();
-    if !waits.is_empty() && !left.is_empty() {
-        let waits = waits.join(", and ");
-        costs.push(format!("Until another Region takes over, {waits}."));
-    }
-    match now.keys.only_in(name) {
-        0 => {}
-        1 => costs.push("1 key exists only there, and is unavailable.".into()),
-        only => costs.push(format!(
-            "{only} keys exist only there, and are unavailable."
-        )),
-    }
-    costs
+    (!waits.is_empty() && !left.is_empty())
+        .then(|| format!("Until another Region takes over, {}.", waits.join(", and ")))
 }
 
 fn next(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option<Step> {
@@ -471,6 +475,48 @@ mod tests {
         assert_eq!(
             story.next.unwrap().order,
             "region promote us-east-1 --in eu-west-1"
+        );
+    }
+
+    /// Returns the sentences about one key of the lost us-east-1, while the heartbeat succeeds.
+    fn about_key(replica_state: Option<&str>, eu_west: &[Process]) -> Vec<String> {
+        let names = ["us-east-1", "eu-west-1", "ap-southeast-2"];
+        let mut now = now(vec![
+            region(names[0], &DEAD),
+            region(names[1], eu_west),
+            region(names[2], &ALIVE),
+        ]);
+        Arc::make_mut(&mut now.view).identity_home = None;
+        let [us, eu, ap] = names.map(|name| name.parse::<Region>().unwrap());
+        for to in [eu.clone(), ap] {
+            now.heart.cells.entry((us.clone(), to)).or_default();
+        }
+        let key = Arc::make_mut(&mut now.keys)
+            .all
+            .entry("1".into())
+            .or_default();
+        key.members.insert(us);
+        if let Some(state) = replica_state {
+            key.members.insert(eu.clone());
+            let place = key.places.entry(eu).or_default();
+            place.key_state = state.into();
+        }
+        tell(&now).cost
+    }
+
+    #[test]
+    fn only_a_region_with_an_enabled_replica_is_said_to_have_the_users_key() {
+        let unavailable = "No available Region can use 1 of 1 known key of us-east-1.";
+        assert_eq!(about_key(None, &ALIVE), [unavailable]);
+        assert_eq!(about_key(Some("Disabled"), &ALIVE), [unavailable]);
+        assert_eq!(about_key(Some("Enabled"), &DEAD)[0], unavailable);
+        assert_eq!(
+            about_key(Some("Enabled"), &ALIVE),
+            ["eu-west-1 has an enabled replica of 1 of 1 known key of us-east-1."]
+        );
+        assert_eq!(
+            about_key(Some(""), &ALIVE),
+            ["The replicas of 1 of 1 known key of us-east-1 could not be checked."]
         );
     }
 

@@ -309,7 +309,7 @@ pub(crate) fn heart(now: &Now) -> Markup {
         section #heart {
             h2 {
                 "Cross-Region decryption"
-                small { "one test per second, over the last minute" }
+                small { "the console's own key, tested every second for the last minute" }
             }
             @if let Some(trouble) = &heart.trouble {
                 p.trouble { "Cannot test: " (trouble.to_string()) }
