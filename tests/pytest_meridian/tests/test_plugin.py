@@ -74,6 +74,24 @@ def test_what_one_test_breaks_is_whole_in_the_next(pytester, nothing_left):
     pytester.runpytest_subprocess().assert_outcomes(failed=1, passed=1)
 
 
+def test_a_multi_region_key_is_usable_at_once_under_eventual_consistency(pytester, nothing_left):
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.parametrize("options", [{"requests": 3}, {"delay": "1s"}, {"delay": "1s", "alternate": True}])
+        def test_key(kms_cluster, kms_chaos, options):
+            clients = [kms_cluster.client(region) for region in kms_cluster.regions]
+            kms_chaos.eventual_consistency(**options)
+            for count in (1, 3):
+                key = kms_cluster.multi_region_key(*kms_cluster.regions[:count])
+                for client in clients[:count] * 2:
+                    client.encrypt(KeyId=key, Plaintext=b"x")
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=3)
+
+
 def test_every_fault_does_what_it_says_and_is_gone_after_its_test(pytester, nothing_left):
     pytester.makepyfile((pathlib.Path(__file__).parent / "inner_faults.py").read_text())
     pytester.runpytest_subprocess("-x").assert_outcomes(passed=10)

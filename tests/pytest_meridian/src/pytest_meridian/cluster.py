@@ -5,6 +5,7 @@ with it; the child kills its nodes, deletes their data and goes.
 """
 
 import collections
+import functools
 import json
 import os
 import shutil
@@ -168,15 +169,24 @@ class Cluster:
             except client.exceptions.NotFoundException:
                 return False
 
-        wait_until(reached, f"`{key}` is {state} in {region}", timeout_s)
+        # Twice in a row, because eventual consistency can hide a change from every second request.
+        wait_until(lambda: reached() and reached(), f"`{key}` is {state} in {region}", timeout_s)
 
     def multi_region_key(self, primary: str, *replicas: str) -> str:
         """The id of a new multi-Region key of `primary`, usable there and in every Region of `replicas`."""
         home = self.client(primary)
         key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
+
+        def replicate(region: str) -> dict | None:
+            try:
+                return home.replicate_key(KeyId=key, ReplicaRegion=region)
+            except home.exceptions.NotFoundException:
+                # Under eventual consistency, a new key is not found at first.
+                return None
+
         for region in replicas:
-            home.replicate_key(KeyId=key, ReplicaRegion=region)
-        for region in replicas:
+            wait_until(functools.partial(replicate, region), f"{primary} finds `{key}`")
+        for region in (*replicas, primary):
             self.wait_key_state(region, key)
         return key
 
