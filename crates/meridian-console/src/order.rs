@@ -39,7 +39,7 @@ const COMMANDS: [&str; 25] = [
     "key promote",
 ];
 /// Flags that say how. None names a file, or another deployment.
-const FLAGS: [&str; 26] = [
+const FLAGS: [&str; 27] = [
     "--one-way",
     "--jitter",
     "--preset",
@@ -61,6 +61,7 @@ const FLAGS: [&str; 26] = [
     "--id",
     "--times",
     "--for",
+    "--flap",
     "--nodes",
     "--witness",
     "--in",

@@ -61,7 +61,7 @@ impl CallFault {
         self.with("operation", name)
     }
 
-    /// Calls to this service instead of KMS, such as `s3`; may be repeated.
+    /// Calls to this service instead of KMS, such as `sts`, `iam` or `s3`; may be repeated.
     pub fn service(self, name: &str) -> Self {
         self.with("service", name)
     }
@@ -99,6 +99,11 @@ impl CallFault {
     /// Ends after this duration.
     pub fn lasting(self, duration: Duration) -> Self {
         self.with("for", &format!("{}ms", duration.as_millis()))
+    }
+
+    /// Switches the fault off and on again at this interval.
+    pub fn flap(self, interval: Duration) -> Self {
+        self.with("flap", &format!("{}ms", interval.as_millis()))
     }
 
     /// Makes the choices of [`Self::share`] repeatable.

@@ -98,6 +98,7 @@ fn fail_calls(view: &View, label: &str, outcome: &Markup) -> Markup {
             (field("--share", "", "percentage"))
             (field("--seed", "", "seed"))
             (field("--skip", "", "skip first"))
+            (field("--flap", "", "off and on every"))
             (field("--times", "", "how often"))
             (checkbox("--after", "after the request has taken effect"))
         }

@@ -137,8 +137,8 @@ class Chaos:
     ):
         """Calls of these operations (all, if none is named) fail with an error of the API, are answered later, or are
         closed without an answer; with `after` only once they have had their effect. Ends with `heal`.
-        `service`, such as `s3`, selects calls to that service instead of KMS. Other options are those of `inject`,
-        such as `silence=True`, `caller`, `skip`, `seed` and `for_="30s"`."""
+        `service`, such as `sts`, `iam` or `s3`, selects that service instead of KMS. Other options are those of `inject`,
+        such as `silence=True`, `caller`, `skip`, `seed`, `flap="2s"` and `for_="30s"`."""
         delay = None if delay_ms is None else f"{delay_ms}ms"
         named = {"error": error, "delay": delay, "disconnect": disconnect, "after": after, "times": times}
         named |= {"operation": operations or None, "service": service, "region": region, "key": key}
