@@ -29,15 +29,19 @@ impl Cluster {
         // All are asked for before the first is waited for: the Regions install the material side
         // by side.
         for region in replicas {
-            let call = call("ReplicateKey");
-            home.replicate_key()
-                .key_id(&key)
-                .replica_region(*region)
-                .send()
-                .await
-                .map_err(call)?;
+            let request = home.replicate_key().key_id(&key).replica_region(*region);
+            let what = format!("{primary} finds `{key}`");
+            wait_until(what, REPLICATION_LIMIT, || async {
+                let result = request.clone().send().await;
+                let error = result.as_ref().err().and_then(|it| it.as_service_error());
+                // Under eventual consistency, a new key is not found at first.
+                let is_hidden = error.is_some_and(|it| it.is_not_found_exception());
+                (!is_hidden).then_some(result)
+            })
+            .await?
+            .map_err(call("ReplicateKey"))?;
         }
-        for region in replicas {
+        for region in replicas.iter().chain([&primary]) {
             self.wait_key_state(region, &key, KeyState::Enabled).await?;
         }
         Ok(key)
@@ -53,7 +57,12 @@ impl Cluster {
         let client = self.client(region);
         let what = format!("`{key}` is {state} in {region}");
         wait_until(what, REPLICATION_LIMIT, || async {
-            (key_state(&client, key).await.as_ref() == Some(&state)).then_some(())
+            // Twice in a row, because eventual consistency can hide a change from every second
+            // request.
+            for _ in 0..2 {
+                key_state(&client, key).await.filter(|it| *it == state)?;
+            }
+            Some(())
         })
         .await
     }

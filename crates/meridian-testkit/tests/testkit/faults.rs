@@ -270,6 +270,23 @@ async fn calls_fail_before_and_after_their_effect() {
 }
 
 #[tokio::test]
+async fn a_multi_region_key_is_usable_at_once_under_eventual_consistency() {
+    let cluster = cluster(&[US, EU]).await;
+    for options in [&["--requests=3"][..], &["--delay=500ms", "--alternate"]] {
+        let fault = Fault::new("eventual-consistency", options);
+        let id = cluster.inject(fault).await.unwrap();
+        for regions in [&[US][..], &[US, EU]] {
+            let key = cluster.multi_region_key(US, &regions[1..]).await.unwrap();
+            for region in regions.repeat(2) {
+                let request = cluster.client(region).encrypt().key_id(&key);
+                request.plaintext(Blob::new("x")).send().await.unwrap();
+            }
+        }
+        cluster.heal_fault(id).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn region_time_follows_a_clock_that_is_wrong_everywhere() {
     let cluster = cluster(&[US, EU]).await;
     let ahead_ms = || async {
@@ -337,6 +354,7 @@ async fn every_fault_option_can_be_set() {
             .key("alias/none")
             .caller("nobody")
             .lasting(ms(3_600_000))
+            .flap(ms(2_000))
             .share(20)
             .seed(7)
             .skip(2)
