@@ -120,7 +120,7 @@ QUICK_BUILD = "cargo build --locked --profile quick -p meridian"
 EXAMPLE = "--manifest-path examples/rust-envelope/Cargo.toml --target-dir target --config examples/profile.toml"
 
 # Drills promise recovery within seconds, which they cannot keep beside other clusters.
-DRILLS = e2e("drill", "drill_application", "drill_definitions")
+DRILLS = e2e("drill", "drill_application", "drill_definitions", "failover_example")
 DRILL_STEPS = ("e2e-drill", "e2e-drills")
 FIRST_COMMAND = e2e("first_command")
 # It compiles what the Rust example compiles, and would wait for it.
@@ -149,6 +149,7 @@ PARTS = {
     "chaos-losses": ["chaos/test_drills.py", "-k", "region_loss"],
     "chaos-rotations": ["chaos/test_drills.py", "-k", "not region_loss"],
     "chaos-drill-judges": ["chaos/test_generated_drills.py", "chaos/test_drill_checks.py"],
+    "chaos-drill-services": ["chaos/test_generated_services.py", "-n2"],
     "chaos-hosts-full": [*HOSTS, "--numprocesses=4"],
     "chaos-operator-jobs": ["chaos/test_operator_jobs.py", "-n3"],
     "chaos-joins": ["chaos/test_joins.py"],
