@@ -234,7 +234,7 @@ impl Shared {
             lock(&recording).regions.extend::<Option<Region>>(replica);
         }
         let mut call = Call::new(region, operation, &caller, request.body());
-        call.session_token = CallerId::of(&request).session_token;
+        call.session_token = CallerId::of(caller, &request).session_token;
         let (open, fault) = OpenCall::admit(&recording, call.clone(), request.headers());
         let forwarded = self.carry_out(&recording, &open, &call, request);
         let result = match &fault {

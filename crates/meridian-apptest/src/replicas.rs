@@ -86,6 +86,7 @@ async fn problems(
         },
         ciphertext: call.ciphertext.clone(),
         is_presented: !call.encrypts(),
+        is_decrypted: call.operation == "Decrypt",
         context: call.context.clone(),
         algorithm: call.algorithm.clone(),
     };

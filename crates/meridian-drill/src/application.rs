@@ -1,11 +1,12 @@
 //! Runs and probes the user's application beside the steps of a drill.
 //!
 //! ```text
-//!   probe ──► probing ──► recovery ───────┐
-//!   gateway ──► evidence ──► requests ────┼──► judge, diagnosis ──► report
-//!                  └──► data_check ──► data ┘
+//!   probe ────► probing ────► recovery ──────────────────┐
+//!   gateway ──► collector ──► evidence (requests, data) ─┴─► judge, diagnosis ──► report
+//!   nodes ────► data_check ──────┘
 //! ```
 
+mod collector;
 mod data;
 mod data_check;
 mod diagnosis;
@@ -26,8 +27,9 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
+pub use collector::EvidenceCollector;
 pub use diagnosis::Finding;
-pub use evidence::{APP_ID_VARIABLE, EvidenceCollector, GatewayEvidence, SharedEvidence};
+pub use evidence::{APP_ID_VARIABLE, GatewayEvidence, SharedEvidence};
 pub use judge::{Judgement, RecordedRun, judge};
 pub use probing::{ApplicationHealth, ProbeLog};
 pub use report::{APP_ERRORS, APP_RTO, ApplicationReport, Outage};
@@ -96,7 +98,7 @@ impl Application {
             observer.event("running the application's setup");
             let process =
                 spawn(command, &environment, &workspace).map_err(SetupError::Application)?;
-            let ran = run_to_end(process, limit.duration()).await;
+            let ran = run_to_end(process, &environment, limit.duration()).await;
             ran.map_err(|why| SetupError::Application(format!("the setup {why}")))?;
         }
         let earlier_calls = match (&plan.command, &plan.probe_command) {
@@ -316,6 +318,9 @@ impl Application {
             self.earlier_output
                 .push(self.environment.redact(process.finish().await));
         }
+        if let Some(evidence) = &self.evidence {
+            evidence.lock().data.stops_ms.push(self.observer.now_ms());
+        }
         while with_adopted && let Some((process, _workspace)) = self.adopted.pop() {
             self.earlier_output
                 .push(self.environment.redact(process.finish().await));
@@ -331,7 +336,11 @@ impl Application {
         sleep(3 * PROBE_INTERVAL).await;
         let mut probe = self.new_probe(ground).await?;
         let from_ms = self.observer.event("restarting the application");
-        let error = self.launch(&mut probe, limit).await.err();
+        // A container may outlive the command that started it, with its caches.
+        let error = match self.plan.probe.is_some() && probe.check().await.1.is_ok() {
+            true => Some(report::STILL_SERVING.to_owned()),
+            false => self.launch(&mut probe, limit).await.err(),
+        };
         let to_ms = self.observer.event(match &error {
             Some(why) => format!("the application did not restart: {why}"),
             None => "the application has restarted".to_owned(),
@@ -341,7 +350,9 @@ impl Application {
             to_ms,
             error: error.clone(),
         };
-        self.log.send_modify(|log| log.ended.push(sample));
+        if error.as_deref() != Some(report::STILL_SERVING) {
+            self.log.send_modify(|log| log.ended.push(sample));
+        }
         self.resume_probing(probe);
         Ok(RestartAttempt {
             from_ms,
@@ -397,9 +408,13 @@ async fn successful_calls(ground: &Ground) -> Result<Option<u64>, Error> {
 }
 
 /// Waits for a command. An error says how it ended, with the end of its output.
-async fn run_to_end(mut process: Process, limit: Duration) -> Result<(), String> {
+async fn run_to_end(
+    mut process: Process,
+    environment: &Environment,
+    limit: Duration,
+) -> Result<(), String> {
     let ended = timeout(limit, process.wait()).await;
-    let output = quoted(&process.finish().await);
+    let output = quoted(&environment.redact(process.finish().await));
     match ended {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(format!("ended with {status}{output}")),

@@ -323,7 +323,11 @@ impl Gateway {
         let operation = route::operation(request.headers());
         let pending = operation
             .filter(|_| !route::is_own_client(request.headers()))
-            .and_then(|operation| self.recorder.begin("kms", operation, &region, &request));
+            .and_then(|operation| {
+                let caller = route::caller(request.headers(), request.uri());
+                self.recorder
+                    .begin("kms", operation, &region, caller, &request)
+            });
         let response = match pools.get(&region) {
             Some(pool) => self.forward(request, &region, pool).await?,
             None => {

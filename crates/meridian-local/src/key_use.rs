@@ -5,8 +5,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::fmt;
 
-use crate::gateway::signed_by;
-
 /// Names whoever signed a request. It has no secret access key, so it cannot sign one.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallerId {
@@ -16,7 +14,7 @@ pub struct CallerId {
     pub session_token: Option<String>,
 }
 
-/// A successful cryptographic operation.
+/// A successful cryptographic operation, or an attempt to decrypt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyUse {
     /// The key, in the Region that served the request.
@@ -29,6 +27,8 @@ pub struct KeyUse {
     pub ciphertext: Option<String>,
     /// Whether the program presented the ciphertext, instead of receiving it.
     pub is_presented: bool,
+    /// Whether KMS decrypted it for the program.
+    pub is_decrypted: bool,
     /// The ciphertext's encryption context.
     pub context: Value,
     /// The ciphertext's encryption algorithm.
@@ -36,11 +36,11 @@ pub struct KeyUse {
 }
 
 impl CallerId {
-    /// Reads the caller that a request claims.
-    pub fn of<B>(request: &http::Request<B>) -> Self {
+    /// Adds the session token of the request that claims this access key id.
+    pub fn of<B>(access_key_id: String, request: &http::Request<B>) -> Self {
         let token = request.headers().get("x-amz-security-token");
         Self {
-            access_key_id: signed_by(request).map(|(id, _)| id).unwrap_or_default(),
+            access_key_id,
             session_token: token.and_then(|it| it.to_str().ok()).map(str::to_owned),
         }
     }
@@ -71,6 +71,7 @@ impl KeyUse {
                 ciphertext: text(holder, "CiphertextBlob")
                     .or(text(holder, "PrivateKeyCiphertextBlob")),
                 is_presented,
+                is_decrypted: is_presented && output.get("Plaintext").is_some(),
                 context: input
                     .get(format!("{prefix}EncryptionContext"))
                     .cloned()

@@ -6,7 +6,7 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_crypto::ciphertext::Header;
 use kms_os::span::whole_ms;
-use kms_types::Region;
+use kms_types::{AccountId, KeyArn, KeyId, Region};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{
@@ -54,7 +54,7 @@ pub struct RecordedRequest {
     pub target: RequestTarget,
     /// What the client received.
     pub result: RequestResult,
-    /// The keys that it used successfully.
+    /// The keys that it used, or the ciphertext that it could not decrypt.
     pub uses: Vec<KeyUse>,
 }
 
@@ -153,6 +153,7 @@ impl Recorder {
         service: &str,
         operation: &str,
         region: &Region,
+        caller: Option<String>,
         request: &http::Request<bytes::Bytes>,
     ) -> Option<PendingRequest<'_>> {
         let mut current = self.current();
@@ -185,7 +186,7 @@ impl Recorder {
             recorder: self,
             recording: recording.id,
             started: Instant::now(),
-            caller: CallerId::of(request),
+            caller: CallerId::of(caller.unwrap_or_default(), request),
             input,
             request: arrived,
         })
@@ -239,6 +240,20 @@ impl PendingRequest<'_> {
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
+        let target = &self.request.target;
+        if self.request.uses.is_empty()
+            && target.operation == "Decrypt"
+            && let Some(key) = key_of_ciphertext(&self.input)
+        {
+            // A ciphertext names neither its Region nor its account; the drill may know better.
+            let guess = KeyArn {
+                region: target.region.clone(),
+                account: AccountId::LOCAL,
+                key,
+            };
+            let output = serde_json::json!({ "KeyId": guess });
+            self.request.uses = KeyUse::all_of("Decrypt", &self.caller, &self.input, &output);
+        }
         self.request.took_ms = Some(whole_ms(self.started.elapsed()).unwrap_or_default());
         if let Some(recording) = self
             .recorder
@@ -256,10 +271,14 @@ fn named_key(input: &Value) -> Option<String> {
     text("KeyId")
         .or(text("DestinationKeyId"))
         .map(shortened)
-        .or_else(|| {
-            let blob = STANDARD.decode(text("CiphertextBlob")?).ok()?;
-            Some(Header::parse(&blob).ok()?.key_id.to_string())
-        })
+        .or_else(|| Some(key_of_ciphertext(input)?.to_string()))
+}
+
+fn key_of_ciphertext(input: &Value) -> Option<KeyId> {
+    let blob = STANDARD
+        .decode(input.get("CiphertextBlob")?.as_str()?)
+        .ok()?;
+    Some(Header::parse(&blob).ok()?.key_id)
 }
 
 fn shortened(text: &str) -> String {
@@ -280,6 +299,7 @@ mod tests {
             "kms",
             "Encrypt",
             &"us-east-1".parse().unwrap(),
+            None,
             &request.unwrap(),
         )
     }

@@ -253,7 +253,13 @@ impl RegionAccess<'_> {
 }
 
 fn is_about_key(code: &str) -> bool {
-    ["AccessDenied", "Disabled", "KMSInvalidState", "NotFound"]
-        .iter()
-        .any(|start| code.starts_with(start))
+    [
+        "AccessDenied",
+        "Disabled",
+        "KMSInvalidState",
+        "NotFound",
+        "InvalidCiphertext",
+    ]
+    .iter()
+    .any(|start| code.starts_with(start))
 }

@@ -12,6 +12,8 @@ use super::requests::RegionLoss;
 
 const MAX_PER_KEY: usize = 1_000;
 const MAX_CIPHERTEXTS: usize = 10_000;
+/// A copy follows its original within this time.
+const COPY_DELAY_MS: u64 = 2_000;
 /// An application may have one role that writes and one that reads, and others in each Region.
 const MAX_CALLERS_PER_REGION: usize = 4;
 
@@ -33,11 +35,15 @@ pub(super) struct DataLedger {
     pub(super) items: Vec<DataItem>,
     positions: HashMap<String, usize>,
     per_key: BTreeMap<KeyArn, usize>,
-    /// The keys with further ciphertexts, beyond the limits.
-    truncated: BTreeSet<KeyArn>,
+    /// The keys with further ciphertexts, beyond the limits, each with the time of the first.
+    truncated: BTreeMap<KeyArn, u64>,
+    /// When the drill stopped the application.
+    pub(super) stops_ms: Vec<u64>,
     callers: BTreeMap<Region, Vec<CallerId>>,
     /// The aliases by which the application decrypts in each Region; `None` for any other way.
     decrypts_by: BTreeMap<Region, BTreeSet<Option<String>>>,
+    /// The same for all its operations.
+    names: BTreeMap<Region, BTreeSet<Option<String>>>,
     /// Whether services such as S3 have used keys for the application.
     pub(super) has_service_data: bool,
 }
@@ -108,20 +114,24 @@ impl DataItem {
 
 impl DataLedger {
     /// Records a use. `seen_ms` is absent if it is not the application's own.
-    pub(super) fn add(&mut self, used: KeyUse, seen_ms: Option<u64>) {
+    pub(super) fn add(&mut self, mut used: KeyUse, seen_ms: Option<u64>) {
         // Services treat every key as a single-Region key, and replicate by re-encrypting.
         if used.caller.is_service() {
             self.has_service_data |= seen_ms.is_some();
             return;
         }
-        let was_decrypted = used.is_presented && seen_ms.is_some();
+        let was_decrypted = used.is_decrypted && seen_ms.is_some();
         if seen_ms.is_some() {
             let callers = self.callers.entry(used.key.region.clone()).or_default();
             callers.retain(|it| *it != used.caller);
             callers.insert(0, used.caller.clone());
             callers.truncate(MAX_CALLERS_PER_REGION);
+            self.names
+                .entry(used.key.region.clone())
+                .or_default()
+                .insert(used.alias.clone());
         }
-        if was_decrypted {
+        if used.is_presented && seen_ms.is_some() {
             self.decrypts_by
                 .entry(used.key.region.clone())
                 .or_default()
@@ -136,21 +146,38 @@ impl DataLedger {
             .get(&name)
             .and_then(|at| self.items.get_mut(*at))
         {
-            if was_decrypted && !item.was_decrypted {
-                item.was_decrypted = true;
+            if was_decrypted && !item.was_decrypted || item.seen_ms.is_none() && seen_ms.is_some() {
                 item.seen_ms = item.seen_ms.or(seen_ms);
-                // The reader's permissions count, and the writer's may have been refused.
-                item.used.caller = used.caller;
-                item.at_home
-                    .take_if(|it| matches!(it, Decryption::Refused(_)));
+                item.was_decrypted = was_decrypted;
+                // The reader's permissions count, and not the writer's.
+                if item.used.caller != used.caller || item.digest().is_none() {
+                    item.at_home = None;
+                }
+                match item.used.is_presented && was_decrypted {
+                    true => item.used = used,
+                    false => item.used.caller = used.caller,
+                }
             }
             return;
+        }
+        // For a failed request, the gateway has only guessed the key's Region and account.
+        if used.is_presented && !used.is_decrypted && !self.per_key.contains_key(&used.key) {
+            let mut known = self.per_key.keys();
+            match (
+                known.clone().find(|it| it.key == used.key.key),
+                known.next(),
+            ) {
+                (Some(same), _) => used.key = same.clone(),
+                (None, Some(other)) => used.key.account = other.account,
+                (None, None) => {}
+            }
         }
         let count = self.per_key.entry(used.key.clone()).or_default();
         // A large setup must leave room for the application.
         let share = if seen_ms.is_some() { 1 } else { 2 };
         if *count >= MAX_PER_KEY / share || self.items.len() >= MAX_CIPHERTEXTS / share {
-            self.truncated.insert(used.key);
+            let since_ms = self.truncated.entry(used.key).or_insert(u64::MAX);
+            *since_ms = seen_ms.unwrap_or(u64::MAX).min(*since_ms);
             return;
         }
         *count += 1;
@@ -168,6 +195,7 @@ impl DataLedger {
     pub(super) fn disown(&mut self) {
         self.callers.clear();
         self.decrypts_by.clear();
+        self.names.clear();
         for item in &mut self.items {
             item.seen_ms = None;
             item.was_decrypted = false;
@@ -217,18 +245,20 @@ impl DataLedger {
             {
                 continue;
             }
-            let mut mirrors = copies
+            let mirrors = copies
                 .mirrors
                 .get(&item.used.key)
-                .into_iter()
-                .flatten()
-                .peekable();
+                .filter(|it| !it.is_empty());
             // Data from before the recording may have a copy that the drill has never seen.
-            let may_have_copy = item.used.is_presented && mirrors.peek().is_some();
+            let may_have_copy = item.used.is_presented && mirrors.is_some();
             match self.readability(item, loss) {
                 Readability::Readable => {}
                 _ if copies.has_readable(item) => {}
-                _ if mirrors.any(|key| self.truncated.contains(*key)) => continue,
+                _ if !may_have_copy
+                    && mirrors.is_some_and(|it| self.has_cut_off_copy(item, it)) =>
+                {
+                    continue;
+                }
                 Readability::Unreadable(obstacle) if item.digest().is_some() && !may_have_copy => {
                     report.unreadable += 1;
                     report.obstacles.insert(item.explain(obstacle));
@@ -240,6 +270,32 @@ impl DataLedger {
         report
     }
 
+    /// Whether the drill's limits, or its stop of the application, explain why a copy is missing.
+    fn has_cut_off_copy(&self, item: &DataItem, mirrors: &BTreeSet<&KeyArn>) -> bool {
+        let seen_ms = item.seen_ms.unwrap_or_default();
+        let due_ms = seen_ms + COPY_DELAY_MS;
+        self.stops_ms
+            .iter()
+            .any(|ms| (seen_ms..due_ms).contains(ms))
+            || mirrors
+                .iter()
+                .any(|key| self.truncated.get(*key).is_some_and(|ms| *ms < due_ms))
+    }
+
+    /// Decrypt needs no key name, so an alias matters only if the application passes it.
+    fn needs_alias(&self, item: &DataItem, region: &Region) -> bool {
+        let alias = &item.used.alias;
+        let has_other_name = self.names.get(region).is_some_and(|it| !it.contains(alias));
+        let at_home = self
+            .decrypts_by
+            .get(&item.used.key.region)
+            .filter(|_| !has_other_name);
+        self.decrypts_by
+            .get(region)
+            .or(at_home)
+            .is_some_and(|it| it.contains(alias) && !it.contains(&None))
+    }
+
     fn readability<'a>(&self, item: &'a DataItem, loss: &RegionLoss) -> Readability<'a> {
         if item.stays_home(loss) && (item.digest().is_some() || item.was_decrypted) {
             return Readability::Readable;
@@ -249,11 +305,7 @@ impl DataLedger {
             let Some(obstacles) = item.elsewhere.get(region) else {
                 continue;
             };
-            // Decrypt needs no key name, so the alias matters only if the application passes it.
-            let needs_alias = self
-                .decrypts_by
-                .get(region)
-                .is_some_and(|names| names.contains(&item.used.alias) && !names.contains(&None));
+            let needs_alias = self.needs_alias(item, region);
             match obstacles
                 .iter()
                 .find(|it| needs_alias || it.kind != ObstacleKind::AliasMissing)

@@ -106,7 +106,7 @@ impl<'a> DataChecker<'a> {
             .data
             .items
             .get_mut(index)
-            .filter(|it| it.used.caller == item.used.caller)?
+            .filter(|it| (&it.used.caller, &it.used.key) == (&item.used.caller, &item.used.key))?
             .at_home = Some(result);
         self.count_grants(&item.used.key).await.map(drop)
     }

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use super::{
     evidence::GatewayEvidence,
-    requests::{RequestSource, UserRequest, describe, is_essential},
+    requests::{RequestSource, UserRequest, describe, is_essential, loss_at},
 };
 use crate::html::time;
 
@@ -163,8 +163,8 @@ pub(super) fn diagnose(
     );
     let mut seen = BTreeSet::new();
     let refused = during.iter().filter(|it| {
-        let is_expected =
-            usual.contains(&(&it.target, &it.result)) && served.contains(it.purpose());
+        let is_expected = usual.contains(&(&it.target, &it.result))
+            && (served.contains(it.purpose()) || !is_essential(&it.target));
         !is_expected && seen.insert((&it.target, &it.result))
     });
     let refusals = Vec::from_iter(refused.filter_map(|it| explain_refusal(evidence, it)));
@@ -191,7 +191,8 @@ pub(super) fn diagnose(
         .took_ms
         .unwrap_or(u64::MAX)
         .min(period.end - worst.at_ms);
-    let same_purpose = all.filter(|it| is_elsewhere(it) && it.at_ms >= calm_ms);
+    let same_purpose =
+        all.filter(|it| is_elsewhere(it) && loss_at(&evidence.losses, it.at_ms).is_some());
     let moved = same_purpose
         .clone()
         .filter(|it| it.purpose() == worst.purpose());
@@ -229,11 +230,7 @@ fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Option<
     let RequestTarget { region, key, .. } = &request.target;
     let name = key.as_deref().unwrap_or_default();
     let seen = outcome(request);
-    let Some(loss) = evidence
-        .losses
-        .iter()
-        .find(|it| (it.from_ms..it.to_ms).contains(&request.at_ms))
-    else {
+    let Some(loss) = loss_at(&evidence.losses, request.at_ms) else {
         return Some(FailureCause::FailedRequests.because(seen));
     };
     // The data check knows more than the error code, such as whether the key has a replica at all.
@@ -250,6 +247,9 @@ fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Option<
         _ if !loss.survivors.contains(region) => {
             return Some(FailureCause::UnknownRegion.because(seen));
         }
+        _ if request.target.service != "kms" => {
+            return Some(FailureCause::FailedRequests.because(seen));
+        }
         _ if name
             .split(':')
             .nth(3)
@@ -258,7 +258,9 @@ fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Option<
             return Some(FailureCause::PinnedArn.because(seen));
         }
         (_, Some(known)) => {
-            return Some(FailureCause::Key(known.kind).because(format!("{seen}: {}", known.detail)));
+            return Some(
+                FailureCause::Key(known.kind).because(format!("{seen}: {}", known.detail)),
+            );
         }
         _ if is_denied => ObstacleKind::PolicyMissing,
         ("NotFoundException" | "IncorrectKeyException", _) if alias_in(name).is_some() => {

@@ -1,33 +1,20 @@
-//! Collects the requests of the user's programs from the gateway of a local cluster.
+//! Attributes each recorded request to the program that sent it. Pure.
 
 use kms_types::Region;
-use meridian_local::{
-    control,
-    key_use::may_write,
-    layout::{Cluster, DataDir},
-    protocol::{Reply, Request},
-    recording::{PAGE_SIZE, RecordedRequest, RecordingCommand},
-};
+use meridian_local::{key_use::may_write, recording::RecordedRequest};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
-use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     data::DataLedger,
-    data_check,
     requests::{RegionLoss, RequestLog, RequestSource},
 };
-use crate::{ground::Ground, observer::Observer};
 
 /// AWS's SDKs add this variable's value to the `User-Agent` of each request.
 pub const APP_ID_VARIABLE: &str = "AWS_SDK_UA_APP_ID";
 pub(super) const APPLICATION_ID: &str = "meridian-app";
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the gateway has shown of the user's programs.
 #[derive(Debug, Clone, Default)]
@@ -42,30 +29,13 @@ pub struct GatewayEvidence {
     /// The end of each `run` step, by its app id.
     command_ends: BTreeMap<String, u64>,
     /// Whether other programs may use the cluster.
-    is_shared: bool,
+    pub(super) is_shared: bool,
     has_marked_requests: bool,
 }
 
 /// The evidence while it grows.
 #[derive(Clone, Default)]
 pub struct SharedEvidence(Arc<Mutex<GatewayEvidence>>);
-
-/// Owns the recording and the tasks that work on it.
-pub struct EvidenceCollector {
-    /// What it has collected.
-    pub evidence: SharedEvidence,
-    recording: Arc<RecordingHandle>,
-    poller: AbortOnDropHandle<()>,
-    checker: AbortOnDropHandle<()>,
-}
-
-struct RecordingHandle {
-    dir: DataDir,
-    id: u64,
-    started_ms: u64,
-    /// Held while a page is on its way, which would be lost if its task were aborted.
-    turn: tokio::sync::Mutex<()>,
-}
 
 impl GatewayEvidence {
     /// Notes until when the requests with this app id are a runbook's. A process that outlives its
@@ -150,96 +120,39 @@ impl SharedEvidence {
     }
 }
 
-impl EvidenceCollector {
-    /// Starts recording. An error says why the drill cannot see requests.
-    pub async fn start(
-        ground: &Ground,
-        observer: &Observer,
-        aws_rules: bool,
-    ) -> Result<Self, String> {
-        let dir = ground
-            .dir()
-            .map_err(|_| "a drill sees requests only on a local cluster")?;
-        let mut recording = RecordingHandle {
-            dir: dir.clone(),
-            id: observer.began().as_millis(),
-            started_ms: 0,
-            turn: Default::default(),
-        };
-        let started = recording.send(RecordingCommand::Start { aws_rules }).await;
-        started
-            .map_err(|_| "the cluster does not record requests; restart it with this version")?;
-        recording.started_ms = observer.now_ms();
-        let recording = Arc::new(recording);
-        let evidence = SharedEvidence::default();
-        evidence.lock().is_shared = !ground.is_temporary();
-        let poller = tokio::spawn(recording.clone().keep_collecting(evidence.clone()));
-        let checker = tokio::spawn(data_check::keep_checking(dir.clone(), evidence.clone()));
-        Ok(Self {
-            evidence,
-            recording,
-            poller: AbortOnDropHandle::new(poller),
-            checker: AbortOnDropHandle::new(checker),
-        })
-    }
+#[cfg(test)]
+mod tests {
+    use super::{RequestSource::*, *};
 
-    /// Ends the recording. With a cluster, it completes the checks that a short outage has left.
-    pub async fn finish(self, cluster: Option<&Cluster>) -> GatewayEvidence {
-        let _turn = self.recording.turn.lock().await;
-        drop((self.poller, self.checker));
-        // What is left after the limit is reported as unchecked.
-        let _ = timeout(FINISH_TIMEOUT, async {
-            self.recording.collect(&self.evidence).await;
-            // The recording also expires by itself.
-            let _ = self.recording.send(RecordingCommand::Stop).await;
-            if let Some(cluster) = cluster.filter(|_| !self.evidence.lock().losses.is_empty()) {
-                data_check::complete(cluster, &self.evidence).await;
+    #[test]
+    fn on_a_shared_cluster_an_application_that_marks_its_requests_owns_only_those() {
+        for (is_shared, unmarked) in [(true, Other), (false, Application)] {
+            let mut evidence = GatewayEvidence {
+                is_shared,
+                application_from_ms: Some(10),
+                ..Default::default()
+            };
+            evidence.set_command_end("step", 50);
+            let sent = [
+                (5, None, Setup),
+                (20, None, unmarked),
+                (30, Some(APPLICATION_ID), Application),
+                (40, Some("step"), Runbook),
+                (45, None, unmarked),
+                (60, Some("step"), Application),
+            ];
+            for (at_ms, app_id, _) in sent {
+                let request = serde_json::json!({
+                    "id": at_ms, "at_ms": at_ms, "app_id": app_id, "result": "no-response", "uses": [],
+                    "target": { "service": "kms", "operation": "Sign", "region": "us-east-1" },
+                });
+                evidence.add(serde_json::from_value(request).unwrap());
             }
-        })
-        .await;
-        std::mem::take(&mut self.evidence.lock())
-    }
-}
-
-impl RecordingHandle {
-    async fn send(&self, action: RecordingCommand) -> Result<Vec<RecordedRequest>, String> {
-        match control::request(
-            &self.dir,
-            &Request::Record {
-                id: self.id,
-                action,
-            },
-        )
-        .await
-        {
-            Ok(Reply::Recorded { requests }) => Ok(requests),
-            Ok(_) => Err("the supervisor sent an unexpected reply".to_owned()),
-            Err(error) => Err(error.explain()),
-        }
-    }
-
-    async fn keep_collecting(self: Arc<Self>, evidence: SharedEvidence) {
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let _turn = self.turn.lock().await;
-            self.collect(&evidence).await;
-        }
-    }
-
-    async fn collect(&self, evidence: &SharedEvidence) {
-        loop {
-            let page = self.send(RecordingCommand::Collect).await;
-            let mut evidence = evidence.lock();
-            let page = page
-                .map_err(|reason| evidence.gap = Some(reason))
-                .unwrap_or_default();
-            let is_last = page.len() < PAGE_SIZE;
-            for mut request in page {
-                request.at_ms += self.started_ms;
-                evidence.add(request);
-            }
-            if is_last {
-                return;
+            for (at_ms, _, source) in sent {
+                assert!(
+                    evidence.requests.of(source).any(|it| it.at_ms == at_ms),
+                    "{at_ms}"
+                );
             }
         }
     }

@@ -9,11 +9,12 @@ use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
 use std::{collections::BTreeSet, ops::Range};
 
 use super::{
-    ApplicationReport, GatewayEvidence,
     data::DataReport,
     diagnosis::{FailureCause, Finding, diagnose},
+    evidence::GatewayEvidence,
     recovery::{FaultRecovery, RecoveryState, recoveries, without_stalls},
-    requests::{RequestSource, UnmetRequest},
+    report::{ApplicationReport, STILL_SERVING},
+    requests::{RequestSource, UnmetRequest, loss_at},
 };
 use crate::{
     checks::Check,
@@ -104,13 +105,10 @@ impl RecordedRun<'_> {
         lost_ms * 4 < (period.end - period.start) * 3
             && requests.peek().is_some()
             && requests.all(|it| {
-                let mut losses = evidence
-                    .losses
-                    .iter()
-                    .filter(|loss| (loss.from_ms..loss.to_ms).contains(&it.at_ms));
+                let loss = loss_at(&evidence.losses, it.at_ms);
                 !it.has_succeeded()
                     && (!it.has_failed()
-                        || losses.any(|loss| loss.lost.contains(&it.target.region)))
+                        || loss.is_some_and(|loss| loss.lost.contains(&it.target.region)))
             })
     }
 }
@@ -158,6 +156,11 @@ impl Judgement {
         if is_excused {
             verdict = Inconclusive;
             sentence += "; the machine was too slow to judge this";
+        } else if verdict == Inconclusive
+            && worst.is_some()
+            && run.targets.app_recovery == Some(true)
+        {
+            sentence += "; a longer fault would decide the target";
         }
         let mut is_required = run.targets.app_recovery == Some(true);
         if failed_restart.is_some() && verdict != Failed {
@@ -223,6 +226,9 @@ impl Judgement {
                 Passed,
                 format!("It restarted in {}", time(restart.to_ms - restart.from_ms)),
             ),
+            Some(why) if why == STILL_SERVING => {
+                (Inconclusive, format!("The restart was not checked: {why}"))
+            }
             Some(why)
                 if overrun.excused_by(run.stalls).is_some()
                     && !run.had_no_way_out(restart.from_ms..restart.to_ms) =>
@@ -277,11 +283,8 @@ impl Judgement {
             self.add_finding(FailureCause::Promotion.because("a command asked for a promotion"));
         }
         self.unmet = evidence.requests.unmet(&evidence.losses);
-        let (essential, optional): (Vec<_>, Vec<_>) = self
-            .unmet
-            .iter()
-            .cloned()
-            .partition(UnmetRequest::is_essential);
+        let (essential, optional): (Vec<_>, Vec<_>) =
+            self.unmet.iter().cloned().partition(|it| it.essential);
         let is_explained = !self.findings.is_empty();
         let name = "no request depends on a lost Region";
         if !essential.is_empty() && (run.aws_rules || run.application.is_some() && !is_explained) {
@@ -329,7 +332,7 @@ impl Judgement {
                 None,
                 Failed,
                 format!(
-                    "No other Region made up for {}, which may be harmless",
+                    "No other Region made up for {}; check that nothing depends on that",
                     list(&optional)
                 ),
             );

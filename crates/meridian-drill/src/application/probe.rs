@@ -123,7 +123,7 @@ impl Probe {
                 environment,
                 workspace,
             } => match Process::start(words, environment, workspace) {
-                Ok(process) => run_to_end(process, limit)
+                Ok(process) => run_to_end(process, environment, limit)
                     .await
                     .map_err(|why| format!("the probe {why}")),
                 Err(error) => Err(explain(&error)),

@@ -87,7 +87,7 @@ pub(super) fn recoveries(
     let judged = BTreeSet::from_iter(faults.iter().map(end_of))
         .into_iter()
         .filter_map(|to_ms| {
-            // Otherwise a long fault, such as latency, would let a Region's return count as recovery.
+            // Beside a long fault, such as latency, a Region's return must not count as recovery.
             let active = faults
                 .iter()
                 .filter(|it| it.from_ms < to_ms && end_of(it) >= to_ms);

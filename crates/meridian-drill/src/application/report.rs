@@ -24,6 +24,9 @@ pub const APP_ERRORS: &str = "app errors";
 /// The name of the application's longest time without a success.
 pub const APP_RTO: &str = "app RTO";
 
+/// The error of a restart that did not reach the service.
+pub(super) const STILL_SERVING: &str = "the probe still succeeded after the command was stopped";
+
 /// One `restart-app` step.
 #[derive(Debug, Clone, Serialize)]
 pub struct RestartAttempt {

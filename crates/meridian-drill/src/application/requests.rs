@@ -2,6 +2,7 @@
 
 use kms_types::Region;
 use meridian_local::{
+    call_fault::key_name,
     key_use::{encrypts, may_write, uses_key},
     recording::{RecordedRequest, RequestResult, RequestTarget},
 };
@@ -12,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const MERGE_MS: u64 = 100;
 const MERGE_DEPTH: usize = 32;
 const MAX_ENTRIES: usize = 200_000;
+/// A program repeats a failed request elsewhere within this time.
+const FAILOVER_MS: u64 = 1_000;
 
 /// Who sent a request. The drill's own requests are not recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -59,6 +62,8 @@ pub struct UnmetRequest {
     pub target: RequestTarget,
     /// How many there were.
     pub count: u64,
+    /// `false` for what may be a health check: a query, or one key while others failed over.
+    pub essential: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -123,34 +128,71 @@ impl RequestLog {
     }
 
     pub(super) fn unmet(&self, losses: &[RegionLoss]) -> Vec<UnmetRequest> {
-        let mut counts: BTreeMap<_, u64> = BTreeMap::new();
-        for source in [RequestSource::Application, RequestSource::Runbook] {
-            for loss in losses {
-                let is_lost = |it: &UserRequest| loss.lost.contains(&it.target.region);
-                // An application may have prepared its standby Region before the fault.
-                let is_timely = |it: &UserRequest| {
-                    source == RequestSource::Application || it.at_ms >= loss.from_ms
-                };
-                let served = self
-                    .of(source)
-                    .filter(|it| it.has_succeeded() && !is_lost(it) && is_timely(it));
-                let served = BTreeSet::from_iter(served.map(UserRequest::purpose));
-                let failed = self.of(source).filter(|it| {
-                    it.has_failed() && is_lost(it) && (loss.from_ms..loss.to_ms).contains(&it.at_ms)
-                });
-                for request in failed.filter(|it| !served.contains(it.purpose())) {
-                    *counts.entry((source, request.target.clone())).or_default() += request.count;
-                }
+        let sources = [RequestSource::Application, RequestSource::Runbook];
+        sources
+            .into_iter()
+            .flat_map(|source| self.unmet_of(source, losses))
+            .collect()
+    }
+
+    fn unmet_of(&self, source: RequestSource, losses: &[RegionLoss]) -> Vec<UnmetRequest> {
+        let mut ever_served = BTreeSet::new();
+        let mut served_keys: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for request in self.of(source).filter(|it| it.has_succeeded()) {
+            ever_served.insert((request.purpose(), &request.target.region));
+            if loss_at(losses, request.at_ms)
+                .is_some_and(|it| !it.lost.contains(&request.target.region))
+            {
+                served_keys
+                    .entry(request.purpose())
+                    .or_default()
+                    .insert(request.key_name());
             }
         }
-        counts
-            .into_iter()
-            .map(|((source, target), count)| UnmetRequest {
-                source,
-                target,
-                count,
-            })
-            .collect()
+        let mut failed: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for request in self.of(source).filter(|it| it.has_failed()) {
+            let Some(loss) = loss_at(losses, request.at_ms)
+                .filter(|it| it.lost.contains(&request.target.region))
+            else {
+                continue;
+            };
+            // Credentials for a standby Region may be older than the outage, and the failover of
+            // its last requests may come after it.
+            let is_last = request.at_ms + request.took_ms.unwrap_or(0) + FAILOVER_MS > loss.to_ms;
+            let is_timeless = source == RequestSource::Application
+                && (is_last || request.target.service == "sts");
+            if !is_timeless
+                || !loss
+                    .survivors
+                    .iter()
+                    .any(|it| ever_served.contains(&(request.purpose(), it)))
+            {
+                failed.entry(request.purpose()).or_default().push(request);
+            }
+        }
+        let mut unmet = BTreeMap::new();
+        for (purpose, requests) in failed {
+            let served = served_keys.remove(purpose).unwrap_or_default();
+            // A key may have another name in the other Region, so only their numbers compare.
+            if BTreeSet::from_iter(requests.iter().map(|it| it.key_name())).len() <= served.len() {
+                continue;
+            }
+            for UserRequest { target, count, .. } in requests
+                .into_iter()
+                .filter(|it| !served.contains(it.key_name()))
+            {
+                let is_needed = is_essential(target)
+                    || source == RequestSource::Runbook && may_write(&target.operation);
+                let new = UnmetRequest {
+                    source,
+                    target: target.clone(),
+                    count: 0,
+                    essential: is_needed && served.is_empty(),
+                };
+                unmet.entry(target).or_insert(new).count += count;
+            }
+        }
+        unmet.into_values().collect()
     }
 }
 
@@ -167,6 +209,10 @@ impl UserRequest {
         )
     }
 
+    fn key_name(&self) -> &str {
+        key_name(self.target.key.as_deref().unwrap_or_default())
+    }
+
     /// Equal for operations that can replace each other.
     pub(super) fn purpose(&self) -> &str {
         match self.target.operation.as_str() {
@@ -177,12 +223,6 @@ impl UserRequest {
 }
 
 impl UnmetRequest {
-    /// Returns `false` for what a program can often do without, such as a health check.
-    pub(super) fn is_essential(&self) -> bool {
-        let operation = &self.target.operation;
-        is_essential(&self.target) || self.source == RequestSource::Runbook && may_write(operation)
-    }
-
     pub(super) fn in_words(&self) -> String {
         let owner = if self.source == RequestSource::Runbook {
             "runbook"
@@ -191,6 +231,12 @@ impl UnmetRequest {
         };
         format!("the {owner}'s {}", describe(&self.target))
     }
+}
+
+pub(super) fn loss_at(losses: &[RegionLoss], at_ms: u64) -> Option<&RegionLoss> {
+    losses
+        .iter()
+        .find(|it| (it.from_ms..it.to_ms).contains(&at_ms))
 }
 
 /// Whether a request uses a key or fetches credentials.

@@ -51,7 +51,10 @@ impl Gateway {
         });
         let lost =
             shares_outage.filter(|it| self.pools().get(*it).is_some_and(|pool| pool.is_down()));
-        let pending = region.and_then(|it| self.recorder.begin(service, &operation, it, &request));
+        let pending = region.and_then(|it| {
+            self.recorder
+                .begin(service, &operation, it, caller, &request)
+        });
         let sent = self.route_by_scope(request, client, fixed);
         let response = match (&fault, lost) {
             (Some(fault), _) => befall(fault, sent)

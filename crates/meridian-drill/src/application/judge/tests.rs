@@ -231,6 +231,7 @@ impl Simulation {
             caller: CallerId::default(),
             ciphertext: Some(self.requests.to_string()),
             is_presented: false,
+            is_decrypted: false,
             context: serde_json::Value::Null,
             algorithm: None,
         };
@@ -319,7 +320,8 @@ fn outcome(judgement: &Judgement) -> Verdict {
 }
 
 fn drawn(count: usize) -> impl Iterator<Item = (Service, StdRng)> {
-    let seed: u64 = std::env::var("MERIDIAN_TEST_SEED").map_or(1, |it| it.parse().unwrap());
+    let seed: u64 = std::env::var_os("MERIDIAN_TEST_SEED")
+        .map_or(1, |it| it.to_str().unwrap().parse().unwrap());
     (seed << 16..)
         .take(count)
         .map(StdRng::seed_from_u64)
@@ -480,5 +482,50 @@ fn a_copy_beyond_the_limit_does_not_make_its_original_unreadable() {
     assert_eq!(
         (data.unreadable, data.unchecked, data.truncated),
         (0, 0, true)
+    );
+}
+
+#[test]
+fn the_limit_does_not_excuse_older_records_without_a_copy() {
+    let service = fixed(Failover::AtOnce, Keys::Both);
+    let mut run = Simulation::run(fixed(Failover::AtOnce, Keys::Twins), Vec::new(), true);
+    (0..1_100).for_each(|_| run.probe(service, None));
+    assert_eq!(
+        run.judge(service, true).data[0].unreadable,
+        run.lost_records
+    );
+}
+
+#[test]
+fn a_missing_alias_makes_data_unreadable_if_the_service_decrypts_by_it() {
+    let service = fixed(Failover::AtOnce, Keys::NoAlias);
+    let mut run = Simulation::run(service, Vec::new(), true);
+    let used = run.evidence.data.items[0].used.clone();
+    run.evidence.data.add(
+        KeyUse {
+            is_presented: true,
+            is_decrypted: true,
+            ..used
+        },
+        Some(0),
+    );
+    let data = &run.judge(service, true).data[0];
+    assert!(data.unreadable > 0 && data.unreadable == data.ciphertexts);
+}
+
+#[test]
+fn one_key_that_does_not_fail_over_beside_others_is_named() {
+    let service = fixed(Failover::AtOnce, Keys::Replicated);
+    let mut run = Simulation::run(service, Vec::new(), true);
+    let mut pinned = RecordedRequest {
+        at_ms: 5_000,
+        ..request("Encrypt", HOME, unavailable())
+    };
+    pinned.target.key = Some("alias/audit".into());
+    run.evidence.add(pinned);
+    let warnings = run.judge(service, true).warnings;
+    assert!(
+        warnings[0].contains("Encrypt with alias/audit in us-east-1; check"),
+        "{warnings:?}"
     );
 }
