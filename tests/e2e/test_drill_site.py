@@ -1,15 +1,19 @@
 """A drill on a deployment that others use: its operator's commands stop and start the machines."""
 
+import contextlib
 import json
 import os
 import pty
+import select
+import shlex
 import signal
 import subprocess
+import time
 
 import pytest
 from harness import drills, settings
 from harness.clients import gateway, multi_region_key
-from harness.cluster import Cluster, meridian
+from harness.cluster import Cluster, meridian, wait_until
 from harness.drills import Running, held, write_drill
 from harness.fixtures import serve
 from harness.guest import views
@@ -20,6 +24,13 @@ HOME, OTHER, THIRD = settings.REGIONS
 @pytest.fixture(scope="module")
 def cluster(binary, tmp_path_factory):
     yield from serve(Cluster(tmp_path_factory.mktemp("site") / "data", settings.REGIONS, nodes=1, witness=True))
+
+
+@pytest.fixture(autouse=True)
+def undo_files(tmp_path, monkeypatch):
+    """Keeps the undo files out of the user's home, and returns a function that lists them."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return lambda: list(tmp_path.glob("state/meridian/drills/*/undo.json"))
 
 
 def site(cluster: Cluster, *allowed: str) -> dict:
@@ -143,6 +154,202 @@ def test_what_an_interrupted_drill_cannot_undo_is_reported(cluster, tmp_path, mo
         cluster.local("heal", "--all")
     report = json.loads((tmp_path / "store/ours/latest/report.json").read_text())
     assert not held(report, "what the drill broke") and not held(report, "scheduled for deletion")
+    assert "meridian drill heal" in running.log.read_text()
+    cluster.kill(THIRD)
+    failed = meridian("drill", "heal", "--confirm", "ours", check=False)
+    cluster.start(THIRD)
+    assert failed.returncode == 1 and f"{THIRD}/1 does not serve" in failed.stderr
+    cluster.wait_ready()
+    assert "Healed" in meridian("drill", "heal", "--confirm", "ours").stdout
+
+
+class GameDay:
+    """A drill that leads a session, and writes to its controlling terminal or to a pipe."""
+
+    def __init__(self, command: list, folder, has_terminal: bool):
+        ours, theirs = pty.openpty() if has_terminal else os.pipe()
+        if has_terminal:
+            # The first terminal that a session leader opens becomes its controlling terminal.
+            command = ["sh", "-c", 'exec "$@" <>"$0"', os.ttyname(theirs), *command]
+        env = os.environ | {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "NO_COLOR": "1"}
+        streams = {"stdin": subprocess.DEVNULL, "stdout": theirs, "stderr": theirs}
+        self.process = subprocess.Popen(command, cwd=folder, env=env, start_new_session=True, **streams)
+        os.close(theirs)
+        self.output = os.fdopen(ours, "rb", buffering=0)
+        self.printed = b""
+
+    def until(self, words: str):
+        while words.encode() not in self.printed:
+            part = None
+            with contextlib.suppress(OSError):
+                part = select.select([self.output], [], [], 120)[0] and self.output.read(65536)
+            assert part, f"no `{words}` in {self.printed.decode()}"
+            self.printed += part
+
+    def interrupt(self, sent: signal.Signals) -> int:
+        if sent == signal.SIGKILL:
+            self.process.kill()
+        elif sent == signal.SIGHUP:
+            self.output.close()
+            wait_until(lambda: os.killpg(self.process.pid, sent) or self.process.poll() is not None, "the end", 120)
+        else:
+            os.killpg(self.process.pid, sent)
+            self.until("meridian: interrupted")
+        return self.process.wait(120)
+
+
+@pytest.fixture
+def game_day(cluster, tmp_path):
+    """Starts a drill. `before_fault` is shell code that precedes each kill, stop and pause."""
+    started = []
+
+    def start(*steps, has_terminal=True, before_fault="sleep 0.5", wrapper=()):
+        cluster.wait_ready()
+        described = site(cluster, "kill", "stop", "start", "pause", "resume")
+        # A later test promotes every key of HOME, which must not lead one that is pending deletion.
+        described["region"].sort(key=lambda region: region["name"] == HOME)
+        for verb, words in described["commands"].items():
+            before = "sleep 0.2" if verb in ("start", "resume") else before_fault
+            # Like the far end of ssh, the subshell continues if the command is killed.
+            words[:0] = ["sh", "-c", f'echo >> begun; ({before}; "$@" && echo >> ended); exit $?', "sh"]
+        (tmp_path / "site.toml").write_text(as_toml(described))
+        file = write_drill(tmp_path, *steps, load={"rate": 2, "keys": 1, "led-by": OTHER})
+        command = [*wrapper, settings.BINARY, "drill", "run", file, "--on", "site.toml", "--confirm", "ours"]
+        started.append(GameDay([*command, "--allow-commands"], tmp_path, has_terminal))
+        return started[-1]
+
+    for name in ("begun", "ended"):
+        (tmp_path / name).touch()
+    yield start
+    for each in started:
+        if each.process.poll() is None:
+            os.killpg(each.process.pid, signal.SIGKILL)
+        each.process.wait()
+        each.output.close()
+    cluster.local("heal", "--all")
+
+
+def assert_healed(cluster, folder):
+    cluster.wait_ready(timeout_s=30)
+    assert (folder / "begun").read_text() == (folder / "ended").read_text(), "a command was killed, or still runs"
+
+
+STEPS = [
+    {"hold": "200ms"},
+    {"pause": THIRD},
+    {"resume": THIRD},
+    {"restart": THIRD},
+    {"stop": OTHER},
+    {"wait-until": {"condition": "noticed", "in": OTHER, "within": "60s"}},
+    {"promote": {"from": OTHER, "to": THIRD, "within": "60s"}},
+    {"run": "sleep 0.3"},
+    {"check": "during the loss"},
+    {"start": OTHER},
+    {"kill": THIRD},
+]
+MOMENTS = [*(f"step {number + 1} of" for number in range(len(STEPS))), "healing the remaining faults"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL], ids=lambda it: it.name)
+@pytest.mark.parametrize("moment", settings.some(MOMENTS, len(MOMENTS)))
+def test_every_node_runs_after_a_signal_at_any_step(cluster, game_day, undo_files, tmp_path, moment, sent):
+    has_terminal = (settings.SEED // len(MOMENTS) + MOMENTS.index(moment)) % 2 == 0
+    running = game_day(*STEPS, has_terminal=has_terminal)
+    running.until(moment)
+    code = running.interrupt(sent)
+    if sent == signal.SIGKILL:
+        meridian("drill", "heal", "--confirm", "ours")
+    assert_healed(cluster, tmp_path)
+    assert undo_files() == []
+    if sent != signal.SIGKILL:
+        report = json.loads((tmp_path / "store/ours/latest/report.json").read_text())
+        assert code == 1 and report["verdict"] == "interrupted" and held(report, "what the drill broke")
+
+
+@pytest.mark.slow
+def test_a_command_can_prompt_and_sigquit_waits_for_it_but_nohup_is_respected(cluster, game_day, tmp_path):
+    prompt = "echo Password: >/dev/tty; read answer </dev/tty"
+    nohup = ("sh", "-c", 'trap "" HUP; exec "$@"', "sh")
+    running = game_day({"pause": THIRD}, {"kill": THIRD}, before_fault=f"echo doing $3 >/dev/tty; {prompt}", wrapper=nohup)
+    running.until("Password:")
+    os.killpg(running.process.pid, signal.SIGHUP)
+    os.write(running.output.fileno(), b"secret\n")
+    running.until("doing kill")
+    os.killpg(running.process.pid, signal.SIGQUIT)
+    running.until(f"starting {THIRD}")
+    # Long enough for a start command that wrongly overtakes the kill.
+    time.sleep(1)
+    os.write(running.output.fileno(), b"secret\n")
+    running.until("meridian: interrupted")
+    assert_healed(cluster, tmp_path)
+
+
+@pytest.mark.slow
+def test_heal_spares_a_live_drill_and_waits_for_the_command_of_a_killed_one(cluster, game_day, undo_files, tmp_path):
+    gate = "for _ in $(seq 900); do test -e proceed || sleep 0.1; done"
+    running = game_day({"kill": THIRD}, has_terminal=False, before_fault=gate)
+    wait_until((tmp_path / "begun").read_text, "the kill command")
+    [undo] = undo_files()
+    assert (undo.stat().st_mode | undo.parent.stat().st_mode) & 0o077 == 0
+    assert "still running" in meridian("drill", "heal", "--confirm", "ours").stdout
+    running.until("still running: ")
+    running.interrupt(signal.SIGKILL)
+    assert "meridian drill heal" in drill(tmp_path / "site.toml", "--dry-run").stderr
+    (tmp_path / "site.toml").unlink()
+    assert f"local start {THIRD}/1" in meridian("drill", "heal", "--dry-run").stdout
+    assert "No drill" in meridian("drill", "heal", "theirs").stdout
+    for flags in ((), ("--confirm", "theirs")):
+        assert meridian("drill", "heal", *flags, check=False).returncode == 1
+    assert (tmp_path / "begun").read_text() == "\n"
+    command = [settings.BINARY, "drill", "heal", "ours", "--confirm", "ours"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as healing:
+        first = healing.stderr.readline()
+        (tmp_path / "proceed").touch()
+        assert healing.wait(120) == 0 and "still running" in first
+    assert_healed(cluster, tmp_path)
+    assert undo_files() == []
+
+
+@pytest.mark.slow
+def test_heal_returns_a_running_cluster_to_its_earlier_faults(cluster, undo_files, tmp_path):
+    cluster.wait_ready()
+    cluster.local("fail-calls", "--error", "ThrottlingException", "--operation", "Sign")
+    steps = [{"isolate": THIRD}, {"pause": THIRD}, {"run": f"meridian local kill {OTHER}"}, {"hold": "10m"}]
+    file = write_drill(tmp_path, *steps, load={"rate": 2, "keys": 1})
+    try:
+        with Running(tmp_path / "store", file, *drills.on(cluster), "--allow-commands") as running:
+            running.until("step 4 of 4")
+        refused = meridian("drill", "region-loss", *drills.on(cluster), "--store", tmp_path / "store", check=False)
+        assert refused.returncode == 1 and "meridian drill heal" in refused.stderr
+        meridian("drill", "heal", "--confirm", cluster.data_dir.name)
+        cluster.wait_ready(timeout_s=30)
+        faults = cluster.local("faults").stdout
+        assert "ThrottlingException" in faults and THIRD not in faults and undo_files() == []
+    finally:
+        cluster.local("heal", "--all")
+
+
+@pytest.mark.slow
+def test_the_printed_commands_fail_back_the_users_keys_and_the_identity_home(cluster, undo_files, tmp_path):
+    def primaries():
+        described = [gateway(cluster, OTHER).describe_key(KeyId=key)["KeyMetadata"] for key in (moved, unmoved)]
+        regions = [each["MultiRegionConfiguration"]["PrimaryKey"]["Region"] for each in described]
+        return [*regions, views(cluster)[OTHER]["identity"]["home"]]
+
+    cluster.wait_ready()
+    moved, unmoved = multi_region_key(cluster, HOME, OTHER), multi_region_key(cluster, OTHER, HOME)
+    of_earlier_drill = multi_region_key(cluster, HOME, OTHER)
+    gateway(cluster, HOME).update_key_description(KeyId=of_earlier_drill, Description="drill change 3")
+    promote = {"promote": {"from": HOME, "to": OTHER, "within": "60s"}}
+    file = write_drill(tmp_path, {"kill": HOME}, promote, load={"rate": 5, "keys": 1})
+    done = meridian("drill", "run", file, *drills.on(cluster), "--store", tmp_path / "store", "--json")
+    assert json.loads(done.stdout)["passed"] and undo_files() == []
+    assert primaries() == [OTHER] * 3 and f"the identity home is now {OTHER}" in done.stderr
+    assert of_earlier_drill not in done.stderr
+    for line in done.stderr.partition("To fail back, run:\n")[2].splitlines():
+        meridian(*shlex.split(line, comments=True)[1:])
+    wait_until(lambda: primaries() == [HOME, OTHER, HOME], "the failback")
 
 
 # This moves the identity home of the shared cluster, so it comes last.

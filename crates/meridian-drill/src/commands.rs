@@ -1,7 +1,8 @@
-//! `meridian drill list|show|run|trend|region-loss`.
+//! `meridian drill list|show|run|heal|trend|region-loss`.
 
 mod again;
 mod flags;
+mod heal;
 mod programs;
 mod run;
 
@@ -34,6 +35,15 @@ pub enum DrillCommand {
     /// Run a built-in drill or a definition file.
     #[command(after_help = RUN_EXAMPLES)]
     Run(RunArgs),
+    /// Undo the faults that a killed drill has left on a deployment or a running local cluster.
+    #[command(after_help = "Examples:
+  meridian drill heal --dry-run                         shows what would be done
+  meridian drill heal                                   shows it, asks, and does it
+  meridian drill heal production --confirm production   one deployment, without a prompt
+
+Run it as the user and on the machine that ran the drill. The undo files are in
+~/.local/state/meridian/drills, or under XDG_STATE_HOME. Running drills are left alone.")]
+    Heal(heal::HealArgs),
     /// Show how the figures of a drill have changed from run to run.
     #[command(after_help = "Examples:
   meridian drill trend region-loss
@@ -50,7 +60,7 @@ const RUN_EXAMPLES: &str = "Examples:
   meridian drill run leader-loss --use-running         on the running local cluster
   meridian drill run our-drill.toml --rto 5s --rpo 0   exit code 1 if a target is missed
   meridian drill run primary-failover --part first=eu-west-1 --part second=us-east-1
-  meridian drill run region-loss --setup ./make-keys --probe http://127.0.0.1:8080/check -- ./service
+  meridian drill run aws-outage --setup ./make-keys --probe http://127.0.0.1:8080/check -- ./service
   meridian drill run rolling-restart --quick --seed 7 --json
   meridian drill run region-loss --on production.toml --dry-run   on a deployment; shows what would be done
 
@@ -141,6 +151,7 @@ async fn dispatch(command: DrillCommand, aws: AwsEnvironment) -> Result<(), Erro
             Ok(())
         }
         DrillCommand::Run(args) => run::run(built_in::find(&args.drill)?, &args.flags, &aws).await,
+        DrillCommand::Heal(args) => heal::heal(&args).await,
         DrillCommand::Trend(args) => trend(&args),
         DrillCommand::RegionLoss(args) => region_loss(args, &aws).await,
     }

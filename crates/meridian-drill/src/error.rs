@@ -51,6 +51,12 @@ pub enum Error {
     /// No check failed, but some could not be made; the report has been printed.
     #[error("the drill is inconclusive: {0} of its checks could not be judged")]
     Inconclusive(usize),
+    /// `drill heal` has printed the reasons.
+    #[error("not everything is healed; the undo is kept, so you can repeat `meridian drill heal`")]
+    NotHealed,
+    /// An operator's command has outlived its drill and its time limit.
+    #[error("a command of the drill is still running, and may yet stop a node; end it first")]
+    CommandStillRunning,
     /// A signal ended it.
     #[error("interrupted")]
     Interrupted,

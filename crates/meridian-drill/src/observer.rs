@@ -176,12 +176,31 @@ impl Observer {
         *self.title.lock().unwrap_or_else(PoisonError::into_inner) = title;
     }
 
-    /// Shows on a terminal how it goes, until dropped.
+    /// Shows the progress, until dropped.
     pub async fn show_progress(&self) -> Infallible {
         let mut ticks = tokio::time::interval(PROGRESS);
         loop {
             ticks.tick().await;
             self.terminal.show(&self.view());
+        }
+    }
+
+    /// Awaits work before or after the experiment, and prints a heartbeat if it takes long.
+    pub async fn with_heartbeat<T>(&self, what: &str, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match tokio::time::timeout(PROGRESS, &mut work).await {
+                Ok(result) => return result,
+                Err(_) => self.terminal.heartbeat(self.now_ms(), what),
+            }
+        }
+    }
+
+    /// Returns once the first step has begun.
+    pub async fn first_step(&self) {
+        let is_step = |it: &Event| it.event.starts_with("step ");
+        while !self.seen().events.iter().any(is_step) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 

@@ -19,15 +19,16 @@ use std::{
     collections::BTreeMap,
     net::IpAddr,
     path::{Path, PathBuf},
-    process::Stdio,
     sync::Arc,
     time::Duration,
 };
-use tokio::process::Command;
+use tokio::sync::Mutex;
 
 use crate::{
     definition::{Call, Condition, Definition, Promote, Step, Time, Written},
     error::{Error, SetupError, StepError},
+    site_command,
+    undo::{NodeRepair, SiteUndo, Undo, UndoDir},
 };
 
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -132,6 +133,10 @@ pub struct Site {
     endpoints: Vec<(Region, String)>,
     credentials: Credentials,
     probe: Probe,
+    /// Locked while a command for the node runs.
+    busy: BTreeMap<NodeKey, Arc<Mutex<()>>>,
+    /// Absent until the plan is confirmed.
+    undo: Mutex<Option<(UndoDir, SiteUndo)>>,
 }
 
 impl Site {
@@ -166,9 +171,15 @@ impl Site {
         let endpoints = regions.iter().filter_map(endpoint).collect();
         let home = path.parent().unwrap_or(Path::new(""));
         let OperatorFiles { ca, cert, key } = operator;
+        let cluster = Arc::new(shape(regions));
         Ok(Self {
             name,
-            cluster: Arc::new(shape(regions)),
+            busy: cluster
+                .nodes()
+                .map(|(node, _)| (node, Arc::default()))
+                .collect(),
+            undo: Mutex::default(),
+            cluster,
             operator: OperatorFiles {
                 ca: home.join(ca),
                 cert: home.join(cert),
@@ -224,9 +235,26 @@ impl Site {
         Ok(Operator::load(ca, cert, key)?)
     }
 
-    /// How long the operator's commands may take.
+    /// How long a command may take, including its wait for an interrupted one.
     pub fn patience(&self) -> Duration {
-        self.commands.within.duration()
+        2 * self.commands.within.duration()
+    }
+
+    /// From now on, writes the undo of each fault to a file before the fault begins.
+    pub(crate) async fn open_undo(&self) -> Result<(), Error> {
+        let undo = SiteUndo {
+            name: self.name.clone(),
+            directory: std::env::current_dir().unwrap_or_default(),
+            within_ms: self.commands.within.as_ms(),
+            repairs: Vec::new(),
+        };
+        *self.undo.lock().await = Some((UndoDir::create(&Undo::Site(undo.clone()))?, undo));
+        Ok(())
+    }
+
+    /// Unlocks the undo directory, and returns its path.
+    pub(crate) async fn close_undo(&self) -> Option<PathBuf> {
+        self.undo.lock().await.take().map(|(dir, _)| dir.path)
     }
 
     /// Whether a node serves.
@@ -249,6 +277,11 @@ impl Site {
 
     /// Runs the operator's command for each of the nodes, side by side.
     pub(crate) async fn act(&self, action: Action, nodes: &[NodeKey]) -> Result<(), Error> {
+        let repairs = Vec::from_iter(nodes.iter().filter_map(|node| self.repair(action, node)));
+        if !repairs.is_empty() {
+            self.update_undo(|undo| repairs.into_iter().for_each(|it| undo.add(it)))
+                .await?;
+        }
         let ran = nodes.iter().map(|node| self.run(action, node));
         let ran = futures::future::join_all(ran).await;
         ran.into_iter().collect()
@@ -257,25 +290,49 @@ impl Site {
     async fn run(&self, action: Action, node: &NodeKey) -> Result<(), Error> {
         let words = self.command(action, &node.region, &node.id.to_string());
         let words = words.ok_or(StepError::NotAllowed(word(action)))?;
-        let failed = |why: String| StepError::CommandFailed {
-            command: shell_words::join(&words),
-            why,
-        };
-        let Some((program, arguments)) = words.split_first() else {
-            return Err(failed("it is empty".to_owned()).into());
-        };
-        let output = Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .output();
+        let busy = self.busy.get(node).cloned().unwrap_or_default();
+        let busy = busy.lock_owned().await;
+        let log = self
+            .undo
+            .lock()
+            .await
+            .as_ref()
+            .and_then(|(dir, _)| dir.command_log());
         let limit = self.commands.within;
-        let output = tokio::time::timeout(limit.duration(), output).await;
-        let output = output.map_err(|_| failed(format!("timed out after {limit}")))?;
-        let output = output.map_err(|error| failed(error.to_string()))?;
-        if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            return Err(failed(format!("{}: {}", output.status, said.trim())).into());
+        let command = shell_words::join(&words);
+        // The task outlives an interrupted step. Killing ssh would not cancel the remote stop,
+        // which could then take effect after the start command.
+        let task = tokio::spawn(async move {
+            let _busy = busy;
+            site_command::run(&words, Path::new("."), limit, log).await
+        });
+        task.await.map_err(|error| StepError::CommandFailed {
+            command,
+            why: error.to_string(),
+        })??;
+        // A full disk must not fail a repair. At worst, `heal` offers to repeat it.
+        let _ = self.update_undo(|undo| undo.complete(action, node)).await;
+        Ok(())
+    }
+
+    fn repair(&self, fault: Action, node: &NodeKey) -> Option<NodeRepair> {
+        let action = match fault {
+            Action::Kill | Action::Stop => Action::Start,
+            Action::Pause => Action::Resume,
+            Action::Start | Action::Resume => return None,
+        };
+        Some(NodeRepair {
+            node: node.clone(),
+            action,
+            command: self.command(action, &node.region, &node.id.to_string())?,
+            health: self.cluster.nodes().find(|(key, _)| key == node)?.1.api(),
+        })
+    }
+
+    async fn update_undo(&self, change: impl FnOnce(&mut SiteUndo)) -> Result<(), Error> {
+        if let Some((dir, undo)) = &mut *self.undo.lock().await {
+            change(undo);
+            dir.write(&Undo::Site(undo.clone()))?;
         }
         Ok(())
     }
@@ -341,6 +398,7 @@ impl Site {
             }
             Step::Hold(_)
             | Step::Run(_)
+            | Step::RestartApp(_)
             | Step::TransferLeader(_)
             | Step::Probe(_)
             | Step::Promote(_)

@@ -5,13 +5,18 @@ mod view;
 
 use std::{
     io::{IsTerminal, Write, stderr},
-    sync::{Mutex, PoisonError},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
 pub use view::{RegionView, View};
 
 /// Longer events are wrapped and cut. The report has all of them.
 const MAX_EVENT_BYTES: usize = 200;
+/// A longer silence looks like a hang, in a CI log above all.
+const MAX_SILENCE_MS: u64 = 10_000;
 const PLAIN: &str = "\x1b[0m";
 
 /// Standard error of this process.
@@ -20,6 +25,7 @@ pub struct Terminal {
     paint: Paint,
     /// How many lines live; held while anything is written.
     alive: Mutex<usize>,
+    last_line_ms: AtomicU64,
 }
 
 /// Whether somebody looks who wants colours, or a file.
@@ -100,12 +106,16 @@ impl Line {
 impl Terminal {
     /// Shows everything in this way.
     pub fn new(paint: Paint) -> Self {
-        let alive = Mutex::new(0);
-        Self { paint, alive }
+        Self {
+            paint,
+            alive: Mutex::new(0),
+            last_line_ms: AtomicU64::new(0),
+        }
     }
 
     /// A line that stays.
     pub fn event(&self, at_ms: u64, text: &str) {
+        self.last_line_ms.store(at_ms, Relaxed);
         let text = match text.len() > MAX_EVENT_BYTES {
             true => meridian_report::text::brief(text, "    "),
             false => text.to_owned(),
@@ -113,7 +123,14 @@ impl Terminal {
         self.write(&format!("{}\n", line(self.paint, at_ms, &text)), 0);
     }
 
-    /// The lines that live; nothing where nobody looks.
+    /// Prints a line if there has been none for a while.
+    pub fn heartbeat(&self, at_ms: u64, text: &str) {
+        if at_ms >= self.last_line_ms.load(Relaxed) + MAX_SILENCE_MS {
+            self.event(at_ms, &format!("still running: {text}"));
+        }
+    }
+
+    /// Redraws the live lines on a terminal, and prints a heartbeat elsewhere.
     pub fn show(&self, view: &View) {
         if self.paint == Paint::Colours {
             let lines = view.lines();
@@ -122,6 +139,8 @@ impl Terminal {
                 .map(|line| line.colour.paint(self.paint, &line.text))
                 .collect();
             self.write(&text.join("\n"), lines.len());
+        } else {
+            self.heartbeat(view.at_ms, &view.calls);
         }
     }
 
@@ -186,6 +205,17 @@ mod tests {
             line(Paint::Colours, 13_234, step),
             format!("   13.2 s  \x1b[1m{step}{PLAIN}")
         );
+    }
+
+    #[test]
+    fn a_heartbeat_follows_every_ten_seconds_of_silence() {
+        let terminal = Terminal::new(Paint::Plain);
+        terminal.event(3_000, "decrypting");
+        let printed = (4..40).filter(|second| {
+            terminal.heartbeat(second * 1_000, "");
+            terminal.last_line_ms.load(Relaxed) == second * 1_000
+        });
+        assert_eq!(Vec::from_iter(printed), [13, 23, 33]);
     }
 
     #[test]

@@ -14,6 +14,8 @@ use meridian_local::{
 };
 use meridian_report::Verdict;
 use std::{
+    cell::OnceCell,
+    convert::Infallible,
     io::{stderr, stdout},
     path::Path,
     sync::Arc,
@@ -21,12 +23,13 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{again::again, flags::RunFlags, programs::check_programs};
+use super::{again::again, flags::RunFlags, heal::warn_if_abandoned, programs::check_programs};
 use crate::{
     conditions::Run,
     definition::Definition,
     engine,
     error::{Error, SetupError},
+    failback::Failback,
     ground::Ground,
     history, html,
     interrupt::interrupts,
@@ -38,6 +41,7 @@ use crate::{
     series::Series,
     site::Site,
     store::RunDir,
+    undo::{LocalUndo, Undo, UndoDir},
     verdict::RunStatus,
     wording::counted,
 };
@@ -60,6 +64,10 @@ pub(super) async fn run(
     if !args.dry_run {
         check_programs(&definition)?;
     }
+    // A drill that needs the directory reports its error when it writes there.
+    for path in UndoDir::list().unwrap_or_default() {
+        warn_if_abandoned(&path).await;
+    }
     let pace = args.pace(&definition);
     let mut confirmed = None;
     if let Some(path) = &args.on {
@@ -73,6 +81,7 @@ pub(super) async fn run(
             losses: vec![plan.to_string()],
             name: plan.site().name().to_owned(),
         })?;
+        plan.site().open_undo().await?;
         confirmed = Some(Arc::new(plan));
     }
     let store = RunDir::create(&args.store, &definition.name)?;
@@ -82,12 +91,15 @@ pub(super) async fn run(
         args,
         pace,
         plan: confirmed,
+        running: OnceCell::new(),
         interrupt: &interrupt,
     };
-    match args.repeat {
+    let ended = match args.repeat {
         Some(times) => runner.series(&store, times).await,
         None => runner.once(&store).await,
-    }
+    };
+    runner.report_leftovers(ended.is_ok()).await;
+    ended
 }
 
 struct Runner<'a> {
@@ -96,6 +108,8 @@ struct Runner<'a> {
     pace: f64,
     /// Set for a drill on a deployment.
     plan: Option<Arc<Plan>>,
+    /// Set for a drill on a running local cluster.
+    running: OnceCell<(UndoDir, Failback)>,
     interrupt: &'a CancellationToken,
 }
 
@@ -112,7 +126,10 @@ impl Runner<'_> {
                     .run(self.described(seed), &environment, &observer, store)
                     .await?;
                 // In any case, and only then a failure is passed on: no cluster is left running.
-                environment.close(self.keeps(&ended.0)).await?;
+                let closing = environment.close(self.keeps(&ended.0));
+                observer
+                    .with_heartbeat("stopping the cluster", closing)
+                    .await?;
                 ended
             }
             Err(failure) => self.not_begun(seed, &observer, store, failure)?,
@@ -196,6 +213,41 @@ impl Runner<'_> {
         ended
     }
 
+    /// Says what remains to be done on a cluster that outlives the drill.
+    async fn report_leftovers(self, has_passed: bool) {
+        let mut undo = None;
+        if let Some(plan) = &self.plan {
+            undo = plan.site().close_undo().await;
+        }
+        if let Some((dir, failback)) = self.running.into_inner() {
+            for line in failback.advice().await {
+                match self.args.json {
+                    true => kms_os::say_err!("{line}"),
+                    false => say!("{line}"),
+                }
+            }
+            match has_passed {
+                // Any fault that remains is somebody else's.
+                true => dir.remove(),
+                false => undo = Some(dir.path),
+            }
+        }
+        if let Some(path) = undo {
+            warn_if_abandoned(&path).await;
+        }
+    }
+
+    /// The application's setup may create keys, which a promotion moves as well.
+    async fn note_new_keys(&self, observer: &Observer) -> Infallible {
+        if let Some((_, failback)) = self.running.get()
+            && self.definition.application.exists()
+        {
+            observer.first_step().await;
+            failback.note_primaries().await;
+        }
+        std::future::pending().await
+    }
+
     fn observer(&self, store: &RunDir) -> Result<Arc<Observer>, Error> {
         let observer = Observer::new(self.args.wanted.paint(&stderr()));
         observer
@@ -236,10 +288,15 @@ impl Runner<'_> {
                 observer.event(format!("active before the drill: {fault}"));
             }
             // What is down before the first fault would be taken for a finding.
-            return match report.serves() {
-                true => Ok(Ground::Local(Box::new(environment))),
-                false => Err(SetupError::NotServing.into()),
-            };
+            if !report.serves() {
+                return Err(SetupError::NotServing.into());
+            }
+            let undo = LocalUndo::of(&environment.dir, report.pid).await?;
+            let undo = UndoDir::create(&Undo::Local(undo))?;
+            let failback = Failback::new(environment.dir.clone(), environment.cluster());
+            failback.note_primaries().await;
+            self.running.get_or_init(|| (undo, failback));
+            return Ok(Ground::Local(Box::new(environment)));
         }
         // A cluster of its own: as the flags say, then the definition, then the default.
         let dir = dir.filter(|dir| !self.args.fresh && !is_selected_cluster(dir));
@@ -264,8 +321,10 @@ impl Runner<'_> {
             counted(spec.regions.len(), "Region"),
             counted(nodes, "node"),
         ));
-        let environment =
-            Environment::temporary(dir, &spec, Carriage::Supervisor, self.interrupt).await?;
+        let starting = Environment::temporary(dir, &spec, Carriage::Supervisor, self.interrupt);
+        let environment = observer
+            .with_heartbeat("starting the cluster", starting)
+            .await?;
         observer.event("every Region serves");
         Ok(Ground::Local(Box::new(environment)))
     }
@@ -278,7 +337,11 @@ impl Runner<'_> {
         observer: &Arc<Observer>,
         store: &RunDir,
     ) -> Result<Ended, Error> {
-        match engine::run(self.definition, &run, environment, observer, self.interrupt).await {
+        let ended = tokio::select! {
+            ended = engine::run(self.definition, &run, environment, observer, self.interrupt) => ended,
+            never = self.note_new_keys(observer) => match never {},
+        };
+        match ended {
             Ok(report) => {
                 self.write(store, &report)?;
                 let line = |request| serde_json::to_string(&request).map(|line| line + "\n");

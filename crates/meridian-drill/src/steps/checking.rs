@@ -55,7 +55,9 @@ impl Context<'_> {
         let check = check.unless_stalled(overrun, &self.observer.stalls());
         let is_undecryptable = check.outcome == Verdict::Failed;
         self.findings.checks.extend([check]);
+        self.observer.doing("; checking every change".into());
         let mut missing = self.changes.missing(&live, &self.faults.cut()).await;
+        self.observer.doing(String::new());
         let words: Vec<String> = missing.iter().map(in_words).collect();
         let check = Check::none(
             format!("no acknowledged change is missing {name}"),

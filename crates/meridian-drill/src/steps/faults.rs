@@ -9,6 +9,7 @@ use crate::{
     context::Context,
     definition::{Aim, DefinitionError, Place},
     error::{Error, StepError},
+    interrupt,
 };
 
 impl Context<'_> {
@@ -24,6 +25,8 @@ impl Context<'_> {
         }
         let seed = seed.unwrap_or(self.seed.wrapping_add(self.faults.windows().len() as u64));
         let at_ms = self.observer.event(what.clone());
+        // A signal between the request and its response would lose the id that heals the fault.
+        let _deferred = interrupt::defer().await;
         let record = faults::inject(self.environment.dir()?, fault, Some(seed)).await?;
         if record.active {
             self.fault_steps

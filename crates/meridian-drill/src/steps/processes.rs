@@ -19,6 +19,7 @@ use crate::{
     figures::{Stretch, keep_longest},
     ground::Ground,
     in_force::Ill,
+    interrupt,
 };
 
 /// Probes notice within this time that a node is gone.
@@ -64,6 +65,8 @@ impl Context<'_> {
             self.faults.nodes(what, &affected, ill, at_ms);
             return self.act(action, &nodes).await;
         }
+        // A signal between the request and its record would leave the nodes down.
+        let _deferred = interrupt::defer().await;
         self.act(action, &nodes).await?;
         self.faults.nodes(what, &nodes, ill, at_ms);
         Ok(())
@@ -103,9 +106,9 @@ impl Context<'_> {
     }
 
     async fn seen_broken(&self, nodes: &[NodeKey]) {
-        for region in nodes.iter().map(|node| &node.region) {
-            let _ = tokio::time::timeout(GONE_TIMEOUT, self.prober.broken(region)).await;
-        }
+        // One limit for all nodes, so that this wait cannot use up the time for healing.
+        let broken = nodes.iter().map(|node| self.prober.broken(&node.region));
+        let _ = tokio::time::timeout(GONE_TIMEOUT, futures::future::join_all(broken)).await;
     }
 
     fn ill_among(&self, aim: &Aim, ill: Ill) -> Result<Vec<NodeKey>, Error> {
