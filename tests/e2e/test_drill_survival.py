@@ -5,10 +5,10 @@ import shlex
 import subprocess
 import sys
 
-import boto3
 import pytest
 
 from harness import drills, programs, settings
+from harness.clients import gateway
 from harness.cluster import Cluster
 from harness.daemons import free_ports
 from harness.fixtures import serve
@@ -23,8 +23,7 @@ HOLD = {"hold": "1.5s"}
 def cluster(binary, tmp_path_factory):
     """`alias/notes` is missing on its key's replica, and `alias/twins` names an unrelated key in each Region."""
     for cluster in serve(Cluster(tmp_path_factory.mktemp("survival") / "data", [HOME, OTHER])):
-        keys = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
-        home, other = (boto3.client("kms", it, endpoint_url=cluster.gateway(), **keys) for it in (HOME, OTHER))
+        home, other = (gateway(cluster, it) for it in (HOME, OTHER))
         for kms in (home, other):
             kms.create_alias(AliasName="alias/twins", TargetKeyId=kms.create_key()["KeyMetadata"]["KeyId"])
         key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
@@ -105,9 +104,12 @@ def test_a_runbook_may_restart_the_service_in_another_region(cluster, tmp_path):
     assert [it["state"] for it in report["application"]["recovery"]] == ["recovered"] and report["not_judged"] == []
 
 
-def test_a_service_that_suffers_stops_the_drill(cluster, tmp_path):
-    report, _ = drill(cluster, tmp_path, [OUTAGE, {"hold": "10m"}], service(HOME), "failed", stop={"app-errors": 3})
+def test_a_service_that_suffers_stops_the_drill_and_what_it_could_not_decrypt_is_counted(cluster, tmp_path):
+    old = gateway(cluster, HOME).encrypt(KeyId="alias/twins", Plaintext=b"old")["CiphertextBlob"]
+    flags = service(HOME, OLD=old.hex())
+    report, _ = drill(cluster, tmp_path, [OUTAGE, {"hold": "10m"}], flags, "failed", stop={"app-errors": 3})
     assert "probes of the application failed, and the drill stops at 3" in report["stopped"]
+    assert report["application"]["data"][0]["unreadable"] == 1
 
 
 def test_under_aws_rules_a_runbook_can_neither_promote_nor_use_iam_or_the_lost_sts(cluster, tmp_path):

@@ -2,8 +2,10 @@
 
 It tries the Regions in order. `notes.py setup` creates its key. With port 0, it makes the same
 request in a loop instead of serving. ALIAS names another key. With CACHED set, only its start needs KMS.
+OLD is a ciphertext, in hexadecimal, that it tries to read only in a Region that has just failed.
 """
 
+import contextlib
 import http.server
 import os
 import sys
@@ -25,6 +27,9 @@ def encrypts() -> bool:
             return True
         except (BotoCoreError, ClientError) as error:
             print(f"<b>{error}", flush=True)
+            if "OLD" in os.environ:
+                with contextlib.suppress(BotoCoreError, ClientError):
+                    client.decrypt(CiphertextBlob=bytes.fromhex(os.environ["OLD"]))
     return False
 
 

@@ -269,6 +269,7 @@ impl Application {
         });
         let calls = successful_calls(ground).await.ok().flatten();
         report.kms_calls = calls.map(|calls| calls.saturating_sub(self.earlier_calls + foreign));
+        report.has_no_probe = plan.probe.is_none() && plan.probe_command.is_none();
         let is_replaced = had_runbook
             && report.rto_ms.is_some()
             && (plan.probe.is_some() || !self.adopted.is_empty());

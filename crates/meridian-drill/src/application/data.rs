@@ -24,6 +24,8 @@ pub(super) struct DataItem {
     /// When the application first had it. Without that, it counts only as a copy of another.
     pub(super) seen_ms: Option<u64>,
     was_decrypted: bool,
+    /// The source of a ReEncrypt request is usually discarded, so it is no copy of the result.
+    was_reencrypted: bool,
     /// The drill's attempt in the Region that it comes from, as soon as it was recorded.
     pub(super) at_home: Option<Decryption>,
     /// The drill's attempts in the surviving Regions.
@@ -59,10 +61,15 @@ pub struct DataReport {
     pub unreadable: u64,
     /// Those of them that the drill could not check.
     pub unchecked: u64,
+    /// Those of them that are readable only as a copy under another key.
+    pub by_copy: u64,
     /// Whether it has more ciphertexts than the drill records.
     pub truncated: bool,
     #[serde(skip)]
     pub(super) obstacles: BTreeSet<Obstacle>,
+    /// Why a key that makes no ciphertexts is unusable.
+    #[serde(skip)]
+    pub(super) signing_obstacle: Option<Obstacle>,
 }
 
 enum Readability<'a> {
@@ -186,9 +193,20 @@ impl DataLedger {
             used,
             seen_ms,
             was_decrypted,
+            was_reencrypted: false,
             at_home: None,
             elsewhere: BTreeMap::new(),
         });
+    }
+
+    pub(super) fn note_reencrypted(&mut self, ciphertext: &str) {
+        if let Some(item) = self
+            .positions
+            .get(ciphertext)
+            .and_then(|at| self.items.get_mut(*at))
+        {
+            item.was_reencrypted = true;
+        }
     }
 
     /// Forgets what has so far counted as the application's.
@@ -237,6 +255,12 @@ impl DataLedger {
             ..DataReport::default()
         };
         for item in &self.items {
+            if item.used.ciphertext.is_none()
+                && item.seen_ms.is_some()
+                && let Readability::Unreadable(obstacle) = self.readability(item, loss)
+            {
+                report.signing_obstacle = Some(item.explain(obstacle));
+            }
             let is_write_only =
                 matches!(item.at_home, Some(Decryption::Refused(_))) && !item.was_decrypted;
             if is_write_only
@@ -253,7 +277,7 @@ impl DataLedger {
             let may_have_copy = item.used.is_presented && mirrors.is_some();
             match self.readability(item, loss) {
                 Readability::Readable => {}
-                _ if copies.has_readable(item) => {}
+                _ if copies.has_readable(item) => report.by_copy += 1,
                 _ if !may_have_copy
                     && mirrors.is_some_and(|it| self.has_cut_off_copy(item, it)) =>
                 {
@@ -353,7 +377,8 @@ impl<'a> CopyIndex<'a> {
                 .or_default();
             group.count += 1;
             group.is_before_loss |= item.used.is_presented || item.seen_ms < Some(first_loss_ms);
-            group.is_readable |= matches!(ledger.readability(item, loss), Readability::Readable);
+            group.is_readable |= !item.was_reencrypted
+                && matches!(ledger.readability(item, loss), Readability::Readable);
         }
         let mut mirrors: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for groups in by_digest.values() {

@@ -181,11 +181,12 @@ pub(super) fn diagnose(
             std::cmp::Reverse(it.at_ms),
         )
     }) else {
-        return Vec::from_iter(
-            failed
-                .take(1)
-                .map(|it| FailureCause::FailedRequests.because(outcome(it))),
-        );
+        return Vec::from_iter(failed.take(1).map(|it| {
+            match it.target.service == "kms" || served.contains(it.purpose()) {
+                true => FailureCause::FailedRequests.because(outcome(it)),
+                false => FailureCause::of_unmet(&it.target).because(outcome(it)),
+            }
+        }));
     };
     let waited_ms = worst
         .took_ms
@@ -257,6 +258,7 @@ fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Option<
         {
             return Some(FailureCause::PinnedArn.because(seen));
         }
+        (_, Some(known)) if known.kind.is_denial() => known.kind,
         (_, Some(known)) => {
             return Some(
                 FailureCause::Key(known.kind).because(format!("{seen}: {}", known.detail)),

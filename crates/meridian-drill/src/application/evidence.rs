@@ -83,10 +83,13 @@ impl GatewayEvidence {
             .into_iter()
             .filter(|_| source != RequestSource::Other)
         {
+            let is_source = used.is_presented && request.target.operation == "ReEncrypt";
+            let replaced = used.ciphertext.clone().filter(|_| is_source);
             self.data.add(
                 used,
                 (source == RequestSource::Application).then_some(request.at_ms),
             );
+            replaced.inspect(|it| self.data.note_reencrypted(it));
         }
     }
 

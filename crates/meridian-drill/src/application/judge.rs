@@ -1,5 +1,7 @@
 //! The verdict on the user's application and runbook, as a pure function of the recorded run.
 
+mod dependencies;
+mod readability;
 #[cfg(test)]
 mod tests;
 
@@ -23,11 +25,9 @@ use crate::{
     stalls::{Overrun, Stall},
     targets::SHORTENED,
     timeline::FaultWindow,
-    wording::counted,
 };
 
 const MAX_FINDINGS: usize = 10;
-const MAX_NAMED_REQUESTS: usize = 10;
 
 /// Everything that the verdict depends on.
 pub struct RecordedRun<'a> {
@@ -62,6 +62,8 @@ pub struct Judgement {
     pub not_judged: Vec<(String, &'static str)>,
     /// The sentences of the headline.
     pub summary: Vec<String>,
+    /// Those that it begins with.
+    problems: Vec<String>,
     /// Causes and fixes.
     pub findings: Vec<Finding>,
     /// The application during each fault.
@@ -85,6 +87,7 @@ pub fn judge(run: &RecordedRun<'_>) -> Judgement {
     if run.application.is_some() {
         judgement.judge_data(run);
     }
+    judgement.summary.splice(..0, judgement.problems.drain(..));
     judgement
 }
 
@@ -132,7 +135,11 @@ impl Judgement {
             .rev()
             .filter(|it| it.verdict(rto_ms) == verdict);
         let worst = worst
-            .max_by_key(|it| if verdict == Passed { it.took_ms } else { 0 })
+            .max_by_key(|it| match verdict {
+                Passed => it.took_ms,
+                Inconclusive => u64::from(it.took_ms > 0),
+                Failed => 0,
+            })
             .cloned();
         let mut sentence = match &worst {
             None => "The drill saw no fault that your application could recover from".to_owned(),
@@ -172,7 +179,10 @@ impl Judgement {
             self.not_judged.push(("app recovery".to_owned(), SHORTENED));
             is_required = false;
         }
-        if is_required || worst.is_some() {
+        // Shortened faults are often over before a probe is.
+        let is_telling =
+            |it: &FaultRecovery| !run.is_shortened || it.state != RecoveryState::Unobserved;
+        if is_required || worst.as_ref().is_some_and(is_telling) {
             self.conclude(
                 is_required.then_some("target: app recovery"),
                 verdict,
@@ -186,9 +196,11 @@ impl Judgement {
         let is_too_slow =
             rto_ms.is_some_and(|limit| application.rto_ms.is_none_or(|ms| ms > limit));
         if verdict == Passed && (has_too_many || is_too_slow) {
-            self.summary.push(format!(
-                "It missed a target: {} of {} probes failed, and its longest wait for a success was {}.",
-                application.errors, application.probes, application.rto_ms.map_or("endless".to_owned(), time)
+            let longest = application.rto_ms.map_or("endless".to_owned(), time);
+            self.problems.push(format!(
+                "Your application missed a target: {} of {} probes failed, and its longest wait \
+                 for a success was {longest}.",
+                application.errors, application.probes
             ));
         }
         let is_bad = |it: &FaultRecovery| {
@@ -248,180 +260,9 @@ impl Judgement {
         }
     }
 
-    fn judge_requests(&mut self, run: &RecordedRun<'_>, evidence: &GatewayEvidence) {
-        let under_rules = |name| run.aws_rules.then_some(name);
-        let lost = BTreeSet::from_iter(evidence.losses.iter().flat_map(|it| it.lost.clone()));
-        let mut own = evidence.requests.of(RequestSource::Application);
-        if run.application.is_some()
-            && !lost.is_empty()
-            && !own.any(|it| it.target.service == "kms" && lost.contains(&it.target.region))
-        {
-            let sentence = format!(
-                "It sent no KMS request to {}, so that outage tested nothing; lose its own Region \
-                 with --part, and probe something that needs KMS",
-                names(&lost)
-            );
-            self.conclude(
-                under_rules("the application uses the lost Region"),
-                Inconclusive,
-                sentence,
-            );
-        }
-        let others = evidence.requests.count(RequestSource::Other, |_| true);
-        if run.application.is_some() && others > 0 {
-            self.summary.push(format!(
-                "The drill ignored {} of other programs.",
-                counted(others, "request")
-            ));
-        }
-        if run.aws_rules && run.has_promoted {
-            self.conclude(
-                Some("the runbook promotes no key"),
-                Failed,
-                "The runbook promotes keys, which AWS cannot do".to_owned(),
-            );
-            self.add_finding(FailureCause::Promotion.because("a command asked for a promotion"));
-        }
-        self.unmet = evidence.requests.unmet(&evidence.losses);
-        let (essential, optional): (Vec<_>, Vec<_>) =
-            self.unmet.iter().cloned().partition(|it| it.essential);
-        let is_explained = !self.findings.is_empty();
-        let name = "no request depends on a lost Region";
-        if !essential.is_empty() && (run.aws_rules || run.application.is_some() && !is_explained) {
-            self.conclude(
-                under_rules(name),
-                Failed,
-                format!("No other Region made up for {}", list(&essential)),
-            );
-            for unmet in essential
-                .iter()
-                .filter(|it| it.source == RequestSource::Runbook)
-            {
-                self.add_finding(
-                    FailureCause::of_unmet(&unmet.target)
-                        .because(format!("{} failed", unmet.in_words())),
-                );
-            }
-            if !is_explained
-                && essential
-                    .iter()
-                    .any(|it| it.source == RequestSource::Application)
-            {
-                let mut causes = evidence
-                    .losses
-                    .iter()
-                    .map(|it| diagnose(evidence, it.from_ms..it.to_ms, false, 0));
-                causes
-                    .find(|it| !it.is_empty())
-                    .into_iter()
-                    .flatten()
-                    .for_each(|it| self.add_finding(it));
-            }
-        } else if run.aws_rules {
-            self.checks.push(match &evidence.gap {
-                Some(gap) => Check::inconclusive(name, gap),
-                None => Check::new(
-                    name,
-                    true,
-                    "other Regions made up for each essential request",
-                ),
-            });
-        }
-        if run.aws_rules && !optional.is_empty() {
-            self.conclude(
-                None,
-                Failed,
-                format!(
-                    "No other Region made up for {}; check that nothing depends on that",
-                    list(&optional)
-                ),
-            );
-        }
-    }
-
-    fn judge_data(&mut self, run: &RecordedRun<'_>) {
-        let limit = run.targets.app_unreadable;
-        let name = limit.map(|_| "target: app unreadable");
-        let not_checked = |why: &str| format!("Your data was not checked: {why}");
-        let evidence = match run.evidence {
-            Ok(evidence) => evidence,
-            Err(why) if limit.is_some() => {
-                return self.conclude(name, Inconclusive, not_checked(why));
-            }
-            Err(why) => return self.summary.push(not_checked(why) + "."),
-        };
-        self.data = evidence.data.reports(&evidence.losses);
-        let Some(worst) = self
-            .data
-            .iter()
-            .max_by_key(|it| (it.unreadable, it.unchecked))
-            .cloned()
-        else {
-            if limit.is_some() {
-                self.conclude(
-                    name,
-                    Inconclusive,
-                    not_checked("no Region was lost while another survived"),
-                );
-            }
-            return;
-        };
-        let DataReport {
-            ciphertexts,
-            unreadable,
-            unchecked,
-            ..
-        } = worst;
-        let all = counted(ciphertexts, "ciphertext");
-        let lost = names(&worst.lost);
-        let mut sentence = match worst.obstacles.first() {
-            Some(cause) => format!(
-                "{unreadable} of your {all} would be unreadable without {lost} ({})",
-                cause.detail
-            ),
-            None if ciphertexts == 0 => {
-                "The drill saw no ciphertext that it may decrypt".to_owned()
-            }
-            None => format!(
-                "{} of your {all} would be readable without {lost}",
-                ciphertexts - unchecked
-            ),
-        };
-        let caveats = [
-            (unchecked > 0).then(|| format!("; {unchecked} could not be checked")),
-            evidence
-                .gap
-                .as_ref()
-                .map(|gap| format!("; others were missed, because {gap}")),
-            worst
-                .truncated
-                .then(|| "; further ones were not recorded".to_owned()),
-            evidence
-                .data
-                .has_service_data
-                .then(|| "; data in other AWS services was not checked".to_owned()),
-        ];
-        sentence.extend(caveats.into_iter().flatten());
-        let allowed = limit.unwrap_or(0);
-        let may_exceed = self
-            .data
-            .iter()
-            .any(|it| it.unreadable + it.unchecked > allowed);
-        let verdict = match unreadable > allowed {
-            true => Failed,
-            false if may_exceed || evidence.gap.is_some() => Inconclusive,
-            false => Passed,
-        };
-        self.conclude(name, verdict, sentence);
-        worst
-            .obstacles
-            .into_iter()
-            .for_each(|it| self.add_finding(it.into()));
-    }
-
     /// States a result. Without a check of this name, a bad one is only a warning.
     fn conclude(&mut self, name: Option<&str>, verdict: Verdict, sentence: String) {
-        let sentence = escape_text(sentence.trim_end_matches('.'));
+        let mut sentence = escape_text(sentence.trim_end_matches('.'));
         match name {
             Some(name) => self.checks.push(Check {
                 outcome: verdict,
@@ -429,11 +270,14 @@ impl Judgement {
             }),
             None if verdict == Passed => {}
             None => {
-                self.summary.push("WARNING:".to_owned());
                 self.warnings.push(sentence.clone());
+                sentence.insert_str(0, "WARNING: ");
             }
         }
-        self.summary.push(sentence + ".");
+        match verdict {
+            Passed => self.summary.push(sentence + "."),
+            Inconclusive | Failed => self.problems.push(sentence + "."),
+        }
     }
 
     fn explain(
@@ -486,14 +330,4 @@ impl Judgement {
 
 fn names(regions: &BTreeSet<Region>) -> String {
     Vec::from_iter(regions.iter().map(Region::as_str)).join(" and ")
-}
-
-fn list(requests: &[UnmetRequest]) -> String {
-    let named = requests
-        .iter()
-        .take(MAX_NAMED_REQUESTS)
-        .map(UnmetRequest::in_words);
-    let rest =
-        (requests.len() > MAX_NAMED_REQUESTS).then(|| "and others in report.json".to_owned());
-    Vec::from_iter(named.chain(rest)).join(", ")
 }

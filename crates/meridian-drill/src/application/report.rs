@@ -72,6 +72,8 @@ pub struct ApplicationReport {
     /// Its restarts.
     pub restarts: Vec<RestartAttempt>,
     #[serde(skip)]
+    pub(super) has_no_probe: bool,
+    #[serde(skip)]
     pub(super) samples: Vec<Sample>,
 }
 

@@ -257,6 +257,9 @@ impl RunFlags {
         if self.on.is_some() && (definition.aws_rules || targets.app_unreadable.is_some()) {
             return Err("`aws-rules` and `app-unreadable` need a local cluster".to_owned());
         }
+        if self.shape.regions.len() == 1 && targets.app_unreadable.is_some() {
+            return Err("--regions needs a second Region, to which it can fail over".to_owned());
+        }
         if needs_application.contains(&true) && !plan.exists() {
             return Err(
                 "its targets and stop conditions need --probe, --probe-command or `-- COMMAND`"

@@ -34,7 +34,7 @@ pub struct ApplicationPlan {
 
 /// The step `restart-app`.
 #[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "`{}`, or a table with `within`")]
 pub struct RestartApp {
     /// How long it may take until a probe succeeds.
     pub within: Option<Time>,

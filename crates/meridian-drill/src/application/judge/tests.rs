@@ -402,7 +402,7 @@ fn a_stall_never_passes_a_broken_service_or_fails_a_correct_one() {
 fn without_the_targets_a_broken_service_gets_a_warning_in_the_headline_and_no_check() {
     for (service, _) in drawn(1_000) {
         let judgement = Simulation::run(service, Vec::new(), false).judge(service, false);
-        let warns = judgement.summary.contains(&"WARNING:".to_owned());
+        let warns = judgement.summary[0].starts_with("WARNING: ");
         assert_eq!(judgement.checks, []);
         // One that recovers in time may still do so too late for a short fault.
         if service.failover != Failover::InTime || !service.causes().is_empty() {
@@ -528,4 +528,62 @@ fn one_key_that_does_not_fail_over_beside_others_is_named() {
         warnings[0].contains("Encrypt with alias/audit in us-east-1; check"),
         "{warnings:?}"
     );
+}
+
+#[test]
+fn a_health_check_is_no_use_of_the_lost_region() {
+    let service = fixed(Failover::AtOnce, Keys::Replicated);
+    let mut run = Simulation::run(service, Vec::new(), true);
+    run.evidence.requests.disown();
+    run.send(request("DescribeKey", HOME, RequestResult::Succeeded));
+    run.encrypt(service, SPARE, 0);
+    let judgement = run.judge(service, true);
+    assert_eq!(outcome(&judgement), Inconclusive);
+    assert!(judgement.summary[0].ends_with("--part lost=eu-west-1."));
+}
+
+#[test]
+fn the_source_of_a_reencryption_is_no_copy_and_a_lost_signing_key_gets_a_warning() {
+    let service = fixed(Failover::AtOnce, Keys::Both);
+    let mut run = Simulation::run(service, Vec::new(), true);
+    let source = KeyUse {
+        is_presented: true,
+        ..run.evidence.data.items[1].used.clone()
+    };
+    run.send(RecordedRequest {
+        uses: vec![source],
+        ..request("ReEncrypt", SPARE, RequestResult::Succeeded)
+    });
+    run.evidence.data.items[2].used.ciphertext = None;
+    let judgement = run.judge(service, true);
+    assert_eq!(judgement.data[0].unreadable, 1);
+    assert!(judgement.warnings[0].contains("signatures"));
+}
+
+#[test]
+fn without_a_probe_a_health_check_elsewhere_is_no_recovery() {
+    let run = Simulation::run(
+        fixed(Failover::HiddenByProbe, Keys::Replicated),
+        Vec::new(),
+        true,
+    );
+    let application = ApplicationReport {
+        has_no_probe: true,
+        ..ApplicationReport::new("", &run.samples, 0, run.now_ms)
+    };
+    let judgement = judge(&RecordedRun {
+        application: Some(&application),
+        evidence: Ok(&run.evidence),
+        faults: &run.faults,
+        stalls: &[],
+        targets: &Targets {
+            app_recovery: Some(true),
+            ..Targets::default()
+        },
+        aws_rules: false,
+        has_promoted: false,
+        is_shortened: false,
+        end_ms: run.now_ms,
+    });
+    assert_eq!(outcome(&judgement), Failed);
 }
