@@ -163,6 +163,21 @@ def test_what_an_interrupted_drill_cannot_undo_is_reported(cluster, tmp_path, mo
     assert "Healed" in meridian("drill", "heal", "--confirm", "ours").stdout
 
 
+@pytest.mark.slow
+def test_the_undo_outlives_a_start_command_that_succeeds_without_starting_the_node(cluster, tmp_path, monkeypatch):
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.setenv(name, "test")
+    described = site(cluster, "kill", "start")
+    described["commands"]["start"][:0] = ["sh", "-c", f'test ! -e {tmp_path}/works || "$@"', "sh"]
+    (tmp_path / "site.toml").write_text(as_toml(described))
+    file = write_drill(tmp_path, {"kill": THIRD}, {"start": THIRD}, {"hold": "10m"}, load={"rate": 2, "keys": 1})
+    with Running(tmp_path / "store", file, "--on", tmp_path / "site.toml", "--confirm", "ours") as running:
+        running.until("step 3 of 3")
+    (tmp_path / "works").touch()
+    assert "Healed" in meridian("drill", "heal", "--confirm", "ours").stdout
+    cluster.wait_ready()
+
+
 class GameDay:
     """A drill that leads a session, and writes to its controlling terminal or to a pipe."""
 

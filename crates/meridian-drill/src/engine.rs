@@ -15,6 +15,7 @@ use crate::{
     definition::{Definition, Written},
     error::Error,
     ground::Ground,
+    interrupt::deferred,
     latency,
     load::Load,
     observer::Observer,
@@ -64,10 +65,11 @@ async fn experiment(
     let watched = observer.clone();
     let began_ms = observer.now_ms();
     let probes = context.application.as_ref().map(|it| it.probes());
+    let suffering = stop.watch_application(&watched, probes);
     let ended = tokio::select! {
         ended = context.carry_out_all(definition) => Ended::ByItself(ended),
-        reason = stop.watch(&watched) => Ended::Stopped(reason),
-        reason = stop.watch_application(&watched, probes) => Ended::ApplicationSuffers(reason),
+        reason = deferred(stop.watch(&watched)) => Ended::Stopped(reason),
+        reason = deferred(suffering) => Ended::ApplicationSuffers(reason),
         () = interrupt.cancelled() => Ended::Interrupted,
     };
     // A step that fails ends the steps and not the drill (ADR 0017): the final checks follow all
@@ -100,6 +102,7 @@ async fn experiment(
             return Ok(context.report(definition, run, machine, Some(reason)));
         }
     };
+    observer.entitled("final checks".to_owned());
     let checked = tokio::select! {
         () = context.final_checks(traffic, &definition.targets) => true,
         () = interrupt.cancelled() => false,

@@ -46,8 +46,12 @@ pub fn interrupts() -> Result<CancellationToken, Error> {
                 // What a shell reports for a program that SIGINT ended: 128 and its number.
                 std::process::exit(130);
             }
-            let _undeferred = DEFERRAL.write().await;
-            requested.cancel();
+            // In a task, so that the next signal is timed by its arrival.
+            let requested = requested.clone();
+            tokio::spawn(async move {
+                let _undeferred = DEFERRAL.write().await;
+                requested.cancel();
+            });
         }
     });
     Ok(token)
@@ -56,6 +60,13 @@ pub fn interrupts() -> Result<CancellationToken, Error> {
 /// Holds back the cancellation until the guard is dropped.
 pub(crate) async fn defer() -> RwLockReadGuard<'static, ()> {
     DEFERRAL.read().await
+}
+
+/// Awaits another reason to end the steps, and then the guards of [`defer`].
+pub(crate) async fn deferred<T>(reason: impl Future<Output = T>) -> T {
+    let reason = reason.await;
+    drop(DEFERRAL.write().await);
+    reason
 }
 
 /// A closing terminal sends several SIGHUPs, perhaps with a SIGTERM, and none of them means that

@@ -234,6 +234,12 @@ impl Display for Plan {
         if let Some(limit) = stop.failed_calls {
             write!(f, "when {limit} operations have failed, ")?;
         }
+        if let Some(limit) = stop.app_errors {
+            write!(f, "when {limit} probes of the application have failed, ")?;
+        }
+        if let Some(limit) = stop.app_rto {
+            write!(f, "when the application has been down for {limit}, ")?;
+        }
         write!(
             f,
             "and with Ctrl-C.\nIn every case, machines that the drill has stopped are started \

@@ -32,6 +32,7 @@ use crate::{
 };
 
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The file.
 #[derive(Debug, Deserialize)]
@@ -246,7 +247,7 @@ impl Site {
             name: self.name.clone(),
             directory: std::env::current_dir().unwrap_or_default(),
             within_ms: self.commands.within.as_ms(),
-            repairs: Vec::new(),
+            ..SiteUndo::default()
         };
         *self.undo.lock().await = Some((UndoDir::create(&Undo::Site(undo.clone()))?, undo));
         Ok(())
@@ -254,7 +255,17 @@ impl Site {
 
     /// Unlocks the undo directory, and returns its path.
     pub(crate) async fn close_undo(&self) -> Option<PathBuf> {
-        self.undo.lock().await.take().map(|(dir, _)| dir.path)
+        let (dir, undo) = self.undo.lock().await.take()?;
+        // The undo stays for a node that does not come up.
+        let _ = tokio::time::timeout(START_TIMEOUT, async {
+            for repair in &undo.started {
+                while !self.is_ready(&repair.node).await {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+            }
+        })
+        .await;
+        Some(dir.path)
     }
 
     /// Whether a node serves.
@@ -297,14 +308,14 @@ impl Site {
             .lock()
             .await
             .as_ref()
-            .and_then(|(dir, _)| dir.command_log());
+            .and_then(|(dir, _)| dir.command_log(action));
         let limit = self.commands.within;
         let command = shell_words::join(&words);
         // The task outlives an interrupted step. Killing ssh would not cancel the remote stop,
         // which could then take effect after the start command.
         let task = tokio::spawn(async move {
             let _busy = busy;
-            site_command::run(&words, Path::new("."), limit, log).await
+            site_command::run(action, &words, Path::new("."), limit, log).await
         });
         task.await.map_err(|error| StepError::CommandFailed {
             command,

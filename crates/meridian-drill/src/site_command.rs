@@ -1,5 +1,7 @@
 //! Runs one of the operator's commands, out of reach of the signals that interrupt a drill.
 
+use meridian_local::protocol::Action;
+use rustix::process::{Pid, Signal, kill_process_group};
 use std::{
     fs::{self, File},
     path::Path,
@@ -16,6 +18,7 @@ use crate::{
 /// Runs `words` in `directory`, with standard error in `log`. Unlike a pipe, a file lets the
 /// command finish after the drill was killed.
 pub(crate) async fn run(
+    action: Action,
     words: &[String],
     directory: &Path,
     limit: Time,
@@ -34,14 +37,22 @@ pub(crate) async fn run(
         command.current_dir(directory);
     }
     let stderr = log.as_ref().and_then(|it| it.as_file().try_clone().ok());
-    let status = command
+    let mut child = command
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(stderr.map_or_else(Stdio::null, Stdio::from))
         .kill_on_drop(true)
-        .status();
-    let status = timeout(limit.duration(), status).await;
+        .spawn()
+        .map_err(|error| failed(error.to_string()))?;
+    let status = timeout(limit.duration(), child.wait()).await;
+    // After a timeout, a script's children must not stop the node later. A command that shares the
+    // drill's process group leads none, and is killed alone.
+    if matches!(action, Action::Stop | Action::Kill | Action::Pause)
+        && let Some(group) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?))
+    {
+        let _ = kill_process_group(group, Signal::KILL);
+    }
     let status = status.map_err(|_| failed(format!("timed out after {limit}")))?;
     let status = status.map_err(|error| failed(error.to_string()))?;
     if !status.success() {

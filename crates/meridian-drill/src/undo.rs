@@ -8,6 +8,7 @@ mod site;
 
 use kms_os::file::{private_dir, read_to_string, replace_private, sync_parent};
 use meridian_local::error::{Error, io_error};
+use meridian_local::protocol::Action;
 use rustix::{
     fs::{Access, access},
     process::geteuid,
@@ -107,11 +108,12 @@ impl UndoDir {
         Ok(replace_private(&path, &json)?)
     }
 
-    /// Creates a locked file for a command's standard error. The command inherits the lock, which
-    /// shows that it still runs after the drill was killed.
-    pub(crate) fn command_log(&self) -> Option<NamedTempFile> {
+    /// Creates a file for a command's standard error. A fault's command inherits its lock, which
+    /// shows that it still runs after the drill was killed. A started node would keep the lock.
+    pub(crate) fn command_log(&self, action: Action) -> Option<NamedTempFile> {
         let log = NamedTempFile::with_prefix_in("stderr-", &self.path).ok()?;
-        log.as_file().lock().ok().map(|()| log)
+        (matches!(action, Action::Start | Action::Resume) || log.as_file().lock().is_ok())
+            .then_some(log)
     }
 
     pub(crate) fn has_running_command(&self) -> bool {

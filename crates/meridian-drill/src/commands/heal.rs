@@ -69,7 +69,9 @@ pub(super) async fn heal(args: &HealArgs) -> Result<(), Error> {
         }
     }
     match (found, failed, &args.name) {
-        (0, _, Some(name)) => say!("No drill has left faults on `{name}`."),
+        (0, _, Some(name)) => {
+            say!("No drill has left faults on `{name}`. Omit the name to see all.")
+        }
         (0, _, None) => say!("No drill has left faults behind."),
         (_, 1.., _) => return Err(Error::NotHealed),
         _ => {}
@@ -92,13 +94,25 @@ pub(super) async fn warn_if_abandoned(path: &Path) {
 impl HealPlan {
     /// Returns `None` while a drill runs, or after removing a directory with nothing left to undo.
     async fn of(path: &Path) -> Result<Option<Self>, Error> {
-        let (dir, undo) = match (UndoDir::claim(path), Undo::read(path)) {
+        let (dir, mut undo) = match (UndoDir::claim(path), Undo::read(path)) {
             (Ok(Some(dir)), Ok(undo)) => (dir, undo),
             (Ok(None), _) => return Ok(None),
             // Its drill has just ended.
             _ if !path.exists() => return Ok(None),
             (Err(error), _) | (_, Err(error)) => return Err(error.into()),
         };
+        if let Undo::Site(site) = &mut undo {
+            for repair in std::mem::take(&mut site.started) {
+                // Any response shows that the process runs.
+                if Probe::new()
+                    .ready(repair.health, PROBE_TIMEOUT)
+                    .await
+                    .is_none()
+                {
+                    site.add(repair);
+                }
+            }
+        }
         let mut faults = Vec::new();
         let mut lines = Vec::new();
         match &undo {
@@ -111,7 +125,7 @@ impl HealPlan {
                 let (records, nodes) = local.remaining().await?;
                 faults.extend(records.iter().map(|it| it.id));
                 lines.extend(records.iter().map(|it| format!("heal {}", it.description)));
-                lines.extend(nodes.iter().map(|node| format!("start {node}")));
+                lines.extend(nodes.iter().map(|node| format!("start or resume {node}")));
             }
         }
         if lines.is_empty() {
@@ -174,24 +188,39 @@ impl HealPlan {
         }
         let until = Instant::now() + limit.duration();
         let is_idle = poll(until, async || !self.dir.has_running_command()).await;
-        let mut within = READY_TIMEOUT;
+        let mut failed = Vec::new();
         for action in [Action::Resume, Action::Start] {
             let repairs = site.repairs.iter().filter(|it| it.action == action);
-            let commands = repairs.map(|it| {
-                site_command::run(&it.command, &site.directory, limit, self.dir.command_log())
+            let commands = repairs.clone().map(|it| {
+                site_command::run(
+                    action,
+                    &it.command,
+                    &site.directory,
+                    limit,
+                    self.dir.command_log(action),
+                )
             });
             // A command may fail because somebody has started the node already, so probes decide.
-            for error in join_all(commands).await.into_iter().filter_map(Result::err) {
-                say_err!("warning: {}", escape_text(&error.explain()));
-                within = PROBE_TIMEOUT;
+            for (repair, result) in repairs.zip(join_all(commands).await) {
+                if let Err(error) = result {
+                    say_err!("warning: {}", escape_text(&error.explain()));
+                    failed.push(&repair.node);
+                }
             }
         }
-        say_err!("Waiting up to {within:?} for the nodes to serve.");
+        say_err!("Waiting up to {READY_TIMEOUT:?} for the nodes to serve.");
         let probe = Probe::new();
-        let until = Instant::now() + within;
+        let began = Instant::now();
         for repair in &site.repairs {
+            let is_hopeless = failed.contains(&&repair.node)
+                && probe.ready(repair.health, PROBE_TIMEOUT).await.is_none();
+            let within = if is_hopeless {
+                PROBE_TIMEOUT
+            } else {
+                READY_TIMEOUT
+            };
             let is_ready = async || probe.ready(repair.health, PROBE_TIMEOUT).await == Some(true);
-            if !poll(until, is_ready).await {
+            if !poll(began + within, is_ready).await {
                 let node = repair.node.clone();
                 return Err(StepError::NodeNotServing { node, within }.into());
             }

@@ -12,6 +12,8 @@ pub(crate) struct SiteUndo {
     pub(crate) directory: PathBuf,
     pub(crate) within_ms: u64,
     pub(crate) repairs: Vec<NodeRepair>,
+    /// Start commands that have succeeded. Their node may still end, or a late stop may reach it.
+    pub(crate) started: Vec<NodeRepair>,
 }
 
 /// A start or resume command that a node may need.
@@ -31,6 +33,7 @@ impl SiteUndo {
             it.node == repair.node && [repair.action, Action::Start].contains(&it.action)
         };
         if !self.repairs.iter().any(covers) {
+            self.started.retain(|it| it.node != repair.node);
             self.repairs.push(repair);
             self.repairs.sort_by_key(|it| it.action == Action::Start);
         }
@@ -43,8 +46,11 @@ impl SiteUndo {
             Action::Resume | Action::Kill | Action::Stop => Action::Resume,
             Action::Pause => return,
         };
-        self.repairs
-            .retain(|it| it.node != *node || it.action != done);
+        let repaired = self
+            .repairs
+            .extract_if(.., |it| it.node == *node && it.action == done);
+        self.started
+            .extend(repaired.filter(|it| it.action == Action::Start));
     }
 }
 
