@@ -16,7 +16,7 @@ use super::{
 use crate::html::time;
 
 /// A shorter wait for a silent Region is an ordinary timeout.
-const MIN_HANG_MS: u64 = 5_000;
+pub(super) const MIN_HANG_MS: u64 = 5_000;
 
 /// The cause of a failure, and its usual fix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

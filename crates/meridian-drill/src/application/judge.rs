@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use super::{
     data::DataReport,
-    diagnosis::{FailureCause, Finding, diagnose},
+    diagnosis::{FailureCause, Finding, MIN_HANG_MS, diagnose},
     evidence::GatewayEvidence,
     recovery::{FaultRecovery, RecoveryState, recoveries, without_stalls},
     report::{ApplicationReport, STILL_SERVING},
@@ -27,6 +27,7 @@ use crate::{
     timeline::FaultWindow,
 };
 
+const WARNING: &str = "WARNING: ";
 const MAX_FINDINGS: usize = 10;
 
 /// Everything that the verdict depends on.
@@ -87,6 +88,7 @@ pub fn judge(run: &RecordedRun<'_>) -> Judgement {
     if run.application.is_some() {
         judgement.judge_data(run);
     }
+    judgement.problems.sort_by_key(|it| it.starts_with(WARNING));
     judgement.summary.splice(..0, judgement.problems.drain(..));
     judgement
 }
@@ -205,7 +207,8 @@ impl Judgement {
         }
         let is_bad = |it: &FaultRecovery| {
             verdict == Failed
-                || it.needed_fault_to_end()
+                || it.state == RecoveryState::Down
+                || it.state == RecoveryState::Waiting && it.took_ms >= MIN_HANG_MS
                 || it.relapses > 0 && verdict != Passed
                 || has_too_many
                 || is_too_slow
@@ -271,7 +274,7 @@ impl Judgement {
             None if verdict == Passed => {}
             None => {
                 self.warnings.push(sentence.clone());
-                sentence.insert_str(0, "WARNING: ");
+                sentence.insert_str(0, WARNING);
             }
         }
         match verdict {

@@ -1,7 +1,7 @@
 //! Judges what the application and the runbook asked of a lost Region.
 
 use meridian_local::key_use::uses_key;
-use meridian_report::Verdict::{Failed, Inconclusive};
+use meridian_report::Verdict::{self, Failed, Inconclusive};
 use std::collections::BTreeSet;
 
 use super::{Judgement, RecordedRun, names};
@@ -12,6 +12,7 @@ use crate::{
         requests::{RequestSource, UnmetRequest},
     },
     checks::Check,
+    definition::Time,
     wording::counted,
 };
 
@@ -54,9 +55,17 @@ impl Judgement {
             let has_no_probe = run.application.is_some_and(|it| it.has_no_probe);
             let is_required = run.aws_rules
                 || has_no_probe && run.targets.app_recovery == Some(true) && !run.is_shortened;
+            // It might have failed over within its RTO, had the fault lasted.
+            let rto_ms = run.targets.app_rto.map(Time::as_ms);
+            let is_undecided = Verdict::overall(self.recovery.iter().map(|it| it.verdict(rto_ms)))
+                == Inconclusive
+                && self.recovery.iter().any(|it| it.needed_fault_to_end())
+                && essential
+                    .iter()
+                    .all(|it| it.source == RequestSource::Application);
             self.conclude(
                 is_required.then_some(name),
-                Failed,
+                if is_undecided { Inconclusive } else { Failed },
                 format!("No other Region made up for {}", list(&essential)),
             );
             for unmet in essential

@@ -587,3 +587,28 @@ fn without_a_probe_a_health_check_elsewhere_is_no_recovery() {
     });
     assert_eq!(outcome(&judgement), Failed);
 }
+
+#[test]
+fn a_fault_that_is_too_short_never_fails_a_correct_service() {
+    for (service, _) in drawn(1_000).filter(|(it, _)| it.causes().is_empty()) {
+        let judgement = Simulation::run(service, Vec::new(), false).judge(service, true);
+        assert_ne!(outcome(&judgement), Failed, "{service:?}: {judgement:#?}");
+    }
+}
+
+#[test]
+fn an_ordinary_timeout_at_the_end_of_a_short_fault_has_no_cause() {
+    let service = fixed(Failover::AtOnce, Keys::Replicated);
+    let mut run = Simulation::run(service, Vec::new(), false);
+    let to_ms = run.faults[0].to_ms.unwrap() + 100;
+    run.samples = vec![Sample {
+        from_ms: to_ms - 2_000,
+        to_ms,
+        error: None,
+    }];
+    let judgement = run.judge(service, false);
+    assert_eq!(
+        (judgement.recovery[0].state, judgement.findings),
+        (RecoveryState::Waiting, Vec::new())
+    );
+}
