@@ -1,6 +1,6 @@
 //! Judges what the application and the runbook asked of a lost Region.
 
-use meridian_local::key_use::uses_key;
+use meridian_local::{call_fault::Outcome, fault::Fault, key_use::uses_key};
 use meridian_report::Verdict::{self, Failed, Inconclusive};
 use std::collections::BTreeSet;
 
@@ -9,10 +9,12 @@ use crate::{
     application::{
         diagnosis::{FailureCause, diagnose},
         evidence::GatewayEvidence,
-        requests::{RequestSource, UnmetRequest},
+        requests::{RequestSource, UnmetRequest, loss_at},
     },
     checks::Check,
     definition::Time,
+    recovery::LONG_MS,
+    timeline::FaultWindow,
     wording::counted,
 };
 
@@ -29,6 +31,15 @@ impl Judgement {
                 Inconclusive,
                 sentence,
             );
+        }
+        if run.application.is_some()
+            && let Some(fault) = run.faults.iter().find(|it| has_missed(it, evidence))
+        {
+            let sentence = format!(
+                "None of your application's requests met the fault \"{}\"",
+                fault.what
+            );
+            self.conclude(None, Inconclusive, sentence);
         }
         let others = evidence.requests.count(RequestSource::Other, |_| true);
         if run.application.is_some() && others > 0 {
@@ -135,6 +146,22 @@ fn untested_outage(evidence: &GatewayEvidence) -> Option<String> {
             names(&lost)
         )
     })
+}
+
+/// Whether a fault that fails KMS requests has spared the application. The fault's own count of
+/// hits includes the drill's clients.
+fn has_missed(window: &FaultWindow, evidence: &GatewayEvidence) -> bool {
+    let Some(Fault::Call(fault)) = window.fault.as_ref().map(|it| &it.fault) else {
+        return false;
+    };
+    let mut own = evidence.requests.of(RequestSource::Application);
+    // The end of a fault is recorded a moment before it takes effect.
+    let period = window.from_ms..window.to_ms.map_or(u64::MAX, |ms| ms + LONG_MS);
+    matches!(fault.outcome, Outcome::Error { .. } | Outcome::Disconnect | Outcome::Silence)
+        && fault.calls.services.is_empty()
+        // An application rightly stays away from a lost Region.
+        && loss_at(&evidence.losses, window.from_ms).is_none()
+        && !own.any(|it| !it.has_succeeded() && period.contains(&it.at_ms))
 }
 
 fn list(requests: &[UnmetRequest]) -> String {

@@ -612,3 +612,22 @@ fn an_ordinary_timeout_at_the_end_of_a_short_fault_has_no_cause() {
         (RecoveryState::Waiting, Vec::new())
     );
 }
+
+#[test]
+fn a_fault_that_only_the_drills_own_clients_met_gets_a_warning() {
+    let service = fixed(Failover::AtOnce, Keys::Replicated);
+    let mut run = Simulation::run(service, Vec::new(), false);
+    let fault = serde_json::from_value(serde_json::json!({
+        "id": 1, "seed": 0, "kind": "call", "fault": "silence", "moment": "before", "hits": 9,
+        "share_ppm": 1, "description": "", "active": false, "lasted_ms": 0, "age_ms": 0,
+    }));
+    run.faults.push(FaultWindow {
+        to_ms: Some(1_000),
+        fault: fault.unwrap(),
+        ..FaultWindow::default()
+    });
+    assert!(run.judge(service, false).warnings[0].starts_with("None of your"));
+    run.evidence
+        .add(request("Decrypt", HOME, RequestResult::NoResponse));
+    assert!(run.judge(service, false).warnings.is_empty());
+}
