@@ -49,8 +49,10 @@ impl Gateway {
                 ..Asked::default()
             })
         });
-        let lost =
-            shares_outage.filter(|it| self.pools().get(*it).is_some_and(|pool| pool.is_down()));
+        // STS fails with its nodes anyway, but another Region could serve IAM.
+        let lost = shares_outage
+            .filter(|_| service == "iam")
+            .filter(|it| self.pools().get(*it).is_some_and(|pool| pool.is_down()));
         let pending = region.and_then(|it| {
             self.recorder
                 .begin(service, &operation, it, caller, &request)
