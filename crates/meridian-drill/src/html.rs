@@ -125,8 +125,8 @@ fn header(report: &Report) -> Markup {
             h1 { (report.drill) " " span.badge.(class) { (report.word()) } }
             p { (report.description) }
             div.verdict.(class) {
-                (report.headline())
-                @if report.application.is_none() { " " (own_totals(report)) }
+                @for line in report.headline().lines() { p { (line) } }
+                @if report.application.is_none() { p { (own_totals(report)) } }
                 @if let Some(reason) = &report.stopped { p { "Stopped early: " (reason) } }
                 @for warning in warnings { p { b { "Warning: " } (warning) } }
                 @if !report.passed {

@@ -42,7 +42,10 @@ pub fn judge(measures: &[Measure], evidence: &Evidence<'_>) -> Vec<Check> {
         };
         let detail = format!(
             "{value} {}, at most {}",
-            measure.counted(),
+            match measure.name {
+                APP_RTO => "without a successful probe".to_owned(),
+                _ => measure.counted(),
+            },
             measure.target_in_words()
         );
         let check = Check::new(

@@ -61,7 +61,7 @@ pub struct ApplicationReport {
     pub ended: Option<String>,
     /// The end of its output, if the drill started it.
     pub output: Option<String>,
-    /// The verdict on it, as the headline states it.
+    /// The verdict on it, as the headline states it: one sentence per line.
     pub summary: String,
     /// The causes of its failures, with their fixes.
     pub findings: Vec<Finding>,

@@ -10,7 +10,7 @@ impl Report {
     /// What the word is about, and what it says nothing about.
     pub fn headline(&self) -> String {
         let application = self.application.as_ref().map_or("", |it| &it.summary);
-        format!("{application} {}", self.checks_in_words())
+        format!("{application}\n{}", self.checks_in_words())
             .trim()
             .to_owned()
     }

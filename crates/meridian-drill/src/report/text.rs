@@ -22,8 +22,7 @@ impl Report {
     /// Everything, for a person.
     pub fn text(&self) -> String {
         let mut text = format!("{} {}\n", self.word(), self.drill);
-        let _ = writeln!(text, "{}", wrapped(&self.headline(), ""));
-        self.write_warnings(&mut text, Paint::Plain);
+        self.write_headline(&mut text, Paint::Plain);
         self.write_application(&mut text, Paint::Plain);
         for (name, value) in self.about() {
             let _ = writeln!(text, "{name:<9}{value}");
@@ -59,8 +58,7 @@ impl Report {
         let word = colour(self.outcome).paint(paint, self.word());
         let length = self.end_ms as f64 / 1_000.0;
         let mut text = format!("{word}  {}, {length:.1} s\n", self.drill);
-        let _ = writeln!(text, "{}", wrapped(&self.headline(), ""));
-        self.write_warnings(&mut text, paint);
+        self.write_headline(&mut text, paint);
         self.write_application(&mut text, paint);
         self.write_figures(&mut text, paint);
         if !self.passed {
@@ -150,7 +148,10 @@ impl Report {
         }
     }
 
-    fn write_warnings(&self, text: &mut String, paint: Paint) {
+    fn write_headline(&self, text: &mut String, paint: Paint) {
+        for line in self.headline().lines() {
+            let _ = writeln!(text, "{}", wrapped(line, ""));
+        }
         let word = "WARNING";
         let mark = Colour::Doubtful.paint(paint, word);
         for warning in self.warnings.iter().filter(|it| !self.is_in_headline(it)) {

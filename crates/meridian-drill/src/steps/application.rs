@@ -112,7 +112,7 @@ impl Context<'_> {
             return;
         };
         application.judge(&mut findings.checks);
-        application.summary = judgement.summary.join(" ");
+        application.summary = judgement.summary.join("\n");
         application.findings = judgement.findings;
         application.recovery = judgement.recovery;
         application.data = judgement.data;
