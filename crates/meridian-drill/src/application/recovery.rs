@@ -113,15 +113,19 @@ pub(super) fn needs_more_time(
     now_ms: u64,
 ) -> bool {
     let at_best = recoveries(&without_stalls(samples, stalls), faults, now_ms);
-    if at_best
-        .iter()
-        .any(|it| it.verdict(rto_ms) == Verdict::Failed)
+    let measured = recoveries(samples, faults, now_ms);
+    // A short wait beyond the RTO gets past a stall, but a busy machine stalls all the time.
+    let is_overdue = |it: &FaultRecovery| {
+        it.verdict(rto_ms) == Verdict::Failed && it.took_ms > rto_ms.unwrap_or(0) + MIN_STABLE_MS
+    };
+    if measured.iter().any(is_overdue)
+        || at_best
+            .iter()
+            .any(|it| it.verdict(rto_ms) == Verdict::Failed)
     {
         return false;
     }
-    let mut both = recoveries(samples, faults, now_ms)
-        .into_iter()
-        .chain(at_best);
+    let mut both = measured.into_iter().chain(at_best);
     both.any(|it| {
         let is_idle = it.state == RecoveryState::Unobserved
             && now_ms - it.from_ms > rto_ms.unwrap_or(MIN_STABLE_MS);

@@ -631,3 +631,19 @@ fn a_fault_that_only_the_drills_own_clients_met_gets_a_warning() {
         .add(request("Decrypt", HOME, RequestResult::NoResponse));
     assert!(run.judge(service, false).warnings.is_empty());
 }
+
+#[test]
+fn repeated_stalls_do_not_prolong_a_fault_far_beyond_the_rto() {
+    let stalls = (9..100).step_by(2).chain([4, 6]).map(|second| Stall {
+        from_ms: second * 1_000,
+        to_ms: second * 1_000 + 300,
+        lost_ms: 300,
+    });
+    let service = Service {
+        rto_ms: 7_000,
+        ..fixed(Failover::Never, Keys::Replicated)
+    };
+    let run = Simulation::run(service, stalls.collect(), true);
+    assert!(run.faults[0].to_ms.unwrap() - run.faults[0].from_ms < 12_500);
+    assert_eq!(run.judge(service, true).checks[0].outcome, Failed);
+}
