@@ -174,7 +174,8 @@ def test_the_undo_outlives_a_start_command_that_succeeds_without_starting_the_no
     with Running(tmp_path / "store", file, "--on", tmp_path / "site.toml", "--confirm", "ours") as running:
         running.until("step 3 of 3")
     (tmp_path / "works").touch()
-    assert "Healed" in meridian("drill", "heal", "--confirm", "ours").stdout
+    [healed] = json.loads(meridian("drill", "heal", "--confirm", "ours", "--json").stdout)["drills"]
+    assert (healed["name"], healed["state"], len(healed["repairs"])) == ("ours", "healed", 1)
     cluster.wait_ready()
 
 

@@ -7,6 +7,7 @@ use kms_os::{say, say_err, table::escape_text};
 use meridian_local::{
     fault_meter::FaultId, faults, layout::DataDir, probe::Probe, protocol::Action,
 };
+use serde_json::json;
 use std::{
     path::Path,
     time::{Duration, Instant},
@@ -34,6 +35,18 @@ pub struct HealArgs {
     dry_run: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    /// Print JSON; the plan then goes to standard error.
+    #[arg(long)]
+    json: bool,
+}
+
+impl HealArgs {
+    fn tell(&self, line: &str) {
+        match self.json {
+            true => say_err!("{line}"),
+            false => say!("{line}"),
+        }
+    }
 }
 
 /// The repairs that one abandoned drill needs.
@@ -45,38 +58,52 @@ struct HealPlan {
 }
 
 pub(super) async fn heal(args: &HealArgs) -> Result<(), Error> {
-    let mut found = 0;
+    let mut drills = Vec::new();
     let mut failed = 0;
     for path in UndoDir::list()? {
         let is_other = |name: &String| Undo::read(&path).is_ok_and(|it| it.name() != name);
         if args.name.as_ref().is_some_and(is_other) {
             continue;
         }
-        let result = match HealPlan::of(&path).await {
-            Ok(Some(plan)) => plan.carry_out(args).await,
+        let (plan, result) = match HealPlan::of(&path).await {
+            Ok(Some(plan)) => {
+                let result = plan.carry_out(args).await;
+                (
+                    Some(plan),
+                    result.map(|()| if args.dry_run { "planned" } else { "healed" }),
+                )
+            }
             Ok(None) if path.exists() => {
-                say!("Skipped `{}`: a drill is still running.", path.display());
-                continue;
+                args.tell(&format!(
+                    "Skipped `{}`: a drill is still running.",
+                    path.display()
+                ));
+                (None, Ok("running"))
             }
             Ok(None) => continue,
-            Err(error) => Err(error),
+            Err(error) => (None, Err(error)),
         };
-        found += 1;
         // One drill's failure must not keep another's nodes down.
-        if let Err(error) = result {
+        let state = result.unwrap_or_else(|error| {
             say_err!("meridian: {}", error.explain());
             failed += 1;
-        }
+            "failed"
+        });
+        drills.push(json!({
+            "path": path.to_string_lossy(),
+            "name": plan.as_ref().map(|it| it.undo.name()),
+            "repairs": plan.as_ref().map(|it| &it.lines),
+            "state": state,
+        }));
     }
-    match (found, failed, &args.name) {
-        (0, _, Some(name)) => {
-            say!("No drill has left faults on `{name}`. Omit the name to see all.")
+    say::answer(args.json, &json!({ "drills": drills }), || {
+        match &args.name {
+            _ if !drills.is_empty() => {}
+            Some(name) => say!("No drill has left faults on `{name}`. Omit the name to see all."),
+            None => say!("No drill has left faults behind."),
         }
-        (0, _, None) => say!("No drill has left faults behind."),
-        (_, 1.., _) => return Err(Error::NotHealed),
-        _ => {}
-    }
-    Ok(())
+    });
+    (failed == 0).then_some(()).ok_or(Error::NotHealed)
 }
 
 /// Points to `heal` if the drill of this undo directory has left faults behind.
@@ -146,14 +173,17 @@ impl HealPlan {
             Undo::Site(site) => site.directory.display(),
             Undo::Local(local) => local.data_dir.display(),
         };
-        say!("To undo a drill on `{}`, in `{place}`:", escape_text(name));
-        self.lines
-            .iter()
-            .for_each(|it| say!("  {}", escape_text(it)));
-        say!(
+        args.tell(&format!(
+            "To undo a drill on `{}`, in `{place}`:",
+            escape_text(name)
+        ));
+        for line in &self.lines {
+            args.tell(&format!("  {}", escape_text(line)));
+        }
+        args.tell(&format!(
             "To discard this instead, delete `{}`.",
             self.dir.path.display()
-        );
+        ));
         if args.dry_run {
             return Ok(());
         }
@@ -176,7 +206,7 @@ impl HealPlan {
             }
         }
         self.dir.remove();
-        say!("Healed. The drill's keys and promotions are left as they are.");
+        args.tell("Healed. The drill's keys and promotions are left as they are.");
         Ok(())
     }
 
