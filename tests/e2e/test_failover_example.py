@@ -19,6 +19,7 @@ def readme_arguments(service):
     """Returns the arguments of `meridian` for this service, with a free port."""
     blocks = re.findall(r"```sh\nmeridian (.*?)```", (EXAMPLE / "README.md").read_text(), re.DOTALL)
     [command] = [block for block in blocks if f"{service}.py" in block]
+    assert service != "weak" or command in (settings.ROOT / "README.md").read_text()
     command = command.replace("8080", str(free_ports(1)[0]))
     if not settings.FULL:
         command = command.replace(" -- ", " --quick -- ")

@@ -20,7 +20,12 @@ E2E = pathlib.Path(__file__).parent
 FIRST_DEPLOYMENT = "test_first_deployment.py::test_the_page_works_when_pasted"
 RUN_ELSEWHERE = [
     ("README.md#:cargo run", 1, "test_first_command.py::test_the_first_command_passes_the_drill"),
-    ("README.md#:cd examples", 1, "test_readme.py::test_the_example_has_the_weaknesses_that_the_readme_shows"),
+    (
+        "README.md#:cd examples/failover",
+        1,
+        "test_failover_example.py::test_both_services_fail_over_but_only_the_corrected_one_can_read_its_data",
+    ),
+    ("README.md#:cd examples/weak", 1, "test_readme.py::test_the_example_has_the_weaknesses_that_the_readme_shows"),
     ("docs/start/quick-start.md", 6, "test_readme.py::test_the_quick_start"),
     ("docs/test/applications.md#Python", 1, "test_readme.py::test_the_path_of_a_python_user"),
     ("docs/test/applications.md#Rust", 1, "test_readme.py::test_the_path_of_a_rust_user"),

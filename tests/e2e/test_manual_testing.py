@@ -104,7 +104,7 @@ def test_drills_run_and_are_compared(shell):
     assert all(report(shell, drill)["passed"] for drill in ("region-loss", "leader-loss", "rolling-restart"))
 
 
-@runs(f"{DRILLS}#Run a drill on a deployment", blocks=1)
+@runs(f"{DRILLS}#Run a drill on a deployment", f"{DRILLS}#Interrupt a drill", blocks=2)
 def test_a_drill_stops_and_starts_a_deployments_nodes(shell):
     site = Deployment.generate(shell, {US: 1, EU: 1, AP: 1}).found()
     description = """name = "production"
@@ -118,17 +118,17 @@ def test_a_drill_stops_and_starts_a_deployments_nodes(shell):
     shell.write("production.toml", description)
     shell.write_script("stop", "kill $(cat $1.pid)")
     shell.write_script("start", "setsid meridian server --config $1-node-1/meridian.toml >$1.log 2>&1 &")
-    shell.paste_rest()
+    assert "No drill has left faults on `production`" in shell.paste_rest()
     assert report(shell)["passed"] and (shell.cwd / f"{US}.log").exists()
 
 
 @pytest.mark.full
-@runs("docs/test/drill-probes.md", blocks=1)
+@runs("docs/test/drill-probes.md", blocks=2)
 def test_drills_probe_a_started_and_a_running_service(shell):
     shell.write_script("make-keys", programs.notes("setup"))
     shell.write_script("service", f"exec {shlex.join(programs.python('service.py', 8080, US, EU))}")
     shell.paste_through("--setup")
-    assert report(shell)["application"]["probes"] > 0
+    assert report(shell, "aws-outage")["application"]["probes"] > 0
     local_cluster(shell, US, EU, AP)
     shell.run("rm -r store && ./make-keys")
     shell.start("./service")

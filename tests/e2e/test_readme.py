@@ -40,7 +40,7 @@ def test_the_example_has_the_weaknesses_that_the_readme_shows(binary, tmp_path):
         [binary, *arguments], cwd=settings.ROOT / directory, env=environment, capture_output=True, text=True, timeout=600
     )
     assert result.returncode == 1, result.stderr
-    assert set(blocks("text", README)[0].splitlines()) <= set(result.stdout.splitlines())
+    assert set(blocks("text", README.partition("## Test your own program")[2])[0].splitlines()) <= set(result.stdout.splitlines())
 
 
 def test_the_quick_start(binary, tmp_path):
