@@ -112,6 +112,13 @@ def test_a_service_that_suffers_stops_the_drill_and_what_it_could_not_decrypt_is
     assert report["application"]["data"][0]["unreadable"] == 1
 
 
+def test_a_restart_that_hangs_stops_the_drill_and_the_service_is_started_again(cluster, tmp_path):
+    steps = [OUTAGE, {"restart-app": {"within": "2m"}}]
+    report, _ = drill(cluster, tmp_path, steps, service(HOME), "failed", stop={"app-rto": "2s"})
+    assert "restart-app" in report["stopped"] and "no successful probe for 2 s" in report["stopped"]
+    assert "the application has restarted" in [event["event"] for event in report["timeline"]]
+
+
 def test_under_aws_rules_a_runbook_can_neither_promote_nor_use_iam_or_the_lost_sts(cluster, tmp_path):
     (tmp_path / "runbook.py").write_text(
         "import boto3, botocore.exceptions, contextlib, subprocess\n"

@@ -211,7 +211,8 @@ impl Application {
     pub async fn wait_for_recovery(&mut self, ground: &Ground, had_runbook: bool) {
         let now_ms = self.observer.now_ms();
         // In each case, the report shows it if the application has not recovered.
-        if self.has_failed_restart() {
+        // Without a prober, a stop condition has cut a restart short.
+        if self.has_failed_restart() || self.prober.is_none() {
             let _ = self
                 .relaunch(ground, self.plan.start_within.unwrap_or(START_TIMEOUT))
                 .await;
@@ -331,6 +332,9 @@ impl Application {
     async fn relaunch(&mut self, ground: &Ground, limit: Time) -> Result<RestartAttempt, Error> {
         self.pause_probing().await;
         let exit = self.exit_status().await;
+        // The wait is no error, but the stop conditions must see it.
+        self.log
+            .send_modify(|log| log.pending_ms = Some(self.observer.now_ms()));
         let had_ended = exit.clone().filter(|_| self.adopted.is_empty());
         self.stop(exit.is_some()).await;
         // The old process's last requests must not count as a success of the new one.
@@ -346,6 +350,7 @@ impl Application {
             Some(why) => format!("the application did not restart: {why}"),
             None => "the application has restarted".to_owned(),
         });
+        self.log.send_modify(|log| log.pending_ms = None);
         let sample = Sample {
             from_ms: if error.is_some() { from_ms } else { to_ms },
             to_ms,

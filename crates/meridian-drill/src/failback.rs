@@ -14,7 +14,7 @@ use meridian_local::{
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
@@ -33,6 +33,8 @@ pub(crate) struct Failback {
     dir: DataDir,
     cluster: Arc<Cluster>,
     original: RefCell<Primaries>,
+    /// Whether a Region did not respond when those were noted.
+    has_gap: Cell<bool>,
 }
 
 impl Failback {
@@ -41,12 +43,15 @@ impl Failback {
             dir,
             cluster,
             original: RefCell::default(),
+            has_gap: Cell::default(),
         }
     }
 
     /// Notes the primary of each key that was not seen before.
     pub(crate) async fn note_primaries(&self) {
-        for (key, primary) in self.primaries(Instant::now()).await.0 {
+        let (primaries, is_complete) = self.primaries(Instant::now()).await;
+        self.has_gap.set(self.has_gap.get() || !is_complete);
+        for (key, primary) in primaries {
             self.original.borrow_mut().entry(key).or_insert(primary);
         }
     }
@@ -80,7 +85,7 @@ impl Failback {
                 "\nThe drill left another Region promoted. To fail back, run:".into(),
             );
         }
-        if !is_complete {
+        if !is_complete || self.has_gap.get() {
             lines.push(
                 "Could not check every Region for promoted keys; see `meridian region registers`."
                     .into(),

@@ -22,6 +22,8 @@ pub struct Series {
     runs: Vec<OneRun>,
     /// With the reason for each.
     not_judged: BTreeMap<String, &'static str>,
+    /// Those of the latest run that had any.
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -103,12 +105,16 @@ impl Series {
             wanted,
             runs: Vec::new(),
             not_judged: BTreeMap::new(),
+            warnings: Vec::new(),
         }
     }
 
     /// One more.
     pub fn add(&mut self, report: &Report, took: Duration) {
         self.not_judged.extend(report.not_judged_because.clone());
+        if !report.warnings.is_empty() {
+            self.warnings.clone_from(&report.warnings);
+        }
         self.runs.push(OneRun {
             seed: report.seed,
             passed: report.passed,
@@ -206,6 +212,9 @@ impl Series {
             "\n  {ciphertexts} ciphertexts, {decrypts} decrypts in the checks, {undecryptable} \
              undecryptable\n  {acknowledged} acknowledged changes, {missing} missing"
         );
+        for warning in &self.warnings {
+            let _ = writeln!(text, "  WARNING {warning}");
+        }
         for (name, reason) in &self.not_judged {
             let _ = writeln!(text, "  not judged, because {reason}: {name}");
         }
@@ -242,8 +251,10 @@ mod tests {
         report
             .not_judged_because
             .insert("failed calls".into(), crate::targets::SHORTENED);
+        report.warnings.push("your data".into());
         let mut series = Series::new("ours", 1, 1);
         series.add(&report, Duration::ZERO);
+        assert!(series.text().contains("WARNING your data"));
         assert!(series.summary().not_judged.contains("failed calls"));
         assert!(series.text().contains("shortened: failed calls"));
     }

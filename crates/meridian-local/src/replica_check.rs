@@ -144,16 +144,15 @@ impl RegionAccess<'_> {
             );
             return Ok(found);
         }
-        let replica = self.arn_here(&used.key);
-        if self.lacks(&used.key, &replica).await? {
+        let Some(aliases) = self.aliases(&used.key).await? else {
             add(
                 ObstacleKind::NoReplica,
                 format!("key {id} has no replica in {region}"),
             );
             return Ok(found);
-        }
+        };
         if let Some(alias) = &used.alias
-            && self.lacks(&used.key, alias).await?
+            && !aliases.contains(alias)
         {
             add(
                 ObstacleKind::AliasMissing,
@@ -184,34 +183,32 @@ impl RegionAccess<'_> {
 
     /// Returns how many grants the key has here, unless its policy hides them from the root user.
     pub async fn grant_count(&self, key: &KeyArn) -> Result<Option<usize>, CallError> {
-        let output = self.query(key, "ListGrants", &self.arn_here(key)).await?;
-        Ok(output
-            .ok()
-            .and_then(|it| Some(it.get("Grants")?.as_array()?.len())))
+        let grants = self.list(key, "Grants", "AccessDeniedException").await?;
+        Ok(grants.map(|it| it.len()))
     }
 
-    /// Returns `true` if `name` is known not to name the key's replica here.
-    async fn lacks(&self, key: &KeyArn, name: &str) -> Result<bool, CallError> {
-        Ok(match self.query(key, "DescribeKey", name).await? {
-            Ok(output) => output.pointer("/KeyMetadata/Arn") != Some(&self.arn_here(key).into()),
-            Err(code) => code == "NotFoundException",
-        })
+    /// Returns `None` without a replica. Unlike DescribeKey, no key policy can deny this.
+    async fn aliases(&self, key: &KeyArn) -> Result<Option<Vec<String>>, CallError> {
+        let name = |entry: &Value| Some(entry.get("AliasName")?.as_str()?.to_owned());
+        let entries = self.list(key, "Aliases", "NotFoundException").await?;
+        Ok(entries.map(|it| it.iter().filter_map(name).collect()))
     }
 
-    /// Asks as the root user of the key's account. The inner error is the code of a refusal.
-    async fn query(
+    /// Asks as the root user of the key's account. Returns `None` for the `expected` error code.
+    async fn list(
         &self,
         key: &KeyArn,
-        operation: &str,
-        name: &str,
-    ) -> Result<Result<Value, String>, CallError> {
+        what: &str,
+        expected: &str,
+    ) -> Result<Option<Vec<Value>>, CallError> {
         let root = self.client(&key.account.to_string());
+        let input = json!({ "KeyId": self.arn_here(key), "Limit": 100 });
         match root
-            .call_once(operation, &json!({ "KeyId": name }), CALL_TIMEOUT)
+            .call_once::<Value>(&format!("List{what}"), &input, CALL_TIMEOUT)
             .await
         {
-            Err(CallError::Refused { code, .. }) if is_about_key(&code) => Ok(Err(code)),
-            output => output.map(Ok),
+            Err(CallError::Refused { code, .. }) if code == expected => Ok(None),
+            output => Ok(output?.get(what).and_then(Value::as_array).cloned()),
         }
     }
 

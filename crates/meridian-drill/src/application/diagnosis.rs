@@ -192,16 +192,16 @@ pub(super) fn diagnose(
         .took_ms
         .unwrap_or(u64::MAX)
         .min(period.end - worst.at_ms);
-    let same_purpose =
+    let failovers =
         all.filter(|it| is_elsewhere(it) && loss_at(&evidence.losses, it.at_ms).is_some());
-    let moved = same_purpose
+    let moved = failovers
         .clone()
         .filter(|it| it.purpose() == worst.purpose());
     let first_move_ms = moved.map(|it| it.at_ms).min();
     let seen = outcome(worst);
     let is_hanging =
         worst.result == RequestResult::NoResponse && wait_ms.max(waited_ms) >= MIN_HANG_MS;
-    let moves_others = same_purpose
+    let moves_others = failovers
         .clone()
         .any(|it| it.target.service == "kms" && is_essential(&it.target));
     vec![match first_move_ms {

@@ -104,7 +104,13 @@ impl Context<'_> {
                 .iter()
                 .map(|it| format!("{}. {}", it.detail, it.fix));
             findings.warnings.extend(advice);
-            if self.targets.app_rto.is_some() || self.targets.app_unreadable.is_some() {
+            if self.targets.app_rto.is_some()
+                || self
+                    .targets
+                    .app_unreadable
+                    .or(self.targets.app_errors)
+                    .is_some()
+            {
                 findings
                     .not_judged
                     .insert("app recovery".to_owned(), "there is no application");

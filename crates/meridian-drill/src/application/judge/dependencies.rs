@@ -104,7 +104,12 @@ impl Judgement {
                     .for_each(|it| self.add_finding(it));
             }
         } else if run.aws_rules {
+            // A runbook or an application may use a client that sends no app id.
+            let mut unattributed = evidence.requests.of(RequestSource::Other);
+            let is_doubtful = unattributed
+                .any(|it| it.has_failed() && loss_at(&evidence.losses, it.at_ms).is_some());
             self.checks.push(match &evidence.gap {
+None if is_doubtful => Check::inconclusive(name, "requests of an unknown program failed; stop other clients, or omit --use-running"),
                 Some(gap) => Check::inconclusive(name, gap),
                 None => Check::new(
                     name,

@@ -82,7 +82,15 @@ impl Judgement {
             false if may_exceed || evidence.gap.is_some() => Inconclusive,
             false => Passed,
         };
-        self.conclude(name, verdict, sentence);
+        if verdict == Passed && limit.is_some() && evidence.data.has_service_data {
+            self.not_judged.push((
+                "app unreadable".to_owned(),
+                "other AWS services hold some of the data",
+            ));
+            self.conclude(None, Inconclusive, sentence);
+        } else {
+            self.conclude(name, verdict, sentence);
+        }
         if let Some(cause) = &worst.signing_obstacle {
             let sentence = format!(
                 "Without {lost}, KMS cannot verify or repeat your earlier signatures, MACs or shared \

@@ -647,3 +647,21 @@ fn repeated_stalls_do_not_prolong_a_fault_far_beyond_the_rto() {
     assert!(run.faults[0].to_ms.unwrap() - run.faults[0].from_ms < 12_500);
     assert_eq!(run.judge(service, true).checks[0].outcome, Failed);
 }
+
+#[test]
+fn data_in_other_services_and_failures_of_unknown_programs_are_not_reported_as_fine() {
+    let service = fixed(Failover::AtOnce, Keys::Replicated);
+    let mut run = Simulation::run(service, Vec::new(), true);
+    run.evidence.data.has_service_data = true;
+    let judgement = run.judge(service, true);
+    assert_eq!(
+        (judgement.not_judged[0].0.as_str(), judgement.warnings.len()),
+        ("app unreadable", 1)
+    );
+    let unknown = RecordedRequest {
+        at_ms: 5_000,
+        ..request("iam:CreateUser", HOME, unavailable())
+    };
+    run.evidence.requests.add(RequestSource::Other, &unknown);
+    assert_eq!(outcome(&run.judge(service, true)), Inconclusive);
+}
