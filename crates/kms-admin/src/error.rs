@@ -74,12 +74,39 @@ pub enum OperatorError {
     /// The node stopped, or the connection ended, during a backup.
     #[error("the backup transfer was interrupted")]
     BackupBrokenOff,
+    /// The local cluster lacks the Region that is to be commanded.
+    #[error("the cluster has no such Region; `meridian local status` lists them")]
+    NoRegion,
+    /// The node that `--admin` names belongs to another Region.
+    #[error("the node at {address} belongs to `{found}`, not to `{wanted}`")]
+    OtherRegion {
+        /// The node's address.
+        address: String,
+        /// Its Region.
+        found: String,
+        /// The Region that was named.
+        wanted: Region,
+    },
+    /// A node of another release.
+    #[error("cannot parse the node's response; check that it runs the same release: {0}")]
+    OtherAnswer(String),
+    /// There is nobody whose status could be asked for.
+    #[error(
+        "no node address is known: check nodes.json in the operator directory, or pass --admin"
+    )]
+    NoAddress,
     /// A loss was not confirmed.
     #[error(transparent)]
     Confirm(#[from] ConfirmError),
     /// A file cannot be written.
     #[error(transparent)]
     File(#[from] FileError),
+}
+
+impl From<AdminError> for OperatorError {
+    fn from(error: AdminError) -> Self {
+        Self::Refused(error)
+    }
 }
 
 /// A command that cannot be undone, and is not confirmed.

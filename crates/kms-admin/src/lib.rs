@@ -1,8 +1,10 @@
 //! The operator's side of a deployment: the admin protocol with its client, signed orders, the
 //! confirmation of irreversible commands, and the files that a new node starts with.
 
+pub mod access;
 pub mod backup;
 pub mod confirm;
+pub mod deployment;
 mod error;
 pub mod first_keys;
 pub mod health;

@@ -12,12 +12,10 @@ pub(crate) mod evidence;
 mod find;
 mod histories;
 pub mod manual;
-pub mod merge;
-pub mod rebuild;
 pub mod restore;
 mod retention;
 mod scheduled;
-pub(crate) mod test_ciphertext;
+pub mod test_ciphertext;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -103,7 +101,7 @@ impl Source {
 }
 
 /// What a backup of this state says of itself; none before the Region is bootstrapped.
-pub(crate) fn about(
+pub fn about(
     applied: &Applied,
     trigger: Option<Trigger>,
     mode: Option<RegionMode>,

@@ -4,7 +4,6 @@
 mod create;
 mod describe;
 mod received;
-pub(crate) mod select;
 
 use clap::{Args, Subcommand};
 use kms_crypto::RecoveryKey;
@@ -14,6 +13,7 @@ use kms_os::{
     say,
     system::OsEntropy,
 };
+use kms_recovery::{aws, select};
 use kms_types::{Entropy, Region};
 use serde_json::{Value, json};
 use std::{
@@ -22,7 +22,7 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use crate::{aws, failure::Failure, kit::file::KitOpenerArgs};
+use crate::{failure::Failure, kit::file::KitOpenerArgs};
 
 pub use create::CreateArgs;
 pub(crate) use describe::{describe, left_out, text};

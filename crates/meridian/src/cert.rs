@@ -3,7 +3,7 @@
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use kms_admin::{AdminClient, admin_messages as messages, operator_of};
+use kms_admin::{AdminClient, admin_messages as messages, deployment::DeploymentView, operator_of};
 use kms_os::{
     error::{cannot_create, io_error},
     file::{private_dir, replace_private},
@@ -25,10 +25,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    failure::Failure,
-    operate::{deployment::DeploymentView, target::Target},
-};
+use crate::{failure::Failure, operate::target::Target};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -364,7 +361,10 @@ async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
         };
         let done = access.command(region.as_ref(), revoke).await;
         let region = region.as_ref().map(Region::to_string).unwrap_or_default();
-        (region, done.map_err(|failure| failure.explain()))
+        (
+            region,
+            done.map_err(|failure| kms_os::error::explain(&failure)),
+        )
     });
     let mut done = join_all(asked).await;
     if done.iter().any(|(_, done)| done.is_ok()) {

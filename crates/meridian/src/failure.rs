@@ -20,7 +20,7 @@ pub enum Failure {
     KeyStop(#[from] kms_admin::key_stop::KeyStopError),
     /// A command that uses the recovery kit.
     #[error(transparent)]
-    Recovery(#[from] crate::recovery_error::RecoveryError),
+    Recovery(#[from] kms_recovery::RecoveryError),
     /// A certificate cannot be issued, read or written.
     #[error(transparent)]
     Pki(#[from] kms_pki::authority::PkiError),
@@ -134,33 +134,12 @@ pub enum Failure {
          you can try again in a few seconds"
     )]
     NotRemembered(String),
-    /// The local cluster lacks the Region that is to be commanded.
-    #[error("the cluster has no such Region; `meridian local status` lists them")]
-    NoRegion,
     /// The operator's directory has no address of a voting Region.
     #[error("`{0}` is missing from `nodes.json` in the operator directory; add its addresses")]
     UnlistedRegion(String),
-    /// The node that `--admin` names belongs to another Region.
-    #[error("the node at {address} belongs to `{found}`, not to `{wanted}`")]
-    OtherRegion {
-        /// The node's address.
-        address: String,
-        /// Its Region.
-        found: String,
-        /// The Region that was named.
-        wanted: Region,
-    },
-    /// A node of another release.
-    #[error("cannot parse the node's response; check that it runs the same release: {0}")]
-    OtherAnswer(String),
     /// None of a Region's nodes could be asked.
     #[error("no node of `{0}` responds, or the deployment has no such Region")]
     Silent(Region),
-    /// There is nobody whose status could be asked for.
-    #[error(
-        "no node address is known: check nodes.json in the operator directory, or pass --admin"
-    )]
-    NoNode,
     /// A root key file that cannot be read or changed.
     #[error(transparent)]
     RootKey(#[from] kms_rootkey::RootKeyError),
@@ -333,15 +312,6 @@ impl Failure {
     /// The message with every cause behind it, on one line per cause.
     pub fn explain(&self) -> String {
         explain(self)
-    }
-
-    /// Where the command belongs, if it reached a node that does not lead.
-    pub(crate) fn leader(&self) -> Option<&str> {
-        let Self::Operator(OperatorError::Refused(AdminError::NotLeader { leader, .. })) = self
-        else {
-            return None;
-        };
-        Some(leader)
     }
 }
 

@@ -9,8 +9,12 @@
 
 mod backup;
 
+use self::backup::{BackupArgs, BackupTable};
 use clap::Args;
 use kms_admin::{
+    OperatorError,
+    access::Contact,
+    deployment::order,
     first_keys::{RootCredential, write_region_keys},
     node_file::{ApiTls, Credential, Listen, Member, NodeFile, Role, RootKey, Tls, Voter},
 };
@@ -21,6 +25,10 @@ use kms_os::{
     net::with_port,
     say,
     system::{OsEntropy, now},
+};
+use kms_recovery::{
+    directories::{copy, listen_address, node_name, parse_host, write_certificates},
+    kit::{Kit, public, write_credentials},
 };
 use kms_region::OrderedAction;
 use kms_state::DeploymentFact;
@@ -33,18 +41,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use self::backup::{BackupArgs, BackupTable};
 use crate::{
     cert::api_host,
-    directories::{copy, listen_address, node_name, parse_host, write_certificates},
     failure::Failure,
     kit::{
         create::add_profile,
         file::{self as kit_file, SealKitArgs},
-        keys::{Kit, write_credentials},
-        public,
     },
-    operate::{access::Contact, deployment::order},
 };
 
 /// Examples of the command.
@@ -162,7 +165,7 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
     let recipient = kit.recipient()?.id().to_string();
     let id = DeploymentId::from_random(entropy.array());
     kit.deployment = Some(id);
-    let home = &args.regions.first().ok_or(Failure::NoRegion)?.region;
+    let home = &args.regions.first().ok_or(OperatorError::NoRegion)?.region;
     let root = DeploymentFact::Trust(Box::new(kit.next_root(&kit, &[])?));
     let registration = kit.sign_as_authority(&order(id, home, OrderedAction::Deployment(root)))?;
     public::write(&operator, &registration)?;
@@ -211,7 +214,7 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
         }
     }
     let secret = credential.secret_access_key.unwrap_or_default();
-    let profile = kit.profiles.get(home).ok_or(Failure::NoRegion)?;
+    let profile = kit.profiles.get(home).ok_or(OperatorError::NoRegion)?;
     write_credentials(
         &operator,
         profile,

@@ -4,8 +4,6 @@ mod check;
 pub(crate) mod create;
 mod extract;
 pub(crate) mod file;
-pub(crate) mod keys;
-pub(crate) mod public;
 mod register;
 mod replace;
 

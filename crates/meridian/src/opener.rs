@@ -11,6 +11,7 @@ use kms_os::{
     error::cannot_create,
     file::{read_secret, read_secret_verbatim},
 };
+use kms_recovery::toml_file;
 use kms_rootkey::{FileProvider, Opener, RootKeyError, WrittenShare};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde::Deserialize;
@@ -20,7 +21,7 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use crate::{failure::Failure, toml_file};
+use crate::failure::Failure;
 
 /// How to open a root key file that is sealed.
 #[derive(Debug, Clone, Default, Args)]

@@ -1,31 +1,27 @@
 //! `meridian recover`: one command for a lost majority, a lost Region or a lost deployment
 //! (docs/operate/recovery.md).
-//!
-//! ```text
-//!   survey ──► choose ──► plan ──► (confirmation) ──► write ──► (nodes start) ──► verify
-//! ```
 
 mod args;
-mod choose;
-mod disk;
-mod findings;
-mod journal;
-mod plan;
-mod rehearsal;
-mod survey;
-mod verify;
-mod write;
 
 pub(crate) use args::{EXAMPLES, RecoverArgs};
 
 use kms_admin::confirm::{ConfirmArgs, Cost};
 use kms_os::{say, table::escape_text};
+use kms_recovery::{
+    RecoveryError, directories, disk,
+    journal::{Journal, OutputDir},
+    kit::Kit,
+    plan::Plan,
+    rehearsal::{self, Rehearsal},
+    survey, verify, write,
+};
 use serde_json::{Value, json};
-use std::{path::Path, time::Duration};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
-use crate::{failure::Failure, kit::keys::Kit, recovery_error::RecoveryError};
-use journal::{Journal, OutputDir};
-use plan::Plan;
+use crate::{failure::Failure, migrate, server};
 
 /// Marks an output directory whose nodes have run, and so must not be installed again.
 const VERIFIED: &str = "verified";
@@ -34,9 +30,12 @@ const RECHECK_LIMIT: Duration = Duration::from_secs(15);
 pub(crate) async fn run(args: RecoverArgs) -> Result<(), Failure> {
     let mut kit = args.kit.open()?;
     if args.rehearse {
-        return rehearsal::run(&args, kit).await;
+        return rehearse(&args, kit).await;
     }
-    let earlier = args.output.as_deref().map(|dir| Journal::read(dir, &args));
+    let earlier = args
+        .output
+        .as_deref()
+        .map(|dir| Journal::read(dir, &args.request()));
     if let Some((dir, journal)) = args.output.as_ref().zip(earlier.transpose()?.flatten()) {
         if dir.join(VERIFIED).exists() {
             kms_os::say_err!(
@@ -51,8 +50,7 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<(), Failure> {
         OutputDir::lock(dir)?.publish()?;
         return finish(&args, &kit, dir, &journal).await;
     }
-    let survey = survey::run(&args, &kit).await?;
-    let mut plan = Plan::new(&args, &mut kit, survey)?;
+    let mut plan = plan(&args, &mut kit).await?;
     if !args.json {
         plan.print();
     }
@@ -177,4 +175,64 @@ fn answer(
         "warnings": warnings,
     });
     say::answer(args.json, &answer, || {});
+}
+
+async fn plan(args: &RecoverArgs, kit: &mut Kit) -> Result<Plan, Failure> {
+    let mut disks = Vec::new();
+    for named in &args.disks {
+        let path = directories::config_in(named);
+        let config = server::read_config(&path, &Default::default()).map_err(Failure::Server)?;
+        migrate::refuse_legacy_node(&disk::locate(&path, &config)?)?;
+        let root_key = config.root_key.as_ref();
+        let root_key = root_key.map(|it| args.root_key.open_configured(it));
+        disks.push(disk::read(named, &config, root_key.transpose()?)?);
+    }
+    let request = args.request();
+    let survey = survey::run(&request, kit, disks).await?;
+    Ok(Plan::new(&request, kit, survey)?)
+}
+
+async fn rehearse(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure> {
+    let began = Instant::now();
+    let plan = plan(args, &mut kit).await?;
+    let read = began.elapsed();
+    let limit = Duration::from_millis(args.timeout.as_ms());
+    let show = |plan: &Plan| {
+        if !args.json {
+            plan.print();
+        }
+    };
+    let Rehearsal {
+        journal,
+        problems,
+        warnings,
+        write,
+        start,
+    } = rehearsal::run(&args.request(), kit, plan, limit, show).await?;
+    for warning in &warnings {
+        kms_os::say_err!("WARNING: {warning}");
+    }
+
+    let [read, write, start, total] =
+        [read, write, start, read + write + start].map(|it| it.as_secs_f64());
+    let answer = json!({
+        "status": if problems.is_empty() { "verified" } else { "not verified" },
+        "plan": journal.plan,
+        "decrypted": problems.is_empty().then(|| journal.ciphertext_count()),
+        "warnings": warnings,
+        "seconds": { "read": read, "write": write, "start": start, "total": total },
+    });
+    say::answer(args.json, &answer, || {
+        if problems.is_empty() {
+            say!(
+                "Rehearsed in {total:.1} s: {read:.1} s to read, {write:.1} s to write, {start:.1} s to start and check."
+            );
+            say!("{}", verify::summary(&journal));
+            say!("The rehearsal passed.");
+        }
+    });
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(RecoveryError::RehearsalFailed(problems).into()),
+    }
 }

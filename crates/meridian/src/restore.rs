@@ -1,9 +1,6 @@
 //! `meridian restore`: a Region begins anew from a backup, or from what is left on the disk of one
 //! of its nodes (docs/operate/backup.md).
 
-mod config_file;
-mod surroundings;
-
 use clap::Args;
 use kms_node::{
     NodeConfig,
@@ -19,6 +16,11 @@ use kms_os::{
     span::Span,
     system::{OsEntropy, now},
 };
+use kms_recovery::{
+    RecoveryError,
+    restore::{config_file::ConfigFile, surroundings},
+    select,
+};
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use kms_types::{Entropy, Incarnation, Region};
 use serde_json::{Value, json};
@@ -28,13 +30,11 @@ use std::{
 };
 
 use crate::{
-    backup::{describe, left_out, read_key, select, text},
+    backup::{describe, left_out, read_key, text},
     failure::Failure,
     opener::OpenerArgs,
-    recovery_error::RecoveryError,
     server,
 };
-use config_file::ConfigFile;
 
 /// Examples of the command.
 pub const EXAMPLES: &str = "Examples:
@@ -212,7 +212,7 @@ async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Fail
         let bucket = config.backup.as_ref().map(BackupConfig::bucket);
         let sources = select::sources(&args.files, &bucket.unwrap_or_default())?;
         let region = Some(config.region.clone());
-        return select::newest(sources, region, args.history.clone(), read_key(key)?).await;
+        return Ok(select::newest(sources, region, args.history.clone(), read_key(key)?).await?);
     }
     let configured = config.root_key.as_ref().map(|root_key| &root_key.file);
     let root_key = args.root_key.as_ref().or(configured);

@@ -10,12 +10,13 @@ use kms_node::{
     api::rates::RateMode,
     backup::Location,
     config::{
-        ArchiveConfig, BackupConfig, HeaderList, HsmClusterConfig, Passphrase, RootTokenConfig,
-        TracesConfig, XksEndpointConfig,
+        ArchiveConfig, BackupConfig, HeaderList, HsmClusterConfig, Passphrase, TracesConfig,
+        XksEndpointConfig,
     },
     run_node,
 };
 use kms_os::{platform, stdin::stdin_ended};
+use kms_recovery::{kit::public, profile::Profile, toml_file};
 use kms_rootkey::FileProvider;
 use rustix::process::Signal;
 use std::{
@@ -32,11 +33,8 @@ use crate::{
     data_dir::DataDirArgs,
     disturbances,
     failure::Failure,
-    kit::public,
     logging::{LogFormat, LogLevels},
-    opener,
-    profile::Profile,
-    second_start, toml_file,
+    opener, second_start,
 };
 
 /// Examples of the command.
@@ -389,8 +387,7 @@ pub(crate) fn read_config(
     path: &Path,
     storage: &DataDirArgs,
 ) -> Result<NodeConfig, Box<dyn Error + Send + Sync>> {
-    let mut config: NodeConfig = toml_file::read(path)?;
-    toml_file::resolve(path, paths(&mut config));
+    let mut config = toml_file::read_node(path)?;
     config.data_dir = storage.locate(path, &config.data_dir)?;
     config.founding_ticket = Some(FoundingTicket::beside(path));
     config.allow_volatile_data_dir |= storage.allow_volatile_data_dir;
@@ -418,97 +415,11 @@ fn add_key_stores(config: &mut NodeConfig, path: &Path) -> Result<(), String> {
     let mut file: File = toml_file::read(path)?;
     toml_file::resolve(
         path,
-        key_store_paths(&mut file.hsm_cluster, &mut file.xks_endpoint),
+        toml_file::key_store_paths(&mut file.hsm_cluster, &mut file.xks_endpoint),
     );
     config.hsm_clusters.extend(file.hsm_cluster);
     config.xks_endpoints.extend(file.xks_endpoint);
     Ok(())
-}
-
-fn key_store_paths<'a>(
-    clusters: &'a mut [HsmClusterConfig],
-    endpoints: &'a mut [XksEndpointConfig],
-) -> impl Iterator<Item = &'a mut PathBuf> {
-    let clusters = clusters
-        .iter_mut()
-        .flat_map(|one| [&mut one.module, &mut one.trust_anchor]);
-    let endpoints = endpoints
-        .iter_mut()
-        .flat_map(|one| [Some(&mut one.ca), one.cert.as_mut(), one.key.as_mut()]);
-    clusters.chain(endpoints.flatten())
-}
-
-/// Every file and folder that a configuration names, except the data directory.
-pub(crate) fn paths(config: &mut NodeConfig) -> impl Iterator<Item = &mut PathBuf> {
-    let NodeConfig {
-        traces,
-        tls,
-        api_tls,
-        root_key,
-        attestation_root,
-        signing_key,
-        invitation,
-        local,
-        backup,
-        audit_archive,
-        oidc_issuers,
-        hsm_clusters,
-        xks_endpoints,
-        xks_proxy,
-        ..
-    } = config;
-    let (proxy_tls, tenants) = xks_proxy
-        .as_mut()
-        .map(|proxy| (&mut proxy.tls, &mut proxy.tenants))
-        .unzip();
-    let tenants = tenants
-        .into_iter()
-        .flatten()
-        .map(|tenant| &mut tenant.credentials);
-    let api = api_tls.iter_mut().chain(proxy_tls);
-    let api = api.flat_map(|tls| {
-        [&mut tls.cert, &mut tls.key]
-            .into_iter()
-            .chain(&mut tls.client_ca)
-    });
-    let root_key = root_key.iter_mut();
-    let root_key = root_key.flat_map(|root_key| {
-        std::iter::once(&mut root_key.file)
-            .chain(&mut root_key.passphrase_file)
-            .chain(root_key.tokens.iter_mut().flat_map(RootTokenConfig::paths))
-    });
-    let recovery_key = local.iter_mut().flat_map(|local| &mut local.recovery_key);
-    let oidc = oidc_issuers.iter_mut();
-    let oidc = oidc.flat_map(|issuer| issuer.keys.iter_mut().chain(&mut issuer.ca));
-    let folder = |place| match place {
-        &mut Location::Folder(ref mut path) => Some(path),
-        Location::Bucket { .. } => None,
-    };
-    let archive = audit_archive.iter_mut();
-    let archive = archive.filter_map(move |archive| folder(&mut archive.to));
-    let backup = backup.iter_mut();
-    let backup = backup.flat_map(move |backup| {
-        let folder = folder(&mut backup.to).into_iter();
-        folder.chain(&mut backup.recipients)
-    });
-    [signing_key, &mut tls.ca, &mut tls.cert, &mut tls.key]
-        .into_iter()
-        .chain(&mut tls.issuer)
-        .chain(api)
-        .chain(root_key)
-        .chain(attestation_root)
-        .chain(invitation)
-        .chain(recovery_key)
-        .chain(oidc)
-        .chain(backup)
-        .chain(archive)
-        .chain(tenants)
-        .chain(
-            traces
-                .iter_mut()
-                .flat_map(|traces| &mut traces.headers_file),
-        )
-        .chain(key_store_paths(hsm_clusters, xks_endpoints))
 }
 
 /// Takes up what can change while a node runs.

@@ -276,8 +276,28 @@ const LAYERS: &[Layer] = &[
         ],
     ),
     layer(
+        "kms-recovery",
+        &[
+            "kms-types",
+            "kms-crypto",
+            "kms-state",
+            "kms-region",
+            "kms-os",
+            "kms-config",
+            "kms-pki",
+            "kms-client",
+            "kms-rootkey",
+            "kms-admin",
+            "kms-raft",
+            "kms-ops",
+            "kms-node",
+            "meridian-drift",
+        ],
+    ),
+    layer(
         "meridian",
         &[
+            "kms-recovery",
             "kms-types",
             "kms-crypto",
             "kms-os",

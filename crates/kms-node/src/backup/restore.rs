@@ -6,17 +6,20 @@
 mod unfinished;
 
 use kms_archive::ArchiveError;
-use kms_backup::{About, BackupError};
-use kms_crypto::{CryptoError, DomainKey, SigningKey, VerifyingKey, WrappedDomainKey, material_id};
+use kms_backup::{About, BackupError, Lineage};
+use kms_crypto::{
+    CryptoError, DomainKey, KeyMaterial, SigningKey, VerifyingKey, WrappedDomainKey, material_id,
+};
 use kms_engine::entropy::OsEntropy;
 use kms_raft::{Applied, SnapshotError, StorageError};
 use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{
-    Command, DirectoryError, Level, RegionClock, RegionRole, Restoration, RestoredPlace, State,
-    Voter,
+    Command, DirectoryError, Level, Origin, Proposal, RegionClock, RegionRole, Restoration,
+    RestoredPlace, State, Voter,
 };
 use kms_types::{
-    DeploymentId, Entropy, HistoryId, Incarnation, KeyId, ModeMismatch, Region, Timestamp,
+    DeploymentId, Entropy, HistoryId, Incarnation, KeyId, MaterialId, ModeMismatch, NodeId,
+    ProposalId, Region, Timestamp,
 };
 use sha2::{Digest, Sha256};
 use std::{
@@ -28,9 +31,6 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-pub use kms_state::RestoredKeys;
-pub use unfinished::UnfinishedRestore;
-
 use crate::{
     admin::invitation::{Invitation, InvitationError},
     backup::{self, FileError, HistorySummary, LeftOut},
@@ -39,6 +39,9 @@ use crate::{
     keys::{root_keys, root_tokens},
     node::read_signing_keys,
 };
+
+pub use kms_state::RestoredKeys;
+pub use unfinished::UnfinishedRestore;
 
 /// Why a Region cannot be begun anew.
 #[derive(Debug, thiserror::Error)]
@@ -257,13 +260,18 @@ fn lines(histories: &[HistorySummary]) -> String {
 /// The state of a Region outside of its nodes, with the keys that open it.
 #[derive(Debug)]
 pub struct Recovered {
-    pub(crate) about: About,
-    pub(crate) applied: Applied,
-    pub(crate) domain_keys: BTreeMap<u32, DomainKey>,
-    pub(crate) left_out: Vec<LeftOut>,
-    pub(crate) locations: BTreeSet<String>,
+    /// Its position and size.
+    pub about: About,
+    /// The state and the members.
+    pub applied: Applied,
+    /// The keys that wrap its material, by version.
+    pub domain_keys: BTreeMap<u32, DomainKey>,
+    /// Later files that cannot be read.
+    pub left_out: Vec<LeftOut>,
+    /// The backup locations from which it was read.
+    pub locations: BTreeSet<String>,
     /// The incarnations of all backups that were found beside this state.
-    pub(crate) other_incarnations: BTreeSet<Incarnation>,
+    pub other_incarnations: BTreeSet<Incarnation>,
 }
 
 /// What was written.
@@ -293,6 +301,32 @@ impl Recovered {
             locations: BTreeSet::new(),
             other_incarnations: BTreeSet::new(),
         })
+    }
+
+    /// Returns the state.
+    pub fn state(&self) -> &State {
+        &self.applied.state
+    }
+
+    /// Returns the number, cluster address and API address of each of the Region's nodes.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &str, &str)> {
+        let nodes = self.applied.membership.nodes();
+        nodes.map(|(id, peer)| (*id, peer.cluster.as_str(), peer.api.as_str()))
+    }
+
+    /// Returns `true` if this state's log went through the other state.
+    pub fn continues(&self, other: &Self) -> bool {
+        let has_been_at = |position: &_| self.state().has_been_at(position);
+        self.about.lineage(&other.about, has_been_at) == Lineage::Continues
+    }
+
+    /// Unwraps one material of a key.
+    pub fn material(&self, key: &KeyId, id: &MaterialId) -> Option<KeyMaterial> {
+        let key = self.state().key(key)?;
+        let wrapped = key.held.get(id)?;
+        let domain = self.domain_keys.get(&wrapped.domain_version)?;
+        let material = domain.unwrap_key(&key.id, key.spec, id, wrapped).ok()?;
+        (material_id(&key.id, &material) == *id).then_some(material)
     }
 
     /// What it is a state of.
@@ -461,7 +495,7 @@ impl Recovered {
 }
 
 /// Writes the snapshot from which a node starts, and reads it back. Returns the created key files.
-pub(super) fn write_data_dir(
+pub fn write_data_dir(
     target: UnfinishedRestore,
     config: &NodeConfig,
     applied: &Applied,
@@ -520,7 +554,7 @@ fn place(
     // The node verifies and applies these when it starts.
     if !invitation.deployment_orders.is_empty() {
         let to = Level::DEPLOYMENT_ORDERS;
-        backup::merge::apply(state, index, Command::RaiseLevel { to });
+        apply(state, index, Command::RaiseLevel { to });
     }
     state.apply_deployment_orders(&[], &invitation.revoked());
     let orders: Vec<_> = invitation.stop_orders.into_iter().map(|it| it.0).collect();
@@ -575,4 +609,16 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RestoreError + '_ {
         path: path.to_owned(),
         source,
     }
+}
+
+/// Applies a command offline, as the entry after `index`.
+pub fn apply(state: &mut State, index: &mut u64, command: Command) {
+    let proposal = Proposal {
+        id: ProposalId::from_random((&mut OsEntropy as &mut dyn Entropy).array()),
+        origin: Origin::Operator { node: 1 },
+        expect: None,
+        command,
+    };
+    *index += 1;
+    state.apply(*index, &proposal);
 }

@@ -11,11 +11,7 @@ use kms_types::{EncryptionContext, KeyId, KeyState, MaterialId};
 const BINDING: &str = "meridian recovery check";
 
 /// Returns `None` for material that cannot encrypt.
-pub(super) fn create(
-    key_id: KeyId,
-    material_id: MaterialId,
-    material: &KeyMaterial,
-) -> Option<Vec<u8>> {
+pub fn create(key_id: KeyId, material_id: MaterialId, material: &KeyMaterial) -> Option<Vec<u8>> {
     let context = &EncryptionContext::default();
     let request = SealRequest {
         key_id,

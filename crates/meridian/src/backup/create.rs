@@ -9,6 +9,7 @@ use kms_node::backup::{
     read_recipient,
 };
 use kms_os::{error::io_error, say, system::now};
+use kms_recovery::aws;
 use kms_types::Region;
 use serde_json::json;
 use std::{
@@ -23,7 +24,7 @@ use super::{
     describe::{describe, text},
     received::{Received, next},
 };
-use crate::{aws, failure::Failure, operate::target::Target};
+use crate::{failure::Failure, operate::target::Target};
 
 /// Whoever waits longer is told how far it is.
 const PATIENCE: Duration = Duration::from_secs(1);

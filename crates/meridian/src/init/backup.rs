@@ -1,11 +1,10 @@
 //! The `[backup]` table that `init` writes.
 
 use clap::{Args, value_parser};
+use kms_admin::access::BACKUP_RECIPIENT;
 use kms_node::backup::Location;
 use serde::Serialize;
 use std::num::NonZeroU32;
-
-use crate::operate::access::BACKUP_RECIPIENT;
 
 /// Flags of `init` about continuous backups. The fields are named as in the table.
 #[derive(Debug, Args, Serialize)]

@@ -2,15 +2,13 @@
 
 use clap::Args;
 use kms_os::say;
+use kms_recovery::{RecoveryError, kit::public};
 use kms_state::TrustRoot;
 use serde_json::json;
 use std::path::PathBuf;
 
-use super::{
-    public,
-    register::{RegionLeader, find_leaders},
-};
-use crate::{failure::Failure, operate::target::Target, recovery_error::RecoveryError};
+use super::register::{RegionLeader, find_leaders};
+use crate::{failure::Failure, operate::target::Target};
 
 /// As for the metric `meridian_backup_overdue`.
 const MAX_BACKUP_AGE_MS: u64 = 300_000;

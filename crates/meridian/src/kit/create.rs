@@ -1,22 +1,21 @@
 //! `meridian kit create`: a kit from the separate files of an existing deployment.
 
 use clap::Args;
-use kms_admin::node_file::Role;
-use kms_node::NodeConfig;
+use kms_admin::{access::Contact, node_file::Role};
 use kms_os::say;
 use kms_pki::authority::{Authority, hosts::HostAuthority};
+use kms_recovery::{
+    RecoveryError,
+    directories::{self, CONFIG},
+    kit::Kit,
+    profile::Profile,
+    toml_file,
+};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-use super::{file::SealKitArgs, keys::Kit};
-use crate::{
-    directories::{self, CONFIG},
-    failure::Failure,
-    operate::{access::Contact, region::recovery_key::read_seed},
-    profile::Profile,
-    recovery_error::RecoveryError,
-    server, toml_file,
-};
+use super::file::SealKitArgs;
+use crate::{failure::Failure, operate::region::recovery_key::read_seed};
 
 /// Flags of `kit create`.
 #[derive(Debug, Args)]
@@ -112,8 +111,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<(), Failure> {
 
 /// Adds the deployment, the addresses and the profile in a node's configuration.
 pub(crate) fn add_profile(kit: &mut Kit, path: &Path) -> Result<(), Failure> {
-    let mut config: NodeConfig = toml_file::read(path).map_err(Failure::Description)?;
-    toml_file::resolve(path, server::paths(&mut config));
+    let config = toml_file::read_node(path).map_err(Failure::Description)?;
     kit.check_deployment(config.deployment, path.display())?;
     kit.deployment = Some(config.deployment);
     if kit

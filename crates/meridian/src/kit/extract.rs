@@ -2,23 +2,19 @@
 
 use clap::Args;
 use futures::future::join_all;
-use kms_node::backup::merge::Sources;
+use kms_admin::{access::Access, deployment::DeploymentView};
 use kms_os::say;
+use kms_recovery::{
+    RecoveryError, directories,
+    kit::{AccessSecret, Kit, public, write_credentials},
+    merge::Sources,
+    profile::{Profile, split_address},
+};
 use serde_json::json;
 use std::path::PathBuf;
 
-use super::{
-    file::KitArgs,
-    keys::{AccessSecret, Kit, write_credentials},
-    public,
-};
-use crate::{
-    directories,
-    failure::Failure,
-    operate::{access::Access, deployment::DeploymentView},
-    profile::{Profile, split_address},
-    recovery_error::RecoveryError,
-};
+use super::file::KitArgs;
+use crate::failure::Failure;
 
 /// Flags of `kit unpack`.
 #[derive(Debug, Args)]

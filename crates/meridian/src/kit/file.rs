@@ -6,6 +6,7 @@
 //! ```
 
 use clap::Args;
+use kms_admin::access::Contact;
 use kms_crypto::{ShareCount, sha256};
 use kms_os::{
     error::damaged,
@@ -13,6 +14,11 @@ use kms_os::{
     system::OsEntropy,
 };
 use kms_pki::authority::{Authority, Issued, hosts::HostAuthority};
+use kms_recovery::{
+    RecoveryError, directories,
+    kit::{Kit, Seed},
+    profile::Profile,
+};
 use kms_rootkey::{Opener, Recipients, envelope};
 use kms_types::{DeploymentId, Region};
 use serde::{Deserialize, Serialize};
@@ -22,14 +28,9 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use super::keys::{Kit, Seed};
 use crate::{
-    directories,
     failure::Failure,
     opener::{read_opener, read_passphrase, share_count},
-    operate::access::Contact,
-    profile::Profile,
-    recovery_error::RecoveryError,
 };
 
 pub(crate) const FILE: &str = "recovery.kit";

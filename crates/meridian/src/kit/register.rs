@@ -2,23 +2,23 @@
 
 use clap::Args;
 use futures::future::join_all;
-use kms_admin::AdminClient;
+use kms_admin::{
+    AdminClient, OperatorError,
+    access::{Access, Contact},
+    deployment::DeploymentView,
+};
 use kms_os::say;
+use kms_recovery::{
+    RecoveryError,
+    kit::{Kit, public},
+};
 use kms_region::OrderedAction;
 use kms_state::{DeploymentFact, Level, SignedOrder, TrustRoot};
 use kms_types::Region;
 use serde_json::json;
 
-use super::{file::KitArgs, keys::Kit, public};
-use crate::{
-    failure::Failure,
-    operate::{
-        access::{Access, Contact},
-        deployment::DeploymentView,
-        target::Target,
-    },
-    recovery_error::RecoveryError,
-};
+use super::file::KitArgs;
+use crate::{failure::Failure, operate::target::Target};
 
 /// Flags of `kit register`.
 #[derive(Debug, Args)]
@@ -126,7 +126,7 @@ impl AllLeaders {
 
     /// Returns each Region with the addresses of its members, the identity home first.
     pub(super) async fn contacts(&mut self) -> Result<Vec<Contact>, Failure> {
-        let first = self.0.first_mut().ok_or(Failure::NoNode)?;
+        let first = self.0.first_mut().ok_or(OperatorError::NoAddress)?;
         let home = first.client.status(Default::default()).await?.identity_home;
         let own = |view: &DeploymentView| {
             view.contacts()
@@ -149,7 +149,12 @@ impl AllLeaders {
         signer: &Kit,
     ) -> Result<SignedOrder, Failure> {
         let action = OrderedAction::Deployment(DeploymentFact::Trust(Box::new(root.clone())));
-        let order = self.0.first().ok_or(Failure::NoNode)?.view.order(action);
+        let order = self
+            .0
+            .first()
+            .ok_or(OperatorError::NoAddress)?
+            .view
+            .order(action);
         // A Region that is added later can verify only the authority's signature.
         let signed = signer.sign_as_authority(&order)?;
         let mut failures = Vec::new();
@@ -174,7 +179,11 @@ impl AllLeaders {
                     "{}: another kit was registered meanwhile",
                     view.region
                 )),
-                Err(error) => failures.push(format!("{}: {}", view.region, error.explain())),
+                Err(error) => failures.push(format!(
+                    "{}: {}",
+                    view.region,
+                    kms_os::error::explain(&error)
+                )),
             }
         }
         match failures.is_empty() {

@@ -5,7 +5,9 @@
 
 use clap::Args;
 use kms_admin::{
+    access::{Access, Contact},
     confirm::{ConfirmArgs, Cost},
+    deployment::DeploymentView,
     is_retired,
 };
 use kms_os::{
@@ -15,6 +17,11 @@ use kms_os::{
     system::now,
 };
 use kms_pki::{TlsPeer, authority::hosts::HostAuthority, certificate_from_pem, tls_peer::key_pin};
+use kms_recovery::{
+    RecoveryError,
+    directories::{self, node_name},
+    kit::{Kit, public},
+};
 use kms_state::SignedOrder;
 use serde_json::json;
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
@@ -22,20 +29,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     file::{FILE, KitArgs, SealKitArgs},
-    keys::Kit,
-    public,
     register::{AllLeaders, RegionLeader},
 };
-use crate::{
-    directories::{self, node_name},
-    failure::Failure,
-    operate::{
-        access::{Access, Contact},
-        deployment::DeploymentView,
-        target::Target,
-    },
-    recovery_error::RecoveryError,
-};
+use crate::{failure::Failure, operate::target::Target};
 
 /// Nodes look for new certificates every five seconds.
 const RELOAD_WAIT: Duration = Duration::from_secs(12);
@@ -160,7 +156,7 @@ async fn trust_both(args: &ReplaceArgs, old: &Kit) -> Result<(), Failure> {
             profiles: old.profiles.clone(),
             ..Kit::generate(&[])?
         };
-        directories::create(&args.output, |dir| args.seal.write(&new, &dir.join(FILE)))?;
+        directories::create::<Failure>(&args.output, |dir| args.seal.write(&new, &dir.join(FILE)))?;
     }
     let new = open_successor(args, old)?;
     let both = [new.authority.certificate_pem(), old_pem];
@@ -178,7 +174,7 @@ async fn trust_both(args: &ReplaceArgs, old: &Kit) -> Result<(), Failure> {
         "From now on, only the new kit opens new backups.\n{}",
         args.seal.advice(&path)
     );
-    directories::create(&args.output.join("operator"), |dir| {
+    directories::create::<Failure>(&args.output.join("operator"), |dir| {
         new.write_operator_dir(dir, &contacts)?;
         replace_private(&dir.join("ca.pem"), both.concat().as_bytes())?;
         for name in ["credentials", "api-ca.pem"] {
@@ -247,7 +243,7 @@ async fn nodes_to_update(
                 != key_of(&presented)
             {
                 directories::remove_tree(&dir)?;
-                directories::create(&dir, |dir| {
+                directories::create::<Failure>(&dir, |dir| {
                     // A Region knows its nodes by their keys, so those stay.
                     let certificate = new.authority.recertify(&peer, &presented, now())?;
                     write_private(&dir.join("node.pem"), certificate.as_bytes())?;

@@ -19,9 +19,10 @@ pub(super) use escape::answer;
 pub(super) use kms_os::table::escape_text;
 pub(super) use table::{ago, describe_gap};
 
+use self::{clocks::RegionClocks, restores::Restores};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use kms_admin::{admin_messages as messages, node_file::Role};
+use kms_admin::{OperatorError, access::Access, admin_messages as messages, node_file::Role};
 use kms_audit::{
     Answer, Coverage, Events, Filter, FoundEvent, Page, Question, Term, TermKind, Uses,
     unanswered_logs,
@@ -35,12 +36,8 @@ use std::{
     mem,
 };
 
-use self::{clocks::RegionClocks, restores::Restores};
 use super::patience::patiently;
-use crate::{
-    failure::Failure,
-    operate::{access::Access, target::Target},
-};
+use crate::{failure::Failure, operate::target::Target};
 
 /// Most events that are asked for at a time.
 const PAGE: usize = 500;
@@ -378,7 +375,7 @@ impl Asked {
         let named = place.regions.iter().filter(|name| *name != "all");
         for name in named {
             if !known(name) {
-                return Err(Failure::NoRegion);
+                return Err(OperatorError::NoRegion.into());
             }
         }
         let members = views.iter().filter(|view| place.includes(&view.region));
@@ -636,7 +633,7 @@ fn request(question: &Question, key: &str) -> messages::SearchAuditRequest {
 
 fn read(reply: &messages::SearchAuditReply) -> Result<Answer, Failure> {
     let answer = serde_json::from_slice(&reply.answer);
-    answer.map_err(|error| Failure::OtherAnswer(error.to_string()))
+    Ok(answer.map_err(|error| OperatorError::OtherAnswer(error.to_string()))?)
 }
 
 impl Found {

@@ -2,7 +2,7 @@
 //! drills, with the caller's own access key, and on this machine alone.
 
 use clap::Args;
-use kms_admin::{health::Observations, node_file::Role};
+use kms_admin::{access::Access, health::Observations, node_file::Role};
 use kms_client::AwsEnvironment;
 use kms_os::{
     error::{explain, io_error},
@@ -23,10 +23,7 @@ use meridian_local::{
 use std::{path::Path, process::Stdio, sync::Arc};
 use tokio::{net::TcpListener, process::Command};
 
-use crate::{
-    failure::Failure,
-    operate::{access::Access, target::Target},
-};
+use crate::{failure::Failure, operate::target::Target};
 
 /// Examples of the command.
 pub const EXAMPLES: &str = "Examples:
@@ -131,8 +128,8 @@ impl Deployment for Own {
     }
 }
 
-fn refused(failure: Failure) -> Refused {
-    Refused(failure.explain())
+fn refused(failure: impl Into<Failure>) -> Refused {
+    Refused(failure.into().explain())
 }
 
 /// Regions in the order of the operators' folder; those that it does not know follow.

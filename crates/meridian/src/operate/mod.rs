@@ -2,11 +2,9 @@
 //! `root-key`, `domain-key`, `authz` and `audit`.
 //! Passes them on; the nodes decide.
 
-pub mod access;
 pub mod audit;
 pub mod authz;
 pub mod console;
-pub(crate) mod deployment;
 pub mod key;
 pub mod key_error;
 pub mod key_list;

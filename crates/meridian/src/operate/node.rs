@@ -9,14 +9,13 @@ use kms_admin::{
     AdminClient, AdminError,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
+    deployment::announce_nodes,
 };
 use kms_types::{NodeId, Region};
 
 use crate::{
     failure::Failure,
-    operate::{
-        deployment::announce_nodes, patience::patiently, region::print_change, target::Target,
-    },
+    operate::{patience::patiently, region::print_change, target::Target},
 };
 
 /// Commands of `meridian node`.
@@ -134,7 +133,7 @@ impl RegionArgs {
         let reply = change.await?;
         // The change has happened, so the command must not report a failure.
         if let Err(error) = announce_nodes(&access, before).await {
-            let error = error.explain();
+            let error = kms_os::error::explain(&error);
             kms_os::say_err!(
                 "warning: tell the other Regions with `meridian region link`: {error}"
             );
@@ -150,7 +149,7 @@ impl RegionArgs {
         let given = access.command(self.region.as_ref(), async |leader: &mut AdminClient| {
             Ok(give(leader).await?)
         });
-        given.await
+        Ok(given.await?)
     }
 
     async fn add(
@@ -250,5 +249,5 @@ async fn remove(args: &RemoveArgs) -> Result<messages::ChangeReply, Failure> {
         request.confirmation = confirm.of_command(leader, command).await?;
         Ok(leader.remove_node(request).await?)
     };
-    access.command(region.region.as_ref(), remove).await
+    Ok(access.command(region.region.as_ref(), remove).await?)
 }

@@ -2,19 +2,17 @@
 
 use clap::Args;
 use kms_admin::{
+    OperatorError,
     admin_messages::RescueKeyRequest,
     confirm::{ConfirmArgs, Cost},
+    deployment::DeploymentView,
 };
 use kms_os::say;
 use kms_region::OrderedAction;
 use kms_types::Region;
 use serde_json::json;
 
-use crate::{
-    failure::Failure,
-    kit::file::KitArgs,
-    operate::{deployment::DeploymentView, target::Target},
-};
+use crate::{failure::Failure, kit::file::KitArgs, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian key rescue alias/payments --in us-east-1 --kit recovery.kit
@@ -63,7 +61,7 @@ pub(super) async fn run(args: &RescueArgs) -> Result<(), Failure> {
     let key = found
         .key
         .parse()
-        .map_err(|_| Failure::OtherAnswer("the key id".into()))?;
+        .map_err(|_| OperatorError::OtherAnswer("the key id".into()))?;
     let loss = format!(
         "the policy of key {key} in `{region}` is replaced, with every Deny in it: the root of \
          account {} and whoever its IAM policies allow can then use the key",

@@ -3,14 +3,17 @@
 
 mod share_directory;
 
+use self::share_directory::ShareDirectory;
 use clap::{Args, Subcommand};
-use kms_admin::{AdminClient, AdminError, OperatorError, admin_messages as messages};
+use kms_admin::{
+    AdminClient, AdminError, OperatorError, access::Access, admin_messages as messages,
+};
 use kms_crypto::{RecipientId, ShareCount};
 use kms_node::keys::root_tokens;
 use kms_os::{say, system::OsEntropy};
 use kms_rootkey::{FileProvider, Opener, Recipients, RootKeyProvider};
 use kms_types::Region;
-use meridian_local::layout::Cluster;
+use meridian_local::layout::{Cluster, DataDir};
 use serde_json::json;
 use std::{
     path::{Path, PathBuf},
@@ -18,11 +21,10 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-use self::share_directory::ShareDirectory;
 use crate::{
     failure::Failure,
     opener::{OpenerArgs, ask, read_passphrase, read_tokens, share_count},
-    operate::{access::Access, key_error::KeyError, region::print_change, target::Target},
+    operate::{key_error::KeyError, region::print_change, target::Target},
 };
 
 /// Nodes look at their files every second.
@@ -218,13 +220,13 @@ async fn rotate(args: &RotateArgs) -> Result<(), Failure> {
         ..
     } = args;
     let access = args.access.open()?;
-    let dir = access.local().ok_or(Failure::NoRootKeyFile)?;
+    let dir = &DataDir::new(access.local().ok_or(Failure::NoRootKeyFile)?)?;
     let cluster = Cluster::open(dir)?;
     let region = match &args.region {
         Some(name) => cluster.region(name),
         None => cluster.regions.first(),
     };
-    let region = &region.ok_or(Failure::NoRegion)?.name;
+    let region = &region.ok_or(OperatorError::NoRegion)?.name;
     let file = opener.open(FileProvider::new(dir.root_key(region)))?;
     check_related(&file, &leader_status(&access, Some(region)).await?)?;
     let keep = next_key(&file)?;
@@ -467,7 +469,7 @@ async fn retire_others(
     };
     let retire =
         async |leader: &mut AdminClient| Ok(leader.retire_root_keys(request.clone()).await?);
-    access.command(region, retire).await
+    Ok(access.command(region, retire).await?)
 }
 
 /// A node has not looked at its file yet.

@@ -1,15 +1,12 @@
 //! `meridian rotation status`: what keys wait for, and who has not acknowledged.
 
 use clap::{Args, Subcommand};
-use kms_admin::admin_messages as messages;
+use kms_admin::{access::Access, admin_messages as messages};
 use kms_os::say;
 use kms_types::{KeyId, Region};
 use serde_json::{Value, json};
 
-use crate::{
-    failure::Failure,
-    operate::{access::Access, target::Target},
-};
+use crate::{failure::Failure, operate::target::Target};
 
 /// Commands of `meridian rotation`.
 #[derive(Debug, Subcommand)]

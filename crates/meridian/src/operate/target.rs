@@ -7,12 +7,22 @@ use clap::{
     error::ErrorKind,
     parser::ValueSource,
 };
-use meridian_local::commands::flags::{DirArgs, OPERATOR_VARIABLE};
+use kms_admin::{
+    access::{Access, Contact},
+    operator::Operator,
+};
+use meridian_local::{
+    commands::flags::{DirArgs, OPERATOR_VARIABLE},
+    layout::Cluster,
+    operator::LocalOperator,
+};
 use std::{
     ffi::OsStr,
     fmt,
     path::{self, PathBuf},
 };
+
+use crate::failure::Failure;
 
 /// Commands, or groups of them, that change no target or name it in their output. All others name
 /// theirs on standard error, so a new command does too.
@@ -33,6 +43,37 @@ pub enum Target {
 }
 
 impl Target {
+    /// Loads the operator's credentials and the addresses of the nodes.
+    pub fn open(&self) -> Result<Access, Failure> {
+        let dir = match self {
+            Self::Local(dir) => dir.data_dir()?,
+            Self::Operator(folder) => return Ok(Access::of_directory(folder)?),
+            Self::Node(address, [ca, cert, key]) => {
+                return Ok(Access::of_node(
+                    Operator::load(ca, cert, key)?,
+                    address.clone(),
+                ));
+            }
+        };
+        let contacts = Cluster::open(&dir)?
+            .regions
+            .into_iter()
+            .map(|plan| Contact {
+                nodes: plan
+                    .nodes
+                    .iter()
+                    .map(|it| it.cluster().to_string())
+                    .collect(),
+                region: plan.name,
+                role: plan.role,
+            });
+        Ok(Access::of_local(
+            Operator::of_cluster(&dir)?,
+            contacts.collect(),
+            dir.root().to_owned(),
+        ))
+    }
+
     /// Returns the target of a whole command line, if the command may change it.
     pub(crate) fn to_announce(mut matches: &ArgMatches) -> Option<Self> {
         let mut words = Vec::new();

@@ -3,10 +3,14 @@
 use clap::Args;
 use kms_node::backup::Location;
 use kms_os::span::Span;
+use kms_recovery::{
+    directories::parse_host,
+    request::{LostRegion, RecoveryRequest},
+};
 use kms_types::Region;
-use std::{collections::BTreeSet, path::PathBuf};
+use std::path::PathBuf;
 
-use crate::{directories::parse_host, kit::file::KitArgs, opener::OpenerArgs};
+use crate::{kit::file::KitArgs, opener::OpenerArgs};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   meridian recover /backups --kit recovery.kit --rehearse     try it on this machine, and time it
@@ -80,37 +84,23 @@ pub(crate) struct RecoverArgs {
     pub(super) json: bool,
 }
 
-#[derive(Debug, Clone)]
-pub(super) struct LostRegion {
-    pub(super) region: Region,
-    /// Empty if the Region keeps its addresses.
-    pub(super) hosts: Vec<String>,
-}
-
 impl RecoverArgs {
-    /// Returns the options that take effect only while the plan is made.
-    pub(super) fn planned_options(&self) -> BTreeSet<String> {
-        let mut all: BTreeSet<_> = self.backups.iter().map(Location::to_string).collect();
-        all.extend(
-            self.disks
-                .iter()
-                .map(|it| format!("--disk {}", it.display())),
-        );
-        all.extend(self.peers.iter().map(|it| format!("--peer {it}")));
-        all.extend(self.histories.iter().map(|it| format!("--history {it}")));
-        all.extend(self.backup_to.iter().map(|it| format!("--backup-to {it}")));
-        all.extend(
-            self.s3_endpoint
-                .iter()
-                .map(|it| format!("--s3-endpoint {it}")),
-        );
-        all.extend(self.s3_region.iter().map(|it| format!("--s3-region {it}")));
-        all.extend(self.keys_disabled.then(|| "--keys-disabled".into()));
-        all
-    }
-
-    pub(super) fn is_lost(&self, region: &Region) -> bool {
-        self.lost.iter().any(|lost| lost.region == *region)
+    pub(super) fn request(&self) -> RecoveryRequest {
+        RecoveryRequest {
+            backups: self.backups.clone(),
+            lost: self.lost.clone(),
+            disks: self.disks.clone(),
+            peers: self.peers.clone(),
+            histories: self.histories.clone(),
+            without_backup: self.without_backup.clone(),
+            keys_disabled: self.keys_disabled,
+            backup_to: self.backup_to.clone(),
+            s3_endpoint: self.s3_endpoint.clone(),
+            s3_region: self.s3_region.clone(),
+            output: self.output.clone(),
+            confirm: self.confirm.clone(),
+            rehearse: self.rehearse,
+        }
     }
 }
 

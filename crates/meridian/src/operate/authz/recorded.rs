@@ -1,5 +1,6 @@
 //! Rebuilds a request from its audit record.
 
+use kms_admin::OperatorError;
 use kms_audit::{Filter, Page, Question, Term, TermKind};
 use kms_types::Region;
 use serde_json::Value;
@@ -86,7 +87,7 @@ impl RecordedRequest {
             None => return Err(EventError::IncompleteSearch(id).into()),
         };
         let record = serde_json::from_str(&event.record)
-            .map_err(|error| Failure::OtherAnswer(error.to_string()))?;
+            .map_err(|error| OperatorError::OtherAnswer(error.to_string()))?;
         Ok(Self::parse(&record).ok_or(EventError::NotADenial(id))?)
     }
 

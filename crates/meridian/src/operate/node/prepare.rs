@@ -3,6 +3,7 @@
 use clap::Args;
 use kms_admin::{
     admin_messages as messages,
+    deployment::{DeploymentView, voter_entries},
     node_file::{Listen, Member},
 };
 use kms_node::NodeConfig;
@@ -14,6 +15,12 @@ use kms_os::{
     system::now,
 };
 use kms_pki::authority::{Authority, Issued, hosts::HostAuthority};
+use kms_recovery::{
+    RecoveryError,
+    directories::{self, CONFIG, copy, listen_address, parse_host, permitted_names},
+    profile::{Profile, split_address},
+    toml_file,
+};
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use kms_types::NodeId;
 use serde_json::json;
@@ -21,17 +28,10 @@ use std::path::{Component, Path, PathBuf};
 use toml::{Table, Value};
 
 use crate::{
-    directories::{self, CONFIG, copy, listen_address, parse_host, permitted_names},
     failure::Failure,
     kit::file::KitOpenerArgs,
-    operate::{
-        deployment::{DeploymentView, voter_entries},
-        region::signing_key_names,
-        target::Target,
-    },
-    profile::{Profile, split_address},
-    recovery_error::RecoveryError,
-    server, toml_file,
+    operate::{region::signing_key_names, target::Target},
+    server,
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -281,7 +281,7 @@ fn write_config(
 
     let mut written: NodeConfig =
         toml_file::read(&dir.join(CONFIG)).map_err(Failure::Description)?;
-    for file in server::paths(&mut written) {
+    for file in toml_file::paths(&mut written) {
         let from = path.with_file_name(&file);
         let to = dir.join(&file);
         let is_inside = file

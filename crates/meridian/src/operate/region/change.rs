@@ -3,6 +3,7 @@
 
 use clap::Args;
 use kms_admin::{
+    access::{Access, Contact},
     admin_messages::{self as messages, cost_request::Command},
     confirm::{ConfirmArgs, Cost},
     node_file::Role,
@@ -13,13 +14,7 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 use super::{prepare::PreparedRegion, print_change};
-use crate::{
-    failure::Failure,
-    operate::{
-        access::{Access, Contact},
-        target::Target,
-    },
-};
+use crate::{failure::Failure, operate::target::Target};
 
 pub(super) const INVITE_EXAMPLES: &str = "Examples:
   meridian region prepare ap-south-1 --output ./ap-south-1

@@ -2,12 +2,13 @@
 
 use clap::Args;
 use kms_admin::{
+    access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
     operator::PromotedKey,
 };
-use kms_node::backup::merge::Sources;
 use kms_os::{say, say_err};
+use kms_recovery::merge::Sources;
 use kms_types::{KeyId, Region};
 use serde_json::json;
 use std::{collections::BTreeMap, path::PathBuf};
@@ -16,9 +17,7 @@ use super::WHY_IT_TAKES_LONG;
 use crate::{
     failure::Failure,
     kit::file::KitOpenerArgs,
-    operate::{
-        access::Access, patience::patiently, region::recovery_key::read_seed, target::Target,
-    },
+    operate::{patience::patiently, region::recovery_key::read_seed, target::Target},
 };
 
 /// A line for each key, up to so many.
@@ -110,7 +109,7 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         .or_else(|| default_candidate(&access, lost));
     let mut client = match (access.leader(candidate.as_ref()).await, candidate) {
         (Err(source), Some(region)) if args.how.candidate.is_none() => {
-            let source = source.into();
+            let source = Box::new(source.into());
             return Err(Failure::DefaultCandidate { region, source });
         }
         (client, _) => client?,

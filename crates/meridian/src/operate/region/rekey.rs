@@ -5,15 +5,18 @@
 
 pub(super) mod key_files;
 
+use self::key_files::{KeyFiles, NewKeys};
 use clap::Args;
 use kms_admin::{
     AdminClient,
+    access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
 };
 use kms_os::say;
 use kms_rootkey::FileProvider;
 use kms_types::Region;
+use meridian_local::layout::DataDir;
 use serde_json::json;
 use std::{
     path::{Path, PathBuf},
@@ -21,12 +24,10 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-use self::key_files::{KeyFiles, NewKeys};
 use crate::{
     failure::Failure,
     opener::OpenerArgs,
     operate::{
-        access::Access,
         key_error::KeyError,
         root_key::{drop_retired_keys, leader_status, retire_when_enrolled},
         target::Target,
@@ -137,11 +138,12 @@ fn find_files(
     access: &Access,
     status: &messages::NodeStatus,
 ) -> Result<KeyFiles, Failure> {
-    let (root_key, signing_key) = match (&args.files, access.local()) {
-        (Some(dir), _) => (dir.join("root.key"), dir.join("signing.key")),
-        (None, Some(dir)) => (dir.root_key(&args.region), dir.signing_key(&args.region)),
-        (None, None) => return Err(Failure::NoKeyFiles),
-    };
+    let (root_key, signing_key) =
+        match (&args.files, &access.local().map(DataDir::new).transpose()?) {
+            (Some(dir), _) => (dir.join("root.key"), dir.join("signing.key")),
+            (None, Some(dir)) => (dir.root_key(&args.region), dir.signing_key(&args.region)),
+            (None, None) => return Err(Failure::NoKeyFiles),
+        };
     let holds_material = !status.root_keys.is_empty();
     let root_key = match holds_material {
         true => Some(args.opener.open(FileProvider::new(root_key))?),

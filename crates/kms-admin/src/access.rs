@@ -2,23 +2,12 @@
 //! folder, or an address and certificate files.
 
 use futures::future::join_all;
-use kms_admin::{
-    AdminClient, OperatorError,
-    health::{Observations, check_one_copy},
-    key_stop::RegionContact,
-    node_file::Role,
-    operator::{NodeView, Operator},
-};
 use kms_os::{
     error::{damaged, io_error},
     file::replace_private,
 };
 use kms_state::NodeAddresses;
 use kms_types::Region;
-use meridian_local::{
-    layout::{Cluster, DataDir, RegionPlan},
-    operator::LocalOperator,
-};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeSet,
@@ -28,7 +17,13 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{failure::Failure, operate::target::Target};
+use crate::{
+    AdminClient, AdminError, OperatorError,
+    health::{Observations, check_one_copy},
+    key_stop::RegionContact,
+    node_file::Role,
+    operator::{NodeView, Operator},
+};
 
 /// A Region elects a leader well within this time.
 const LEADER_ATTEMPTS: u32 = 20;
@@ -59,31 +54,17 @@ impl Contact {
     const FILE: &str = "nodes.json";
 
     /// Reads them from an operator directory.
-    pub(crate) fn read_all(folder: &Path) -> Result<Vec<Self>, Failure> {
+    pub fn read_all(folder: &Path) -> Result<Vec<Self>, OperatorError> {
         let path = folder.join(Self::FILE);
         let text = kms_os::file::read_text_file(&path).map_err(io_error("read", &path))?;
         Ok(serde_json::from_str(&text).map_err(damaged(&path))?)
     }
 
     /// Writes them into an operators' folder.
-    pub fn write_all(
-        folder: &Path,
-        contacts: &[impl Serialize],
-    ) -> Result<(), meridian_local::error::Error> {
+    pub fn write_all(folder: &Path, contacts: &[impl Serialize]) -> Result<(), OperatorError> {
         let path = folder.join(Self::FILE);
         let text = serde_json::to_vec_pretty(contacts).map_err(damaged(&path))?;
         Ok(replace_private(&path, &text)?)
-    }
-}
-
-impl From<&RegionPlan> for Contact {
-    fn from(plan: &RegionPlan) -> Self {
-        let nodes = plan.nodes.iter().map(|node| node.cluster().to_string());
-        Self {
-            region: plan.name.clone(),
-            role: plan.role,
-            nodes: nodes.collect(),
-        }
     }
 }
 
@@ -97,7 +78,7 @@ pub struct Access {
     /// The operators' folder, where it is one.
     folder: Option<PathBuf>,
     /// The cluster of this machine, where it is one.
-    local: Option<DataDir>,
+    local: Option<PathBuf>,
 }
 
 enum Way {
@@ -107,50 +88,42 @@ enum Way {
     Node(String),
 }
 
-impl Target {
-    /// Loads the operator's credentials and the addresses of the nodes.
-    pub fn open(&self) -> Result<Access, Failure> {
-        let dir = match self {
-            Self::Local(dir) => dir.data_dir()?,
-            Self::Operator(folder) => return deployment(folder),
-            Self::Node(address, [ca, cert, key]) => {
-                return Ok(Access {
-                    operator: Operator::load(ca, cert, key)?,
-                    way: Way::Node(address.clone()),
-                    folder: None,
-                    local: None,
-                });
-            }
-        };
-        let cluster = Cluster::open(&dir)?;
-        Ok(Access {
-            operator: Operator::of_cluster(&dir)?,
-            way: Way::Regions(cluster.regions.iter().map(Contact::from).collect()),
-            folder: None,
-            local: Some(dir),
+impl Access {
+    /// Loads an operator directory.
+    pub fn of_directory(folder: &Path) -> Result<Self, OperatorError> {
+        let file = |name: &str| folder.join(name);
+        let contacts = Contact::read_all(folder)?;
+        let operator = Operator::load(
+            &file("ca.pem"),
+            &file("operator.pem"),
+            &file("operator.key"),
+        )?;
+        Ok(Self {
+            operator,
+            way: Way::Regions(contacts),
+            folder: Some(folder.to_owned()),
+            local: None,
         })
     }
-}
 
-fn deployment(folder: &Path) -> Result<Access, Failure> {
-    let file = |name: &str| folder.join(name);
-    let contacts = Contact::read_all(folder)?;
-    let operator = Operator::load(
-        &file("ca.pem"),
-        &file("operator.pem"),
-        &file("operator.key"),
-    )?;
-    Ok(Access {
-        operator,
-        way: Way::Regions(contacts),
-        folder: Some(folder.to_owned()),
-        local: None,
-    })
-}
+    /// Reaches the local cluster that has its files in `dir`.
+    pub fn of_local(operator: Operator, contacts: Vec<Contact>, dir: PathBuf) -> Self {
+        Self {
+            local: Some(dir),
+            ..Self::new(operator, contacts)
+        }
+    }
 
-impl Access {
+    /// Reaches one node, and those that it names.
+    pub fn of_node(operator: Operator, address: String) -> Self {
+        Self {
+            way: Way::Node(address),
+            ..Self::new(operator, Vec::new())
+        }
+    }
+
     /// Reaches a deployment without an operator directory.
-    pub(crate) fn new(operator: Operator, contacts: Vec<Contact>) -> Self {
+    pub fn new(operator: Operator, contacts: Vec<Contact>) -> Self {
         Self {
             operator,
             way: Way::Regions(contacts),
@@ -160,7 +133,7 @@ impl Access {
     }
 
     /// Returns the operator directory, if that is the target.
-    pub(crate) fn folder(&self) -> Option<&Path> {
+    pub fn folder(&self) -> Option<&Path> {
         self.folder.as_deref()
     }
 
@@ -196,7 +169,7 @@ impl Access {
     }
 
     /// Updates a Region's addresses in the operator directory.
-    pub(crate) fn remember_nodes(&self, region: &str, current: &NodeAddresses) {
+    pub fn remember_nodes(&self, region: &str, current: &NodeAddresses) {
         let (Some(folder), Way::Regions(known)) = (&self.folder, &self.way) else {
             return;
         };
@@ -221,7 +194,7 @@ impl Access {
 
     /// A connection to the leader of `region`; without a name, to that of the node of `--admin` or
     /// of the first Region.
-    pub async fn leader(&self, region: Option<&Region>) -> Result<AdminClient, Failure> {
+    pub async fn leader(&self, region: Option<&Region>) -> Result<AdminClient, OperatorError> {
         let contacts = match &self.way {
             Way::Node(address) => return remote(&self.operator, address, region).await,
             Way::Regions(contacts) => contacts,
@@ -242,19 +215,19 @@ impl Access {
 
     /// A connection to the first listed node of `region`, or to the node of `--admin`. Waits for a
     /// node that has just been started.
-    pub async fn first_node(&self, region: Option<&Region>) -> Result<AdminClient, Failure> {
+    pub async fn first_node(&self, region: Option<&Region>) -> Result<AdminClient, OperatorError> {
         let address = match &self.way {
             Way::Node(address) => address,
             Way::Regions(contacts) => {
                 let nodes = &contact_of(contacts, region)?.nodes;
-                nodes.first().ok_or(Failure::NoNode)?
+                nodes.first().ok_or(OperatorError::NoAddress)?
             }
         };
         let began = Instant::now();
         let mut attempt = 1;
         loop {
             match status_in(&self.operator, address, region).await {
-                Ok(_) => return Ok(self.operator.connect(address).await?),
+                Ok(_) => return self.operator.connect(address).await,
                 Err(_) if attempt < LEADER_ATTEMPTS && began.elapsed() < LEADER_WAIT => {
                     tokio::time::sleep(LEADER_PAUSE).await
                 }
@@ -264,7 +237,7 @@ impl Access {
         }
     }
 
-    async fn leader_among(&self, contact: &Contact) -> Result<AdminClient, Failure> {
+    async fn leader_among(&self, contact: &Contact) -> Result<AdminClient, OperatorError> {
         let Contact { region, nodes, .. } = contact;
         let answers = join_all(nodes.iter().map(|node| self.operator.status(node))).await;
         let mut views = Vec::new();
@@ -301,24 +274,21 @@ impl Access {
             .filter(|view| !is_outdated(view))
             .max_by_key(|view| (view.is_leader(), view.term));
         let Some(newest) = newest else {
-            return Err(silence.map_or(Failure::NoNode, Failure::from));
+            return Err(silence.unwrap_or(OperatorError::NoAddress));
         };
         // A leader that was asked says so itself. One that came later is not in the folder yet.
         let address = newest.leader_address();
         let address =
             address.filter(|at| newest.is_leader() || !nodes.iter().any(|node| node == at));
         match address {
-            Some(address) => Ok(self.operator.connect(address).await?),
-            None => Err(meridian_local::error::Error::from(OperatorError::NoLeader(
-                region.clone(),
-            ))
-            .into()),
+            Some(address) => self.operator.connect(address).await,
+            None => Err(OperatorError::NoLeader(region.clone())),
         }
     }
 
     /// Where a local cluster has its files.
-    pub fn local(&self) -> Option<&DataDir> {
-        self.local.as_ref()
+    pub fn local(&self) -> Option<&Path> {
+        self.local.as_deref()
     }
 
     /// Returns all known addresses, grouped by Region.
@@ -353,7 +323,7 @@ impl Access {
     }
 
     /// Writes into the operators' folder where a Region is reached from now on.
-    pub fn remember(&self, found: Contact) -> Result<(), Failure> {
+    pub fn remember(&self, found: Contact) -> Result<(), OperatorError> {
         let (Some(folder), Way::Regions(known)) = (&self.folder, &self.way) else {
             return Ok(());
         };
@@ -361,7 +331,7 @@ impl Access {
             .iter()
             .filter(|contact| contact.region != found.region);
         let contacts: Vec<&Contact> = others.chain([&found]).collect();
-        Ok(Contact::write_all(folder, &contacts)?)
+        Contact::write_all(folder, &contacts)
     }
 
     /// Who asks.
@@ -373,12 +343,12 @@ impl Access {
     pub async fn command<T>(
         &self,
         region: Option<&Region>,
-        mut give: impl AsyncFnMut(&mut AdminClient) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        mut give: impl AsyncFnMut(&mut AdminClient) -> Result<T, OperatorError>,
+    ) -> Result<T, OperatorError> {
         let mut client = self.leader(region).await?;
         for _ in 0..MOST_LEADERS {
             let answer = give(&mut client).await;
-            let Some(leader) = answer.as_ref().err().and_then(Failure::leader) else {
+            let Err(OperatorError::Refused(AdminError::NotLeader { leader, .. })) = &answer else {
                 return answer;
             };
             // It may not know yet that it leads.
@@ -390,12 +360,12 @@ impl Access {
 
     /// What every node says that can be found. An error only if nobody answers, also after the
     /// moment that nodes take to start.
-    pub async fn views(&self) -> Result<Vec<NodeView>, Failure> {
+    pub async fn views(&self) -> Result<Vec<NodeView>, OperatorError> {
         Ok(self.observe().await?.views)
     }
 
     /// Like [`Self::views`], with the errors of the nodes that do not respond.
-    pub async fn observe(&self) -> Result<Observations, Failure> {
+    pub async fn observe(&self) -> Result<Observations, OperatorError> {
         let began = Instant::now();
         let mut attempt = 1;
         loop {
@@ -410,7 +380,7 @@ impl Access {
     }
 
     /// Those that are known, and the members that they name.
-    async fn views_now(&self) -> Result<Observations, Failure> {
+    async fn views_now(&self) -> Result<Observations, OperatorError> {
         let known: Vec<&String> = match &self.way {
             Way::Node(address) => vec![address],
             Way::Regions(contacts) => contacts.iter().flat_map(|region| &region.nodes).collect(),
@@ -419,7 +389,7 @@ impl Access {
         // Nodes that are down are what one looks for here.
         if answers.iter().all(Result::is_err) {
             let first = answers.into_iter().find_map(Result::err);
-            return Err(first.map_or(Failure::NoNode, Failure::from));
+            return Err(first.unwrap_or(OperatorError::NoAddress));
         }
         let mut seen = Observations::default();
         seen.extend(answers);
@@ -497,9 +467,12 @@ impl Access {
 fn contact_of<'a>(
     contacts: &'a [Contact],
     region: Option<&Region>,
-) -> Result<&'a Contact, Failure> {
+) -> Result<&'a Contact, OperatorError> {
     let is_meant = |contact: &&Contact| region.is_none_or(|region| contact.region == *region);
-    contacts.iter().find(is_meant).ok_or(Failure::NoRegion)
+    contacts
+        .iter()
+        .find(is_meant)
+        .ok_or(OperatorError::NoRegion)
 }
 
 /// Follows the leader that the addressed node knows.
@@ -507,10 +480,10 @@ async fn remote(
     operator: &Operator,
     address: &str,
     region: Option<&Region>,
-) -> Result<AdminClient, Failure> {
+) -> Result<AdminClient, OperatorError> {
     let view = status_in(operator, address, region).await?;
     let address = view.leader_address().unwrap_or(address);
-    Ok(operator.connect(address).await?)
+    operator.connect(address).await
 }
 
 /// Returns a node's status; a node of another Region than the named one is refused.
@@ -518,10 +491,10 @@ async fn status_in(
     operator: &Operator,
     address: &str,
     region: Option<&Region>,
-) -> Result<NodeView, Failure> {
+) -> Result<NodeView, OperatorError> {
     let view = operator.status(address).await?;
     if let Some(region) = region.filter(|region| region.as_str() != view.region) {
-        return Err(Failure::OtherRegion {
+        return Err(OperatorError::OtherRegion {
             address: address.to_owned(),
             found: view.region,
             wanted: region.clone(),

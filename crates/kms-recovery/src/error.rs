@@ -7,6 +7,22 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each message explains its variant")]
 pub enum RecoveryError {
+    #[error(transparent)]
+    Operator(#[from] kms_admin::OperatorError),
+    #[error(transparent)]
+    Refused(#[from] kms_admin::AdminError),
+    #[error(transparent)]
+    Pki(#[from] kms_pki::authority::PkiError),
+    #[error(transparent)]
+    File(#[from] kms_os::error::FileError),
+    #[error(transparent)]
+    RootKey(#[from] kms_rootkey::RootKeyError),
+    #[error(transparent)]
+    Archive(#[from] kms_node::backup::ArchiveError),
+    #[error(transparent)]
+    Restore(#[from] kms_node::backup::restore::RestoreError),
+    #[error("{0}")]
+    Description(String),
     #[error("`{}` is not a recovery kit, or is damaged: use another copy", .0.display())]
     NotAKit(PathBuf),
     #[error(

@@ -1,11 +1,17 @@
 //! An open recovery kit, and what its keys can do.
 
+pub mod public;
+
 use futures::TryStreamExt;
 use kms_admin::{
-    AdminClient, OperatorError, OperatorOrders, admin_messages as messages, operator::Operator,
+    AdminClient, OperatorError, OperatorOrders,
+    access::{BACKUP_RECIPIENT, Contact},
+    admin_messages as messages,
+    deployment::DeploymentView,
+    operator::Operator,
 };
 use kms_crypto::{RecoveryKey, RecoveryPublic, SigningKey, VerifyingKey};
-use kms_node::backup::{merge::Sources, restore::Recovered};
+use kms_node::backup::restore::Recovered;
 use kms_os::{
     error::cannot_create,
     file::{private_dir, write_private},
@@ -21,49 +27,46 @@ use kms_types::{DeploymentId, Entropy, Region};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 use zeroize::Zeroizing;
 
-use super::public;
-use crate::{
-    failure::Failure,
-    operate::{
-        access::{BACKUP_RECIPIENT, Contact},
-        deployment::DeploymentView,
-    },
-    profile::Profile,
-    recovery_error::RecoveryError,
-};
+use crate::{error::RecoveryError, merge::Sources, profile::Profile};
 
 /// A request with this many secrets is handled well within its time limit.
 const SECRETS_PER_REQUEST: usize = 100;
 
-pub(crate) type Seed = Zeroizing<[u8; 32]>;
+/// The seed of a private key.
+pub type Seed = Zeroizing<[u8; 32]>;
 /// An access key id and its secret.
-pub(crate) type AccessSecret = (String, Zeroizing<String>);
+pub type AccessSecret = (String, Zeroizing<String>);
 
 /// Everything that an operator must keep offline.
-pub(crate) struct Kit {
+pub struct Kit {
     /// Unknown if the kit was made without a node's configuration.
-    pub(crate) deployment: Option<DeploymentId>,
-    pub(crate) signing_seed: Seed,
+    pub deployment: Option<DeploymentId>,
+    /// Signs the kit's orders.
+    pub signing_seed: Seed,
     /// Encrypts new backups and access key secrets.
-    pub(crate) backup_seed: Seed,
+    pub backup_seed: Seed,
     /// Earlier backup keys, and recovery keys.
-    pub(crate) other_seeds: Vec<Seed>,
-    pub(crate) authority: Authority,
+    pub other_seeds: Vec<Seed>,
+    /// Certifies nodes and operators.
+    pub authority: Authority,
     /// The certificate of the authority that this kit replaces.
-    pub(crate) predecessor: Option<String>,
-    pub(crate) api_authority: HostAuthority,
+    pub predecessor: Option<String>,
+    /// Certifies API ports.
+    pub api_authority: HostAuthority,
     /// The addresses and profiles when the kit was made. Backups have newer ones.
-    pub(crate) contacts: Vec<Contact>,
-    pub(crate) profiles: BTreeMap<Region, Profile>,
+    pub contacts: Vec<Contact>,
+    /// Each Region's settings when the kit was made.
+    pub profiles: BTreeMap<Region, Profile>,
 }
 
-pub(crate) fn draw_seed() -> Seed {
+/// Returns a random seed.
+pub fn draw_seed() -> Seed {
     Zeroizing::new((&mut OsEntropy as &mut dyn Entropy).array())
 }
 
 impl Kit {
     /// Makes a kit with new keys.
-    pub(crate) fn generate(api_hosts: &[String]) -> Result<Self, Failure> {
+    pub fn generate(api_hosts: &[String]) -> Result<Self, RecoveryError> {
         Ok(Self {
             deployment: None,
             signing_seed: draw_seed(),
@@ -77,22 +80,24 @@ impl Kit {
         })
     }
 
-    pub(crate) fn verifying_key(&self) -> VerifyingKey {
+    /// Returns the key that verifies the kit's orders.
+    pub fn verifying_key(&self) -> VerifyingKey {
         SigningKey::from_seed(self.signing_seed.clone()).verifying()
     }
 
-    pub(crate) fn recipient(&self) -> Result<RecoveryPublic, Failure> {
+    /// Returns the key for which new backups are encrypted.
+    pub fn recipient(&self) -> Result<RecoveryPublic, RecoveryError> {
         Ok(backup_key(&self.backup_seed)?.public().clone())
     }
 
     /// Returns the keys that decrypt backups, the current one first.
-    pub(crate) fn backup_keys(&self) -> Result<Vec<Arc<RecoveryKey>>, Failure> {
+    pub fn backup_keys(&self) -> Result<Vec<Arc<RecoveryKey>>, RecoveryError> {
         let seeds = [&self.backup_seed].into_iter().chain(&self.other_seeds);
         seeds.map(backup_key).collect()
     }
 
     /// Returns a new operator whose key exists only in memory, and who also trusts `other_pem`.
-    pub(crate) fn operator(&self, other_pem: &str) -> Result<Operator, Failure> {
+    pub fn operator(&self, other_pem: &str) -> Result<Operator, RecoveryError> {
         let issued = self.authority.issue_operator(now())?;
         let trusted = format!("{}{other_pem}", self.authority.certificate_pem());
         let identity = TlsIdentity::from_pem(&trusted, &issued.certificate_pem, &issued.key_pem);
@@ -101,24 +106,27 @@ impl Kit {
             .into())
     }
 
-    pub(crate) fn order_authority(&self) -> Result<OperatorOrders, Failure> {
+    /// Returns a verifier that trusts only the kit's authority.
+    pub fn order_authority(&self) -> Result<OperatorOrders, RecoveryError> {
         let orders = OperatorOrders::from_pem(self.authority.certificate_pem().as_bytes());
         Ok(orders.map_err(cannot_create("a verifier from the kit's authority"))?)
     }
 
-    pub(crate) fn sign(&self, order: &Order) -> SignedOrder {
+    /// Signs with the kit's own key.
+    pub fn sign(&self, order: &Order) -> SignedOrder {
         sign_with_kit(&SigningKey::from_seed(self.signing_seed.clone()), order)
     }
 
     /// Signs with the authority's key, which nodes trust before any kit is registered.
-    pub(crate) fn sign_as_authority(&self, order: &Order) -> Result<SignedOrder, Failure> {
+    pub fn sign_as_authority(&self, order: &Order) -> Result<SignedOrder, RecoveryError> {
         let signed = kms_admin::sign_as_authority(&self.authority.to_pem(), order);
         Ok(signed
             .ok_or("the authority's key cannot sign")
             .map_err(cannot_create("an order"))?)
     }
 
-    pub(crate) fn has_signed(&self, signed: &SignedOrder) -> bool {
+    /// Returns `true` if the kit or its authority has signed.
+    pub fn has_signed(&self, signed: &SignedOrder) -> bool {
         // Ed25519 signatures are deterministic.
         Order::decode(&signed.order).is_some_and(|order| self.sign(&order) == *signed)
             || self
@@ -128,11 +136,11 @@ impl Kit {
 
     /// Returns the trust root that registers this kit after the `known` ones. Only a root that
     /// it, `signer` or its predecessor has signed is continued: a Region could forge others.
-    pub(crate) fn next_root(
+    pub fn next_root(
         &self,
         signer: &Self,
         known: &[SignedOrder],
-    ) -> Result<TrustRoot, Failure> {
+    ) -> Result<TrustRoot, RecoveryError> {
         let newest = |is_genuine: &dyn Fn(&&SignedOrder) -> bool| {
             let roots = known
                 .iter()
@@ -172,7 +180,8 @@ impl Kit {
         })
     }
 
-    pub(crate) fn check_deployment(
+    /// Fails if `what` belongs to another deployment.
+    pub fn check_deployment(
         &self,
         found: DeploymentId,
         what: impl ToString,
@@ -184,7 +193,7 @@ impl Kit {
     }
 
     /// Returns the best profile for a data Region: its own recorded one, the kit's, or another's.
-    pub(crate) fn profile(
+    pub fn profile(
         &self,
         region: &Region,
         sources: &Sources<'_>,
@@ -207,7 +216,7 @@ impl Kit {
     }
 
     /// Reads a running Region's state, by taking a backup into memory.
-    pub(crate) async fn read_region(&self, node: &mut AdminClient) -> Result<Recovered, Failure> {
+    pub async fn read_region(&self, node: &mut AdminClient) -> Result<Recovered, RecoveryError> {
         let keys = self.backup_keys()?;
         let mut refusal = None;
         // The node accepts only the recipients in its configuration.
@@ -230,11 +239,11 @@ impl Kit {
     }
 
     /// Gives the identity home the secrets of access keys, and returns its report.
-    pub(crate) async fn restore_secrets(
+    pub async fn restore_secrets(
         &self,
         home: &mut AdminClient,
         secrets: &[AccessSecret],
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Option<String>, RecoveryError> {
         let mut summary = None;
         for secrets in secrets.chunks(SECRETS_PER_REQUEST) {
             let secrets = kms_state::encode(&secrets);
@@ -250,7 +259,7 @@ impl Kit {
     }
 
     /// Writes the files that `--ca-dir` and `--key` of other commands take.
-    pub(crate) fn write_authority_dir(&self, dir: &Path) -> Result<(), Failure> {
+    pub fn write_authority_dir(&self, dir: &Path) -> Result<(), RecoveryError> {
         private_dir(dir)?;
         self.authority.write(dir)?;
         self.api_authority.write(dir)?;
@@ -267,11 +276,11 @@ impl Kit {
     }
 
     /// Writes the directory of a new operator, without API credentials.
-    pub(crate) fn write_operator_dir(
+    pub fn write_operator_dir(
         &self,
         dir: &Path,
         contacts: &[Contact],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RecoveryError> {
         private_dir(dir)?;
         self.authority
             .issue_operator(now())?
@@ -288,7 +297,8 @@ impl Kit {
         Ok(Contact::write_all(dir, contacts)?)
     }
 
-    pub(crate) fn write_recipient(&self, dir: &Path) -> Result<(), Failure> {
+    /// Writes the public backup key into a directory.
+    pub fn write_recipient(&self, dir: &Path) -> Result<(), RecoveryError> {
         let text = hex::encode(self.recipient()?.bytes());
         Ok(write_private(&dir.join(BACKUP_RECIPIENT), text.as_bytes())?)
     }
@@ -296,11 +306,11 @@ impl Kit {
 
 /// Writes the root credentials whose secrets are known. The first is the profile `default`, and
 /// the others are named by their access key ids.
-pub(crate) fn write_credentials(
+pub fn write_credentials(
     dir: &Path,
     profile: &Profile,
     secrets: &[AccessSecret],
-) -> Result<(), Failure> {
+) -> Result<(), RecoveryError> {
     let mut text = Zeroizing::new(String::new());
     for (id, _) in profile.access_keys("credential") {
         if let Some((_, secret)) = secrets.iter().find(|(known, _)| known == id) {
@@ -317,7 +327,7 @@ pub(crate) fn write_credentials(
     Ok(write_private(&dir.join("credentials"), text.as_bytes())?)
 }
 
-fn backup_key(seed: &Seed) -> Result<Arc<RecoveryKey>, Failure> {
+fn backup_key(seed: &Seed) -> Result<Arc<RecoveryKey>, RecoveryError> {
     Ok(Arc::new(
         RecoveryKey::from_seed(seed).map_err(cannot_create("the backup key"))?,
     ))

@@ -12,13 +12,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{aws, failure::Failure};
+use crate::{aws, error::RecoveryError};
 
 /// Progress is shown once the command has run for this long.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 
 /// Opens the location of each file or location on the command line.
-pub(crate) fn sources(
+pub fn sources(
     named: &[Location],
     options: &BucketOptions,
 ) -> Result<Vec<BackupSource>, ArchiveError> {
@@ -31,22 +31,22 @@ pub(crate) fn sources(
 }
 
 /// Reads the newest state of `region` in `sources`. A single file is read whatever its Region.
-pub(crate) async fn newest(
+pub async fn newest(
     sources: Vec<BackupSource>,
     region: Option<Region>,
     history: Option<String>,
     key: RecoveryKey,
-) -> Result<Recovered, Failure> {
+) -> Result<Recovered, RecoveryError> {
     newest_with_keys(sources, region, history, &[Arc::new(key)]).await
 }
 
 /// Like [`newest`], for backups that any of `keys` decrypts.
-pub(super) async fn newest_with_keys(
+pub async fn newest_with_keys(
     sources: Vec<BackupSource>,
     region: Option<Region>,
     history: Option<String>,
     keys: &[Arc<RecoveryKey>],
-) -> Result<Recovered, Failure> {
+) -> Result<Recovered, RecoveryError> {
     let single_file = match sources.as_slice() {
         [source] if source.name.is_some() => Some(source.archive.clone()),
         _ => None,

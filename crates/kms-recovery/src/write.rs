@@ -1,18 +1,17 @@
 //! Carries out a confirmed plan: gives the lost Regions new incarnations, and writes their nodes.
 
 use kms_admin::{
-    AdminClient, OperatorOrders, admin_messages as messages,
+    AdminClient, OperatorError, OperatorOrders,
+    access::{Access, BACKUP_RECIPIENT, Contact},
+    admin_messages as messages,
+    deployment::{contacts, order, voter_entries},
     first_keys::write_region_keys,
     node_file::{ApiTls, Listen, Member, NodeFile, Role, RootKey, Tls},
 };
 use kms_crypto::VerifyingKey;
 use kms_node::{
     Hex,
-    backup::{
-        merge::Sources,
-        rebuild::Rebuild,
-        restore::{Recovered, RestoreError},
-    },
+    backup::restore::{Recovered, RestoreError},
 };
 use kms_os::{
     error::{cannot_create, io_error},
@@ -33,25 +32,16 @@ use std::{
 };
 use toml::Table;
 
-use super::{
-    findings::FindingKind,
-    journal::{Journal, OutputDir, VOTER, WrittenRegion, identity_dir},
-    plan::{Plan, RegionPlan},
-};
 use crate::{
     directories::{self, CONFIG, copy, listen_address, node_name, permitted_names},
-    failure::Failure,
-    kit::{
-        keys::{Kit, write_credentials},
-        public,
-    },
-    operate::{
-        access::{Access, BACKUP_RECIPIENT, Contact},
-        deployment::{contacts, order, voter_entries},
-    },
+    error::RecoveryError,
+    findings::FindingKind,
+    journal::{Journal, OutputDir, VOTER, WrittenRegion, identity_dir},
+    kit::{Kit, public, write_credentials},
+    merge::Sources,
+    plan::{Plan, RegionPlan},
     profile::split_address,
-    recovery_error::RecoveryError,
-    server,
+    rebuild::Rebuild,
 };
 
 /// A running Region sends at least two messages in this time.
@@ -73,12 +63,13 @@ struct NodeWriter<'a> {
     registration: Option<SignedOrder>,
 }
 
-pub(super) async fn run(
+/// Writes and commits the output directory. `verifier` checks the orders in the sources.
+pub async fn run(
     output: &OutputDir,
     kit: &Kit,
     verifier: &OperatorOrders,
     plan: &mut Plan,
-) -> Result<Journal, Failure> {
+) -> Result<Journal, RecoveryError> {
     let staged = output.begin()?;
     let confirmed = plan.as_json();
     let identities = plan
@@ -92,7 +83,7 @@ pub(super) async fn run(
     };
     let sources = plan.sources();
     let registers = sources.registers();
-    let model = *sources.0.first().ok_or(Failure::NoRegion)?;
+    let model = *sources.0.first().ok_or(OperatorError::NoRegion)?;
     let identity_key = kms_state::iam::identity_key_id(model.about().deployment);
     let home = registers
         .get(&identity_key)
@@ -141,8 +132,11 @@ pub(super) async fn run(
             let dir = staged.join(node_name(&lost.region, node.id));
             writer.write(&dir, lost, identity, node)?;
             replace_private(&dir.join("ca.pem"), trusted.as_bytes())?;
-            let mut config = server::read_config(&dir.join(CONFIG), &Default::default())
-                .map_err(Failure::Server)?;
+            let mut config = crate::toml_file::read_node(&dir.join(CONFIG))
+                .map_err(RecoveryError::Description)?;
+            config
+                .check()
+                .map_err(cannot_create("a node's configuration"))?;
             config.data_dir = dir.join("data");
             rebuilt.write(&config)?;
         }
@@ -215,11 +209,11 @@ pub(super) async fn run(
 
 impl NewIdentity {
     /// An interrupted run may already have announced an identity, so that one is used again.
-    fn ensure(work: &Path, lost: &RegionPlan) -> Result<Self, Failure> {
+    fn ensure(work: &Path, lost: &RegionPlan) -> Result<Self, RecoveryError> {
         let dir = identity_dir(work, &lost.region, &lost.nodes);
         let unusable = || cannot_create(format!("the identity of {}", lost.region));
         if !dir.exists() {
-            directories::create(&dir, |dir| {
+            directories::create::<RecoveryError>(&dir, |dir| {
                 let entropy: &mut dyn Entropy = &mut OsEntropy;
                 let root_key = (!lost.is_witness).then(|| dir.join("root.key"));
                 let public =
@@ -247,7 +241,7 @@ async fn renew(
     kit: &Kit,
     plan: &mut Plan,
     identities: &[NewIdentity],
-) -> Result<Directory, Failure> {
+) -> Result<Directory, RecoveryError> {
     let members = |region: &_| {
         let members = plan
             .source(region)
@@ -286,11 +280,11 @@ async fn renew(
             .await?;
     }
     let directory = plan.proposer().and_then(|it| it.data.state().directory());
-    directory.cloned().ok_or(Failure::NoRegion)
+    Ok(directory.cloned().ok_or(OperatorError::NoRegion)?)
 }
 
 /// A Region may have returned during the prompt, or be unreachable only from this machine.
-async fn require_silence(leader: &mut AdminClient, plan: &Plan) -> Result<(), Failure> {
+async fn require_silence(leader: &mut AdminClient, plan: &Plan) -> Result<(), RecoveryError> {
     let mut has_waited = false;
     loop {
         let peers = leader.status(Default::default()).await?.peer_regions;
@@ -301,7 +295,7 @@ async fn require_silence(leader: &mut AdminClient, plan: &Plan) -> Result<(), Fa
             lost.filter_map(|peer| Some((Duration::from_millis(peer.last_heard_ms?), peer.region)));
         match heard.min().filter(|(ago, _)| *ago < SILENCE) {
             None => return Ok(()),
-            Some((_, region)) if has_waited => return Err(RecoveryError::StillHeard(region).into()),
+            Some((_, region)) if has_waited => return Err(RecoveryError::StillHeard(region)),
             Some(_) => tokio::time::sleep(SILENCE + SILENCE / 2).await,
         }
         has_waited = true;
@@ -309,9 +303,9 @@ async fn require_silence(leader: &mut AdminClient, plan: &Plan) -> Result<(), Fa
 }
 
 /// Returns the directory in which every Region is a new incarnation.
-fn found_again(plan: &Plan, identities: &[NewIdentity]) -> Result<Directory, Failure> {
+fn found_again(plan: &Plan, identities: &[NewIdentity]) -> Result<Directory, RecoveryError> {
     let mut new = plan.lost.iter().zip(identities).peekable();
-    let (first, identity) = new.peek().ok_or(Failure::NoRegion)?;
+    let (first, identity) = new.peek().ok_or(OperatorError::NoRegion)?;
     let alone = plan.directory.alone(&first.region, identity.voter.clone());
     let mut directory = alone.map_err(RestoreError::from)?;
     // All sources are now superseded, also those of a Region that was restored separately.
@@ -340,7 +334,11 @@ fn found_again(plan: &Plan, identities: &[NewIdentity]) -> Result<Directory, Fai
 }
 
 /// Returns the order that registers the kit. Running Regions keep the kit that they have.
-fn registration(kit: &Kit, plan: &Plan, model: &Recovered) -> Result<Option<SignedOrder>, Failure> {
+fn registration(
+    kit: &Kit,
+    plan: &Plan,
+    model: &Recovered,
+) -> Result<Option<SignedOrder>, RecoveryError> {
     let sources = plan.sources();
     let orders = sources.states().flat_map(State::deployment_orders);
     let known: Vec<_> = orders.map(|(_, order)| order.signed.clone()).collect();
@@ -370,7 +368,7 @@ impl NodeWriter<'_> {
         lost: &RegionPlan,
         identity: &NewIdentity,
         node: &Member,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RecoveryError> {
         let Kit {
             authority,
             api_authority,
@@ -426,7 +424,7 @@ impl NodeWriter<'_> {
         lost: &RegionPlan,
         identity: &NewIdentity,
         node: &Member,
-    ) -> Result<NodeFile, Failure> {
+    ) -> Result<NodeFile, RecoveryError> {
         let listen = |address| {
             let (host, port) = split_address(address);
             listen_address(host, port.unwrap_or_default())

@@ -1,23 +1,25 @@
 //! Names what a recovery would lose or allow again, as far as any source knows.
 
-use kms_node::backup::{merge::Sources, restore::Recovered};
+use kms_node::backup::restore::Recovered;
 use kms_state::{ControlRecord, Key, KeyAccess, Lifecycle, MaterialStatus, Register, State};
 use kms_types::{AccountId, Incarnation, KeyId, Region, limits::MOST_CLOCK_STEP_MS};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::merge::Sources;
+
 /// One exception to "everything is as it was".
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct Finding {
-    pub(super) kind: FindingKind,
+pub(crate) struct Finding {
+    pub(crate) kind: FindingKind,
     /// The id of the key or access key, or the name of the file or setting.
-    pub(super) item: String,
-    pub(super) detail: String,
+    pub(crate) item: String,
+    pub(crate) detail: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum FindingKind {
+pub(crate) enum FindingKind {
     Missing,
     WorksAgain,
     Changed,
@@ -25,10 +27,10 @@ pub(super) enum FindingKind {
 
 /// The findings of one Region.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Findings(pub(super) BTreeSet<Finding>);
+pub(crate) struct Findings(pub(crate) BTreeSet<Finding>);
 
 impl Findings {
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         kind: FindingKind,
         item: impl ToString,
@@ -42,7 +44,7 @@ impl Findings {
     }
 
     /// Compares the Region's multi-Region keys with the newest records.
-    pub(super) fn add_shared_keys(
+    pub(crate) fn add_shared_keys(
         &mut self,
         region: &Region,
         own: Option<&State>,
@@ -115,7 +117,7 @@ impl Findings {
     }
 
     /// Compares the Region's state with another Region's, unless that is certainly earlier.
-    pub(super) fn add_other_region(&mut self, own: &Recovered, other: &Recovered) {
+    pub(crate) fn add_other_region(&mut self, own: &Recovered, other: &Recovered) {
         // Each Region has its own clocks, so states that are close in time have no known order.
         let other_time = other.state().latest_time();
         if own.about().region_time.millis_since(other_time) <= MOST_CLOCK_STEP_MS {
@@ -124,7 +126,7 @@ impl Findings {
     }
 
     /// Compares the Region's state with a later one, of another Region or of another history.
-    pub(super) fn add_later_state(
+    pub(crate) fn add_later_state(
         &mut self,
         own: &Recovered,
         later: &Recovered,
@@ -196,7 +198,7 @@ impl Findings {
     }
 
     /// Reports if another Region knows a successor of `own` that is not among `accounted_for`.
-    pub(super) fn add_missing_incarnation(
+    pub(crate) fn add_missing_incarnation(
         &mut self,
         own: &Recovered,
         sources: &Sources<'_>,
@@ -232,7 +234,7 @@ impl Findings {
     }
 
     /// Names the IAM changes that only a replica reports. Nothing proves that the home made them.
-    pub(super) fn add_reported_identities(&mut self, own: &State, newest: &State) {
+    pub(crate) fn add_reported_identities(&mut self, own: &State, newest: &State) {
         let reporter = newest.region().map(Region::as_str).unwrap_or_default();
         let records = own.identity().all().chain(newest.identity().all());
         for key in records.map(|stored| stored.record.key()) {
@@ -244,7 +246,7 @@ impl Findings {
     }
 
     /// Names the IAM changes of a former home that its successor never received.
-    pub(super) fn add_undone_identities(&mut self, own: &State, newest: &State) {
+    pub(crate) fn add_undone_identities(&mut self, own: &State, newest: &State) {
         for record in own.identity().changes_missing_in(newest.identity()) {
             let detail = "the new identity home never received its last change; repeat it there";
             self.add(FindingKind::WorksAgain, record, detail);
@@ -253,7 +255,7 @@ impl Findings {
 }
 
 /// Returns the keys of which `unused` has material that the recovery neither has nor has deleted.
-pub(super) fn keys_only_in(unused: &State, sources: &Sources<'_>) -> Vec<KeyId> {
+pub(crate) fn keys_only_in(unused: &State, sources: &Sources<'_>) -> Vec<KeyId> {
     let is_known = |key: &Key, id: &_| {
         sources.holds(&key.id, id)
             || key

@@ -4,8 +4,7 @@
 //! of a throwaway authority, and have neither a backup location nor this process's environment.
 
 use futures::future::select_all;
-use kms_os::{error::io_error, say};
-use serde_json::json;
+use kms_os::error::io_error;
 use std::{
     fs::{self, File},
     net::{Ipv4Addr, TcpListener},
@@ -18,34 +17,47 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use super::{
-    args::RecoverArgs,
-    findings::FindingKind,
-    journal::{Journal, OutputDir},
-    plan::Plan,
-    survey, verify, write,
-};
 use crate::{
     directories::{self, CONFIG},
-    failure::Failure,
-    kit::keys::Kit,
-    recovery_error::RecoveryError,
+    error::RecoveryError,
+    findings::FindingKind,
+    journal::{Journal, OutputDir},
+    kit::Kit,
+    plan::Plan,
+    request::RecoveryRequest,
+    survey, verify, write,
 };
 
 /// Nodes report problems while they start, so those are shown only if they last.
 const QUIET_FOR: Duration = Duration::from_secs(60);
 
-pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure> {
+/// The result of a rehearsal.
+pub struct Rehearsal {
+    /// What was written.
+    pub journal: Journal,
+    /// The reasons why it failed. Empty if it passed.
+    pub problems: Vec<String>,
+    /// Doubts that do not fail it.
+    pub warnings: Vec<String>,
+    /// The time to write the nodes.
+    pub write: Duration,
+    /// The time to start and check them.
+    pub start: Duration,
+}
+
+/// Carries out a plan on this machine. `show` gets the plan with its loopback addresses.
+pub async fn run(
+    request: &RecoveryRequest,
+    mut kit: Kit,
+    mut plan: Plan,
+    limit: Duration,
+    show: impl FnOnce(&Plan),
+) -> Result<Rehearsal, RecoveryError> {
     let began = Instant::now();
-    let survey = survey::run(args, &kit).await?;
-    let mut plan = Plan::new(args, &mut kit, survey)?;
-    let read = began.elapsed();
-    let parent = args.output.clone().unwrap_or_else(std::env::temp_dir);
+    let parent = request.output.clone().unwrap_or_else(std::env::temp_dir);
     kms_os::file::private_dir(&parent)?;
     let reserved = move_to_loopback(&mut plan).map_err(io_error("find free ports for", &parent))?;
-    if !args.json {
-        plan.print();
-    }
+    show(&plan);
     let throwaway = Kit::generate(&[])?;
     // Orders in the backups are still verified by the real authority.
     let verifier = kit.order_authority()?;
@@ -60,7 +72,7 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
         SignalKind::hangup(),
     ];
     let signals: Result<Vec<_>, _> = kinds.into_iter().map(signal).collect();
-    let mut signals = signals.map_err(Failure::NoThreads)?;
+    let mut signals = signals.map_err(kms_os::error::cannot_create("a signal handler"))?;
     let dir = tempfile::TempDir::with_prefix_in("meridian-rehearsal-", &parent);
     let dir = dir.map_err(io_error("write to", &parent))?;
     let journal = write::run(&OutputDir::lock(dir.path())?, &kit, &verifier, &mut plan).await?;
@@ -78,7 +90,7 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
         let log = fs::read_to_string(dir.path().join(&name).join("log")).unwrap_or_default();
         format!("{name} exited: {}", log.lines().last().unwrap_or_default())
     });
-    let limit = Duration::from_millis(args.timeout.as_ms());
+
     let problems = tokio::select! {
         problems = verify::run(&kit, &journal, limit, QUIET_FOR) => problems,
         (exit, ..) = select_all(ends.map(Box::pin)) => Ok(vec![exit]),
@@ -99,33 +111,13 @@ pub(super) async fn run(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure>
             .iter()
             .map(|it| format!("could not check {it}")),
     );
-    let warnings = warnings(&plan);
-    for warning in &warnings {
-        kms_os::say_err!("WARNING: {warning}");
-    }
-
-    let [read, write, start, total] =
-        [read, written - read, total - written, total].map(|it| it.as_secs_f64());
-    let answer = json!({
-        "status": if problems.is_empty() { "verified" } else { "not verified" },
-        "plan": journal.plan,
-        "decrypted": problems.is_empty().then(|| journal.ciphertext_count()),
-        "warnings": warnings,
-        "seconds": { "read": read, "write": write, "start": start, "total": total },
-    });
-    say::answer(args.json, &answer, || {
-        if problems.is_empty() {
-            say!(
-                "Rehearsed in {total:.1} s: {read:.1} s to read, {write:.1} s to write, {start:.1} s to start and check."
-            );
-            say!("{}", verify::summary(&journal));
-            say!("The rehearsal passed.");
-        }
-    });
-    match problems.is_empty() {
-        true => Ok(()),
-        false => Err(RecoveryError::RehearsalFailed(problems).into()),
-    }
+    Ok(Rehearsal {
+        journal,
+        problems,
+        warnings: warnings(&plan),
+        write: written,
+        start: total - written,
+    })
 }
 
 fn warnings(plan: &Plan) -> Vec<String> {
@@ -158,7 +150,7 @@ fn move_to_loopback(plan: &mut Plan) -> std::io::Result<Vec<TcpListener>> {
     Ok(reserved)
 }
 
-fn start_nodes(dir: &Path, journal: &Journal) -> Result<Vec<(String, Child)>, Failure> {
+fn start_nodes(dir: &Path, journal: &Journal) -> Result<Vec<(String, Child)>, RecoveryError> {
     let start = |(name, _): (String, _)| {
         let log = File::create(dir.join(&name).join("log"))?;
         let node = Command::new(std::env::current_exe()?)

@@ -3,92 +3,24 @@
 //! Sources are taken at different times. Whatever Regions share is the newest in any of them, and
 //! whatever is regional comes from the Region's own.
 
-use kms_backup::Lineage;
-use kms_crypto::{KeyMaterial, RecoveryKey, material_id};
-use kms_engine::entropy::OsEntropy;
+use kms_crypto::{KeyMaterial, RecoveryKey};
+use kms_node::backup::restore::{Recovered, apply};
+use kms_os::system::OsEntropy;
 use kms_region::{OrderAuthority, deployment_orders, stop::verify_orders};
 use kms_state::{
-    Command, ControlRecord, Key, Level, Lifecycle, MaterialStatus, Origin, Proposal, Register,
-    RestrictionStage, State,
+    Command, ControlRecord, Key, Level, Lifecycle, MaterialStatus, Register, RestrictionStage,
+    State,
 };
-use kms_types::{AccountId, Entropy, KeyId, MaterialId, NodeId, ProposalId};
+use kms_types::{AccountId, KeyId, MaterialId};
 use std::{collections::BTreeMap, sync::Arc};
 use zeroize::Zeroizing;
 
-use super::restore::Recovered;
-use crate::keys::access_keys::is_home;
-
 /// Peers pull the records of one log index in one message.
-pub(super) const RECORDS_PER_ENTRY: usize = 32;
+pub(crate) const RECORDS_PER_ENTRY: usize = 32;
 
 /// States of the Regions of one deployment.
 #[derive(Debug, Clone)]
 pub struct Sources<'a>(pub Vec<&'a Recovered>);
-
-impl Recovered {
-    /// Returns the state.
-    pub fn state(&self) -> &State {
-        &self.applied.state
-    }
-
-    /// Returns the number, cluster address and API address of each of the Region's nodes.
-    pub fn members(&self) -> impl Iterator<Item = (NodeId, &str, &str)> {
-        let nodes = self.applied.membership.nodes();
-        nodes.map(|(id, peer)| (*id, peer.cluster.as_str(), peer.api.as_str()))
-    }
-
-    /// Returns `true` if this state's log went through the other state.
-    pub fn continues(&self, other: &Self) -> bool {
-        let has_been_at = |position: &_| self.state().has_been_at(position);
-        self.about.lineage(&other.about, has_been_at) == Lineage::Continues
-    }
-
-    /// Adds newer material, stops and revocations from other Regions' backups, for a Region that is
-    /// restored alone. Returns the keys that gained material.
-    pub fn absorb(&mut self, others: &Sources<'_>, authority: &dyn OrderAuthority) -> Vec<KeyId> {
-        let mut state = self.state().clone();
-        let mut index = self.applied.index;
-        let mut records = Vec::new();
-        for record in others
-            .registers()
-            .into_values()
-            .filter_map(|it| it.committed)
-        {
-            // A restore may be meant to undo a deletion, so only rotations are taken over.
-            let own = state
-                .committed(&record.key)
-                .filter(|own| own.version < record.version);
-            let is_rotated = own.is_some_and(|own| own.materials != record.materials);
-            if is_rotated
-                && record.is_active_member(&self.about.region)
-                && state.key(&record.key).is_some()
-            {
-                others.complete_key(self, &mut state, &record);
-                records.push(ControlRecord::clone(&record));
-            }
-        }
-        for records in records.chunks(RECORDS_PER_ENTRY) {
-            apply(
-                &mut state,
-                &mut index,
-                Command::CommitRecords {
-                    records: records.to_vec(),
-                },
-            );
-        }
-        self.applied.state = others.with_orders(state, authority);
-        self.applied.index = index;
-        records.iter().map(|record| record.key).collect()
-    }
-
-    fn material(&self, key: &KeyId, id: &MaterialId) -> Option<KeyMaterial> {
-        let key = self.state().key(key)?;
-        let wrapped = key.held.get(id)?;
-        let domain = self.domain_keys.get(&wrapped.domain_version)?;
-        let material = domain.unwrap_key(&key.id, key.spec, id, wrapped).ok()?;
-        (material_id(&key.id, &material) == *id).then_some(material)
-    }
-}
 
 impl Sources<'_> {
     /// Returns the states.
@@ -103,8 +35,12 @@ impl Sources<'_> {
 
     /// Returns the state with the newest IAM records.
     pub fn newest_identity(&self) -> Option<&State> {
-        self.states()
-            .max_by_key(|state| (state.identity().position(), is_home(state)))
+        self.states().max_by_key(|state| {
+            (
+                state.identity().position(),
+                state.identity_home().map(|(home, _)| home) == state.region(),
+            )
+        })
     }
 
     /// Returns `true` if any source has this material.
@@ -195,7 +131,7 @@ impl Sources<'_> {
 
     /// Gives `state`, which continues `own`, the material of a record. If the Region has no copy of
     /// the key, its policy there is unknown, so another Region's copy is added as disabled.
-    pub(super) fn complete_key(&self, own: &Recovered, state: &mut State, record: &ControlRecord) {
+    pub(crate) fn complete_key(&self, own: &Recovered, state: &mut State, record: &ControlRecord) {
         let borrowed = || {
             let copies = self.states().filter_map(|state| state.key(&record.key));
             let copy = copies.max_by_key(|copy| copy.held.len())?;
@@ -227,7 +163,7 @@ impl Sources<'_> {
         state.recover_key(key);
     }
 
-    pub(super) fn material(&self, key: &KeyId, id: &MaterialId) -> Option<KeyMaterial> {
+    pub(crate) fn material(&self, key: &KeyId, id: &MaterialId) -> Option<KeyMaterial> {
         self.0.iter().find_map(|source| source.material(key, id))
     }
 
@@ -241,14 +177,44 @@ impl Sources<'_> {
     }
 }
 
-/// Applies a command offline, as the entry after `index`.
-pub(super) fn apply(state: &mut State, index: &mut u64, command: Command) {
-    let proposal = Proposal {
-        id: ProposalId::from_random((&mut OsEntropy as &mut dyn Entropy).array()),
-        origin: Origin::Operator { node: 1 },
-        expect: None,
-        command,
-    };
-    *index += 1;
-    state.apply(*index, &proposal);
+/// Adds newer material, stops and revocations from other Regions' backups, for a Region that is
+/// restored alone. Returns the keys that gained material.
+pub fn absorb(
+    target: &mut Recovered,
+    others: &Sources<'_>,
+    authority: &dyn OrderAuthority,
+) -> Vec<KeyId> {
+    let mut state = target.state().clone();
+    let mut index = target.applied.index;
+    let mut records = Vec::new();
+    for record in others
+        .registers()
+        .into_values()
+        .filter_map(|it| it.committed)
+    {
+        // A restore may be meant to undo a deletion, so only rotations are taken over.
+        let own = state
+            .committed(&record.key)
+            .filter(|own| own.version < record.version);
+        let is_rotated = own.is_some_and(|own| own.materials != record.materials);
+        if is_rotated
+            && record.is_active_member(&target.about.region)
+            && state.key(&record.key).is_some()
+        {
+            others.complete_key(target, &mut state, &record);
+            records.push(ControlRecord::clone(&record));
+        }
+    }
+    for records in records.chunks(RECORDS_PER_ENTRY) {
+        apply(
+            &mut state,
+            &mut index,
+            Command::CommitRecords {
+                records: records.to_vec(),
+            },
+        );
+    }
+    target.applied.state = others.with_orders(state, authority);
+    target.applied.index = index;
+    records.iter().map(|record| record.key).collect()
 }

@@ -1,7 +1,7 @@
 //! The files of node and operator directories, for every command that writes one.
 
 use kms_os::{
-    error::io_error,
+    error::{FileError, io_error},
     file::{private_dir, write_private},
     net::with_port,
     system::now,
@@ -14,16 +14,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{failure::Failure, recovery_error::RecoveryError};
+use crate::error::RecoveryError;
 
-pub(crate) const CONFIG: &str = "meridian.toml";
+/// The name of a node's configuration.
+pub const CONFIG: &str = "meridian.toml";
 
-pub(crate) fn node_name(region: &Region, node: NodeId) -> String {
+/// Returns the name of a node's directory.
+pub fn node_name(region: &Region, node: NodeId) -> String {
     format!("{region}-node-{node}")
 }
 
 /// Accepts a node's directory or its configuration file, and returns the latter.
-pub(crate) fn config_in(path: &Path) -> PathBuf {
+pub fn config_in(path: &Path) -> PathBuf {
     match path.is_dir() {
         true => path.join(CONFIG),
         false => path.to_owned(),
@@ -31,18 +33,18 @@ pub(crate) fn config_in(path: &Path) -> PathBuf {
 }
 
 /// A name may lead to an address that only others see, so such a node listens on all addresses.
-pub(crate) fn listen_address(host: &str, port: u16) -> String {
+pub fn listen_address(host: &str, port: u16) -> String {
     with_port(host.parse::<IpAddr>().map_or("::", |_| host), port)
 }
 
 /// Writes the certificates of a new node, with new keys.
-pub(crate) fn write_certificates(
+pub fn write_certificates(
     dir: &Path,
     authority: &Authority,
     region: &Region,
     node: NodeId,
     api: Option<&Issued>,
-) -> Result<(), Failure> {
+) -> Result<(), RecoveryError> {
     private_dir(dir)?;
     authority
         .issue_node(region, node, now())?
@@ -55,22 +57,23 @@ pub(crate) fn write_certificates(
 }
 
 /// Returns those of `names` that clients accept from this authority.
-pub(crate) fn permitted_names(api: &HostAuthority, host: &str, names: &[String]) -> Vec<String> {
+pub fn permitted_names(api: &HostAuthority, host: &str, names: &[String]) -> Vec<String> {
     let mut names = [&[host.to_owned()], names].concat();
     names.retain(|name| api.issue(std::slice::from_ref(name), now()).is_ok());
     names
 }
 
-pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
+/// Copies a secret to a new private file.
+pub fn copy(from: &Path, to: &Path) -> Result<(), RecoveryError> {
     let content = zeroize::Zeroizing::new(fs::read(from).map_err(io_error("read", from))?);
     Ok(write_private(to, &content)?)
 }
 
 /// Creates a directory completely or not at all. It must be missing or empty.
-pub(crate) fn create(
+pub fn create<E: From<RecoveryError> + From<FileError>>(
     dir: &Path,
-    fill: impl FnOnce(&Path) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    fill: impl FnOnce(&Path) -> Result<(), E>,
+) -> Result<(), E> {
     require_empty(dir)?;
     let dir = std::path::absolute(dir).map_err(io_error("find", dir))?;
     let partial = dir.with_added_extension("unfinished");
@@ -80,21 +83,24 @@ pub(crate) fn create(
     Ok(kms_os::file::rename(&partial, &dir).map_err(io_error("create", &dir))?)
 }
 
-pub(crate) fn require_empty(dir: &Path) -> Result<(), RecoveryError> {
+/// Fails unless the directory is missing or empty.
+pub fn require_empty(dir: &Path) -> Result<(), RecoveryError> {
     match !dir.exists() || fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none()) {
         true => Ok(()),
         false => Err(RecoveryError::OutputExists(dir.to_owned())),
     }
 }
 
-pub(crate) fn remove_tree(dir: &Path) -> Result<(), Failure> {
+/// Deletes a directory, if it exists.
+pub fn remove_tree(dir: &Path) -> Result<(), RecoveryError> {
     match dir.exists() {
         true => Ok(fs::remove_dir_all(dir).map_err(io_error("remove", dir))?),
         false => Ok(()),
     }
 }
 
-pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+/// Lists a directory in sorted order.
+pub fn entries(dir: &Path) -> Result<Vec<PathBuf>, RecoveryError> {
     let paths = fs::read_dir(dir).and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<_> = paths.map_err(io_error("read", dir))?;
     paths.sort();
@@ -102,7 +108,7 @@ pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// Parses a host as `init` and `recover` take it.
-pub(crate) fn parse_host(text: &str) -> Result<String, &'static str> {
+pub fn parse_host(text: &str) -> Result<String, &'static str> {
     let bare = text
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'));

@@ -1,75 +1,72 @@
 //! Decides what a recovery does, and shows that to the operator.
 
 use kms_admin::{is_retired, node_file::Member};
-use kms_node::backup::merge::Sources;
-use kms_os::table::escape_text;
-use kms_os::{net::with_port, say, span::Span, system::now};
+use kms_os::{net::with_port, say, span::Span, system::now, table::escape_text};
 use kms_state::{Directory, Level, RegionRole, State};
 use kms_types::{KeyId, Region};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
-    args::{LostRegion, RecoverArgs},
+use crate::{
     choose::{Choice, choose},
+    directories::permitted_names,
+    error::RecoveryError,
     findings::{FindingKind, Findings, keys_only_in},
     journal::unfinished_incarnation,
+    kit::Kit,
+    merge::Sources,
+    profile::{Profile, split_address},
+    request::{LostRegion, RecoveryRequest},
     survey::{Candidate, Survey, describe_empty},
 };
-use crate::{
-    directories::permitted_names,
-    failure::Failure,
-    kit::keys::Kit,
-    profile::{Profile, split_address},
-    recovery_error::RecoveryError,
-};
 
-pub(super) struct Plan {
-    pub(super) chosen: Vec<Candidate>,
+/// Everything that a recovery will do.
+pub struct Plan {
+    pub(crate) chosen: Vec<Candidate>,
     /// The directory before the recovery.
-    pub(super) directory: Directory,
-    pub(super) lost: Vec<RegionPlan>,
+    pub(crate) directory: Directory,
+    pub(crate) lost: Vec<RegionPlan>,
     /// The addresses of all other voters.
-    pub(super) others: BTreeMap<Region, Vec<String>>,
-    pub(super) running: BTreeSet<Region>,
+    pub(crate) others: BTreeMap<Region, Vec<String>>,
+    pub(crate) running: BTreeSet<Region>,
     /// Further authorities that running nodes may present, in PEM.
-    pub(super) authorities: String,
-    pub(super) keys_disabled: bool,
-    pub(super) options: BTreeSet<String>,
-    pub(super) empty_locations: BTreeSet<String>,
-    pub(super) unchecked: BTreeSet<String>,
+    pub(crate) authorities: String,
+    pub(crate) keys_disabled: bool,
+    pub(crate) options: BTreeSet<String>,
+    pub(crate) empty_locations: BTreeSet<String>,
+    pub(crate) unchecked: BTreeSet<String>,
     /// Sources that are not used, with the keys whose material only they have.
     unused: BTreeMap<String, Vec<KeyId>>,
 }
 
 #[derive(Serialize)]
-pub(super) struct RegionPlan {
-    pub(super) region: Region,
-    pub(super) is_witness: bool,
-    pub(super) nodes: Vec<Member>,
+pub(crate) struct RegionPlan {
+    pub(crate) region: Region,
+    pub(crate) is_witness: bool,
+    pub(crate) nodes: Vec<Member>,
     source: Option<String>,
     /// The backup locations from which `source` was read.
     locations: BTreeSet<String>,
     /// The Region's own changes after this time are lost.
     state_at_ms: Option<u64>,
     backup_to: Option<String>,
-    pub(super) findings: Findings,
+    pub(crate) findings: Findings,
     #[serde(skip)]
-    pub(super) profile: Profile,
+    pub(crate) profile: Profile,
 }
 
 impl Plan {
     /// Gives `kit` the surviving nodes' profiles, and a wider API authority if new hosts need it.
-    pub(super) fn new(
-        args: &RecoverArgs,
+    pub fn new(
+        request: &RecoveryRequest,
         kit: &mut Kit,
         mut survey: Survey,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RecoveryError> {
         kit.profiles.extend(survey.profiles.clone());
         let profiles = survey.known_profiles(kit);
         let authorities = survey.authorities(kit);
-        let choice = choose(args, std::mem::take(&mut survey.candidates))?.ok_or_else(|| {
+        let choice = choose(request, std::mem::take(&mut survey.candidates))?.ok_or_else(|| {
             let unreadable = survey.unreadable.iter().map(|(.., why)| why);
             let reasons = unreadable.chain(&survey.unchecked).cloned();
             let empty = describe_empty(&survey.empty_locations);
@@ -82,7 +79,7 @@ impl Plan {
         } = choice;
         let mut roots = chosen.iter().filter_map(|it| it.data.state().trust_root());
         if roots.any(|root| is_retired(root, kit.authority.certificate_pem())) {
-            return Err(RecoveryError::KitReplaced.into());
+            return Err(RecoveryError::KitReplaced);
         }
         let voters: Vec<_> = directory.voters.keys().cloned().collect();
         let mut plan = Self {
@@ -96,8 +93,8 @@ impl Plan {
             lost: Vec::new(),
             others: BTreeMap::new(),
             authorities,
-            keys_disabled: args.keys_disabled,
-            options: args.planned_options(),
+            keys_disabled: request.keys_disabled,
+            options: request.planned_options(),
             empty_locations: survey.empty_locations.clone(),
             unchecked: survey.unchecked.clone(),
             unused: BTreeMap::new(),
@@ -115,7 +112,7 @@ impl Plan {
             plan.others
                 .insert(region.clone(), plan.addresses(region, kit, &profiles));
         }
-        let lost = match args.rehearse {
+        let lost = match request.rehearse {
             true => voters
                 .into_iter()
                 .map(|region| LostRegion {
@@ -124,27 +121,27 @@ impl Plan {
                 })
                 .collect(),
             false => plan
-                .check_losses(args, &survey)
-                .map(|()| args.lost.clone())?,
+                .check_losses(request, &survey)
+                .map(|()| request.lost.clone())?,
         };
         for lost in &lost {
-            let mut region = plan.place(args, kit, lost)?;
+            let mut region = plan.place(request, kit, lost)?;
             if !region.is_witness {
-                plan.assess(args, kit, &survey, &passed_over, &mut region)?;
-                plan.check_incarnation(args, &passed_over, &mut region);
+                plan.assess(request, kit, &survey, &passed_over, &mut region)?;
+                plan.check_incarnation(request, &passed_over, &mut region);
             }
             plan.others.remove(&lost.region);
             plan.lost.push(region);
         }
         plan.lost
             .sort_by_key(|it| (it.is_witness, it.region.clone()));
-        if !args.rehearse {
+        if !request.rehearse {
             plan.check_hosts(kit)?;
         }
         Ok(plan)
     }
 
-    pub(super) fn sources(&self) -> Sources<'_> {
+    pub(crate) fn sources(&self) -> Sources<'_> {
         Sources(
             self.chosen
                 .iter()
@@ -153,35 +150,36 @@ impl Plan {
         )
     }
 
-    pub(super) fn source(&self, region: &Region) -> Option<&Candidate> {
+    pub(crate) fn source(&self, region: &Region) -> Option<&Candidate> {
         self.chosen
             .iter()
             .find(|candidate| candidate.region() == region)
     }
 
     /// Returns the running Region that proposes the new incarnations.
-    pub(super) fn proposer(&self) -> Option<&Candidate> {
+    pub(crate) fn proposer(&self) -> Option<&Candidate> {
         self.chosen.iter().find(|candidate| candidate.is_running())
     }
 
     /// Running Regions may still need to go back to their previous release, so they keep theirs.
-    pub(super) fn level(&self) -> Level {
+    pub(crate) fn level(&self) -> Level {
         self.proposer()
             .map_or(Level::NEWEST, |_| self.sources().level())
     }
 
-    pub(super) fn has_majority(&self) -> bool {
+    pub(crate) fn has_majority(&self) -> bool {
         self.directory.is_majority(&self.running)
     }
 
-    pub(super) fn decides_alone(&self) -> Option<&Region> {
+    /// Returns the Region that would admit the lost ones without a majority.
+    pub fn decides_alone(&self) -> Option<&Region> {
         self.proposer()
             .filter(|_| !self.has_majority())
             .map(Candidate::region)
     }
 
     /// Covers everything that the operator is shown.
-    pub(super) fn id(&self) -> String {
+    pub fn id(&self) -> String {
         hex::encode(
             kms_crypto::sha256(&[self.content().to_string().as_bytes()])
                 .split_at(4)
@@ -189,14 +187,16 @@ impl Plan {
         )
     }
 
-    pub(super) fn as_json(&self) -> Value {
+    /// Returns the plan with its id.
+    pub fn as_json(&self) -> Value {
         let mut plan = self.content();
         plan.as_object_mut()
             .map(|fields| fields.insert("id".into(), self.id().into()));
         plan
     }
 
-    pub(super) fn print(&self) {
+    /// Prints the plan.
+    pub fn print(&self) {
         for region in self.others.keys() {
             let state = if self.running.contains(region) {
                 "running"
@@ -286,8 +286,12 @@ impl Plan {
         })
     }
 
-    fn check_losses(&self, args: &RecoverArgs, survey: &Survey) -> Result<(), RecoveryError> {
-        for LostRegion { region, .. } in &args.lost {
+    fn check_losses(
+        &self,
+        request: &RecoveryRequest,
+        survey: &Survey,
+    ) -> Result<(), RecoveryError> {
+        for LostRegion { region, .. } in &request.lost {
             let may_return = self.running.is_empty() && self.source(region).is_some();
             if !self.directory.voters.contains_key(region) && !may_return {
                 return Err(RecoveryError::UnknownRegion(region.clone()));
@@ -307,7 +311,7 @@ impl Plan {
             }
         }
         let voters = self.directory.voters.keys();
-        let silent = voters.filter(|it| !self.running.contains(it) && !args.is_lost(it));
+        let silent = voters.filter(|it| !self.running.contains(it) && !request.is_lost(it));
         let silent: Vec<_> = silent
             .map(|region| {
                 let node = survey
@@ -328,10 +332,10 @@ impl Plan {
             })
             .collect();
         match self.running.first() {
-            _ if !silent.is_empty() && (args.lost.is_empty() || !self.has_majority()) => {
+            _ if !silent.is_empty() && (request.lost.is_empty() || !self.has_majority()) => {
                 Err(RecoveryError::SilenceIsNotLoss(silent))
             }
-            _ if args.lost.is_empty() => Err(RecoveryError::NothingLost),
+            _ if request.lost.is_empty() => Err(RecoveryError::NothingLost),
             Some(witness) if self.proposer().is_none() => {
                 Err(RecoveryError::OnlyWitness(witness.clone()))
             }
@@ -379,7 +383,7 @@ impl Plan {
 
     fn place(
         &self,
-        args: &RecoverArgs,
+        request: &RecoveryRequest,
         kit: &Kit,
         lost: &LostRegion,
     ) -> Result<RegionPlan, RecoveryError> {
@@ -418,12 +422,13 @@ impl Plan {
                     api: api.into(),
                 })
                 .collect(),
-            None if known.is_empty() && args.rehearse => vec![at((1, cluster.into()))],
+            None if known.is_empty() && request.rehearse => vec![at((1, cluster.into()))],
             None if known.is_empty() => return Err(no_address()),
             None => (1..).zip(known).map(at).collect(),
         };
         let mut profile = kit.profile(region, &self.sources())?;
-        args.backup_to
+        request
+            .backup_to
             .iter()
             .for_each(|to| profile.set_location("backup", to));
         if profile
@@ -431,15 +436,15 @@ impl Plan {
             .is_some_and(|to| to.starts_with("s3://"))
         {
             for (name, value) in [
-                ("s3_endpoint", &args.s3_endpoint),
-                ("s3_region", &args.s3_region),
+                ("s3_endpoint", &request.s3_endpoint),
+                ("s3_region", &request.s3_region),
             ] {
                 value
                     .iter()
                     .for_each(|value| profile.set("backup", name, value.as_str()));
             }
         }
-        if is_witness || args.rehearse {
+        if is_witness || request.rehearse {
             profile.remove_outputs();
         }
         Ok(RegionPlan {
@@ -459,7 +464,7 @@ impl Plan {
 
     fn assess(
         &self,
-        args: &RecoverArgs,
+        request: &RecoveryRequest,
         kit: &Kit,
         survey: &Survey,
         passed_over: &[Candidate],
@@ -470,7 +475,7 @@ impl Plan {
             backup_to,
             ..
         }: &mut RegionPlan,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RecoveryError> {
         let sources = self.sources();
         let own = self.source(region).map(|candidate| &candidate.data);
         let earlier = own.and_then(|own| own.state().directory());
@@ -481,9 +486,12 @@ impl Plan {
             .iter()
             .filter(|(of, it, _)| of == region && !it.iter().any(is_earlier));
         let unreadable: Vec<_> = unreadable.map(|(.., why)| why.clone()).collect();
-        if own.is_none() && !args.without_backup.contains(region) {
+        if own.is_none() && !request.without_backup.contains(region) {
             let reasons = describe_empty(&self.empty_locations).chain(unreadable);
-            return Err(RecoveryError::NoOwnSource(region.clone(), reasons.collect()).into());
+            return Err(RecoveryError::NoOwnSource(
+                region.clone(),
+                reasons.collect(),
+            ));
         }
         unreadable
             .iter()
@@ -572,7 +580,7 @@ impl Plan {
                 "backups do not carry this setting; add it to the new configuration",
             );
         }
-        if backup_to.is_none() && !args.rehearse {
+        if backup_to.is_none() && !request.rehearse {
             findings.add(
                 FindingKind::Changed,
                 "backup",
@@ -584,7 +592,7 @@ impl Plan {
 
     fn check_incarnation(
         &self,
-        args: &RecoverArgs,
+        request: &RecoveryRequest,
         passed_over: &[Candidate],
         lost: &mut RegionPlan,
     ) {
@@ -592,7 +600,7 @@ impl Plan {
             return;
         };
         // Running Regions may have admitted this recovery's own incarnation, which never served.
-        let output = args.output.as_deref();
+        let output = request.output.as_deref();
         let unfinished =
             output.and_then(|dir| unfinished_incarnation(dir, &lost.region, &lost.nodes));
         let found = passed_over.iter().map(|it| it.data.about().incarnation);
@@ -601,7 +609,7 @@ impl Plan {
             .add_missing_incarnation(&own.data, &self.sources(), &accounted_for);
     }
 
-    fn check_hosts(&mut self, kit: &mut Kit) -> Result<(), Failure> {
+    fn check_hosts(&mut self, kit: &mut Kit) -> Result<(), RecoveryError> {
         let new = self
             .lost
             .iter()
@@ -614,7 +622,7 @@ impl Plan {
             .chain(addresses.clone())
             .find(|it| !seen.insert(it.clone()))
         {
-            return Err(RecoveryError::Duplicate(twice).into());
+            return Err(RecoveryError::Duplicate(twice));
         }
         let mut hosts: Vec<_> = addresses
             .iter()

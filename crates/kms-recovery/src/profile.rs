@@ -1,10 +1,7 @@
 //! The part of a node's configuration that backups and the recovery kit carry, so that `recover`
 //! can write it again. It contains no secret.
 
-use kms_node::{
-    NodeConfig,
-    backup::{Location, merge::Sources},
-};
+use kms_node::{NodeConfig, backup::Location};
 use kms_pki::{authority::hosts::hosts_of, certificate_from_pem};
 use kms_state::State;
 use kms_types::{AccountId, Region};
@@ -15,7 +12,7 @@ use std::{
 };
 use toml::{Table, Value};
 
-use crate::toml_file;
+use crate::{merge::Sources, toml_file};
 
 const DEFAULT_HEALTH_PORT: u16 = 8102;
 /// Settings that hold on any machine.
@@ -41,19 +38,19 @@ const PORTABLE: [&str; 16] = [
 /// A Region's settings and accounts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Profile {
+pub struct Profile {
     settings: Table,
     /// Settings that depend on files or devices of the old machines.
-    pub(crate) omitted: Vec<String>,
+    pub omitted: Vec<String>,
     /// Names in the API certificate that are no node's, such as a load balancer's.
-    pub(crate) api_names: Vec<String>,
+    pub api_names: Vec<String>,
     pub(crate) health_port: Option<u16>,
     pub(crate) peers: BTreeMap<Region, Vec<String>>,
 }
 
 impl Profile {
     /// `config` is the result of reading `path`, with any flags applied.
-    pub(crate) fn of(path: &Path, config: &NodeConfig) -> Result<Self, String> {
+    pub fn of(path: &Path, config: &NodeConfig) -> Result<Self, String> {
         let has_tokens = config.root_key.iter().any(|it| !it.tokens.is_empty());
         let omitted = [
             (
@@ -101,7 +98,7 @@ impl Profile {
     }
 
     /// Returns the portable settings, without secrets.
-    pub(crate) fn settings(&self) -> Table {
+    pub fn settings(&self) -> Table {
         let mut settings = self.settings.clone();
         settings.retain(|name, _| PORTABLE.contains(&name));
         let lists = settings
@@ -114,7 +111,7 @@ impl Profile {
     }
 
     /// Returns the access key id and the account of each entry of `credential` or `service`.
-    pub(crate) fn access_keys(&self, list: &str) -> Vec<(&str, &str)> {
+    pub fn access_keys(&self, list: &str) -> Vec<(&str, &str)> {
         let entries = self.settings.get(list).and_then(Value::as_array);
         let pairs = entries.into_iter().flatten().filter_map(|entry| {
             entry
@@ -131,7 +128,7 @@ impl Profile {
 
     /// Backups from before feature level 6 have no profile. If they have one account and one
     /// configured access key, as `init` makes them, that key is the account's root.
-    pub(crate) fn inferred(sources: &Sources<'_>) -> Option<Self> {
+    pub fn inferred(sources: &Sources<'_>) -> Option<Self> {
         let identity = sources.newest_identity()?.identity();
         let ids = identity
             .access_key_secrets()
@@ -173,14 +170,14 @@ impl Profile {
     }
 
     /// Removes the settings by which a node writes outside its data directory.
-    pub(crate) fn remove_outputs(&mut self) {
+    pub fn remove_outputs(&mut self) {
         self.settings.remove("backup");
         self.settings.remove("audit_archive");
     }
 }
 
 /// Splits `HOST:PORT`, and removes the brackets of an IPv6 address.
-pub(crate) fn split_address(address: &str) -> (&str, Option<u16>) {
+pub fn split_address(address: &str) -> (&str, Option<u16>) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     (host.trim_matches(['[', ']']), port.parse().ok())
 }

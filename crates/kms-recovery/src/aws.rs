@@ -5,15 +5,12 @@ use kms_os::system::now;
 use std::sync::Arc;
 
 /// Opens a place for backups as the environment says.
-pub(crate) fn open(location: Location) -> Result<Archive, ArchiveError> {
+pub fn open(location: Location) -> Result<Archive, ArchiveError> {
     open_with(location, BucketOptions::default())
 }
 
 /// Opens a place for backups. The environment supplies what `options` leaves open.
-pub(crate) fn open_with(
-    location: Location,
-    options: BucketOptions,
-) -> Result<Archive, ArchiveError> {
+pub fn open_with(location: Location, options: BucketOptions) -> Result<Archive, ArchiveError> {
     let options = BucketOptions {
         environment: AwsEnvironment::of_process(),
         ..options

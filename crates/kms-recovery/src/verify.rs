@@ -2,26 +2,33 @@
 
 use futures::future::join_all;
 use kms_admin::{
+    access::Access,
     admin_messages::CheckRecoveryRequest,
     operator::{NodeView, Operator},
 };
+use kms_os::error::explain;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-use super::journal::{Journal, WrittenRegion};
-use crate::{directories::node_name, failure::Failure, kit::keys::Kit, operate::access::Access};
+use crate::{
+    directories::node_name,
+    error::RecoveryError,
+    journal::{Journal, WrittenRegion},
+    kit::Kit,
+};
 
 const PAUSE: Duration = Duration::from_millis(250);
-pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+/// The interval between reports of what is still awaited.
+pub const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 const FIRST_BACKUP_LIMIT: Duration = Duration::from_secs(15);
 
 /// Returns the problems that are left when the time is up. Shows them after `quiet_for`.
-pub(super) async fn run(
+pub async fn run(
     kit: &Kit,
     journal: &Journal,
     limit: Duration,
     quiet_for: Duration,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, RecoveryError> {
     let access = Access::new(
         kit.operator(&journal.authorities)?,
         journal.contacts.clone(),
@@ -34,7 +41,7 @@ pub(super) async fn run(
         let checks = journal.regions.iter().flat_map(|(region, written)| {
             written.nodes.iter().map(async |(node, address)| {
                 let found = check_node(access.operator(), written, address).await;
-                let found = found.unwrap_or_else(|error| Some(error.explain()))?;
+                let found = found.unwrap_or_else(|error| Some(explain(&error)))?;
                 Some(format!("{}: {found}", node_name(region, *node)))
             })
         });
@@ -43,7 +50,7 @@ pub(super) async fn run(
             match restore_secrets(kit, journal, &access).await {
                 Ok(true) => has_secrets = true,
                 Ok(false) => problems.push("no Region has become the identity home".into()),
-                Err(error) => problems.push(format!("the identity home: {}", error.explain())),
+                Err(error) => problems.push(format!("the identity home: {}", explain(&error))),
             }
         }
         if problems.is_empty() || began.elapsed() >= limit {
@@ -57,7 +64,8 @@ pub(super) async fn run(
     }
 }
 
-pub(super) fn summary(journal: &Journal) -> String {
+/// Says what has been checked.
+pub fn summary(journal: &Journal) -> String {
     format!(
         "Nodes that serve and accept their access keys: {}. Test ciphertexts that decrypt, \
          including those of internal keys: {}.",
@@ -67,7 +75,7 @@ pub(super) fn summary(journal: &Journal) -> String {
 }
 
 /// Returns a warning for each recovered data Region that is not known to have a new backup.
-pub(super) async fn backup_warnings(kit: &Kit, journal: &Journal) -> Result<Vec<String>, Failure> {
+pub async fn backup_warnings(kit: &Kit, journal: &Journal) -> Result<Vec<String>, RecoveryError> {
     let operator = kit.operator(&journal.authorities)?;
     let checks = journal.regions.iter().map(async |(region, written)| {
         let problem = wait_for_backup(&operator, written).await.err()?;
@@ -108,7 +116,7 @@ async fn check_node(
     operator: &Operator,
     written: &WrittenRegion,
     address: &str,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<String>, RecoveryError> {
     if operator.status(address).await?.incarnation != Some(written.incarnation.to_string()) {
         return Ok(Some(format!(
             "{address} runs another directory than this recovery's"
@@ -132,7 +140,11 @@ async fn check_node(
 }
 
 /// Returns `false` while no Region is the identity home.
-async fn restore_secrets(kit: &Kit, journal: &Journal, access: &Access) -> Result<bool, Failure> {
+async fn restore_secrets(
+    kit: &Kit,
+    journal: &Journal,
+    access: &Access,
+) -> Result<bool, RecoveryError> {
     let addresses = journal.contacts.iter().flat_map(|contact| &contact.nodes);
     let views = join_all(addresses.map(|address| access.operator().status(address))).await;
     let home = views

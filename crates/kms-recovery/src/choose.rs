@@ -4,28 +4,28 @@ use kms_state::Directory;
 use kms_types::Region;
 use std::collections::BTreeSet;
 
-use super::{
-    args::RecoverArgs,
+use crate::{
+    error::RecoveryError,
+    request::RecoveryRequest,
     survey::{Candidate, Origin},
 };
-use crate::recovery_error::RecoveryError;
 
 /// The states that a recovery uses.
-pub(super) struct Choice {
+pub(crate) struct Choice {
     /// At most one for each Region.
-    pub(super) chosen: Vec<Candidate>,
-    pub(super) passed_over: Vec<Candidate>,
-    pub(super) directory: Directory,
+    pub(crate) chosen: Vec<Candidate>,
+    pub(crate) passed_over: Vec<Candidate>,
+    pub(crate) directory: Directory,
 }
 
 /// Returns `None` if there is no candidate.
-pub(super) fn choose(
-    args: &RecoverArgs,
+pub(crate) fn choose(
+    request: &RecoveryRequest,
     mut rest: Vec<Candidate>,
 ) -> Result<Option<Choice>, RecoveryError> {
     let has_name = |it: &Candidate, name: &String| it.name.eq_ignore_ascii_case(name);
-    let is_named = |it: &Candidate| args.histories.iter().any(|name| has_name(it, name));
-    if let Some(name) = args
+    let is_named = |it: &Candidate| request.histories.iter().any(|name| has_name(it, name));
+    if let Some(name) = request
         .histories
         .iter()
         .find(|name| !rest.iter().any(|it| has_name(it, name)))
@@ -55,7 +55,7 @@ pub(super) fn choose(
         }
         match heads.len() {
             1 => chosen.extend(heads),
-            _ if args.is_lost(&region) || args.lost.is_empty() => {
+            _ if request.is_lost(&region) || request.lost.is_empty() => {
                 let found = heads.iter().map(Candidate::describe).collect();
                 return Err(RecoveryError::SeveralHistories { region, found });
             }
@@ -87,7 +87,7 @@ pub(super) fn choose(
     // A removed Region comes back only if the operator names it.
     passed_over.extend(chosen.extract_if(.., |it| {
         it.data.about().deployment != deployment
-            || !(directory.voters.contains_key(it.region()) || args.is_lost(it.region()))
+            || !(directory.voters.contains_key(it.region()) || request.is_lost(it.region()))
     }));
     Ok(Some(Choice {
         chosen,
@@ -97,15 +97,15 @@ pub(super) fn choose(
 }
 
 impl Candidate {
-    pub(super) fn region(&self) -> &Region {
+    pub(crate) fn region(&self) -> &Region {
         &self.data.about().region
     }
 
-    pub(super) fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         matches!(self.origin, Origin::Running(_))
     }
 
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let about = self.data.about();
         let kind = match self.origin {
             Origin::Backup => "backups",

@@ -5,7 +5,7 @@ use kms_admin::OperatorOrders;
 use kms_crypto::RecoveryKey;
 use kms_node::{
     NodeConfig,
-    backup::{BackupName, BackupSource, Location, Selection, merge::Sources, restore::Recovered},
+    backup::{BackupName, BackupSource, Location, Selection, restore::Recovered},
     config::BackupConfig,
 };
 use kms_os::{
@@ -15,14 +15,14 @@ use kms_os::{
 use kms_types::Region;
 use std::{sync::Arc, time::Duration};
 
-use crate::{aws, failure::Failure};
+use crate::{aws, error::RecoveryError, merge::Sources};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A lost bucket must not hold up a restore from elsewhere.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the other Regions that accept connections at a known address.
-pub(super) async fn listening_peers(found: &Recovered, config: &NodeConfig) -> Vec<Region> {
+pub async fn listening_peers(found: &Recovered, config: &NodeConfig) -> Vec<Region> {
     let mut peers = config.peer_regions();
     peers.extend(
         found
@@ -46,7 +46,7 @@ pub(super) async fn listening_peers(found: &Recovered, config: &NodeConfig) -> V
 }
 
 /// Opens the named and the configured locations, and notes a newer backup in the configured one.
-pub(super) async fn locations(
+pub async fn locations(
     named: &[Location],
     found: &Recovered,
     config: &NodeConfig,
@@ -99,13 +99,13 @@ pub(super) async fn locations(
 
 /// Adds the rotations, stops and revocations in other Regions' backups. Those Regions will follow
 /// this one's records when they are added again, and would lose whatever it lacks.
-pub(super) async fn absorb_others(
+pub async fn absorb_others(
     found: &mut Recovered,
     sources: Vec<BackupSource>,
     key: Option<Arc<RecoveryKey>>,
     config: &NodeConfig,
     notes: &mut Vec<String>,
-) -> Result<(), Failure> {
+) -> Result<(), RecoveryError> {
     let directory = found.state().directory().cloned().unwrap_or_default();
     let mut selection = Selection {
         sources,
@@ -138,9 +138,7 @@ pub(super) async fn absorb_others(
     if !others.is_empty() {
         let pem = kms_os::file::read(&config.tls.ca).map_err(io_error("read", &config.tls.ca))?;
         let authority = OperatorOrders::from_pem(&pem).map_err(cannot_create("a verifier"))?;
-        let keys = found
-            .absorb(&Sources(others.iter().collect()), &authority)
-            .len();
+        let keys = crate::merge::absorb(found, &Sources(others.iter().collect()), &authority).len();
         notes.push(format!(
             "Stops and operator revocations in the other Regions' backups are kept. Keys with newer material there: {keys}."
         ));

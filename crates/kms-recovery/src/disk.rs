@@ -1,23 +1,30 @@
 //! Reads a surviving node without changing its disk.
 
-use kms_node::backup::restore::{Recovered, RestoreError};
+use kms_node::{
+    NodeConfig,
+    backup::restore::{Recovered, RestoreError},
+};
 use kms_os::{error::io_error, file::private_dir};
+use kms_rootkey::FileProvider;
 use std::{
     fs::{self, File, TryLockError},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
-use crate::{
-    directories, failure::Failure, migrate, opener::OpenerArgs, profile::Profile,
-    recovery_error::RecoveryError, server,
-};
+use crate::{directories, error::RecoveryError, profile::Profile};
 
 /// These are large, and no part of the state.
 const SKIPPED: [&str; 4] = ["audit", "audit-copies", "remembered", "lost+found"];
 
-pub(super) fn read(path: &Path, opener: &OpenerArgs) -> Result<(Recovered, Profile), Failure> {
-    let path = directories::config_in(path);
-    let config = server::read_config(&path, &Default::default()).map_err(Failure::Server)?;
+/// The state and the settings of a stopped node.
+pub struct SurvivingDisk {
+    pub(crate) name: String,
+    pub(crate) data: Recovered,
+    pub(crate) profile: Profile,
+}
+
+/// Returns the data directory of the node whose configuration is at `path`.
+pub fn locate(path: &Path, config: &NodeConfig) -> Result<PathBuf, RecoveryError> {
     let mut data = config.data_dir.clone();
     // A directory that was copied from another machine has its data beside its configuration.
     if path.with_file_name("data").join("node.json").exists() {
@@ -26,31 +33,38 @@ pub(super) fn read(path: &Path, opener: &OpenerArgs) -> Result<(Recovered, Profi
     if !data.join("node.json").exists() {
         return Err(RestoreError::NoRegion(data).into());
     }
-    migrate::refuse_legacy_node(&data)?;
+    Ok(data)
+}
+
+/// Reads a node. `named` is its directory or its configuration, as the operator gave it.
+pub fn read(
+    named: &Path,
+    config: &NodeConfig,
+    root_key: Option<FileProvider>,
+) -> Result<SurvivingDisk, RecoveryError> {
+    let path = directories::config_in(named);
+    let data = locate(&path, config)?;
     let lock = File::open(data.join("lock"));
     if lock
         .iter()
         .any(|it| matches!(it.try_lock_shared(), Err(TryLockError::WouldBlock)))
     {
-        return Err(RecoveryError::InUse(data).into());
+        return Err(RecoveryError::InUse(data));
     }
-    let root_key = config
-        .root_key
-        .as_ref()
-        .map(|it| opener.open_configured(it));
-    let root_key = root_key.transpose()?;
+
     // Opening a log repairs its end, so a copy is opened.
     let copy = tempfile::tempdir().map_err(io_error("copy", &data))?;
     copy_tree(&data, copy.path())?;
     let state = Recovered::from_disk(copy.path(), root_key.as_ref());
     let state = state.map_err(|error| RecoveryError::DiskUnreadable(data, Box::new(error)))?;
-    Ok((
-        state,
-        Profile::of(&path, &config).map_err(Failure::Description)?,
-    ))
+    Ok(SurvivingDisk {
+        name: named.display().to_string(),
+        data: state,
+        profile: Profile::of(&path, config).map_err(RecoveryError::Description)?,
+    })
 }
 
-fn copy_tree(from: &Path, to: &Path) -> Result<(), Failure> {
+fn copy_tree(from: &Path, to: &Path) -> Result<(), RecoveryError> {
     private_dir(to)?;
     for entry in directories::entries(from)? {
         let name = entry.file_name().unwrap_or_default();

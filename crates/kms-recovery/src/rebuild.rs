@@ -1,7 +1,14 @@
 //! Builds the first state of a recovered Region from several sources, for all of its nodes.
 
 use kms_crypto::DomainKey;
-use kms_engine::entropy::OsEntropy;
+use kms_node::{
+    NodeConfig,
+    backup::{
+        restore::{Recovered, RestoreError, UnfinishedRestore, apply, write_data_dir},
+        test_ciphertext,
+    },
+};
+use kms_os::system::OsEntropy;
 use kms_raft::Applied;
 use kms_region::OrderAuthority;
 use kms_rootkey::RootKeys;
@@ -15,48 +22,43 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{
-    merge::{RECORDS_PER_ENTRY, Sources, apply},
-    restore::{Recovered, RestoreError, UnfinishedRestore},
-    test_ciphertext,
-};
-use crate::NodeConfig;
+use crate::merge::{RECORDS_PER_ENTRY, Sources};
 
 /// The number of materials that a Region's nodes are asked to decrypt with.
 const MAX_TEST_CIPHERTEXTS: usize = 500;
 
 /// The parts of a recovery that all its Regions share.
 #[derive(Debug)]
-pub struct Rebuild<'a> {
+pub(crate) struct Rebuild<'a> {
     /// The chosen state of every Region, lost or running.
-    pub sources: &'a Sources<'a>,
+    pub(crate) sources: &'a Sources<'a>,
     /// The result of [`Sources::registers`].
-    pub registers: &'a BTreeMap<KeyId, Register>,
+    pub(crate) registers: &'a BTreeMap<KeyId, Register>,
     /// The directory with the new incarnations.
-    pub directory: &'a Directory,
+    pub(crate) directory: &'a Directory,
     /// Whether a running majority can be surveyed (rule 12). Otherwise the sources take its place.
-    pub has_majority: bool,
+    pub(crate) has_majority: bool,
     /// The lowest feature level of the new Regions.
-    pub level: Level,
+    pub(crate) level: Level,
     /// Verifies the orders in the sources.
-    pub authority: &'a dyn OrderAuthority,
+    pub(crate) authority: &'a dyn OrderAuthority,
     /// Whether keys start disabled.
-    pub keys: RestoredKeys,
+    pub(crate) keys: RestoredKeys,
     /// The current time.
-    pub now: Timestamp,
+    pub(crate) now: Timestamp,
 }
 
 /// The first state of a new incarnation.
 #[derive(Debug)]
-pub struct RebuiltRegion {
+pub(crate) struct RebuiltRegion {
     /// The state.
-    pub state: State,
+    pub(crate) state: State,
     index: u64,
 }
 
 impl Rebuild<'_> {
     /// Builds a Region, from nothing if no source is its own. A witness has no `root_keys`.
-    pub fn region(
+    pub(crate) fn region(
         &self,
         region: &Region,
         root_keys: Option<&RootKeys>,
@@ -123,7 +125,7 @@ impl Rebuild<'_> {
     }
 
     /// Encrypts under the sources' material of a Region's symmetric keys, most recently used first.
-    pub fn test_ciphertexts(&self, rebuilt: &RebuiltRegion) -> Vec<Vec<u8>> {
+    pub(crate) fn test_ciphertexts(&self, rebuilt: &RebuiltRegion) -> Vec<Vec<u8>> {
         let state = &rebuilt.state;
         let mut keys: Vec<_> = state.keys().collect();
         // Imported material may expire as soon as the Region runs.
@@ -169,7 +171,7 @@ impl Rebuild<'_> {
         };
         apply(&mut applied.state, &mut applied.index, command);
         Some(Recovered {
-            about: super::about(&applied, None, None)?,
+            about: kms_node::backup::about(&applied, None, None)?,
             applied,
             domain_keys: BTreeMap::from([(1, DomainKey::generate(1, &mut OsEntropy))]),
             left_out: Vec::new(),
@@ -181,10 +183,9 @@ impl Rebuild<'_> {
 
 impl RebuiltRegion {
     /// Writes the data directory of one node. All configured members are voters from the start.
-    pub fn write(&self, config: &NodeConfig) -> Result<(), RestoreError> {
+    pub(crate) fn write(&self, config: &NodeConfig) -> Result<(), RestoreError> {
         let applied = Applied::together(config.initial_members(), self.index, self.state.clone());
         let target = UnfinishedRestore::begin(&config.data_dir)?;
-        super::restore::write_data_dir(target, config, &applied.ok_or(RestoreError::NotAMember)?)
-            .map(drop)
+        write_data_dir(target, config, &applied.ok_or(RestoreError::NotAMember)?).map(drop)
     }
 }

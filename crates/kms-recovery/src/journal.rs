@@ -3,7 +3,7 @@
 //! Everything is built under `.unfinished`, where no node can have used it. Writing `recovery.json`
 //! commits the result; after that, directories are only moved into place.
 
-use kms_admin::node_file::Member;
+use kms_admin::{access::Contact, node_file::Member};
 use kms_crypto::Envelope;
 use kms_node::Hex;
 use kms_os::{
@@ -20,51 +20,51 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::args::RecoverArgs;
 use crate::{
     directories::{self, node_name},
-    failure::Failure,
-    operate::access::Contact,
+    error::RecoveryError,
     profile::split_address,
-    recovery_error::RecoveryError,
+    request::RecoveryRequest,
 };
 
 const FILE: &str = "recovery.json";
 const WORK: &str = ".unfinished";
 /// The file in an [`identity_dir`] that holds the public part.
-pub(super) const VOTER: &str = "voter";
+pub(crate) const VOTER: &str = "voter";
 
 /// The confirmed plan, and what is left to do when the nodes run. It contains no secret in clear.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Journal {
-    pub(super) written_at: String,
-    pub(super) plan: Value,
-    pub(super) options: BTreeSet<String>,
-    pub(super) regions: BTreeMap<Region, WrittenRegion>,
-    pub(super) contacts: Vec<Contact>,
-    pub(super) authorities: String,
+pub struct Journal {
+    /// When the nodes were written.
+    pub written_at: String,
+    /// The confirmed plan, as JSON.
+    pub plan: Value,
+    pub(crate) options: BTreeSet<String>,
+    pub(crate) regions: BTreeMap<Region, WrittenRegion>,
+    pub(crate) contacts: Vec<Contact>,
+    pub(crate) authorities: String,
     /// The secrets that the identity home lacks, encrypted for the kit.
-    pub(super) secrets: Vec<(String, Hex<Envelope>)>,
+    pub(crate) secrets: Vec<(String, Hex<Envelope>)>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct WrittenRegion {
-    pub(super) incarnation: Incarnation,
-    pub(super) nodes: BTreeMap<NodeId, String>,
-    pub(super) ciphertexts: Vec<Hex<Vec<u8>>>,
+pub(crate) struct WrittenRegion {
+    pub(crate) incarnation: Incarnation,
+    pub(crate) nodes: BTreeMap<NodeId, String>,
+    pub(crate) ciphertexts: Vec<Hex<Vec<u8>>>,
     /// Items that the plan has named as missing.
-    pub(super) missing: Vec<String>,
+    pub(crate) missing: Vec<String>,
 }
 
 /// An output directory that this process has locked.
-pub(super) struct OutputDir {
+pub struct OutputDir {
     path: PathBuf,
     _lock: File,
 }
 
 impl Journal {
     /// Returns `None` if nothing is committed yet. Fails if the directory holds anything else.
-    pub(super) fn read(dir: &Path, args: &RecoverArgs) -> Result<Option<Self>, Failure> {
+    pub fn read(dir: &Path, request: &RecoveryRequest) -> Result<Option<Self>, RecoveryError> {
         let path = dir.join(FILE);
         if !path.exists() {
             if !dir.join(WORK).is_dir() {
@@ -74,7 +74,7 @@ impl Journal {
         }
         let text = fs::read(&path).map_err(io_error("read", &path))?;
         let journal: Self = serde_json::from_slice(&text).map_err(damaged(&path))?;
-        let is_same = args.lost.iter().all(|lost| {
+        let is_same = request.lost.iter().all(|lost| {
             journal.regions.get(&lost.region).is_some_and(|written| {
                 let hosts = written
                     .nodes
@@ -88,18 +88,22 @@ impl Journal {
             .get("id")
             .and_then(Value::as_str)
             .unwrap_or_default();
-        let is_confirmed = args.confirm.iter().all(|it| it.eq_ignore_ascii_case(id));
-        if let Some(new) = args.planned_options().difference(&journal.options).next() {
-            return Err(RecoveryError::OtherOptions(new.clone()).into());
+        let is_confirmed = request.confirm.iter().all(|it| it.eq_ignore_ascii_case(id));
+        if let Some(new) = request
+            .planned_options()
+            .difference(&journal.options)
+            .next()
+        {
+            return Err(RecoveryError::OtherOptions(new.clone()));
         }
         match is_same && is_confirmed {
             true => Ok(Some(journal)),
-            false => Err(RecoveryError::OutputExists(path).into()),
+            false => Err(RecoveryError::OutputExists(path)),
         }
     }
 
     /// Returns the directory name and the cluster address of each node.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (String, &String)> {
+    pub fn nodes(&self) -> impl Iterator<Item = (String, &String)> {
         self.regions.iter().flat_map(|(region, written)| {
             written
                 .nodes
@@ -108,7 +112,8 @@ impl Journal {
         })
     }
 
-    pub(super) fn ciphertext_count(&self) -> usize {
+    /// Returns the number of test ciphertexts.
+    pub fn ciphertext_count(&self) -> usize {
         self.regions
             .values()
             .map(|region| region.ciphertexts.len())
@@ -117,7 +122,8 @@ impl Journal {
 }
 
 impl OutputDir {
-    pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
+    /// Creates the directory if needed. Fails if another process has locked it.
+    pub fn lock(path: &Path) -> Result<Self, RecoveryError> {
         private_dir(&path.join(WORK))?;
         let lock = File::open(path).map_err(io_error("open", path))?;
         lock.try_lock()
@@ -129,22 +135,22 @@ impl OutputDir {
     }
 
     /// Returns the directory whose content outlasts an interruption.
-    pub(super) fn work(&self) -> PathBuf {
+    pub(crate) fn work(&self) -> PathBuf {
         self.path.join(WORK)
     }
 
     /// Returns an empty directory for the result.
-    pub(super) fn begin(&self) -> Result<PathBuf, Failure> {
+    pub(crate) fn begin(&self) -> Result<PathBuf, RecoveryError> {
         // Another process may have committed while this one waited for its confirmation.
         if self.path.join(FILE).exists() {
-            return Err(RecoveryError::OutputExists(self.path.join(FILE)).into());
+            return Err(RecoveryError::OutputExists(self.path.join(FILE)));
         }
         directories::remove_tree(&self.staged())?;
         private_dir(&self.staged())?;
         Ok(self.staged())
     }
 
-    pub(super) fn commit(&self, journal: &Journal) -> Result<(), Failure> {
+    pub(crate) fn commit(&self, journal: &Journal) -> Result<(), RecoveryError> {
         let path = self.path.join(FILE);
         write_private(
             &path,
@@ -153,7 +159,8 @@ impl OutputDir {
         self.publish()
     }
 
-    pub(super) fn publish(&self) -> Result<(), Failure> {
+    /// Moves a committed result into place.
+    pub fn publish(&self) -> Result<(), RecoveryError> {
         private_dir(&self.staged())?;
         for from in directories::entries(&self.staged())? {
             // A rename never replaces a directory that has content.
@@ -169,13 +176,13 @@ impl OutputDir {
 }
 
 /// Returns the directory for the keys and the incarnation of a recovered Region.
-pub(super) fn identity_dir(work: &Path, region: &Region, nodes: &[Member]) -> PathBuf {
+pub(crate) fn identity_dir(work: &Path, region: &Region, nodes: &[Member]) -> PathBuf {
     let digest = kms_crypto::sha256(&[&encode(&(region, nodes))]);
     work.join(hex::encode(digest))
 }
 
 /// Returns the incarnation that an interrupted run with this output directory has created.
-pub(super) fn unfinished_incarnation(
+pub(crate) fn unfinished_incarnation(
     output: &Path,
     region: &Region,
     nodes: &[Member],

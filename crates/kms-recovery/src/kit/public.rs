@@ -10,20 +10,23 @@ use kms_state::{DeploymentFact, SignedOrder, TrustRoot};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-pub(crate) const FILE: &str = "kit.pub";
+/// The name of the file.
+pub const FILE: &str = "kit.pub";
 
 #[derive(Serialize, Deserialize)]
 struct PublicKit {
     registration: Hex<SignedOrder>,
 }
 
-pub(crate) fn read(path: &Path) -> Result<SignedOrder, FileError> {
+/// Reads the file.
+pub fn read(path: &Path) -> Result<SignedOrder, FileError> {
     let text = read_text_file(path).map_err(io_error("read", path))?;
     let file: PublicKit = serde_json::from_str(&text).map_err(damaged(path))?;
     Ok(file.registration.0)
 }
 
-pub(crate) fn write(dir: &Path, registration: &SignedOrder) -> Result<(), FileError> {
+/// Writes the file into a directory.
+pub fn write(dir: &Path, registration: &SignedOrder) -> Result<(), FileError> {
     let path = dir.join(FILE);
     let registration = Hex(registration.clone());
     let text = serde_json::to_vec(&PublicKit { registration }).map_err(damaged(&path))?;
@@ -31,7 +34,7 @@ pub(crate) fn write(dir: &Path, registration: &SignedOrder) -> Result<(), FileEr
 }
 
 /// Returns the content of a registration, without verifying it.
-pub(crate) fn trust_root(registration: &SignedOrder) -> Option<TrustRoot> {
+pub fn trust_root(registration: &SignedOrder) -> Option<TrustRoot> {
     match claimed_fact(registration)? {
         DeploymentFact::Trust(root) => Some(*root),
         _ => None,

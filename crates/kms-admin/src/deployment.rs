@@ -1,6 +1,5 @@
 //! A node's view of the whole deployment, and the orders that change it (rule 17).
 
-use kms_admin::{AdminClient, admin_messages as messages, node_file};
 use kms_os::system::now;
 use kms_region::{Order, OrderedAction};
 use kms_state::{DeploymentFact, Directory, Level, NodeAddresses, RegionRole, SignedOrder, decode};
@@ -8,29 +7,36 @@ use kms_types::{DeploymentId, Incarnation, Region};
 use std::collections::BTreeSet;
 
 use crate::{
-    failure::Failure,
-    operate::access::{Access, Contact},
+    AdminClient, OperatorError,
+    access::{Access, Contact},
+    admin_messages as messages, node_file,
 };
 
 /// The parsed response of one node.
-pub(crate) struct DeploymentView {
-    pub(crate) deployment: DeploymentId,
-    pub(crate) region: Region,
-    pub(crate) incarnation: Incarnation,
-    pub(crate) directory: Directory,
-    pub(crate) reply: messages::DeploymentReply,
+pub struct DeploymentView {
+    /// The deployment.
+    pub deployment: DeploymentId,
+    /// The node's Region.
+    pub region: Region,
+    /// That Region's incarnation.
+    pub incarnation: Incarnation,
+    /// The voting Regions.
+    pub directory: Directory,
+    /// The whole response.
+    pub reply: messages::DeploymentReply,
 }
 
 impl DeploymentView {
-    pub(crate) async fn of(node: &mut AdminClient) -> Result<Self, Failure> {
+    /// Queries a node.
+    pub async fn of(node: &mut AdminClient) -> Result<Self, OperatorError> {
         Self::after(node, None).await
     }
 
     /// Returns the view after the node's Region has applied an order.
-    pub(crate) async fn after(
+    pub async fn after(
         node: &mut AdminClient,
         order: Option<messages::Order>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, OperatorError> {
         let reply = node
             .deployment(messages::DeploymentRequest { order })
             .await?;
@@ -43,15 +49,18 @@ impl DeploymentView {
         })
     }
 
-    pub(crate) fn order(&self, action: OrderedAction) -> Order {
+    /// Returns an unsigned order for the node's Region.
+    pub fn order(&self, action: OrderedAction) -> Order {
         order(self.deployment, &self.region, action)
     }
 
-    pub(crate) fn registration(&self) -> Option<SignedOrder> {
+    /// Returns the order that registered the recovery kit.
+    pub fn registration(&self) -> Option<SignedOrder> {
         self.reply.trust_root.clone().map(Into::into)
     }
 
-    pub(crate) fn addresses(&self, region: &Region) -> Vec<String> {
+    /// Returns the cluster addresses of a Region.
+    pub fn addresses(&self, region: &Region) -> Vec<String> {
         self.reply
             .regions
             .get(region.as_str())
@@ -60,7 +69,8 @@ impl DeploymentView {
             .nodes
     }
 
-    pub(crate) fn contacts(&self) -> Vec<Contact> {
+    /// Returns all Regions, starting with the node's.
+    pub fn contacts(&self) -> Vec<Contact> {
         contacts(&self.directory, Some(&self.region), |region| {
             self.addresses(region)
         })
@@ -68,7 +78,7 @@ impl DeploymentView {
 }
 
 /// Returns an order that holds under any directory.
-pub(crate) fn order(deployment: DeploymentId, region: &Region, action: OrderedAction) -> Order {
+pub fn order(deployment: DeploymentId, region: &Region, action: OrderedAction) -> Order {
     Order {
         deployment,
         region: region.clone(),
@@ -79,7 +89,7 @@ pub(crate) fn order(deployment: DeploymentId, region: &Region, action: OrderedAc
 }
 
 /// Lists the voters with `first` in front, since commands default to it, and witnesses last.
-pub(crate) fn contacts(
+pub fn contacts(
     directory: &Directory,
     first: Option<&Region>,
     addresses: impl Fn(&Region) -> Vec<String>,
@@ -98,7 +108,7 @@ pub(crate) fn contacts(
 }
 
 /// Returns the `[[voter]]` tables of a configuration.
-pub(crate) fn voter_entries(directory: &Directory, contacts: &[Contact]) -> Vec<node_file::Voter> {
+pub fn voter_entries(directory: &Directory, contacts: &[Contact]) -> Vec<node_file::Voter> {
     let entries = contacts.iter().filter_map(|contact| {
         let voter = directory.voters.get(&contact.region)?;
         Some(node_file::Voter {
@@ -114,10 +124,10 @@ pub(crate) fn voter_entries(directory: &Directory, contacts: &[Contact]) -> Vec<
 
 /// Tells the operator's directory and all Regions the current nodes of a Region. `before` is its
 /// leader's status before the members changed.
-pub(crate) async fn announce_nodes(
+pub async fn announce_nodes(
     access: &Access,
     before: messages::NodeStatus,
-) -> Result<(), Failure> {
+) -> Result<(), OperatorError> {
     let former: BTreeSet<_> = before.members.into_iter().map(|it| it.cluster).collect();
     // The only node that the operator has named may just have been removed.
     let members = Contact {
@@ -166,6 +176,6 @@ pub(crate) async fn announce_nodes(
         .map(drop)
 }
 
-fn unreadable(error: impl ToString) -> Failure {
-    Failure::OtherAnswer(error.to_string())
+fn unreadable(error: impl ToString) -> OperatorError {
+    OperatorError::OtherAnswer(error.to_string())
 }

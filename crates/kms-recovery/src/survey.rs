@@ -1,7 +1,7 @@
 //! Reads every source: backups, surviving disks and running Regions. Changes nothing.
 
 use futures::future::join_all;
-use kms_admin::operator::NodeView;
+use kms_admin::{OperatorError, deployment::DeploymentView, operator::NodeView};
 use kms_node::backup::{
     BackupSource, BucketOptions, Location, Selection,
     restore::{Recovered, RestoreError},
@@ -13,54 +13,62 @@ use std::{
     time::Duration,
 };
 
-use super::{args::RecoverArgs, disk};
 use crate::{
-    backup::select,
-    failure::Failure,
-    kit::{keys::Kit, public},
-    operate::deployment::DeploymentView,
+    disk,
+    error::RecoveryError,
+    kit::{Kit, public},
     profile::Profile,
-    recovery_error::RecoveryError,
+    request::RecoveryRequest,
+    select,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One state of a Region.
-pub(super) struct Candidate {
+pub(crate) struct Candidate {
     /// The name for `--history`.
-    pub(super) name: String,
-    pub(super) origin: Origin,
-    pub(super) data: Recovered,
+    pub(crate) name: String,
+    pub(crate) origin: Origin,
+    pub(crate) data: Recovered,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     Backup,
     Disk,
     /// With the address of its leader.
     Running(String),
 }
 
+/// Everything that the planner knows about the deployment.
 #[derive(Default)]
-pub(super) struct Survey {
-    pub(super) candidates: Vec<Candidate>,
+pub struct Survey {
+    pub(crate) candidates: Vec<Candidate>,
     /// The profiles of surviving nodes.
-    pub(super) profiles: BTreeMap<Region, Profile>,
+    pub(crate) profiles: BTreeMap<Region, Profile>,
     /// The nodes that respond, by address.
-    pub(super) nodes: BTreeMap<String, NodeView>,
+    pub(crate) nodes: BTreeMap<String, NodeView>,
     /// Backups that cannot be read, with their Region and their incarnation if that is known.
-    pub(super) unreadable: Vec<(Region, Option<Incarnation>, String)>,
+    pub(crate) unreadable: Vec<(Region, Option<Incarnation>, String)>,
     /// Locations and addresses that could not be checked.
-    pub(super) unchecked: BTreeSet<String>,
+    pub(crate) unchecked: BTreeSet<String>,
     /// Named locations without a readable backup of this deployment.
-    pub(super) empty_locations: BTreeSet<String>,
+    pub(crate) empty_locations: BTreeSet<String>,
 }
 
-pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure> {
+/// Reads the named sources, and those that they lead to.
+pub async fn run(
+    request: &RecoveryRequest,
+    kit: &Kit,
+    disks: Vec<disk::SurvivingDisk>,
+) -> Result<Survey, RecoveryError> {
     let mut survey = Survey::default();
-    for path in &args.disks {
-        let (data, profile) = disk::read(path, &args.root_key)?;
-        let name = path.display().to_string();
+    for disk::SurvivingDisk {
+        name,
+        data,
+        profile,
+    } in disks
+    {
         kit.check_deployment(data.about().deployment, &name)?;
         survey.profiles.insert(data.about().region.clone(), profile);
         survey.candidates.push(Candidate {
@@ -70,10 +78,10 @@ pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure
         });
     }
     let mut sources = Vec::new();
-    for location in &args.backups {
+    for location in &request.backups {
         // A named bucket is usually in the store that the Regions were configured with.
         let profile = kit.profiles.values().find(|it| it.backup("to").is_some());
-        for source in open(args, location, profile)? {
+        for source in open(request, location, profile)? {
             let found = source.deployments().await?;
             if !found.iter().any(|it| kit.check_deployment(*it, "").is_ok()) {
                 survey.empty_locations.insert(location.to_string());
@@ -82,10 +90,10 @@ pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure
         }
     }
     // A configured location would hide that the rehearsed copy is stale or incomplete.
-    let reads_configured = !args.rehearse || args.backups.is_empty();
-    let mut locations: BTreeSet<_> = args.backups.iter().map(Location::to_string).collect();
+    let reads_configured = !request.rehearse || request.backups.is_empty();
+    let mut locations: BTreeSet<_> = request.backups.iter().map(Location::to_string).collect();
     // Regions are configured with the absolute path of a directory.
-    for location in &args.backups {
+    for location in &request.backups {
         if let Location::Folder(path) = location {
             locations.extend(path.canonicalize().map(|it| it.display().to_string()));
         }
@@ -99,7 +107,7 @@ pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure
                 .backup("to")
                 .filter(|to| reads_configured && locations.insert((*to).to_owned()))
             {
-                match open_configured(args, to, &profile).await {
+                match open_configured(request, to, &profile).await {
                     Ok(found) => sources.extend(found),
                     Err(why) => drop(
                         survey
@@ -113,33 +121,36 @@ pub(super) async fn run(args: &RecoverArgs, kit: &Kit) -> Result<Survey, Failure
         if has_new_backups {
             survey.read_backups(kit, &sources).await?;
         }
-        let mut addresses = survey.known_addresses(args, kit);
-        addresses.retain(|address| !args.rehearse && asked.insert(address.clone()));
+        let mut addresses = survey.known_addresses(request, kit);
+        addresses.retain(|address| !request.rehearse && asked.insert(address.clone()));
         if !has_new_backups && addresses.is_empty() {
             return Ok(survey);
         }
-        survey.ask_nodes(args, kit, addresses).await?;
+        survey.ask_nodes(request, kit, addresses).await?;
     }
 }
 
-pub(super) fn describe_empty(locations: &BTreeSet<String>) -> impl Iterator<Item = String> {
+pub(crate) fn describe_empty(locations: &BTreeSet<String>) -> impl Iterator<Item = String> {
     locations
         .iter()
         .map(|it| format!("`{it}` has no readable backups of this deployment"))
 }
 
 fn open(
-    args: &RecoverArgs,
+    request: &RecoveryRequest,
     location: &Location,
     profile: Option<&Profile>,
-) -> Result<Vec<BackupSource>, Failure> {
+) -> Result<Vec<BackupSource>, RecoveryError> {
     let configured = |name| Some(profile?.backup(name)?.to_owned());
     let options = BucketOptions {
-        endpoint: args
+        endpoint: request
             .s3_endpoint
             .clone()
             .or_else(|| configured("s3_endpoint")),
-        region: args.s3_region.clone().or_else(|| configured("s3_region")),
+        region: request
+            .s3_region
+            .clone()
+            .or_else(|| configured("s3_region")),
         ..BucketOptions::default()
     };
     Ok(select::sources(std::slice::from_ref(location), &options)?)
@@ -147,7 +158,7 @@ fn open(
 
 /// A configured location may be lost, or may not be mounted on this machine.
 async fn open_configured(
-    args: &RecoverArgs,
+    request: &RecoveryRequest,
     to: &str,
     profile: &Profile,
 ) -> Result<Vec<BackupSource>, String> {
@@ -155,7 +166,7 @@ async fn open_configured(
     if matches!(&location, Location::Folder(path) if !path.is_dir()) {
         return Err("this machine has no such directory".into());
     }
-    let sources = open(args, &location, Some(profile)).map_err(|error| error.explain())?;
+    let sources = open(request, &location, Some(profile)).map_err(|error| explain(&error))?;
     for source in &sources {
         // The error may differ each time, and would change the plan's id.
         let listed = source.archive.list().await;
@@ -168,14 +179,14 @@ async fn open_configured(
 
 impl Survey {
     /// Returns the leader of a Region that serves.
-    pub(super) fn leader(&self, region: &Region) -> Option<&NodeView> {
+    pub(crate) fn leader(&self, region: &Region) -> Option<&NodeView> {
         self.nodes
             .values()
             .find(|view| view.region == region.as_str() && is_serving_leader(view))
     }
 
     /// Returns the profiles of all sources, those that are likely to be newest first.
-    pub(super) fn known_profiles(&self, kit: &Kit) -> Vec<Profile> {
+    pub(crate) fn known_profiles(&self, kit: &Kit) -> Vec<Profile> {
         let recorded = self
             .candidates
             .iter()
@@ -185,7 +196,11 @@ impl Survey {
             .collect()
     }
 
-    async fn read_backups(&mut self, kit: &Kit, sources: &[BackupSource]) -> Result<(), Failure> {
+    async fn read_backups(
+        &mut self,
+        kit: &Kit,
+        sources: &[BackupSource],
+    ) -> Result<(), RecoveryError> {
         self.candidates
             .retain(|candidate| candidate.origin != Origin::Backup);
         self.unreadable.clear();
@@ -228,8 +243,8 @@ impl Survey {
         Ok(())
     }
 
-    fn known_addresses(&self, args: &RecoverArgs, kit: &Kit) -> BTreeSet<String> {
-        let mut all: BTreeSet<_> = args.peers.iter().cloned().collect();
+    fn known_addresses(&self, request: &RecoveryRequest, kit: &Kit) -> BTreeSet<String> {
+        let mut all: BTreeSet<_> = request.peers.iter().cloned().collect();
         all.extend(
             kit.contacts
                 .iter()
@@ -261,7 +276,7 @@ impl Survey {
     }
 
     /// Returns every authority that a source knows. Nodes may present either during a replacement.
-    pub(super) fn authorities(&self, kit: &Kit) -> String {
+    pub(crate) fn authorities(&self, kit: &Kit) -> String {
         let roots = self
             .candidates
             .iter()
@@ -274,10 +289,10 @@ impl Survey {
 
     async fn ask_nodes(
         &mut self,
-        args: &RecoverArgs,
+        request: &RecoveryRequest,
         kit: &Kit,
         addresses: BTreeSet<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RecoveryError> {
         let operator = kit.operator(&self.authorities(kit))?;
         let asked = addresses.into_iter().map(async |address| {
             let listens = net::connect(&address, net::Staleness::Allowed, CONNECT_TIMEOUT).await;
@@ -292,11 +307,11 @@ impl Survey {
                 ));
                 continue;
             };
-            let region: Region = view.region.parse().map_err(|_| Failure::NoRegion)?;
+            let region: Region = view.region.parse().map_err(|_| OperatorError::NoRegion)?;
             let is_data = !view.domain_keys.is_empty();
             if is_serving_leader(&view)
                 && is_data
-                && !args.is_lost(&region)
+                && !request.is_lost(&region)
                 && self.leader(&region).is_none()
             {
                 kms_os::say_err!("Reading the state of {region}...");
@@ -309,17 +324,16 @@ impl Survey {
                     && let Some(root) = view.registration().as_ref().and_then(public::trust_root)
                     && root.replaced_recipients.contains(&kit.recipient()?.id())
                 {
-                    return Err(RecoveryError::KitReplaced.into());
+                    return Err(RecoveryError::KitReplaced);
                 }
                 let data = read.map_err(|error| {
-                    RecoveryError::PeerUnreadable(region.clone(), error.explain())
+                    RecoveryError::PeerUnreadable(region.clone(), explain(&error))
                 })?;
                 if data.about().region != region {
                     return Err(RecoveryError::PeerUnreadable(
                         region,
                         "it sent another Region's".into(),
-                    )
-                    .into());
+                    ));
                 }
                 kit.check_deployment(data.about().deployment, &address)?;
                 let origin = Origin::Running(address.clone());
