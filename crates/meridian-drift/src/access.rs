@@ -7,8 +7,10 @@ use std::{collections::BTreeMap, fmt};
 
 use crate::{
     difference::Difference,
-    policy::{as_list, is_at_most},
+    policy::{as_list, is_at_most, uncovered},
     probes::newly_allowed,
+    settings::RegionalKey,
+    substitution::translate_policy,
 };
 
 #[derive(PartialEq, Serialize)]
@@ -76,6 +78,31 @@ impl AccessEffect {
             losses: losses.unwrap_or_default(),
         }
     }
+}
+
+/// Describes who a key's policy allows although another Region's or history's policy does not. Each
+/// policy comes with its Region. Returns `None` if there is provably nobody.
+pub fn access_beyond(arn: &str, own: (&str, &str), other: (&str, &str)) -> Option<String> {
+    let unknown = || Some("who gains is unknown".to_owned());
+    let (Ok(actual), Ok(theirs)) = (own.0.parse::<Value>(), other.0.parse::<Value>()) else {
+        return unknown();
+    };
+    let is_same = uncovered((&actual, own.1), (&theirs, other.1)).is_empty()
+        && uncovered((&theirs, other.1), (&actual, own.1)).is_empty();
+    let expected = translate_policy(&theirs, other.1, own.1);
+    // Within one Region, a statement about another Region is no mere repetition.
+    if is_same && own.1 != other.1 || is_at_most(&actual, &expected) {
+        return None;
+    }
+    let key = RegionalKey {
+        arn: arn.to_owned(),
+        region: own.1.to_owned(),
+    };
+    let callers = newly_allowed(&key, &actual, &expected).unwrap_or_default();
+    let example = callers
+        .first()
+        .map(|caller| format!("for example {caller}"));
+    example.or_else(unknown)
 }
 
 /// Returns whether a new grant only has fewer operations than one that the Region has.

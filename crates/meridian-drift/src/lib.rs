@@ -15,6 +15,7 @@ mod settings;
 mod substitution;
 mod sync;
 
+pub use access::access_beyond;
 pub use comparison::KeyComparison;
 pub use diff::{DIFF_EXAMPLES, DiffArgs, diff};
 pub use error::Error;
