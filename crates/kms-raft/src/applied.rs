@@ -80,6 +80,12 @@ impl Applied {
         Some(applied)
     }
 
+    /// Returns the keys of the members' certificates, as far as they are pinned.
+    pub fn member_keys(&self) -> BTreeSet<kms_crypto::KeyPin> {
+        let nodes = self.membership.nodes();
+        nodes.filter_map(|(_, peer)| peer.key).collect()
+    }
+
     pub(crate) fn apply(&mut self, entry: Entry) -> Outcome {
         self.log_id = Some(entry.log_id);
         self.index = entry.log_id.index;
@@ -94,7 +100,10 @@ impl Applied {
                 outcome
             }
             EntryPayload::Membership(membership) => {
+                let before = self.member_keys();
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                let after = self.member_keys();
+                self.state.replace_nodes(&before, &after);
                 Outcome::Applied
             }
         }

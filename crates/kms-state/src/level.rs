@@ -42,10 +42,16 @@ impl Level {
     pub const UNDONE_IDENTITIES: Self = Self(6);
     /// A new domain key is dated after material from a Region whose clock is ahead.
     pub const REKEY_COVERS_CLOCK_SKEW: Self = Self(6);
+
+    /// Nodes sign their backups, and a Region remembers the keys of its former nodes.
+    pub const SIGNED_BACKUPS: Self = Self(7);
+
+    /// A recovered Region records its origin, and the histories that it left behind.
+    pub const ANCESTRY: Self = Self(7);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.
-    pub const NEWEST: Self = Self::SUCCESSOR_POLICY;
+    pub const NEWEST: Self = Self::SIGNED_BACKUPS;
 
     /// Its number, from 1.
     pub const fn number(self) -> u32 {

@@ -6,6 +6,7 @@
 //! the list.
 
 mod aliases;
+mod ancestry;
 mod audit_outbox;
 mod deployment_orders;
 mod domain_keys;
@@ -21,12 +22,14 @@ mod profile;
 mod proposals;
 mod registers;
 mod restoration;
+mod restoration_effects;
 mod service_events;
 mod stale;
 mod stop_orders;
 mod table;
 mod usage;
 
+pub use ancestry::SeenState;
 pub use audit_outbox::{AuditDraft, AuditEventId, OutboxEntry};
 pub use grants::named_grant_id;
 pub use histories::{History, HistoryOrigin};
@@ -35,6 +38,7 @@ pub use keys::Deadline;
 pub(crate) use meta::{DirectoryRegister, Meta};
 pub(crate) use proposals::Remembered;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};
+pub use restoration_effects::RestorationEffect;
 pub(crate) use table::{Record, StoredTable, changes_between};
 
 use kms_crypto::Sha256;
@@ -114,6 +118,8 @@ table::tables! {
         deployment_orders: deployment_orders::DeploymentOrders,
         profiles: profile::Profiles,
         undone_identities: iam::UndoneIdentities,
+        seen_states: ancestry::SeenStates,
+        former_nodes: ancestry::FormerNodes,
     }
 }
 

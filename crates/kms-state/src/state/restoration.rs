@@ -107,6 +107,12 @@ impl State {
         let _ = self.replace_identity(&copy);
     }
 
+    /// Changes identity records offline, as the next change of the home that wrote them.
+    pub fn amend_identity(&mut self, change: &crate::IdentityChange) -> Result<(), crate::Refusal> {
+        let epoch = self.identity().position().epoch.clone();
+        self.change_identity(change, &epoch.ok_or(crate::Refusal::IdentityGap)?)
+    }
+
     /// Removes all registers and their proofs, before merged ones take their place.
     pub fn clear_registers(&mut self) {
         self.tables.registers = Default::default();
