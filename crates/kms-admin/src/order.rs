@@ -3,11 +3,15 @@
 //! deployment's authority.
 
 use kms_crypto::KeyPin;
-use kms_pki::{TlsError, TlsIdentity, TlsPeer, authority::Issued, tls_peer::key_pin};
+use kms_pki::{
+    TlsError, TlsIdentity, TlsPeer,
+    authority::Issued,
+    signature::{self, certificates},
+    tls_peer::key_pin,
+};
 use kms_region::{Order, OrderAuthority};
 use kms_state::{OperatorKey, SignedOrder, TrustRoot};
 use rustls::{
-    SignatureScheme,
     crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
     sign::SigningKey,
@@ -19,13 +23,6 @@ use std::{
 
 /// In front of what is signed, so that the signature means nothing in a TLS handshake.
 const CONTEXT: &[u8] = b"meridian/v1/operator-order\0";
-/// What the keys of certificates sign with, preferred first.
-const SCHEMES: [SignatureScheme; 4] = [
-    SignatureScheme::ECDSA_NISTP256_SHA256,
-    SignatureScheme::ECDSA_NISTP384_SHA384,
-    SignatureScheme::ED25519,
-    SignatureScheme::RSA_PSS_SHA256,
-];
 
 /// Signs as the holder of a certificate.
 #[derive(Clone)]
@@ -45,8 +42,7 @@ impl OrderSigner {
     /// None when the key knows no scheme of ours.
     pub(crate) fn sign(&self, order: &Order) -> Option<SignedOrder> {
         let order = order.encode();
-        let signer = self.key.choose_scheme(&SCHEMES)?;
-        let signature = signer.sign(&[CONTEXT, &order].concat()).ok()?;
+        let signature = signature::sign(&*self.key, &[CONTEXT, &order].concat())?;
         Some(SignedOrder {
             order,
             certificate: self.certificate.clone(),
@@ -154,23 +150,9 @@ impl OrderAuthority for OperatorOrders {
     }
 }
 
-fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(pem.as_bytes())
-        .flatten()
-        .collect()
-}
-
 fn has_signed(certificate: &CertificateDer<'_>, signed: &SignedOrder) -> bool {
     let message = [CONTEXT, &signed.order].concat();
-    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-    webpki::EndEntityCert::try_from(certificate).is_ok_and(|parsed| {
-        let mut algorithms = algorithms.all.iter();
-        algorithms.any(|it| {
-            parsed
-                .verify_signature(*it, &message, &signed.signature)
-                .is_ok()
-        })
-    })
+    signature::verify(certificate, &message, &signed.signature)
 }
 
 /// How revocations name the operator whose certificate is the first of a PEM text; none for anybody

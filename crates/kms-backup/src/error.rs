@@ -16,6 +16,12 @@ pub enum BackupError {
     /// What the backup says of itself does not decode.
     #[error("the header of the backup is damaged")]
     Header(#[from] DecodeError),
+    /// The header names a signer whose signature is missing or wrong.
+    #[error("the signature of the backup is not valid")]
+    BadSignature,
+    /// The node's key supports no signature scheme of ours.
+    #[error("the key of this node's certificate cannot sign a backup")]
+    CannotSign,
     /// Nobody could open it.
     #[error("a backup needs a recipient")]
     NoRecipient,

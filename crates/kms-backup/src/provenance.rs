@@ -8,6 +8,7 @@
 //! 0.2.0+trigger.scheduled.history.<UUID>.leadership.<32 hex digits>.commit.<hex>.mode.production
 //! ```
 
+use kms_crypto::KeyPin;
 use kms_state::{LeadershipId, RegionPosition, State};
 use kms_types::{HistoryId, RegionMode};
 
@@ -45,6 +46,8 @@ pub struct Provenance {
     pub commit: Option<String>,
     /// The Region's mode.
     pub mode: Option<RegionMode>,
+    /// The key of the node that signed. If present, the content starts with the signature.
+    pub signer: Option<KeyPin>,
 }
 
 impl Provenance {
@@ -93,6 +96,7 @@ impl About {
                     provenance.leadership = number.map(|number| LeadershipId(number.to_be_bytes()));
                 }
                 "commit" => provenance.commit = Some(value.to_owned()),
+                "signer" => provenance.signer = value.parse().ok(),
                 "mode" => provenance.mode = RegionMode::named(value),
                 _ => {}
             }
@@ -108,6 +112,7 @@ impl About {
             leadership,
             commit,
             mode,
+            signer,
         } = provenance;
         let fields = [
             trigger.map(|trigger| format!("trigger.{}", trigger.as_str())),
@@ -115,6 +120,7 @@ impl About {
             leadership.map(|id| format!("leadership.{:032x}", u128::from_be_bytes(id.0))),
             commit.map(|commit| format!("commit.{commit}")),
             mode.map(|mode| format!("mode.{}", mode.as_str())),
+            signer.map(|signer| format!("signer.{signer}")),
         ];
         let fields: Vec<String> = fields.into_iter().flatten().collect();
         let version = match fields.is_empty() {

@@ -10,11 +10,13 @@ mod chain;
 mod content;
 pub(crate) mod evidence;
 mod find;
+mod hashing;
 mod histories;
 pub mod manual;
 pub mod restore;
 mod retention;
 mod scheduled;
+pub(crate) mod signature;
 pub mod test_ciphertext;
 #[cfg(test)]
 mod tests;
@@ -44,6 +46,7 @@ pub use kms_archive::{
 };
 pub use kms_backup::{About, BackupError, SealedBackup, Trigger};
 pub(crate) use scheduled::{BackupPlan, ScheduledBackups};
+pub use signature::Authenticity;
 pub(crate) use watch::{BackupWatch, LastBackup};
 
 /// What a backup is made of, but for its own key.
@@ -56,6 +59,7 @@ pub(crate) struct Source {
     pub(crate) domain_keys: Vec<Arc<DomainKey>>,
     /// Each of them can open it alone.
     pub(crate) recipients: Arc<[RecoveryPublic]>,
+    pub(crate) signer: Option<Arc<kms_pki::TlsIdentity>>,
 }
 
 impl Source {
@@ -75,27 +79,29 @@ impl Source {
         let keys = sealed.collect::<Result<_, BackupError>>()?;
         let wrapped = self.domain_keys.iter();
         let wrapped = wrapped.map(|domain| key.wrap_domain_key(domain, entropy));
+        let provenance = Provenance {
+            signer: self.signer.as_ref().map(|it| it.key()),
+            ..self.about.provenance()
+        };
         let header = Header {
-            about: self.about.clone(),
+            about: self.about.clone().with_provenance(provenance),
             keys,
             domain_keys: wrapped.collect(),
         };
-        let id = match &self.since {
-            None => {
-                let mut writer = BackupWriter::begin(out, &key, &header)?;
-                self.applied.write_to(&mut writer)?;
-                let id = writer.id();
-                writer.finish()?;
-                id
-            }
-            Some((earlier, base)) => {
-                let mut writer = BackupWriter::begin_changes(out, &key, &header, base)?;
-                self.applied.write_changes_since(earlier, &mut writer)?;
-                let id = writer.id();
-                writer.finish()?;
-                id
-            }
+        let mut writer = match &self.since {
+            None => BackupWriter::begin(out, &key, &header)?,
+            Some((_, base)) => BackupWriter::begin_changes(out, &key, &header, base)?,
         };
+        let id = writer.id();
+        let content = |out: &mut dyn Write| match &self.since {
+            None => self.applied.write_to(out),
+            Some((earlier, _)) => self.applied.write_changes_since(earlier, out),
+        };
+        if let Some(signer) = &self.signer {
+            signature::write(signer, id, content, &mut writer)?;
+        }
+        content(&mut writer)?;
+        writer.finish()?;
         Ok((key, id))
     }
 }

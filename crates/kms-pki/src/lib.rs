@@ -6,6 +6,7 @@
 pub mod api_tls;
 pub mod authority;
 mod identity;
+pub mod signature;
 pub mod tls_peer;
 mod validity;
 

@@ -96,6 +96,15 @@ impl Kit {
         seeds.map(backup_key).collect()
     }
 
+    /// Returns the authorities whose nodes may have signed the backups, in PEM.
+    pub fn backup_authorities(&self) -> String {
+        [
+            self.authority.certificate_pem(),
+            self.predecessor.as_deref().unwrap_or_default(),
+        ]
+        .join("\n")
+    }
+
     /// Returns a new operator whose key exists only in memory, and who also trusts `other_pem`.
     pub fn operator(&self, other_pem: &str) -> Result<Operator, RecoveryError> {
         let issued = self.authority.issue_operator(now())?;

@@ -17,10 +17,7 @@ use kms_state::{
     RestoredPlace, State,
 };
 use kms_types::{Entropy, HistoryId, KeyId, KeySpec, Region, Timestamp};
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use crate::merge::{RECORDS_PER_ENTRY, Sources};
 
@@ -170,14 +167,12 @@ impl Rebuild<'_> {
             identity_key: None,
         };
         apply(&mut applied.state, &mut applied.index, command);
-        Some(Recovered {
-            about: kms_node::backup::about(&applied, None, None)?,
+        let about = kms_node::backup::about(&applied, None, None)?;
+        Some(Recovered::new(
+            about,
             applied,
-            domain_keys: BTreeMap::from([(1, DomainKey::generate(1, &mut OsEntropy))]),
-            left_out: Vec::new(),
-            locations: BTreeSet::new(),
-            other_incarnations: BTreeSet::new(),
-        })
+            [DomainKey::generate(1, &mut OsEntropy)],
+        ))
     }
 }
 

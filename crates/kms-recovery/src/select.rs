@@ -5,7 +5,6 @@ use kms_crypto::RecoveryKey;
 use kms_node::backup::{
     ArchiveError, BackupName, BackupSource, BucketOptions, Location, Selection, restore::Recovered,
 };
-use kms_types::Region;
 use std::{
     io::{self, IsTerminal},
     sync::Arc,
@@ -30,32 +29,16 @@ pub fn sources(
     sources.collect()
 }
 
-/// Reads the newest state of `region` in `sources`. A single file is read whatever its Region.
+/// Reads the newest state of a selection. A single file is read whatever its Region.
 pub async fn newest(
-    sources: Vec<BackupSource>,
-    region: Option<Region>,
-    history: Option<String>,
-    key: RecoveryKey,
-) -> Result<Recovered, RecoveryError> {
-    newest_with_keys(sources, region, history, &[Arc::new(key)]).await
-}
-
-/// Like [`newest`], for backups that any of `keys` decrypts.
-pub async fn newest_with_keys(
-    sources: Vec<BackupSource>,
-    region: Option<Region>,
-    history: Option<String>,
+    mut selection: Selection,
     keys: &[Arc<RecoveryKey>],
 ) -> Result<Recovered, RecoveryError> {
-    let single_file = match sources.as_slice() {
+    let single_file = match selection.sources.as_slice() {
         [source] if source.name.is_some() => Some(source.archive.clone()),
         _ => None,
     };
-    let selection = Selection {
-        region: region.filter(|_| single_file.is_none()),
-        sources,
-        history,
-    };
+    selection.region.take_if(|_| single_file.is_some());
     let began = Instant::now();
     let progress = |path: &str| {
         if began.elapsed() > PROGRESS_AFTER && io::stderr().is_terminal() {

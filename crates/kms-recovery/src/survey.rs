@@ -82,8 +82,11 @@ pub async fn run(
         // A named bucket is usually in the store that the Regions were configured with.
         let profile = kit.profiles.values().find(|it| it.backup("to").is_some());
         for source in open(request, location, profile)? {
-            let found = source.deployments().await?;
-            if !found.iter().any(|it| kit.check_deployment(*it, "").is_ok()) {
+            let found = source.headers().await?;
+            if !found
+                .iter()
+                .any(|it| kit.check_deployment(it.about.deployment, "").is_ok())
+            {
                 survey.empty_locations.insert(location.to_string());
             }
             sources.push(source);
@@ -209,6 +212,7 @@ impl Survey {
             sources: sources.to_vec(),
             region: None,
             history: None,
+            authorities: kit.backup_authorities(),
         };
         for region in selection.regions().await? {
             kms_os::say_err!("Reading the backups of {region}...");

@@ -7,7 +7,9 @@ mod received;
 
 use clap::{Args, Subcommand};
 use kms_crypto::RecoveryKey;
-use kms_node::backup::{Archive, BackupName, BucketOptions, Catalog, Location, SealedBackup};
+use kms_node::backup::{
+    Archive, BackupName, BucketOptions, Catalog, Location, SealedBackup, Selection,
+};
 use kms_os::{
     file::{read_secret, replace_private, write_private},
     say,
@@ -203,22 +205,37 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         (region, _) => region.clone(),
     };
     let mut keys = Vec::new();
+    let mut authorities = String::new();
     if let Some(path) = &args.kit {
-        keys = args.kit_opener.open(path)?.backup_keys()?;
+        let kit = args.kit_opener.open(path)?;
+        keys = kit.backup_keys()?;
+        authorities = kit.backup_authorities();
     }
     if let Some(path) = &args.key {
         keys.push(read_key(path)?.into());
     }
-    let backup = select::newest_with_keys(sources, region, args.history.clone(), &keys).await?;
+    let selection = Selection {
+        sources,
+        region,
+        history: args.history.clone(),
+        authorities,
+    };
+    let backup = select::newest(selection, &keys).await?;
+    let signature = match backup.authenticity.weakness() {
+        _ if args.kit.is_none() && backup.authenticity.signer().is_some() => {
+            "is signed; pass --kit to check by whom"
+        }
+        weakness => weakness.unwrap_or("is signed by a node of the kit's authority"),
+    };
     let materials = backup.open_materials()?;
     match args.json {
         true => say!(
             "{}",
             json!({ "about": describe(backup.about()), "materials": materials,
-                "left_out": left_out(&backup) })
+                "left_out": left_out(&backup), "authenticity": backup.authenticity.as_str() })
         ),
         false => say!(
-            "{}\nintact and complete; all {materials} key materials decrypt",
+            "{}\nintact and complete; all {materials} key materials decrypt\nit {signature}",
             text(backup.about())
         ),
     }

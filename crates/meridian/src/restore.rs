@@ -211,8 +211,14 @@ async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Fail
     if let Some(key) = &args.key {
         let bucket = config.backup.as_ref().map(BackupConfig::bucket);
         let sources = select::sources(&args.files, &bucket.unwrap_or_default())?;
-        let region = Some(config.region.clone());
-        return Ok(select::newest(sources, region, args.history.clone(), read_key(key)?).await?);
+        let authorities = kms_os::file::read_to_string(&config.tls.ca).unwrap_or_default();
+        let selection = kms_node::backup::Selection {
+            sources,
+            region: Some(config.region.clone()),
+            history: args.history.clone(),
+            authorities,
+        };
+        return Ok(select::newest(selection, &[read_key(key)?.into()]).await?);
     }
     let configured = config.root_key.as_ref().map(|root_key| &root_key.file);
     let root_key = args.root_key.as_ref().or(configured);

@@ -37,6 +37,7 @@ impl Admin {
         let continued = manual::continued_positions(&applied.state, request.earlier_positions);
         let domain_keys = backup::domain_keys(&self.access_keys.keyring, &applied.state);
         let source = Source {
+            signer: backup::signature::signer(&applied.state, self.certificates.tls.now()),
             applied,
             about,
             since: None,

@@ -4,10 +4,9 @@ use kms_backup::{BackupId, SealedBackup};
 use kms_crypto::backup::BackupKey;
 use kms_engine::entropy::OsEntropy;
 use kms_raft::{Applied, AppliedChanges};
-use sha2::{Digest, Sha256};
 use std::io::{self, Read, Write};
 
-use super::{BoxError, Content, Source};
+use super::{BoxError, Content, Source, hashing::Hashing, signature};
 
 pub(super) struct NewBackup {
     pub(super) source: Source,
@@ -31,9 +30,9 @@ impl NewBackup {
 
 impl Content for NewBackup {
     fn write(&mut self, out: &mut dyn Write) -> Result<(), BoxError> {
-        let mut out = HashingWriter(out, Sha256::new());
+        let mut out = Hashing::new(out);
         self.written = Some(self.source.write(&mut OsEntropy, &mut out)?);
-        self.digest = out.1.finalize().into();
+        self.digest = out.finish();
         Ok(())
     }
 
@@ -45,10 +44,14 @@ impl Content for NewBackup {
             return Err("the backup that was read back is not the one that was written".into());
         }
         let mut reader = sealed.open_with(key)?;
-        let index = match &self.source.since {
-            None => Applied::read_from(&mut reader)?.index,
-            Some(_) => AppliedChanges::read_from(&mut reader)?.log_index(),
+        let about = reader.header().about.clone();
+        let read = |input: &mut dyn Read| -> Result<u64, BoxError> {
+            Ok(match &self.source.since {
+                None => Applied::read_from(input)?.index,
+                Some(_) => AppliedChanges::read_from(input)?.log_index(),
+            })
         };
+        let (index, _) = signature::read(&mut reader, (id, &about), "", read)?;
         if index != self.source.applied.index {
             return Err(
                 "the state that was read back differs from the one that was written".into(),
@@ -61,21 +64,7 @@ impl Content for NewBackup {
 
 /// Returns the SHA-256 of a stored file.
 pub(super) fn digest(input: &mut dyn Read) -> io::Result<[u8; 32]> {
-    let mut out = HashingWriter(io::sink(), Sha256::new());
+    let mut out = Hashing::new(io::sink());
     io::copy(input, &mut out)?;
-    Ok(out.1.finalize().into())
-}
-
-struct HashingWriter<W>(W, Sha256);
-
-impl<W: Write> Write for HashingWriter<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write_all(bytes)?;
-        self.1.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
+    Ok(out.finish())
 }

@@ -1,14 +1,13 @@
 //! Chooses the state that is restored or verified: the highest log position within one history.
 
 use kms_archive::{Archive, BackupName};
-use kms_backup::SealedBackup;
 use kms_crypto::RecoveryKey;
 use kms_raft::Applied;
-use kms_types::{DeploymentId, Region};
+use kms_types::Region;
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    BackupFile, Catalog, FileError,
+    BackupFile, Catalog, FileError, FileHeader,
     histories::{self, History},
 };
 use crate::backup::restore::{Recovered, RestoreError};
@@ -27,7 +26,7 @@ pub struct BackupSource {
 }
 
 /// The backups to choose from.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Selection {
     /// Where they are.
     pub sources: Vec<BackupSource>,
@@ -35,6 +34,8 @@ pub struct Selection {
     pub region: Option<Region>,
     /// The name of the history to use. It is required if there are several.
     pub history: Option<String>,
+    /// The authorities whose nodes may sign backups, in PEM.
+    pub authorities: String,
 }
 
 impl Recovered {
@@ -51,18 +52,10 @@ impl Recovered {
         selection.choose(selection.histories(keys, progress).await?)
     }
 
-    /// Reads one full backup.
+    /// Reads one full backup that a node has sent over an authenticated connection.
     pub fn from_bytes(bytes: &[u8], keys: &[Arc<RecoveryKey>]) -> Result<Self, RestoreError> {
-        let mut reader = histories::open_with_any(SealedBackup::read(bytes)?, keys)?;
-        let domain_keys = reader.domain_keys()?.into_iter();
-        Ok(Self {
-            about: reader.header().about.clone(),
-            applied: Applied::read_from(&mut reader)?,
-            domain_keys: domain_keys.map(|key| (key.version(), key)).collect(),
-            left_out: Vec::new(),
-            locations: BTreeSet::new(),
-            other_incarnations: BTreeSet::new(),
-        })
+        let file = histories::decrypt(&mut &*bytes, keys, "", |it| Applied::read_from(it))?;
+        Ok(Self::new(file.about, file.content, file.domain_keys))
     }
 }
 
@@ -82,7 +75,8 @@ impl Selection {
             for (source, catalog) in self.sources.iter().zip(&mut catalogs) {
                 files.extend(source.files(catalog, self.region.as_ref()).await?);
             }
-            let mut found = match histories::group(&files, keys, progress).await {
+            let mut found = match histories::group(&files, keys, &self.authorities, progress).await
+            {
                 Err(RestoreError::Unavailable {
                     why: FileError::Removed,
                     ..
@@ -152,12 +146,14 @@ impl Selection {
 }
 
 impl BackupSource {
-    /// Returns the deployments of all files whose header can be read.
-    pub async fn deployments(&self) -> Result<Vec<DeploymentId>, RestoreError> {
+    /// Returns the headers that can be read.
+    pub async fn headers(&self) -> Result<Vec<FileHeader>, RestoreError> {
         let mut catalog = Catalog::new(self.archive.clone());
         let files = self.files(&mut catalog, None).await?;
-        let headers = files.into_iter().filter_map(|file| file.header.ok());
-        Ok(headers.map(|header| header.about.deployment).collect())
+        Ok(files
+            .into_iter()
+            .filter_map(|file| file.header.ok())
+            .collect())
     }
 
     async fn files(

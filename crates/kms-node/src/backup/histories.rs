@@ -2,10 +2,11 @@
 //!
 //! Files are visited from the highest log position down. A file belongs to a history if that
 //! history's newest state provably continues it; otherwise it is the newest state of a new one. For
-//! most files the header decides this. Files of earlier releases have to be decrypted.
+//! most files the header decides this. Files of earlier releases have to be decrypted, and so does
+//! the newest of each signer: a forged file could claim to continue it.
 
-use kms_backup::{About, BackupError, BackupId, BackupReader, Lineage, SealedBackup};
-use kms_crypto::{DomainKey, RecoveryKey};
+use kms_backup::{About, BackupError, BackupId, Lineage, SealedBackup};
+use kms_crypto::{DomainKey, KeyPin, RecoveryKey};
 use kms_os::error::explain;
 use kms_raft::{Applied, AppliedChanges, SnapshotError};
 use std::{
@@ -16,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{BackupFile, FileError, FileHeader};
+use super::{Authenticity, BackupFile, FileError, FileHeader, signature};
 use crate::backup::restore::{Recovered, RestoreError};
 
 /// An unusable file that may hold changes which the restored state lacks.
@@ -37,6 +38,8 @@ pub struct HistorySummary {
     pub about: About,
     /// Why none of its files can be used.
     pub unusable: Option<String>,
+    /// Why another history shows that this one may be forged.
+    pub doubt: Option<&'static str>,
 }
 
 impl fmt::Display for HistorySummary {
@@ -53,6 +56,9 @@ impl fmt::Display for HistorySummary {
             about.deployment,
             about.incarnation,
         )?;
+        if let Some(doubt) = self.doubt {
+            write!(f, " (it {doubt})")?;
+        }
         match &self.unusable {
             Some(why) => write!(f, " (cannot be used: {why})"),
             None => Ok(()),
@@ -73,21 +79,31 @@ pub struct History {
 pub(super) async fn group(
     files: &[BackupFile],
     keys: &[Arc<RecoveryKey>],
+    authorities: &str,
     progress: &dyn Fn(&str),
 ) -> Result<Vec<History>, RestoreError> {
     let mut newest_first: Vec<&BackupFile> = files.iter().collect();
     newest_first.sort_by_key(|file| Reverse(claimed_index(file)));
-    let mut reader = ChainReader::new(files, keys, progress);
+    let mut reader = ChainReader::new(files, keys, authorities, progress);
     let mut heads: Vec<(BackupId, Recovered)> = Vec::new();
     let mut failures = Vec::new();
     for file in newest_first {
-        if heads.iter().any(|(_, head)| continues(head, file)) {
+        let signer = file
+            .header
+            .as_ref()
+            .ok()
+            .and_then(|it| it.about.provenance().signer);
+        let vouches = |head: &Recovered| signer.is_none() || signer == head.authenticity.signer();
+        if heads
+            .iter()
+            .any(|(_, head)| vouches(head) && continues(head, file))
+        {
             continue;
         }
         match reader.read(file).await {
             Ok(None) => {}
             Ok(Some((id, state))) => {
-                let is_continued = |head| lineage(head, &state.about) == Lineage::Continues;
+                let is_continued = |head| vouches(head) && head.continues(&state);
                 if !heads.iter().any(|(_, head)| is_continued(head)) {
                     heads.push((id, state));
                 }
@@ -105,7 +121,19 @@ pub(super) async fn group(
         return Err(first.error());
     }
     failures.retain(|failure| !heads.iter().any(|(_, head)| continues(head, failure.file)));
-    Ok(summarize(heads, &failures))
+    Ok(summarize(without_continued(heads), &failures))
+}
+
+/// Joins the states of different signers into histories. `heads` starts with the highest position.
+fn without_continued(mut heads: Vec<(BackupId, Recovered)>) -> Vec<(BackupId, Recovered)> {
+    let mut kept: Vec<(BackupId, Recovered)> = Vec::new();
+    while let Some((id, state)) = heads.pop() {
+        let mut others = heads.iter().chain(&kept);
+        if !others.any(|(_, it)| it.continues(&state) && state.distrust(it).is_none()) {
+            kept.insert(0, (id, state));
+        }
+    }
+    kept
 }
 
 /// A state that could not be read.
@@ -163,37 +191,80 @@ fn summarize(heads: Vec<(BackupId, Recovered)>, failures: &[Failure<'_>]) -> Vec
         .iter()
         .map(|(_, about, _)| short_name(about))
         .collect();
-    let histories = found.into_iter().map(|(id, about, newest)| {
-        let mut name = short_name(&about);
-        if names.iter().filter(|other| **other == name).count() > 1 {
-            // A leadership keeps the name the same while the history writes further backups.
-            name = match about.provenance().leadership {
-                Some(leadership) => format!("{name}-{}", hex::encode(leadership.0.split_at(4).0)),
-                None => format!("{name}-{id}"),
-            };
-        }
-        History {
-            summary: HistorySummary {
-                name,
-                about,
-                unusable: newest.as_ref().err().map(|error| explain(error)),
-            },
-            newest,
-        }
-    });
+    let leaderships: Vec<_> = found
+        .iter()
+        .filter_map(|(_, about, _)| about.provenance().leadership)
+        .collect();
+    let states = found.iter().map(|(.., newest)| newest.as_ref().ok());
+    let doubt = |own: Option<&Recovered>| {
+        states
+            .clone()
+            .flatten()
+            .filter(|it| own.is_some_and(|own| own.about.log_index >= it.about.log_index))
+            .find_map(|it| it.distrust(own?))
+    };
+    let doubts: Vec<_> = states.clone().map(doubt).collect();
+    let histories = found
+        .into_iter()
+        .zip(doubts)
+        .map(|((id, about, newest), doubt)| {
+            let mut name = short_name(&about);
+            if names.iter().filter(|other| **other == name).count() > 1 {
+                // A leadership keeps the name the same while the history writes further backups.
+                let is_unique = |own: &_| leaderships.iter().filter(|it| *it == own).count() == 1;
+                name = match about.provenance().leadership.filter(is_unique) {
+                    Some(leadership) => {
+                        format!("{name}-{}", hex::encode(leadership.0.split_at(4).0))
+                    }
+                    None => format!("{name}-{id}"),
+                };
+            }
+            History {
+                summary: HistorySummary {
+                    name,
+                    about,
+                    doubt,
+                    unusable: newest.as_ref().err().map(|error| explain(error)),
+                },
+                newest,
+            }
+        });
     histories.collect()
 }
 
-/// Opens a backup with whichever of `keys` is one of its recipients.
-pub(super) fn open_with_any<R: Read>(
-    sealed: SealedBackup<R>,
+/// One decrypted file.
+pub(super) struct DecryptedFile<T> {
+    id: BackupId,
+    pub(super) about: About,
+    pub(super) content: T,
+    pub(super) domain_keys: Vec<DomainKey>,
+    authenticity: Authenticity,
+}
+
+/// Decrypts a backup with whichever of `keys` is one of its recipients, and checks any signature.
+pub(super) fn decrypt<T>(
+    input: &mut dyn Read,
     keys: &[Arc<RecoveryKey>],
-) -> Result<BackupReader<R>, BackupError> {
+    authorities: &str,
+    read: fn(&mut dyn Read) -> Result<T, SnapshotError>,
+) -> Result<DecryptedFile<T>, RestoreError> {
+    let sealed = SealedBackup::read(input)?;
+    let id = sealed.id();
+    let about = sealed.header().about.clone();
     let recipients: Vec<_> = sealed.header().keys.iter().map(|it| it.recipient).collect();
     let key = keys
         .iter()
         .find(|key| recipients.contains(&key.public().id()));
-    sealed.open(key.or(keys.first()).ok_or(BackupError::NoRecipient)?)
+    let mut reader = sealed.open(key.or(keys.first()).ok_or(BackupError::NoRecipient)?)?;
+    let read = |input: &mut dyn Read| read(input).map_err(RestoreError::from);
+    let (content, authenticity) = signature::read(&mut reader, (id, &about), authorities, read)?;
+    Ok(DecryptedFile {
+        id,
+        about,
+        content,
+        domain_keys: reader.domain_keys()?,
+        authenticity,
+    })
 }
 
 fn short_name(about: &About) -> String {
@@ -228,9 +299,10 @@ type ReadError<'a> = (&'a BackupFile, FileError);
 struct ChainReader<'a> {
     by_id: BTreeMap<BackupId, &'a BackupFile>,
     keys: &'a [Arc<RecoveryKey>],
+    authorities: &'a str,
     progress: &'a dyn Fn(&str),
-    /// The whole backups of the chains from which a state has been read.
-    chains_read: BTreeSet<BackupId>,
+    /// The whole backups of the chains from which a state has been read, with its signer.
+    chains_read: BTreeSet<(BackupId, Option<KeyPin>)>,
     /// By path, so that a damaged whole backup is not downloaded again for each of its changes.
     unusable: BTreeMap<String, FileError>,
 }
@@ -239,6 +311,7 @@ impl<'a> ChainReader<'a> {
     fn new(
         files: &'a [BackupFile],
         keys: &'a [Arc<RecoveryKey>],
+        authorities: &'a str,
         progress: &'a dyn Fn(&str),
     ) -> Self {
         let by_id = files
@@ -246,6 +319,7 @@ impl<'a> ChainReader<'a> {
             .filter_map(|file| Some((file.header.as_ref().ok()?.id, file)));
         Self {
             by_id: by_id.collect(),
+            authorities,
             keys,
             progress,
             chains_read: BTreeSet::new(),
@@ -276,7 +350,10 @@ impl<'a> ChainReader<'a> {
                 (whole, FileError::Unusable(why))
             })?;
         }
-        if self.chains_read.contains(&whole_header.id) {
+        let signer_of = |file: &BackupFile| file.header.as_ref().ok()?.about.provenance().signer;
+        let signer =
+            signer_of(whole).filter(|it| links.iter().all(|link| signer_of(link) == Some(*it)));
+        if self.chains_read.contains(&(whole_header.id, signer)) {
             return Ok(None);
         }
         let locations = links
@@ -286,29 +363,30 @@ impl<'a> ChainReader<'a> {
             .collect();
         // The changes come first: a running Region replaces them within seconds.
         let mut changes = Vec::new();
-        let mut newest_keys = None;
+        let mut newest = None;
         for link in links {
             let read = |input: &mut dyn Read| AppliedChanges::read_from(input);
-            let (content, keys) = self.decrypt(link, read).await?;
-            changes.insert(0, content);
-            newest_keys.get_or_insert(keys);
+            let link = self.decrypt(link, read).await?;
+            changes.insert(0, link.content);
+            newest.get_or_insert((link.domain_keys, link.authenticity));
         }
         (self.progress)(&whole.path());
         let read = |input: &mut dyn Read| Applied::read_from(input);
-        let (applied, keys) = self.decrypt(whole, read).await?;
-        let applied = applied.followed_by(changes);
+        let whole = self.decrypt(whole, read).await?;
+        let applied = whole.content.followed_by(changes);
         let applied = applied.map_err(|error| (file, FileError::Unusable(explain(&error))))?;
-        self.chains_read.insert(whole_header.id);
+        self.chains_read.insert((whole_header.id, signer));
         // The header of an earlier release has no provenance, but its state does.
         let provenance = header.about.provenance().with_state(&applied.state);
-        let keys = newest_keys.unwrap_or(keys).into_iter();
+        let (keys, authenticity) = newest.unwrap_or((whole.domain_keys, whole.authenticity));
         let state = Recovered {
-            about: header.about.clone().with_provenance(provenance),
-            applied,
-            domain_keys: keys.map(|key| (key.version(), key)).collect(),
-            left_out: Vec::new(),
             locations,
-            other_incarnations: BTreeSet::new(),
+            authenticity: signer.map_or(Authenticity::Unsigned, |_| authenticity),
+            ..Recovered::new(
+                header.about.clone().with_provenance(provenance),
+                applied,
+                keys,
+            )
         };
         Ok(Some((header.id, state)))
     }
@@ -317,21 +395,15 @@ impl<'a> ChainReader<'a> {
         &mut self,
         file: &'a BackupFile,
         read: fn(&mut dyn Read) -> Result<T, SnapshotError>,
-    ) -> Result<(T, Vec<DomainKey>), ReadError<'a>> {
+    ) -> Result<DecryptedFile<T>, ReadError<'a>> {
         if let Some(why) = self.unusable.get(&file.path()) {
             return Err((file, why.clone()));
         }
         let keys = self.keys.to_vec();
-        let decrypted = file.read(move |input| {
-            let sealed = SealedBackup::read(input)?;
-            let id = sealed.id();
-            let mut reader = open_with_any(sealed, &keys)?;
-            Ok((id, read(&mut reader)?, reader.domain_keys()?))
-        });
+        let authorities = self.authorities.to_owned();
+        let decrypted = file.read(move |input| decrypt(input, &keys, &authorities, read));
         match decrypted.await {
-            Ok((id, content, keys)) if file.header.as_ref().is_ok_and(|it| it.id == id) => {
-                Ok((content, keys))
-            }
+            Ok(found) if file.header.as_ref().is_ok_and(|it| it.id == found.id) => Ok(found),
             // Another file has taken its name since the header was read.
             Ok(_) => Err((file, FileError::Removed)),
             Err(why) => {

@@ -33,7 +33,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     admin::invitation::{Invitation, InvitationError},
-    backup::{self, FileError, HistorySummary, LeftOut},
+    backup::{self, Authenticity, FileError, HistorySummary, LeftOut},
     config::{NodeConfig, Role},
     host::data_dir::{self, DataDirError},
     keys::{root_keys, root_tokens},
@@ -272,6 +272,8 @@ pub struct Recovered {
     pub locations: BTreeSet<String>,
     /// The incarnations of all backups that were found beside this state.
     pub other_incarnations: BTreeSet<Incarnation>,
+    /// Who has written it.
+    pub authenticity: Authenticity,
 }
 
 /// What was written.
@@ -284,6 +286,62 @@ pub struct Restored {
 }
 
 impl Recovered {
+    /// Returns a state that was read from a node or its disk.
+    pub fn new(
+        about: About,
+        applied: Applied,
+        domain_keys: impl IntoIterator<Item = DomainKey>,
+    ) -> Self {
+        Self {
+            about,
+            applied,
+            domain_keys: domain_keys
+                .into_iter()
+                .map(|it| (it.version(), it))
+                .collect(),
+            left_out: Vec::new(),
+            locations: BTreeSet::new(),
+            other_incarnations: BTreeSet::new(),
+            authenticity: Authenticity::Direct,
+        }
+    }
+
+    /// Says why `later` cannot be believed to follow this state, whatever it claims.
+    pub fn distrust(&self, later: &Self) -> Option<&'static str> {
+        if later.trust_level() < self.trust_level() {
+            return later.authenticity.weakness();
+        }
+        let Authenticity::Signed { node, authority } = &later.authenticity else {
+            return None;
+        };
+        // A forger must not be able to discredit a signed state.
+        if self.authenticity != Authenticity::Direct && self.trust_level() < later.trust_level() {
+            return None;
+        }
+        // A restored node keeps its key, and signs before its Region has pinned that again.
+        if self.state().is_former_node(node) && self.authenticity.signer() != Some(*node) {
+            return Some("is signed by a node that was removed");
+        }
+        let is_retired = self
+            .state()
+            .trust_root()
+            .zip(authority.as_ref())
+            .is_some_and(|(root, it)| kms_admin::is_retired(root, it));
+        is_retired.then_some("is signed under a retired authority")
+    }
+
+    /// Returns how well a backup must be authenticated to follow this state; higher is better.
+    pub fn trust_level(&self) -> u8 {
+        match &self.authenticity {
+            Authenticity::Unsigned => 0,
+            Authenticity::Direct if self.state().level() < Level::SIGNED_BACKUPS => 0,
+            Authenticity::Signed {
+                authority: None, ..
+            } => 1,
+            Authenticity::Direct | Authenticity::Signed { .. } => 2,
+        }
+    }
+
     /// Reads the data directory of a node that does not run. A witness has no root key.
     pub fn from_disk(dir: &Path, root_key: Option<&FileProvider>) -> Result<Self, RestoreError> {
         let (node, mode) = data_dir::node_of(dir)?;
@@ -293,14 +351,7 @@ impl Recovered {
         let open =
             |file: &FileProvider| open_domain_keys(&applied.state, &file.root_keys()?, file.path());
         let domain_keys = root_key.map(open).transpose()?.unwrap_or_default();
-        Ok(Self {
-            about,
-            applied,
-            domain_keys,
-            left_out: Vec::new(),
-            locations: BTreeSet::new(),
-            other_incarnations: BTreeSet::new(),
-        })
+        Ok(Self::new(about, applied, domain_keys.into_values()))
     }
 
     /// Returns the state.

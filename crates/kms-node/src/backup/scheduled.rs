@@ -84,6 +84,7 @@ pub(crate) struct ScheduledBackups {
     pub(crate) group: Group,
     pub(crate) keyring: Arc<RegionKeyRing>,
     pub(crate) plan: Arc<BackupPlan>,
+    pub(crate) tls: kms_transport::CurrentTls,
 }
 
 /// Why there is no backup.
@@ -181,11 +182,15 @@ impl ScheduledBackups {
             // A new kit needs a full backup of its own.
             let recipients = super::recipients(&self.plan.recipients, &self.group.applied().state);
             series.take_if(|series: &mut Series| *series.writer.recipients != *recipients);
+            // An increment counts as signed only if its whole chain is.
+            let signer = super::signature::signer(&self.group.applied().state, self.tls.now());
+            series.take_if(|series| series.writer.signer.is_some() != signer.is_some());
             let series = series.get_or_insert_with(|| {
                 let now = Instant::now();
                 self.plan.watch.begin(now);
                 Series::begin(&self.plan, &recipients, now)
             });
+            series.writer.signer = signer;
             if series.is_verification_due() {
                 if let Err(error) = series.writer.verify_chain().await {
                     self.failed(series, &error.into());

@@ -2,6 +2,7 @@
 
 mod property;
 mod s3;
+mod signed;
 
 use super::{
     chain::{Chain, Link},
@@ -65,6 +66,7 @@ async fn read_newest(
         sources: vec![BackupSource { archive, name }],
         region: Some(region()),
         history,
+        authorities: String::new(),
     };
     Recovered::from_backups(&selection, &[recovery_key()], &|_| {}).await
 }
@@ -136,6 +138,7 @@ impl Log {
             },
             since: base.map(|base| (base.applied.clone(), base.base())),
             domain_keys: new_domain_keys(),
+            signer: None,
             recipients: [recovery_key().public().clone()].into(),
         })
     }

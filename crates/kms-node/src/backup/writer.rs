@@ -38,6 +38,7 @@ pub(super) enum WriteError {
 pub(super) struct ChainWriter {
     catalog: Catalog,
     pub(super) recipients: Arc<[RecoveryPublic]>,
+    pub(super) signer: Option<Arc<kms_pki::TlsIdentity>>,
     retention: Retention,
     mode: RegionMode,
     chain: Option<Chain>,
@@ -58,6 +59,7 @@ impl ChainWriter {
             retention,
             mode,
             chain: None,
+            signer: None,
             damaged: BTreeSet::new(),
         }
     }
@@ -209,7 +211,14 @@ impl ChainWriter {
             });
             // `meridian recover` knows that this incarnation has replaced the earlier ones.
             let known = file.header.as_ref().ok().zip(applied.state.directory());
-            if known.is_some_and(|(it, known)| known.removed.contains_key(&it.about.incarnation)) {
+            let is_replaced = |incarnation, directory: &kms_state::Directory| {
+                directory.removed.contains_key(&incarnation)
+                    || applied
+                        .state
+                        .seen_states()
+                        .any(|it| it.incarnation == incarnation)
+            };
+            if known.is_some_and(|(it, known)| is_replaced(it.about.incarnation, known)) {
                 continue;
             }
             match lineage {
@@ -234,6 +243,7 @@ impl ChainWriter {
             since: base.map(|base| (base.applied.clone(), base.base())),
             domain_keys,
             recipients: self.recipients.clone(),
+            signer: self.signer.clone(),
         }
     }
 

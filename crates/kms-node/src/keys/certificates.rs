@@ -82,7 +82,7 @@ enum RenewalError {
 /// The certificates of this node.
 pub(crate) struct Certificates {
     region: Region,
-    tls: CurrentTls,
+    pub(crate) tls: CurrentTls,
     operators: Arc<OperatorOrders>,
     /// Locked while `tls` is replaced.
     trust_root: Mutex<Option<TrustRoot>>,

@@ -334,6 +334,7 @@ impl Node {
                 group: self.group.clone(),
                 keyring: self.keyring.clone(),
                 plan: plan.clone(),
+                tls: self.certificates.tls.clone(),
             };
             let rollback = self.readiness.rollback.clone();
             tasks.add_endless(async move {

@@ -111,6 +111,7 @@ pub async fn absorb_others(
         sources,
         region: None,
         history: None,
+        authorities: String::new(),
     };
     let mut others = Vec::new();
     for region in directory
