@@ -138,7 +138,7 @@ PARTS = {
     "e2e-outside": e2e("helm", "kubernetes", "services", "services_front", "storage_recipes", "twin"),
     "e2e-drop-in": e2e("services_differential", "services_drop_in"),
     "e2e-releases": e2e("interface", "interface_clients", "migrate", "recover", "stored_data", "upgrade")
-    + e2e("stored_recovery"),
+    + e2e("recover_again", "stored_recovery"),
     "e2e-install": e2e("install"),
     "e2e-installed": e2e("installed"),
     "e2e-platforms": e2e("platforms"),

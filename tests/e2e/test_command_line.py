@@ -62,7 +62,7 @@ def test_the_grouped_help_lists_every_command_once(binary):
     assert re.search(r"Recovery commands:\n  recover .*\n  kit .*\n  backup .*\n  restore ", help_text())
     assert "Other commands:" not in help_text()
     known = {name.split()[1] for name in completions(meridian("completions", "zsh").stdout) if " " in name}
-    hidden = {"pkcs11-module", "test-helper"}
+    hidden = {"pkcs11-module", "rehearsal-cleaner", "test-helper"}
     assert sorted(command[0] for command in walk() if len(command) == 1) == sorted(known - hidden)
 
 

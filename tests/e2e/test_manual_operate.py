@@ -201,7 +201,12 @@ def test_one_region_of_several_is_restored(shell):
     assert site.members(shared, EU) == [EU, US]
 
 
-@runs("docs/operate/recovery.md", blocks=8)
+# The page starts with the emergency, but the kit must exist first.
+RECOVERY_SECTIONS = ["The recovery kit", "Check and rehearse", "Recover", "Replace an operator directory"]
+RECOVERY_SECTIONS += ["Rescue a key", "Replace the kit and the authority"]
+
+
+@runs(*(f"docs/operate/recovery.md#{name}" for name in RECOVERY_SECTIONS), blocks=8)
 def test_each_loss_is_recovered_and_the_kit_is_replaced(shell):
     site = Deployment.generate(shell, {US: 1, EU: 1, WITNESS: 1})
     (shell.root / "backups").mkdir()

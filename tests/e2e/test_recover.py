@@ -13,15 +13,11 @@ import pytest
 
 from harness import releases, settings
 from harness.cluster import wait_until
-from harness.production import EAST, WEST, WITNESS, Production, outcome, until
+from harness.production import EAST, WEST, WITNESS, Production, findings, outcome, until
 
 
 def contents(directory):
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
-def back_up(site, region):
-    site.run("backup", "create", "--in", region, "--output", site.backups)
 
 
 def keep_only_the_kit(site):
@@ -31,7 +27,7 @@ def keep_only_the_kit(site):
 
 
 def restore_by_hand(site, node):
-    back_up(site, node.region)
+    site.back_up(node.region)
     site.kill(node.region)
     shutil.rmtree(node.directory / "data")
     configuration = node.config.read_text()
@@ -40,21 +36,17 @@ def restore_by_hand(site, node):
     site.run(*restore, "--confirm", node.region)
 
 
-def findings(plan):
-    return {(lost["region"], it["kind"], it["item"]) for lost in plan["lost"] for it in lost["findings"]}
-
-
 def test_the_kit_and_backups_of_different_ages_rebuild_everything_on_new_addresses(tmp_path):
     with Production(tmp_path, scheduled_backups=False) as site:
         shared, regional, disabled = site.create_key(EAST, WEST), site.create_key(EAST), site.create_key(EAST, WEST)
-        back_up(site, EAST)
+        site.back_up(EAST)
         site.rotate(shared, EAST)
         late, stopped = site.create_key(EAST, WEST), disabled
         blobs = {key: site.encrypt(EAST, key) for key in (shared, regional, late, stopped)}
         _, user = site.create_user(EAST)
         site.kms(WEST).disable_key(KeyId=disabled)
         site.run("key", "stop", stopped)
-        back_up(site, WEST)
+        site.back_up(WEST)
         assert "is running at" in site.fails(*site.recover_command(EAST))
         keep_only_the_kit(site)
 
@@ -88,7 +80,7 @@ def test_a_key_disabled_elsewhere_is_named_although_that_regions_time_is_behind(
     with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
         key = site.create_key(EAST, WEST)
         site.kms(WEST).disable_key(KeyId=key)
-        back_up(site, WEST)
+        site.back_up(WEST)
         backed_up_ms = time.time() * 1000
 
         def has_ticked():
@@ -96,7 +88,7 @@ def test_a_key_disabled_elsewhere_is_named_although_that_regions_time_is_behind(
             return site.views()[EAST]["region_time_ms"] > backed_up_ms
 
         wait_until(has_ticked, "Region time has passed that backup")
-        back_up(site, EAST)
+        site.back_up(EAST)
         site.kill(EAST, WEST)
         plan = site.json(*site.recover_command(EAST, WEST), check=False)["plan"]
         assert {it for it in findings(plan) if it[1] != "changed"} == {(EAST, "works_again", key)}
@@ -108,7 +100,7 @@ def test_a_use_between_the_backup_and_the_loss_is_never_reported_as_none(tmp_pat
         key = site.create_key(EAST)
         # The restored node records this again, with a time before the use.
         site.kms(EAST).create_alias(AliasName="alias/late", TargetKeyId=key)
-        back_up(site, EAST)
+        site.back_up(EAST)
         time.sleep(8)
         used = time.time()
         site.encrypt(EAST, key)
@@ -170,7 +162,7 @@ def test_below_level_6_no_key_is_safe_to_delete_after_a_restore_until_the_level_
 @pytest.mark.slow
 def test_a_survivor_is_only_read_and_a_killed_recovery_continues(tmp_path):
     with Production(tmp_path, {EAST: 3, WEST: 1}, scheduled_backups=False) as site:
-        back_up(site, EAST)
+        site.back_up(EAST)
         blob = site.encrypt(EAST, site.create_key(EAST))
         survivor = site.of(EAST)[2]
         site.kms(survivor).decrypt(CiphertextBlob=blob)
@@ -202,7 +194,7 @@ def test_a_rehearsal_touches_nothing_and_two_histories_need_a_choice(tmp_path):
     with Production(tmp_path, {EAST: 1}, "--new-shares", "2/3", scheduled_backups=False) as site:
         shares = [f"--kit-share={site.kit}.shares/{number}.share" for number in (1, 3)]
         key, [node] = site.create_key(EAST), site.nodes
-        back_up(site, EAST)
+        site.back_up(EAST)
         assert "--kit-share" in site.fails(*site.recover_command(), "--rehearse")
         assert "shares are missing" in site.fails(*site.recover_command(), "--rehearse", shares[0])
         site.kit.write_bytes(b"\xef\xbb\xbf" + site.kit.read_bytes().replace(b"\n", b"\r\n"))
@@ -221,13 +213,13 @@ def test_a_rehearsal_touches_nothing_and_two_histories_need_a_choice(tmp_path):
             site.start(node)
             until("ok", change, KeyId=key)
             created.append(site.create_key(EAST))
-            back_up(site, EAST)
+            site.back_up(EAST)
             node.kill()
         command = site.recover_command(EAST, flags=[*shares, "--backup-to", site.backups])
         names = re.findall(r"(?m)^  (\S+) \(backups", site.fails(*command))
         plans = [site.json(*command, "--history", name, check=False)["plan"] for name in names]
         later = {(EAST, "works_again", key), (EAST, "missing", created[1])}
-        assert sorted(map(findings, plans), key=len) == [set(), later]
+        assert sorted(map(findings, plans), key=len) == [{(EAST, "missing", created[0])}, later]
         assert sorted(keys for plan in plans for keys in plan["unused"].values()) == sorted([it] for it in created)
 
 
@@ -264,10 +256,10 @@ def test_a_rehearsal_proves_only_the_named_locations(tmp_path):
 def test_the_plan_names_a_later_incarnation_whose_backups_are_missing(tmp_path):
     with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
         for region in (EAST, WEST):
-            back_up(site, region)
+            site.back_up(region)
         site.kill(EAST, WEST)
         site.recover(EAST, WEST)
-        back_up(site, WEST)
+        site.back_up(WEST)
         site.kill(EAST, WEST)
         assert f"{WEST} knows a later incarnation of {EAST}" in site.fails(*site.recover_command(), "--rehearse")
         missing = {it for it in findings(site.recover(EAST, WEST)) if it[1] == "missing"}

@@ -39,6 +39,10 @@ def outcome(call: Callable[..., Any], **request: Any) -> str:
     return "ok"
 
 
+def findings(plan: Any) -> set[tuple[str, str, str]]:
+    return {(lost["region"], it["kind"], it["item"]) for lost in plan["lost"] for it in lost["findings"]}
+
+
 def until(expected: str, call: Any, **request: Any) -> None:
     seen = [""]
 
@@ -275,6 +279,10 @@ class Production:
         for name in ("ca.pem", "nodes.json"):
             shutil.copy(self.operator / name, directory)
         return directory
+
+    def back_up(self, *regions: str) -> None:
+        for region in regions or self.data_regions():
+            self.run("backup", "create", "--in", region, "--output", self.backups)
 
     def wait_for_backups(self) -> None:
         began = time.monotonic()

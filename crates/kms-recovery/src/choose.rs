@@ -1,13 +1,19 @@
-//! Picks one state for each Region. A state is passed over only if another provably follows it.
+//! Picks one state for each Region, all of one history of the deployment.
+//!
+//! A state is passed over only if nothing is lost by that, or if the operator or a running majority
+//! has decided. Neither the order of the sources nor their clocks matter.
 
 use kms_state::Directory;
 use kms_types::Region;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
+    ancestry,
+    candidate::{Candidate, Origin},
+    compare::Extra,
     error::RecoveryError,
+    merge::Sources,
     request::RecoveryRequest,
-    survey::{Candidate, Origin},
 };
 
 /// The states that a recovery uses.
@@ -18,77 +24,50 @@ pub(crate) struct Choice {
     pub(crate) directory: Directory,
 }
 
-/// Returns `None` if there is no candidate.
+/// What has been decided before any two states are compared.
+struct Decisions<'a> {
+    request: &'a RecoveryRequest,
+    all: &'a [Candidate],
+    named: Vec<&'a Candidate>,
+    running: Vec<&'a Candidate>,
+    /// A Region that runs together with a majority.
+    majority: Option<&'a Candidate>,
+}
+
+/// `serving` returns the voters of a directory that serve. Returns `None` without a candidate.
 pub(crate) fn choose(
     request: &RecoveryRequest,
-    mut rest: Vec<Candidate>,
+    mut all: Vec<Candidate>,
+    serving: impl Fn(&Directory) -> BTreeSet<Region>,
 ) -> Result<Option<Choice>, RecoveryError> {
-    let has_name = |it: &Candidate, name: &String| it.name.eq_ignore_ascii_case(name);
-    let is_named = |it: &Candidate| request.histories.iter().any(|name| has_name(it, name));
-    if let Some(name) = request
-        .histories
-        .iter()
-        .find(|name| !rest.iter().any(|it| has_name(it, name)))
-    {
-        return Err(RecoveryError::UnknownHistory(name.clone()));
-    }
-    let regions: BTreeSet<Region> = rest.iter().map(|it| it.region().clone()).collect();
+    all.sort_by_key(|it| {
+        (
+            it.region().clone(),
+            it.origin == Origin::Backup,
+            it.name.clone(),
+        )
+    });
+    let decisions = Decisions::new(request, &all, serving)?;
     let mut chosen = Vec::new();
-    let mut passed_over = Vec::new();
-    for region in regions {
-        let mut own: Vec<_> = rest.extract_if(.., |it| *it.region() == region).collect();
-        let rank = |it: &Candidate| {
-            (
-                it.is_running(),
-                is_named(it),
-                !it.data.state().is_excluded(),
-            )
-        };
-        let best = own.iter().map(rank).max();
-        passed_over.extend(own.extract_if(.., |it| Some(rank(it)) < best));
-        let mut heads = Vec::new();
-        while let Some(next) = own.pop() {
-            match own.iter().chain(&heads).any(|other| other.follows(&next)) {
-                true => passed_over.push(next),
-                false => heads.push(next),
-            }
-        }
-        match heads.len() {
-            1 => chosen.extend(heads),
-            _ if request.is_lost(&region) || request.lost.is_empty() => {
-                let found = heads.iter().map(Candidate::describe).collect();
-                return Err(RecoveryError::SeveralHistories { region, found });
-            }
-            _ => passed_over.extend(heads),
-        }
+    for own in all.chunk_by(|a, b| a.region() == b.region()) {
+        chosen.extend(decisions.newest(own)?);
     }
-    let newest = |among: &dyn Fn(&Candidate) -> bool| {
-        let among = chosen.iter().filter(|it| among(it));
-        among.max_by_key(|it| (it.is_running(), it.data.about().generation))
-    };
-    let Some(mut leading) = newest(&|_| true) else {
+    let heads = chosen.clone();
+    chosen.retain(|it| decisions.is_fixed(it) || !heads.iter().any(|head| head.has_rejected(it)));
+    let mut chosen = decisions.without_doubtful(&chosen)?;
+    let Some(leading) = decisions.leading(&chosen)? else {
         return Ok(None);
     };
-    if let Some(other) = chosen
-        .iter()
-        .find(|it| !leading.is_running() && !leading.knows(it))
-    {
-        let found = vec![leading.describe(), other.describe()];
-        let split = RecoveryError::Split(leading.region().clone(), other.region().clone(), found);
-        leading = newest(&is_named).ok_or(split)?;
-    }
-    let deployment = leading.data.about().deployment;
-    let directory = leading
-        .data
-        .state()
-        .directory()
-        .cloned()
-        .unwrap_or_default();
+    let directory = leading.directory().clone();
     // A removed Region comes back only if the operator names it.
-    passed_over.extend(chosen.extract_if(.., |it| {
-        it.data.about().deployment != deployment
-            || !(directory.voters.contains_key(it.region()) || request.is_lost(it.region()))
-    }));
+    chosen.retain(|it| {
+        it.data.about.deployment == leading.data.about.deployment
+            && (directory.voters.contains_key(it.region()) || request.is_lost(it.region()))
+    });
+    let mut is_chosen = Vec::from_iter(all.iter().map(|it| it.is_among(&chosen))).into_iter();
+    let (chosen, passed_over) = all
+        .into_iter()
+        .partition(|_| is_chosen.next() == Some(true));
     Ok(Some(Choice {
         chosen,
         passed_over,
@@ -96,39 +75,246 @@ pub(crate) fn choose(
     }))
 }
 
-impl Candidate {
-    pub(crate) fn region(&self) -> &Region {
-        &self.data.about().region
-    }
+impl<'a> Decisions<'a> {
+    fn new(
+        request: &'a RecoveryRequest,
+        all: &'a [Candidate],
+        serving: impl Fn(&Directory) -> BTreeSet<Region>,
+    ) -> Result<Self, RecoveryError> {
+        let mut named = Vec::new();
+        for name in &request.histories {
+            let found = Vec::from_iter(all.iter().filter(|it| it.name.eq_ignore_ascii_case(name)));
+            if found.is_empty() {
+                return Err(RecoveryError::UnknownHistory(name.clone()));
+            }
+            named.extend(found);
+        }
 
-    pub(crate) fn is_running(&self) -> bool {
-        matches!(self.origin, Origin::Running(_))
-    }
-
-    pub(crate) fn describe(&self) -> String {
-        let about = self.data.about();
-        let kind = match self.origin {
-            Origin::Backup => "backups",
-            Origin::Disk => "disk",
-            Origin::Running(_) => "running node",
+        // A lab's copy responds to the same kit as production.
+        let mut running = Vec::from_iter(all.iter().filter(|it| it.is_running()));
+        let is_split = |running: &[&Candidate]| {
+            running
+                .iter()
+                .any(|a| running.iter().any(|b| !a.has_voter(b) && !b.has_voter(a)))
         };
-        let time = about.region_time.to_rfc3339();
-        format!(
-            "{} ({kind} of {}: {} keys at {time}, log entry {})",
-            self.name, about.region, about.keys, about.log_index
-        )
+        if is_split(&running) {
+            let question = RecoveryError::SeveralRunning(describe_choices(&running));
+            running.retain(|it| named.iter().any(|named| named.has_voter(it)));
+            if running.is_empty() || is_split(&running) {
+                return Err(question);
+            }
+        }
+        let newest = running
+            .iter()
+            .copied()
+            .max_by_key(|it| it.directory().generation);
+        let majority = newest.filter(|newest| {
+            let mut regions = serving(newest.directory());
+            regions.extend(running.iter().map(|it| it.region().clone()));
+            newest.directory().is_majority(&regions)
+        });
+        if let Some(other) = named
+            .iter()
+            .find(|it| majority.is_some_and(|real| !real.knows(it)))
+        {
+            return Err(RecoveryError::AgainstMajority(other.name.clone()));
+        }
+        Ok(Self {
+            request,
+            all,
+            named,
+            running,
+            majority,
+        })
     }
 
-    /// Returns `true` for a later state of the same history, or an incarnation that replaced it.
-    fn follows(&self, other: &Self) -> bool {
-        let directory = self.data.state().directory();
-        self.data.continues(&other.data)
-            || directory.is_some_and(|it| it.removed.contains_key(&other.data.about().incarnation))
+    fn is_fixed(&self, candidate: &Candidate) -> bool {
+        candidate.is_among(&self.named) || candidate.is_among(&self.running)
     }
 
-    fn knows(&self, other: &Self) -> bool {
-        let incarnation = other.data.about().incarnation;
-        let directory = self.data.state().directory();
-        directory.is_some_and(|it| it.verifying_key(other.region(), incarnation).is_some())
+    /// Naming one Region's history also decides for the Regions that ran with it.
+    fn is_decided(&self, candidate: &Candidate) -> bool {
+        let mut deciding = self.named.iter().chain(&self.majority);
+        deciding.any(|it| it.has_voter(candidate))
     }
+
+    fn is_eligible(&self, candidate: &Candidate) -> bool {
+        if candidate.is_running() {
+            return candidate.is_among(&self.running);
+        }
+        let mut fixed = self.named.iter().chain(&self.running);
+        self.is_fixed(candidate)
+            || self.is_decided(candidate)
+            || self.majority.is_none_or(|it| it.knows(candidate))
+                && !fixed.any(|it| it.is_rival(candidate))
+    }
+
+    fn supersedes(&self, new: &Candidate, old: &Candidate) -> bool {
+        let is_successor = new.replaces(old) || new.has_seen(old.data.about.incarnation);
+        old.data.distrust(&new.data).is_none()
+            && (new.data.continues(&old.data)
+                || is_successor
+                    && (self.is_decided(new) || !ancestry::has_unseen(&new.data, &old.data)))
+    }
+
+    /// Picks among the states of one Region.
+    fn newest(&self, own: &'a [Candidate]) -> Result<Option<&'a Candidate>, RecoveryError> {
+        let rank = |it: &&Candidate| {
+            (
+                it.is_running(),
+                it.is_among(&self.named),
+                !it.data.state().is_excluded(),
+            )
+        };
+        let mut own = Vec::from_iter(own.iter().filter(|it| self.is_eligible(it)));
+        let best = own.iter().map(rank).max();
+        own.retain(|it| Some(rank(it)) == best);
+        let heads = own.iter().enumerate().filter(|(at, old)| {
+            let mut others = own.iter().enumerate().filter(|it| it.0 != *at);
+            // Of two equal states, the first stays.
+            !others.any(|(other, new)| {
+                self.supersedes(new, old)
+                    && (other < *at
+                        || !new.data.continues(&old.data)
+                        || !old.data.continues(&new.data))
+            })
+        });
+        let heads = Vec::from_iter(heads.map(|it| *it.1));
+        let is_needed =
+            |region: &&Region| self.request.is_lost(region) || self.request.lost.is_empty();
+        match (
+            heads.as_slice(),
+            own.first().map(|it| it.region()).filter(is_needed),
+        ) {
+            ([only], _) => Ok(Some(only)),
+            (_, None) => Ok(None),
+            (_, Some(region)) => Err(RecoveryError::SeveralHistories {
+                region: region.clone(),
+                found: describe_choices(if heads.is_empty() { &own } else { &heads }),
+            }),
+        }
+    }
+
+    /// Shared data comes from the newest source, so one forged Region would decide for all.
+    fn without_doubtful(
+        &self,
+        chosen: &[&'a Candidate],
+    ) -> Result<Vec<&'a Candidate>, RecoveryError> {
+        let mut kept = Vec::new();
+        for &candidate in chosen {
+            let doubting = chosen
+                .iter()
+                .filter_map(|it| Some((*it, self.doubt(it, candidate)?)));
+            let (better, reasons): (Vec<_>, Vec<_>) = doubting.unzip();
+            let sources = Sources(better.iter().map(|it| &it.data).collect());
+            match better.first().zip(reasons.first()) {
+                Some((other, why))
+                    if !self.is_fixed(candidate) && sources.is_behind(&candidate.data) =>
+                {
+                    if !better.iter().any(|it| it.is_among(&self.named)) {
+                        return Err(RecoveryError::DoubtfulSource {
+                            source_name: candidate.name.clone(),
+                            region: candidate.region().clone(),
+                            why,
+                            other: other.name.clone(),
+                        });
+                    }
+                }
+                _ => kept.push(candidate),
+            }
+        }
+        Ok(kept)
+    }
+
+    fn doubt(&self, judge: &Candidate, source: &Candidate) -> Option<&'static str> {
+        let signer = source.data.authenticity.signer();
+        // The node of a removed Region can claim any incarnation, but keeps its key.
+        let mut removed = self.all.iter().filter(|it| judge.replaces(it));
+        let is_removed = signer.is_some_and(|key| match judge.knows(source) {
+            true => {
+                judge.replaces(source) && judge.directory().voters.contains_key(source.region())
+            }
+            false => {
+                removed.any(|it| it.data.applied.member_keys().contains(&key))
+                    && !judge.directory().voters.contains_key(source.region())
+            }
+        });
+        let removed = is_removed.then_some("is signed by a Region that was removed or replaced");
+        judge.data.distrust(&source.data).or(removed)
+    }
+
+    /// Returns the state whose directory the recovery continues.
+    fn leading(&self, chosen: &[&'a Candidate]) -> Result<Option<&'a Candidate>, RecoveryError> {
+        let order = |it: &&Candidate| {
+            (
+                it.is_running(),
+                it.directory().generation,
+                it.data.trust_level(),
+            )
+        };
+        let Some(newest) = chosen.iter().copied().max_by_key(order) else {
+            return Ok(None);
+        };
+        let is_apart = |it: &&&Candidate| {
+            it.region() != newest.region() && (!newest.knows(it) || it.replaces(newest))
+        };
+        let Some(other) = chosen
+            .iter()
+            .find(is_apart)
+            .filter(|_| !newest.is_running())
+        else {
+            return Ok(Some(newest));
+        };
+        let named = chosen.iter().copied().filter(|it| it.is_among(&self.named));
+        named.max_by_key(order).map(Some).ok_or_else(|| {
+            RecoveryError::Split(
+                newest.region().clone(),
+                other.region().clone(),
+                describe_choices(&[newest, other]),
+            )
+        })
+    }
+}
+
+/// Says for each history what tells it apart from the others.
+fn describe_choices(choices: &[&Candidate]) -> Vec<String> {
+    let describe = |choice: &&Candidate| {
+        let nodes = Vec::from_iter(choice.data.members().map(|it| it.1)).join(", ");
+        let mut facts = vec![format!("{} has nodes at {nodes}", choice.describe())];
+        facts.extend(
+            choices
+                .iter()
+                .find_map(|it| it.data.distrust(&choice.data))
+                .map(str::to_owned),
+        );
+        let mut keys = BTreeSet::new();
+        let mut denials = 0;
+        for other in choices.iter().filter(|it| it.region() == choice.region()) {
+            facts.extend(
+                choice
+                    .replaces(other)
+                    .then(|| format!("was recovered in place of {}", other.name)),
+            );
+            let mut found = ancestry::since_fork(
+                &other.data,
+                other.data.state(),
+                &BTreeMap::new(),
+                &choice.data,
+            );
+            found.retain(|it| match it.extra {
+                Extra::Key(key, _) | Extra::Replica(key) => {
+                    keys.insert(key);
+                    false
+                }
+                _ => it.is_certain,
+            });
+            denials = denials.max(found.len());
+        }
+        facts.push(format!(
+            "new or rotated keys: {}, new denials: {denials}",
+            keys.len()
+        ));
+        facts.join("; ")
+    };
+    choices.iter().map(describe).collect()
 }

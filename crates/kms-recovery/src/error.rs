@@ -65,12 +65,34 @@ pub enum RecoveryError {
     )]
     NoSource(Vec<String>),
     #[error(
-        "`{region}` has several histories; choose one with --history NAME:{}",
+        "`{region}` has several histories; choose one with --history NAME:{}\nIts plan then names what \
+         the others have. --carry-keys and --carry-denials bring their keys and stops along",
         lines(found)
     )]
     SeveralHistories { region: Region, found: Vec<String> },
     #[error("no history is named `{0}`; run the command without --history to list them")]
     UnknownHistory(String),
+    #[error("two copies of the deployment are running; name the real one with --history NAME:{}", lines(.0))]
+    SeveralRunning(Vec<String>),
+    #[error(
+        "a majority of the Regions is running, and `{0}` was never part of their deployment. Omit \
+         --history; --carry-keys recovers its keys. If the running Regions are a copy, stop them"
+    )]
+    AgainstMajority(String),
+    #[error(
+        "the backup of `{region}` {why}, and claims to be newer than the other Regions' states. To \
+         trust it, pass --history {source_name}. To leave it out, pass --history {other}"
+    )]
+    DoubtfulSource {
+        source_name: String,
+        region: Region,
+        why: &'static str,
+        other: String,
+    },
+    #[error("cannot carry over key {0}: {1}")]
+    CannotCarry(kms_types::KeyId, &'static str),
+    #[error("a running Region has become the identity home: repeat the command for a new plan")]
+    HomeMoved,
     #[error(
         "`{0}` and `{1}` were restored separately, and do not know each other. Choose the side to \
          keep with --history NAME:{found}",

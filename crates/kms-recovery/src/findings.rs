@@ -1,12 +1,26 @@
 //! Names what a recovery would lose or allow again, as far as any source knows.
 
-use kms_node::backup::restore::Recovered;
-use kms_state::{ControlRecord, Key, KeyAccess, Lifecycle, MaterialStatus, Register, State};
-use kms_types::{AccountId, Incarnation, KeyId, Region, limits::MOST_CLOCK_STEP_MS};
+use FindingKind::{Carried, Changed, Missing, WorksAgain};
+use kms_crypto::{RootKey, VerifyingKey};
+use kms_node::backup::restore::{Recovered, RestoreError};
+use kms_os::system::OsEntropy;
+use kms_state::{
+    ControlRecord, Key, Lifecycle, MaterialStatus, RegionRole, Register, Restoration,
+    RestorationEffect, RestoredKeys, RestoredPlace, State, Voter,
+};
+use kms_types::{
+    AccountId, HistoryId, Incarnation, KeyId, MaterialId, Region, limits::MOST_CLOCK_STEP_MS,
+};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
-use crate::merge::Sources;
+use crate::{
+    compare::{Difference, Extra, policy_gain},
+    merge::Sources,
+};
 
 /// One exception to "everything is as it was".
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -15,6 +29,20 @@ pub(crate) struct Finding {
     /// The id of the key or access key, or the name of the file or setting.
     pub(crate) item: String,
     pub(crate) detail: String,
+    /// The other history that has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<String>,
+    /// What is missing, in case another history supplies it.
+    #[serde(skip)]
+    pub(crate) material: Option<(KeyId, Option<MaterialId>)>,
+}
+
+/// How something that only another history has gets into the recovered Region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Remedy {
+    Carried,
+    Flag(&'static str),
+    Manual(&'static str),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -23,6 +51,31 @@ pub(crate) enum FindingKind {
     Missing,
     WorksAgain,
     Changed,
+    Carried,
+}
+
+impl Finding {
+    fn new(kind: FindingKind, item: impl ToString, detail: impl Into<String>) -> Self {
+        Self {
+            kind,
+            item: item.to_string(),
+            detail: detail.into(),
+            history: None,
+            material: None,
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.kind {
+            FindingKind::Missing => "missing",
+            FindingKind::WorksAgain => "may work again",
+            FindingKind::Changed => "changed",
+            FindingKind::Carried => "carried",
+        };
+        write!(f, "{kind}: {}: {}", self.item, self.detail)
+    }
 }
 
 /// The findings of one Region.
@@ -36,11 +89,122 @@ impl Findings {
         item: impl ToString,
         detail: impl Into<String>,
     ) {
+        self.0.insert(Finding::new(kind, item, detail));
+    }
+
+    fn add_missing(&mut self, key: KeyId, id: Option<MaterialId>, detail: impl Into<String>) {
         self.0.insert(Finding {
-            kind,
-            item: item.to_string(),
-            detail: detail.into(),
+            material: Some((key, id)),
+            ..Finding::new(FindingKind::Missing, key, detail)
         });
+    }
+
+    /// Names a key or a denial that the history `from` has, and that `own` lacks.
+    pub(crate) fn add_difference(
+        &mut self,
+        difference: &Difference,
+        from: &str,
+        own: &State,
+        remedy: Remedy,
+    ) {
+        let kept = "so it is here too";
+        let (kind, item, what, effect) = match &difference.extra {
+            Extra::Key(key, _) if own.key(key).is_some() => (
+                Missing,
+                key.to_string(),
+                "has further material",
+                "here that only decrypts",
+            ),
+            Extra::Key(key, _) | Extra::Replica(key) => (
+                Missing,
+                key.to_string(),
+                "exists only",
+                "it arrives disabled, with the default policy, and no grants, aliases or tags",
+            ),
+            Extra::Stop(order) => (
+                WorksAgain,
+                order.restriction.key.to_string(),
+                "is stopped",
+                kept,
+            ),
+            Extra::Disabled(key) => (WorksAgain, key.to_string(), "is disabled", kept),
+            Extra::AccessKeyDeleted(id) => {
+                (WorksAgain, format!("access key {id}"), "is deleted", kept)
+            }
+            Extra::Other { item, what } => (WorksAgain, item.clone(), what.as_str(), kept),
+        };
+        let (kind, advice) = match remedy {
+            _ if !difference.is_certain => (
+                Changed,
+                "nothing records whether this history saw that and changed it".to_owned(),
+            ),
+            Remedy::Carried => (Carried, effect.to_owned()),
+            Remedy::Flag(flag) => (kind, format!("to keep that, pass {flag}")),
+            Remedy::Manual(advice) => (kind, advice.to_owned()),
+        };
+        self.0.insert(Finding {
+            history: Some(from.to_owned()),
+            ..Finding::new(kind, item, format!("{what} in {from}; {advice}"))
+        });
+    }
+
+    /// Restores a state on trial, and names what that changes. Without `root_key`, a new one is
+    /// used.
+    pub(crate) fn add_restoration(
+        &mut self,
+        own: &Recovered,
+        root_key: Option<&RootKey>,
+    ) -> Result<(), RestoreError> {
+        let wrap = |key| Some(root_key?.wrap_domain_key(key, &mut OsEntropy));
+        let trial = Restoration {
+            voter: Voter {
+                incarnation: Incarnation::from_random(*b"trial of restore"),
+                verifying_key: VerifyingKey([0; 32]),
+                role: RegionRole::Data,
+            },
+            history: HistoryId::from_random([0; 16]),
+            place: RestoredPlace::Alone,
+            domain_keys: own.domain_keys.values().filter_map(wrap).collect(),
+            clocks: own.about.region_time,
+            keys: RestoredKeys::AsTheyWere,
+        };
+        let restored = own.state().restored(&trial).transpose()?;
+        for effect in restored
+            .iter()
+            .flat_map(|it| own.state().restoration_effects(it))
+        {
+            match effect {
+                RestorationEffect::IsolationEnds(peer) => {
+                    let detail = format!(
+                        "its isolation ends; repeat `meridian region isolate {peer} --in {}`",
+                        own.about.region
+                    );
+                    self.add(FindingKind::WorksAgain, peer, detail);
+                }
+                RestorationEffect::KeyStoreDisconnected(id) => self.add(
+                    FindingKind::Changed,
+                    id,
+                    "this key store must be connected again",
+                ),
+                RestorationEffect::DeletionRestarts(key) => self.add(
+                    FindingKind::Changed,
+                    key,
+                    "its deletion's waiting period starts again",
+                ),
+                RestorationEffect::RootKeyRevived(_) => self.add_revived_root_key(),
+                RestorationEffect::NotCarried(table) => self.add(
+                    FindingKind::Changed,
+                    table,
+                    "this table is not carried unchanged",
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_revived_root_key(&mut self) {
+        let detail = "this root key was retired, and will open the Region again. Move the file away to get a new one, or run `meridian region rekey` afterwards";
+        self.add(FindingKind::WorksAgain, "root.key", detail);
     }
 
     /// Compares the Region's multi-Region keys with the newest records.
@@ -82,11 +246,7 @@ impl Findings {
                 }
             }
             if !used.is_some_and(|used| used.is_member(region)) {
-                self.add(
-                    FindingKind::Missing,
-                    key,
-                    "no source has this Region's copy of the key",
-                );
+                self.add_missing(key, None, "no source has this Region's copy of the key");
                 continue;
             }
             if copy.is_none() && record.is_active_member(region) {
@@ -106,9 +266,9 @@ impl Findings {
                         );
                     }
                 } else if !sources.holds(&key, &id) {
-                    self.add(
-                        FindingKind::Missing,
+                    self.add_missing(
                         key,
+                        Some(id),
                         format!("no source has its material {id}; rotate the key"),
                     );
                 }
@@ -117,82 +277,35 @@ impl Findings {
     }
 
     /// Compares the Region's state with another Region's, unless that is certainly earlier.
-    pub(crate) fn add_other_region(&mut self, own: &Recovered, other: &Recovered) {
-        // Each Region has its own clocks, so states that are close in time have no known order.
-        let other_time = other.state().latest_time();
-        if own.about().region_time.millis_since(other_time) <= MOST_CLOCK_STEP_MS {
-            self.add_later_state(own, other, other.about().region.as_str(), true);
-        }
-    }
-
-    /// Compares the Region's state with a later one, of another Region or of another history.
-    pub(crate) fn add_later_state(
+    pub(crate) fn add_other_region(
         &mut self,
         own: &Recovered,
-        later: &Recovered,
-        name: &str,
-        is_merged: bool,
+        other: &Recovered,
+        is_running: bool,
     ) {
-        let is_same_region = own.about().region == later.about().region;
-        let own = own.state();
-        let later = later.state();
-        let mut again = |item: &dyn ToString, what: &str| {
-            self.add(
-                FindingKind::WorksAgain,
-                item.to_string(),
-                format!("{what} in {name}, whose state may be later"),
-            );
-        };
-        for key in own.keys().filter(|key| key.lifecycle == Lifecycle::Enabled) {
-            let Some(other) = later.key(&key.id) else {
-                if is_same_region && later.is_taken(&key.id) {
-                    again(&key.id, "is deleted");
-                }
-                continue;
-            };
-            if other.lifecycle != Lifecycle::Enabled {
-                again(&key.id, "is enabled here, but disabled or pending deletion");
-            }
-            if !key.imports.is_empty() && key.held.keys().any(|id| !other.held.contains_key(id)) {
-                again(&key.id, "lacks its imported material");
-            }
-            let is_stopped = |state: &State| state.key_access(key.id) == KeyAccess::Stopped;
-            if !is_merged && is_stopped(later) && !is_stopped(own) {
-                again(&key.id, "is stopped");
-            }
-            if is_same_region && other.policy != key.policy {
-                again(&key.id, "has another policy");
-            }
-            let mut grants = own.grants_of(key.id, None);
-            if is_same_region && grants.any(|grant| later.grant(&key.id, &grant.id).is_none()) {
-                again(&key.id, "lacks one of its grants");
-            }
-        }
-        if is_merged {
+        // Each Region has its own clocks, so states that are close in time have no known order.
+        let other_time = other.state().latest_time();
+        if !is_running && own.about().region_time.millis_since(other_time) > MOST_CLOCK_STEP_MS {
             return;
         }
-        for record in later.identity().changes_missing_in(own.identity()) {
-            again(&record, "was changed or deleted");
-        }
-        for operator in later
-            .revoked_operators()
-            .keys()
-            .filter(|it| own.revoked_since(it).is_none())
-        {
-            again(&format!("operator {operator}"), "is revoked");
-        }
-        for key in later.keys().filter(|_| is_same_region) {
-            let copy = own.key(&key.id);
-            if key
-                .held
-                .keys()
-                .any(|id| copy.is_none_or(|copy| !copy.held.contains_key(id)))
-            {
-                self.add(
-                    FindingKind::Missing,
-                    key.id,
-                    format!("{name} has material of it that this state lacks"),
-                );
+        for ours in own.state().keys() {
+            let Some(theirs) = other.state().key(&ours.id) else {
+                continue;
+            };
+            let is_enabled = ours.lifecycle == Lifecycle::Enabled;
+            let lacks_material = !ours.imports.is_empty()
+                && ours.held.keys().any(|id| !theirs.held.contains_key(id));
+            let gain = policy_gain((own.state(), ours), (other.state(), theirs));
+            let denials = [
+                (is_enabled && theirs.lifecycle != Lifecycle::Enabled)
+                    .then(|| "is enabled here, but disabled or pending deletion".to_owned()),
+                (is_enabled && lacks_material).then(|| "lacks its imported material".to_owned()),
+                gain.filter(|_| ours.account != AccountId::SYSTEM)
+                    .map(|gain| format!("has a stricter policy ({gain})")),
+            ];
+            for what in denials.into_iter().flatten() {
+                let detail = format!("{what} in {}, whose state may be later", other.about.region);
+                self.add(FindingKind::WorksAgain, ours.id, detail);
             }
         }
     }
@@ -255,9 +368,14 @@ impl Findings {
 }
 
 /// Returns the keys of which `unused` has material that the recovery neither has nor has deleted.
-pub(crate) fn keys_only_in(unused: &State, sources: &Sources<'_>) -> Vec<KeyId> {
+pub(crate) fn keys_only_in(
+    unused: &State,
+    sources: &Sources<'_>,
+    is_carried: impl Fn(&KeyId, MaterialId) -> bool,
+) -> Vec<KeyId> {
     let is_known = |key: &Key, id: &_| {
         sources.holds(&key.id, id)
+            || is_carried(&key.id, *id)
             || key
                 .material(id)
                 .is_none_or(|it| it.status != MaterialStatus::Active)
@@ -266,10 +384,24 @@ pub(crate) fn keys_only_in(unused: &State, sources: &Sources<'_>) -> Vec<KeyId> 
                 Some(copy) => !key.imports.is_empty() && copy.material(id).is_some(),
                 None => state
                     .committed(&key.id)
-                    .map_or(state.is_taken(&key.id), |it| it.is_destroyed()),
+                    .map_or(state.is_taken(&key.id), |it| {
+                        it.is_destroyed() && !it.is_given_up()
+                    }),
             })
     };
     let keys = unused.keys().filter(|key| key.account != AccountId::SYSTEM);
     let keys = keys.filter(|key| !key.held.keys().all(|id| is_known(key, id)));
     keys.map(|key| key.id).collect()
+}
+
+pub(crate) fn disabled_keys(state: &State) -> BTreeSet<KeyId> {
+    let disabled = state
+        .keys()
+        .filter(|it| it.lifecycle == Lifecycle::Disabled);
+    disabled.map(|it| it.id).collect()
+}
+
+pub(crate) fn describe_disabled(keys: &BTreeSet<KeyId>) -> impl Iterator<Item = String> {
+    keys.iter()
+        .map(|key| format!("disabled before: {key}: do not enable it with the others"))
 }

@@ -54,6 +54,22 @@ pub(crate) struct WrittenRegion {
     pub(crate) ciphertexts: Vec<Hex<Vec<u8>>>,
     /// Items that the plan has named as missing.
     pub(crate) missing: Vec<String>,
+    /// Absent in the journals of 0.2.0.
+    #[serde(default)]
+    pub(crate) client: Option<ClientAccess>,
+}
+
+/// What a client needs to call a recovered Region.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ClientAccess {
+    /// Empty for a witness.
+    pub(crate) addresses: BTreeMap<NodeId, String>,
+    /// Names in the API certificates besides the nodes' own.
+    pub(crate) names: Vec<String>,
+    /// The API authority, in PEM.
+    pub(crate) authority: String,
+    /// A root access key, with its secret encrypted for the kit.
+    pub(crate) credential: Option<(String, Hex<Envelope>)>,
 }
 
 /// An output directory that this process has locked.
@@ -181,13 +197,12 @@ pub(crate) fn identity_dir(work: &Path, region: &Region, nodes: &[Member]) -> Pa
     work.join(hex::encode(digest))
 }
 
-/// Returns the incarnation that an interrupted run with this output directory has created.
-pub(crate) fn unfinished_incarnation(
-    output: &Path,
-    region: &Region,
-    nodes: &[Member],
-) -> Option<Incarnation> {
-    let dir = identity_dir(&output.join(WORK), region, nodes);
-    let voter: Voter = decode(&fs::read(dir.join(VOTER)).ok()?).ok()?;
-    Some(voter.incarnation)
+/// Returns the incarnations that interrupted runs with this output directory have created.
+pub(crate) fn unfinished_incarnations(output: &Path) -> Vec<Incarnation> {
+    let read = |dir: PathBuf| decode::<Voter>(&fs::read(dir.join(VOTER)).ok()?).ok();
+    let dirs = directories::entries(&output.join(WORK)).unwrap_or_default();
+    dirs.into_iter()
+        .filter_map(read)
+        .map(|it| it.incarnation)
+        .collect()
 }

@@ -143,6 +143,26 @@ impl Kit {
                 .is_ok_and(|it| it.is_signed_by_authority(signed, None))
     }
 
+    fn has_predecessor_signed(&self, signed: &SignedOrder) -> bool {
+        let old = self.predecessor.iter();
+        old.flat_map(|pem| OperatorOrders::from_pem(pem.as_bytes()))
+            .any(|it| it.is_signed_by_authority(signed, None))
+    }
+
+    /// Returns the authorities that nodes may present during a replacement of the kit, in PEM. Only
+    /// signed orders count, because a forged source could name its own authority.
+    pub(crate) fn ordered_authorities(&self, sources: &Sources<'_>) -> String {
+        let orders = sources.states().flat_map(|it| it.deployment_orders());
+        let roots =
+            orders.filter_map(|(_, it)| Some((public::trust_root(&it.signed)?, &it.signed)));
+        let genuine =
+            roots.filter(|(_, it)| self.has_signed(it) || self.has_predecessor_signed(it));
+        let newest = genuine.map(|it| it.0).max_by_key(|root| root.version);
+        let own = newest.filter(|root| root.kit == self.verifying_key());
+        own.map(|root| root.authorities.concat())
+            .unwrap_or_default()
+    }
+
     /// Returns the trust root that registers this kit after the `known` ones. Only a root that
     /// it, `signer` or its predecessor has signed is continued: a Region could forge others.
     pub fn next_root(
@@ -157,18 +177,9 @@ impl Kit {
                 .filter_map(public::trust_root);
             roots.max_by_key(|root| root.version)
         };
-        let predecessor = self
-            .predecessor
-            .as_ref()
-            .and_then(|pem| OperatorOrders::from_pem(pem.as_bytes()).ok());
-        let last = newest(&|it| self.has_signed(it)).or_else(|| {
-            newest(&|it| {
-                signer.has_signed(it)
-                    || predecessor
-                        .iter()
-                        .any(|old| old.is_signed_by_authority(it, None))
-            })
-        });
+
+        let last = newest(&|it| self.has_signed(it))
+            .or_else(|| newest(&|it| signer.has_signed(it) || self.has_predecessor_signed(it)));
         let versions = known
             .iter()
             .filter_map(public::trust_root)
@@ -201,22 +212,24 @@ impl Kit {
         }
     }
 
-    /// Returns the best profile for a data Region: its own recorded one, the kit's, or another's.
+    /// Returns the best profile for a data Region: its own recorded one, that of its surviving
+    /// disk, the kit's, or another Region's.
     pub fn profile(
         &self,
         region: &Region,
         sources: &Sources<'_>,
+        of_disks: &BTreeMap<Region, Profile>,
     ) -> Result<Profile, RecoveryError> {
         let own = sources
             .states()
             .find(|state| state.region() == Some(region));
-        let mut known = self
-            .profiles
+        let mut known = of_disks
             .get(region)
+            .or(self.profiles.get(region))
             .cloned()
             .into_iter()
             .chain(sources.states().filter_map(Profile::recorded))
-            .chain(self.profiles.values().cloned());
+            .chain(of_disks.values().chain(self.profiles.values()).cloned());
         let known = known.find(|profile| !profile.access_keys("credential").is_empty());
         own.and_then(Profile::recorded)
             .or(known)

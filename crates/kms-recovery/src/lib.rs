@@ -6,8 +6,13 @@
 //!
 //! The survey reads every source. The planner does no I/O, and `write` carries out its result.
 
+mod ancestry;
 pub mod aws;
+mod candidate;
+mod carry;
 mod choose;
+mod client_check;
+mod compare;
 pub mod directories;
 pub mod disk;
 mod error;
@@ -15,6 +20,7 @@ mod findings;
 pub mod journal;
 pub mod kit;
 pub mod merge;
+mod node_files;
 pub mod plan;
 pub mod profile;
 mod rebuild;
@@ -23,6 +29,8 @@ pub mod request;
 pub mod restore;
 pub mod select;
 pub mod survey;
+#[cfg(test)]
+mod tests;
 pub mod toml_file;
 pub mod verify;
 pub mod write;

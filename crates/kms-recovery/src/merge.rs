@@ -6,6 +6,7 @@
 use kms_crypto::{KeyMaterial, RecoveryKey};
 use kms_node::backup::restore::{Recovered, apply};
 use kms_os::system::OsEntropy;
+use kms_raft::Applied;
 use kms_region::{OrderAuthority, deployment_orders, stop::verify_orders};
 use kms_state::{
     Command, ControlRecord, Key, Level, Lifecycle, MaterialStatus, Register, RestrictionStage,
@@ -15,14 +16,48 @@ use kms_types::{AccountId, KeyId, MaterialId};
 use std::{collections::BTreeMap, sync::Arc};
 use zeroize::Zeroizing;
 
+use crate::candidate::Candidate;
+
 /// Peers pull the records of one log index in one message.
 pub(crate) const RECORDS_PER_ENTRY: usize = 32;
 
-/// States of the Regions of one deployment.
+/// States of the Regions of one history of a deployment.
 #[derive(Debug, Clone)]
 pub struct Sources<'a>(pub Vec<&'a Recovered>);
 
-impl Sources<'_> {
+impl<'a> Sources<'a> {
+    pub(crate) fn of(candidates: &'a [Candidate]) -> Self {
+        Self(candidates.iter().map(|it| &it.data).collect())
+    }
+
+    /// Returns `true` if merging `other` would change the directory, IAM records or a key's record.
+    pub(crate) fn is_behind(&self, other: &Recovered) -> bool {
+        let other = other.state();
+        let generation = |state: &State| state.directory().map(|it| it.generation);
+        let theirs = other.identity();
+        // Of two versions that claim one position, either could win.
+        let has_newer_identity = self
+            .newest_identity()
+            .map(State::identity)
+            .is_none_or(|ours| {
+                theirs.position() >= ours.position() && !theirs.all().eq(ours.all())
+            });
+        let is_newer = |theirs: &Arc<ControlRecord>| {
+            let mut known = self.states().filter_map(|it| it.committed(&theirs.key));
+            !known.any(|ours| {
+                ours == theirs
+                    || (ours.is_destroyed(), &ours.version)
+                        > (theirs.is_destroyed(), &theirs.version)
+            })
+        };
+        has_newer_identity
+            || self.states().all(|it| generation(it) < generation(other))
+            || other
+                .registers()
+                .flat_map(|(_, it)| &it.committed)
+                .any(is_newer)
+    }
+
     /// Returns the states.
     pub fn states(&self) -> impl Iterator<Item = &State> + Clone {
         self.0.iter().map(|source| source.state())
@@ -178,12 +213,12 @@ impl Sources<'_> {
 }
 
 /// Adds newer material, stops and revocations from other Regions' backups, for a Region that is
-/// restored alone. Returns the keys that gained material.
-pub fn absorb(
-    target: &mut Recovered,
+/// restored alone. Also returns the keys that gained material.
+pub(crate) fn absorb(
+    target: &Recovered,
     others: &Sources<'_>,
     authority: &dyn OrderAuthority,
-) -> Vec<KeyId> {
+) -> (Applied, Vec<KeyId>) {
     let mut state = target.state().clone();
     let mut index = target.applied.index;
     let mut records = Vec::new();
@@ -214,7 +249,13 @@ pub fn absorb(
             },
         );
     }
-    target.applied.state = others.with_orders(state, authority);
-    target.applied.index = index;
-    records.iter().map(|record| record.key).collect()
+    let state = others.with_orders(state, authority);
+    (
+        Applied {
+            state,
+            index,
+            ..target.applied.clone()
+        },
+        records.iter().map(|it| it.key).collect(),
+    )
 }

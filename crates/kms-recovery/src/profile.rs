@@ -1,6 +1,8 @@
 //! The part of a node's configuration that backups and the recovery kit carry, so that `recover`
 //! can write it again. It contains no secret.
 
+mod settings;
+
 use kms_node::{NodeConfig, backup::Location};
 use kms_pki::{authority::hosts::hosts_of, certificate_from_pem};
 use kms_state::State;
@@ -16,7 +18,8 @@ use crate::{merge::Sources, toml_file};
 
 const DEFAULT_HEALTH_PORT: u16 = 8102;
 /// Settings that hold on any machine.
-const PORTABLE: [&str; 16] = [
+const PORTABLE: [&str; 17] = [
+    "private_key_cache",
     "credential",
     "service",
     "backup",
@@ -44,6 +47,8 @@ pub struct Profile {
     pub omitted: Vec<String>,
     /// Names in the API certificate that are no node's, such as a load balancer's.
     pub api_names: Vec<String>,
+    /// `false` if 0.2.0 recorded it, which left out some settings without naming them.
+    pub(crate) is_complete: bool,
     pub(crate) health_port: Option<u16>,
     pub(crate) peers: BTreeMap<Region, Vec<String>>,
 }
@@ -51,24 +56,6 @@ pub struct Profile {
 impl Profile {
     /// `config` is the result of reading `path`, with any flags applied.
     pub fn of(path: &Path, config: &NodeConfig) -> Result<Self, String> {
-        let has_tokens = config.root_key.iter().any(|it| !it.tokens.is_empty());
-        let omitted = [
-            (
-                "api_tls.client_ca",
-                config.api_tls.iter().any(|it| it.client_ca.is_some()),
-            ),
-            ("attestation_root", config.attestation_root.is_some()),
-            (
-                "backup.recipients",
-                config.backup.iter().any(|it| it.recipients.len() > 1),
-            ),
-            ("hsm_cluster", !config.hsm_clusters.is_empty()),
-            ("oidc_issuer", !config.oidc_issuers.is_empty()),
-            ("root_key.token", has_tokens),
-            ("traces", config.traces.is_some()),
-            ("xks_endpoint", !config.xks_endpoints.is_empty()),
-            ("xks_proxy", config.xks_proxy.is_some()),
-        ];
         let mut api_names = certified_hosts(config).unwrap_or_default();
         api_names.retain(|name| {
             config
@@ -78,15 +65,22 @@ impl Profile {
         });
         let mut profile = Self {
             settings: toml_file::read(path)?,
-            omitted: omitted
-                .iter()
-                .filter(|it| it.1)
-                .map(|it| it.0.into())
-                .collect(),
+            omitted: settings::omitted(config),
+            is_complete: true,
             api_names,
             health_port: config.listen.health.map(|address| address.port()),
             peers: config.peer_regions(),
         };
+        let in_file = settings::overridable(&toml_file::read(path)?);
+        for (name, value) in settings::overridable(config) {
+            // Defaults stay implicit, because running Regions may be of an earlier release.
+            if in_file.get(name) != Some(&value) {
+                match name.split_once('.') {
+                    Some((table, name)) => profile.set(table, name, value),
+                    None => profile.settings.extend([(name.into(), value)]),
+                }
+            }
+        }
         profile.settings = profile.settings();
         if let Some(backup) = &config.backup {
             profile.set_location("backup", &backup.to);
@@ -146,6 +140,7 @@ impl Profile {
         Some(Self {
             settings: Table::from_iter([("credential".into(), vec![entry].into())]),
             omitted: vec!["all but the root credential".into()],
+            is_complete: true,
             health_port: Some(DEFAULT_HEALTH_PORT),
             ..Self::default()
         })

@@ -13,13 +13,18 @@ use kms_raft::Applied;
 use kms_region::OrderAuthority;
 use kms_rootkey::RootKeys;
 use kms_state::{
-    Command, Directory, DirectoryError, Level, MaterialStatus, Register, Restoration, RestoredKeys,
-    RestoredPlace, State,
+    Command, Directory, Level, MaterialStatus, Register, Restoration, RestoredKeys, RestoredPlace,
+    State,
 };
 use kms_types::{Entropy, HistoryId, KeyId, KeySpec, Region, Timestamp};
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use crate::merge::{RECORDS_PER_ENTRY, Sources};
+use crate::{
+    ancestry,
+    carry::CarryOver,
+    error::RecoveryError,
+    merge::{RECORDS_PER_ENTRY, Sources},
+};
 
 /// The number of materials that a Region's nodes are asked to decrypt with.
 const MAX_TEST_CIPHERTEXTS: usize = 500;
@@ -28,9 +33,12 @@ const MAX_TEST_CIPHERTEXTS: usize = 500;
 #[derive(Debug)]
 pub(crate) struct Rebuild<'a> {
     /// The chosen state of every Region, lost or running.
-    pub(crate) sources: &'a Sources<'a>,
-    /// The result of [`Sources::registers`].
-    pub(crate) registers: &'a BTreeMap<KeyId, Register>,
+    pub(crate) sources: Sources<'a>,
+    /// The states that were read and not chosen.
+    pub(crate) passed_over: Sources<'a>,
+    pub(crate) carry: &'a CarryOver,
+    /// The newest records, with any carried material.
+    pub(crate) registers: BTreeMap<KeyId, Register>,
     /// The directory with the new incarnations.
     pub(crate) directory: &'a Directory,
     /// Whether a running majority can be surveyed (rule 12). Otherwise the sources take its place.
@@ -39,10 +47,7 @@ pub(crate) struct Rebuild<'a> {
     pub(crate) level: Level,
     /// Verifies the orders in the sources.
     pub(crate) authority: &'a dyn OrderAuthority,
-    /// Whether keys start disabled.
-    pub(crate) keys: RestoredKeys,
-    /// The current time.
-    pub(crate) now: Timestamp,
+    pub(crate) keys_disabled: bool,
 }
 
 /// The first state of a new incarnation.
@@ -50,7 +55,7 @@ pub(crate) struct Rebuild<'a> {
 pub(crate) struct RebuiltRegion {
     /// The state.
     pub(crate) state: State,
-    index: u64,
+    pub(crate) index: u64,
 }
 
 impl Rebuild<'_> {
@@ -59,36 +64,40 @@ impl Rebuild<'_> {
         &self,
         region: &Region,
         root_keys: Option<&RootKeys>,
-    ) -> Result<RebuiltRegion, RestoreError> {
+        now: Timestamp,
+    ) -> Result<RebuiltRegion, RecoveryError> {
         let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let unknown = || DirectoryError::Unknown(region.clone());
-        let empty = self.empty(region).ok_or_else(unknown)?;
-        let own = self
+        let unknown = || RecoveryError::UnknownRegion(region.clone());
+        let empty = self.empty(region)?;
+        let origin = self
             .sources
             .0
             .iter()
             .copied()
             .find(|it| it.about.region == *region);
-        let own = own.unwrap_or(&empty);
-        let mut index = own.applied.index;
-        let mut state = own.state().clone();
-        apply(
-            &mut state,
-            &mut index,
-            Command::RaiseLevel { to: self.level },
-        );
-        let mut state = self.sources.with_orders(state, self.authority);
-        if let Some(newest) = self
-            .sources
-            .newest_identity()
-            .filter(|_| root_keys.is_some())
-        {
-            state.recover_identity(newest.identity());
+        let own = origin.unwrap_or(&empty);
+        let RebuiltRegion {
+            mut state,
+            mut index,
+        } = self.merged(own, root_keys.is_some());
+        if let Some(domain) = own.domain_keys.values().next_back() {
+            self.carry.add_keys(
+                &mut state,
+                region,
+                domain,
+                &self.registers,
+                &self.passed_over,
+            )?;
         }
-        let records = self.registers.values().flat_map(|it| &it.committed);
-        for record in records.filter(|record| record.is_active_member(region)) {
-            self.sources.complete_key(own, &mut state, record);
-        }
+        self.carry.add_denials(&mut state, region)?;
+        let left_behind = self
+            .passed_over
+            .0
+            .iter()
+            .copied()
+            .filter(|it| it.about.region == *region);
+        ancestry::record(&mut state, origin, left_behind);
+
         let wrap = |key| Some(root_keys?.newest().wrap_domain_key(key, &mut OsEntropy));
         let with = Restoration {
             voter: self
@@ -100,10 +109,16 @@ impl Rebuild<'_> {
             history: HistoryId::from_random(entropy.array()),
             place: RestoredPlace::Among(Box::new(self.directory.clone())),
             domain_keys: own.domain_keys.values().filter_map(wrap).collect(),
-            clocks: self.now,
-            keys: self.keys,
+            clocks: now,
+            keys: match self.keys_disabled {
+                true => RestoredKeys::Disabled,
+                false => RestoredKeys::AsTheyWere,
+            },
         };
-        let mut state = state.restored(&with).ok_or_else(unknown)??;
+        let mut state = state
+            .restored(&with)
+            .ok_or_else(unknown)?
+            .map_err(RestoreError::from)?;
         if !self.has_majority {
             // As after any survey, each primary then wins a new epoch, which renews the proofs.
             state.clear_registers();
@@ -121,13 +136,39 @@ impl Rebuild<'_> {
         Ok(RebuiltRegion { state, index })
     }
 
-    /// Encrypts under the sources' material of a Region's symmetric keys, most recently used first.
+    /// Returns a Region's state with what the other Regions of its history know.
+    pub(crate) fn merged(&self, own: &Recovered, is_data: bool) -> RebuiltRegion {
+        let mut index = own.applied.index;
+        let mut state = own.state().clone();
+        apply(
+            &mut state,
+            &mut index,
+            Command::RaiseLevel { to: self.level },
+        );
+        let mut state = self.sources.with_orders(state, self.authority);
+        if let Some(newest) = self.sources.newest_identity().filter(|_| is_data) {
+            state.recover_identity(newest.identity());
+        }
+        let records = self.registers.values().flat_map(|it| &it.committed);
+        for record in records.filter(|record| record.is_active_member(&own.about.region)) {
+            self.sources.complete_key(own, &mut state, record);
+        }
+        RebuiltRegion { state, index }
+    }
+
+    /// Encrypts under the sources' material of a Region's symmetric keys. Carried keys come first,
+    /// and then those that were used most recently.
     pub(crate) fn test_ciphertexts(&self, rebuilt: &RebuiltRegion) -> Vec<Vec<u8>> {
         let state = &rebuilt.state;
         let mut keys: Vec<_> = state.keys().collect();
         // Imported material may expire as soon as the Region runs.
         keys.retain(|key| key.spec == KeySpec::SymmetricDefault && key.imports.is_empty());
-        keys.sort_by_cached_key(|key| Reverse(state.last_usage(&key.id).map(|last| last.at)));
+        keys.sort_by_cached_key(|key| {
+            Reverse((
+                self.carry.has(&key.id, None),
+                state.last_usage(&key.id).map(|last| last.at),
+            ))
+        });
         let materials = keys.iter().flat_map(|key| {
             let record = self
                 .registers
@@ -145,21 +186,34 @@ impl Rebuild<'_> {
                 .filter(|it| key.held.contains_key(&it.id))
                 .map(|it| (key.id, it.id))
         });
-        let encrypt =
-            |(key, id)| test_ciphertext::create(key, id, &self.sources.material(&key, &id)?);
+        let encrypt = |(key, id)| {
+            let material = self.sources.material(&key, &id);
+            test_ciphertext::create(
+                key,
+                id,
+                &material.or_else(|| self.passed_over.material(&key, &id))?,
+            )
+        };
         materials
             .filter_map(encrypt)
             .take(MAX_TEST_CIPHERTEXTS)
             .collect()
     }
 
-    fn empty(&self, region: &Region) -> Option<Recovered> {
-        let like = self.sources.0.first()?;
+    /// Returns the state of a Region that has no source of its own.
+    pub(crate) fn empty(&self, region: &Region) -> Result<Recovered, RecoveryError> {
+        let unknown = || RecoveryError::UnknownRegion(region.clone());
+        let like = self.sources.0.first().ok_or_else(unknown)?;
         let mut applied = Applied::default();
         let command = Command::Bootstrap {
             deployment: like.about.deployment,
             region: region.clone(),
-            incarnation: self.directory.voters.get(region)?.incarnation,
+            incarnation: self
+                .directory
+                .voters
+                .get(region)
+                .ok_or_else(unknown)?
+                .incarnation,
             directory: self.directory.clone(),
             domain_keys: Vec::new(),
             clock: like.state().clock(),
@@ -167,8 +221,8 @@ impl Rebuild<'_> {
             identity_key: None,
         };
         apply(&mut applied.state, &mut applied.index, command);
-        let about = kms_node::backup::about(&applied, None, None)?;
-        Some(Recovered::new(
+        let about = kms_node::backup::about(&applied, None, None).ok_or_else(unknown)?;
+        Ok(Recovered::new(
             about,
             applied,
             [DomainKey::generate(1, &mut OsEntropy)],

@@ -16,13 +16,14 @@ use tokio::{
     process::{Child, Command},
     signal::unix::{SignalKind, signal},
 };
+use zeroize::Zeroizing;
 
 use crate::{
     directories::{self, CONFIG},
     error::RecoveryError,
     findings::FindingKind,
     journal::{Journal, OutputDir},
-    kit::Kit,
+    kit::{Kit, draw_seed},
     plan::Plan,
     request::RecoveryRequest,
     survey, verify, write,
@@ -30,6 +31,12 @@ use crate::{
 
 /// Nodes report problems while they start, so those are shown only if they last.
 const QUIET_FOR: Duration = Duration::from_secs(60);
+
+const NODES_STOP_WITHIN: Duration = Duration::from_secs(60);
+const PREFIX: &str = "meridian-rehearsal-";
+
+/// The hidden command by which the program runs [`clean_up`].
+pub const CLEANER_COMMAND: &str = "rehearsal-cleaner";
 
 /// The result of a rehearsal.
 pub struct Rehearsal {
@@ -73,13 +80,18 @@ pub async fn run(
     ];
     let signals: Result<Vec<_>, _> = kinds.into_iter().map(signal).collect();
     let mut signals = signals.map_err(kms_os::error::cannot_create("a signal handler"))?;
-    let dir = tempfile::TempDir::with_prefix_in("meridian-rehearsal-", &parent);
+    let dir = tempfile::TempDir::with_prefix_in(PREFIX, &parent);
     let dir = dir.map_err(io_error("write to", &parent))?;
-    let journal = write::run(&OutputDir::lock(dir.path())?, &kit, &verifier, &mut plan).await?;
+    let _cleaner =
+        start_cleaner(dir.path()).map_err(io_error("arrange the deletion of", dir.path()))?;
+    // It exists only in memory, so a directory that outlasts a power failure opens no key.
+    let passphrase = Zeroizing::new(hex::encode(draw_seed()));
+    let output = OutputDir::lock(dir.path())?;
+    let journal = write::execute(&output, &kit, &verifier, &mut plan, Some(&passphrase)).await?;
     let written = began.elapsed();
     kms_os::say_err!("Starting and checking the nodes...");
     drop(reserved);
-    let mut nodes = start_nodes(dir.path(), &journal)?;
+    let mut nodes = start_nodes(dir.path(), &journal, &passphrase)?;
     // `wait` would close these, which stops the nodes.
     let _inputs: Vec<_> = nodes
         .iter_mut()
@@ -92,7 +104,9 @@ pub async fn run(
     });
 
     let problems = tokio::select! {
-        problems = verify::run(&kit, &journal, limit, QUIET_FOR) => problems,
+        found = verify::run(&kit, &journal, limit, QUIET_FOR) => {
+            found.map(|it| [it.problems, it.unchecked].concat())
+        }
         (exit, ..) = select_all(ends.map(Box::pin)) => Ok(vec![exit]),
         _ = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => Ok(vec!["it was interrupted".into()]),
     };
@@ -103,7 +117,7 @@ pub async fn run(
     directories::remove_tree(dir.path())?;
     let mut problems = problems?;
     let findings = plan.lost.iter().flat_map(|lost| &lost.findings.0);
-    let missing = findings.filter(|it| it.kind == FindingKind::Missing);
+    let missing = findings.filter(|it| it.kind == FindingKind::Missing && it.history.is_none());
     problems.extend(missing.map(|it| format!("{}: {}", it.item, it.detail)));
     problems.extend(survey::describe_empty(&plan.empty_locations));
     problems.extend(
@@ -126,6 +140,12 @@ fn warnings(plan: &Plan) -> Vec<String> {
     sources
         .filter(|it| it.data.about().keys == 0)
         .map(|it| format!("the newest state of {} has no keys", it.region()))
+        .chain(
+            plan.unused
+                .keys()
+                .map(|it| format!("only {it} has some key material")),
+        )
+        .chain(plan.warnings.clone())
         .collect()
 }
 
@@ -150,13 +170,51 @@ fn move_to_loopback(plan: &mut Plan) -> std::io::Result<Vec<TcpListener>> {
     Ok(reserved)
 }
 
-fn start_nodes(dir: &Path, journal: &Journal) -> Result<Vec<(String, Child)>, RecoveryError> {
+/// Starts a process that deletes `dir` when this one ends, even by SIGKILL.
+fn start_cleaner(dir: &Path) -> std::io::Result<Child> {
+    Command::new(std::env::current_exe()?)
+        .arg(CLEANER_COMMAND)
+        .arg(dir)
+        .env_clear()
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+}
+
+/// Waits for the end of standard input, and then deletes the directory of a rehearsal.
+pub async fn clean_up(dir: &Path) -> Result<(), RecoveryError> {
+    if !dir
+        .file_name()
+        .is_some_and(|it| it.to_string_lossy().starts_with(PREFIX))
+    {
+        return Err(RecoveryError::Description(
+            "this is not the directory of a rehearsal".into(),
+        ));
+    }
+    kms_os::stdin::stdin_ended().await;
+    // The nodes stop at the same moment, and may create files until they have.
+    let began = Instant::now();
+    while dir.exists() && began.elapsed() < NODES_STOP_WITHIN {
+        drop(directories::remove_tree(dir));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    directories::remove_tree(dir)
+}
+
+fn start_nodes(
+    dir: &Path,
+    journal: &Journal,
+    passphrase: &str,
+) -> Result<Vec<(String, Child)>, RecoveryError> {
     let start = |(name, _): (String, _)| {
         let log = File::create(dir.join(&name).join("log"))?;
         let node = Command::new(std::env::current_exe()?)
             .args(["server", "--stop-on-stdin-eof", "--config"])
             .arg(dir.join(&name).join(CONFIG))
             .env_clear()
+            .env("MERIDIAN_ROOT_KEY_PASSPHRASE", passphrase)
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)

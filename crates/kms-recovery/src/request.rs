@@ -21,6 +21,12 @@ pub struct RecoveryRequest {
     pub without_backup: Vec<Region>,
     /// Whether keys return disabled.
     pub keys_disabled: bool,
+    /// Carries over all keys and materials that other histories made after they forked.
+    pub carry_keys: bool,
+    /// Carries over these keys, or their materials.
+    pub carry_key: Vec<kms_types::KeyId>,
+    /// Carries over other histories' stops, disabled states and deletions of access keys.
+    pub carry_denials: bool,
     /// Replaces the configured backup location.
     pub backup_to: Option<Location>,
     /// Replaces the configured S3 endpoint.
@@ -62,6 +68,9 @@ impl RecoveryRequest {
                 .map(|it| format!("--s3-endpoint {it}")),
         );
         all.extend(self.s3_region.iter().map(|it| format!("--s3-region {it}")));
+        all.extend(self.carry_keys.then(|| "--carry-keys".into()));
+        all.extend(self.carry_key.iter().map(|it| format!("--carry-key {it}")));
+        all.extend(self.carry_denials.then(|| "--carry-denials".into()));
         all.extend(self.keys_disabled.then(|| "--keys-disabled".into()));
         all
     }

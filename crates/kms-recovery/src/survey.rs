@@ -2,43 +2,30 @@
 
 use futures::future::join_all;
 use kms_admin::{OperatorError, deployment::DeploymentView, operator::NodeView};
-use kms_node::backup::{
-    BackupSource, BucketOptions, Location, Selection,
-    restore::{Recovered, RestoreError},
-};
+use kms_crypto::RecoveryKey;
+use kms_node::backup::{BackupSource, BucketOptions, Location, Selection, restore::RestoreError};
 use kms_os::{error::explain, net};
+use kms_state::Directory;
 use kms_types::{Incarnation, Region};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
 use crate::{
+    candidate::{Candidate, Origin},
     disk,
     error::RecoveryError,
+    journal::unfinished_incarnations,
     kit::{Kit, public},
+    merge::Sources,
     profile::Profile,
     request::RecoveryRequest,
     select,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// One state of a Region.
-pub(crate) struct Candidate {
-    /// The name for `--history`.
-    pub(crate) name: String,
-    pub(crate) origin: Origin,
-    pub(crate) data: Recovered,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Origin {
-    Backup,
-    Disk,
-    /// With the address of its leader.
-    Running(String),
-}
 
 /// Everything that the planner knows about the deployment.
 #[derive(Default)]
@@ -54,6 +41,11 @@ pub struct Survey {
     pub(crate) unchecked: BTreeSet<String>,
     /// Named locations without a readable backup of this deployment.
     pub(crate) empty_locations: BTreeSet<String>,
+    /// Signs that the kit is not the current one. They also explain why planning may fail.
+    pub warnings: BTreeSet<String>,
+    /// Incarnations that an interrupted run with the same output directory has created.
+    pub(crate) unfinished: Vec<Incarnation>,
+    pub(crate) backup_keys: Vec<Arc<RecoveryKey>>,
 }
 
 /// Reads the named sources, and those that they lead to.
@@ -62,7 +54,15 @@ pub async fn run(
     kit: &Kit,
     disks: Vec<disk::SurvivingDisk>,
 ) -> Result<Survey, RecoveryError> {
-    let mut survey = Survey::default();
+    let mut survey = Survey {
+        backup_keys: kit.backup_keys()?,
+        unfinished: request
+            .output
+            .iter()
+            .flat_map(|it| unfinished_incarnations(it))
+            .collect(),
+        ..Survey::default()
+    };
     for disk::SurvivingDisk {
         name,
         data,
@@ -105,7 +105,7 @@ pub async fn run(
     let mut read_sources = 0;
     // Each source may name further locations and addresses.
     loop {
-        for profile in survey.known_profiles(kit) {
+        for profile in survey.known_profiles(&survey.candidates, kit) {
             if let Some(to) = profile
                 .backup("to")
                 .filter(|to| reads_configured && locations.insert((*to).to_owned()))
@@ -127,6 +127,7 @@ pub async fn run(
         let mut addresses = survey.known_addresses(request, kit);
         addresses.retain(|address| !request.rehearse && asked.insert(address.clone()));
         if !has_new_backups && addresses.is_empty() {
+            survey.check_kit(kit, &sources).await?;
             return Ok(survey);
         }
         survey.ask_nodes(request, kit, addresses).await?;
@@ -181,6 +182,68 @@ async fn open_configured(
 }
 
 impl Survey {
+    /// Returns the voters of a directory that serve.
+    pub(crate) fn serving(&self, directory: &Directory) -> BTreeSet<Region> {
+        let leaders = self.nodes.values().filter(|it| is_serving_leader(it));
+        let serving = directory.voters.iter().filter(|(region, voter)| {
+            leaders
+                .clone()
+                .any(|it| it.region == region.as_str() && may_be(it, voter.incarnation))
+        });
+        serving.map(|it| it.0.clone()).collect()
+    }
+
+    /// Forgets the nodes of a copy that runs beside the deployment with this directory.
+    pub(crate) fn forget_nodes_outside(&mut self, directory: &Directory) {
+        let voters = directory.voters.values().map(|it| it.incarnation);
+        let known = voters.chain(directory.removed.keys().copied());
+        self.nodes
+            .retain(|_, view| known.clone().any(|it| may_be(view, it)));
+    }
+
+    /// An old kit still opens the backups from before its replacement, which would pass for
+    /// current.
+    async fn check_kit(
+        &mut self,
+        kit: &Kit,
+        sources: &[BackupSource],
+    ) -> Result<(), RecoveryError> {
+        let own: BTreeSet<_> = self.backup_keys.iter().map(|it| it.public().id()).collect();
+        let mut newest = BTreeMap::new();
+        for source in sources {
+            for header in source.headers().await? {
+                let opens = header.recipients.iter().any(|it| own.contains(it));
+                if kit.check_deployment(header.about.deployment, "").is_ok() {
+                    let known = newest
+                        .entry((header.about.region, header.about.incarnation))
+                        .or_default();
+                    *known = (header.about.log_index, opens).max(*known);
+                }
+            }
+        }
+        let is_replaced = |it| {
+            self.candidates
+                .iter()
+                .any(|new| new.directory().removed.contains_key(it))
+        };
+        if newest
+            .iter()
+            .any(|((_, it), (_, opens))| !opens && !is_replaced(it))
+        {
+            let warning = "the newest backups are encrypted for another key, so this kit has probably been replaced. Use the one that `meridian kit replace` wrote";
+            self.warnings.insert(warning.into());
+        }
+        let recipient = kit.recipient()?.id();
+        let mut roots = self
+            .candidates
+            .iter()
+            .filter_map(|it| it.data.state().trust_root());
+        if roots.any(|it| it.replaced_recipients.contains(&recipient)) {
+            self.warnings.insert(RecoveryError::KitReplaced.to_string());
+        }
+        Ok(())
+    }
+
     /// Returns the leader of a Region that serves.
     pub(crate) fn leader(&self, region: &Region) -> Option<&NodeView> {
         self.nodes
@@ -189,9 +252,8 @@ impl Survey {
     }
 
     /// Returns the profiles of all sources, those that are likely to be newest first.
-    pub(crate) fn known_profiles(&self, kit: &Kit) -> Vec<Profile> {
-        let recorded = self
-            .candidates
+    pub(crate) fn known_profiles(&self, sources: &[Candidate], kit: &Kit) -> Vec<Profile> {
+        let recorded = sources
             .iter()
             .filter_map(|it| Profile::recorded(it.data.state()));
         recorded
@@ -207,7 +269,7 @@ impl Survey {
         self.candidates
             .retain(|candidate| candidate.origin != Origin::Backup);
         self.unreadable.clear();
-        let keys = kit.backup_keys()?;
+        let keys = self.backup_keys.clone();
         let mut selection = Selection {
             sources: sources.to_vec(),
             region: None,
@@ -255,7 +317,7 @@ impl Survey {
                 .flat_map(|contact| contact.nodes.clone()),
         );
         all.extend(
-            self.known_profiles(kit)
+            self.known_profiles(&self.candidates, kit)
                 .into_iter()
                 .flat_map(|it| it.peers.into_values().flatten()),
         );
@@ -279,25 +341,13 @@ impl Survey {
         all
     }
 
-    /// Returns every authority that a source knows. Nodes may present either during a replacement.
-    pub(crate) fn authorities(&self, kit: &Kit) -> String {
-        let roots = self
-            .candidates
-            .iter()
-            .filter_map(|it| it.data.state().trust_root());
-        let newest = roots.max_by_key(|root| root.version);
-        let own = newest.filter(|root| root.kit == kit.verifying_key());
-        own.map(|root| root.authorities.concat())
-            .unwrap_or_default()
-    }
-
     async fn ask_nodes(
         &mut self,
         request: &RecoveryRequest,
         kit: &Kit,
         addresses: BTreeSet<String>,
     ) -> Result<(), RecoveryError> {
-        let operator = kit.operator(&self.authorities(kit))?;
+        let operator = kit.operator(&kit.ordered_authorities(&Sources::of(&self.candidates)))?;
         let asked = addresses.into_iter().map(async |address| {
             let listens = net::connect(&address, net::Staleness::Allowed, CONNECT_TIMEOUT).await;
             drop(listens.ok()?);
@@ -316,7 +366,10 @@ impl Survey {
             if is_serving_leader(&view)
                 && is_data
                 && !request.is_lost(&region)
-                && self.leader(&region).is_none()
+                && !self.nodes.values().any(|it| {
+                    is_serving_leader(it)
+                        && (&it.region, &it.incarnation) == (&view.region, &view.incarnation)
+                })
             {
                 kms_os::say_err!("Reading the state of {region}...");
                 let read = kit
@@ -355,4 +408,11 @@ impl Survey {
 
 fn is_serving_leader(view: &NodeView) -> bool {
     view.is_leader() && view.ready != Some(false)
+}
+
+/// Nodes before 0.2.0 report no incarnation.
+fn may_be(view: &NodeView, incarnation: Incarnation) -> bool {
+    view.incarnation
+        .iter()
+        .all(|it| *it == incarnation.to_string())
 }

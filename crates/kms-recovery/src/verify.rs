@@ -2,15 +2,18 @@
 
 use futures::future::join_all;
 use kms_admin::{
+    AdminClient,
     access::Access,
     admin_messages::CheckRecoveryRequest,
     operator::{NodeView, Operator},
 };
 use kms_os::error::explain;
+use kms_types::limits::MOST_CLOCK_STEP_MS;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    client_check::{self, ClientCheck},
     directories::node_name,
     error::RecoveryError,
     journal::{Journal, WrittenRegion},
@@ -22,13 +25,22 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 const FIRST_BACKUP_LIMIT: Duration = Duration::from_secs(15);
 
-/// Returns the problems that are left when the time is up. Shows them after `quiet_for`.
+/// The result of checking the recovered nodes.
+#[derive(Debug, Default)]
+pub struct Verification {
+    /// What still fails when the time is up.
+    pub problems: Vec<String>,
+    /// The nodes to which no client request was possible, each with the reason.
+    pub unchecked: Vec<String>,
+}
+
+/// Checks until no problem is left or the time is up. Shows problems after `quiet_for`.
 pub async fn run(
     kit: &Kit,
     journal: &Journal,
     limit: Duration,
     quiet_for: Duration,
-) -> Result<Vec<String>, RecoveryError> {
+) -> Result<Verification, RecoveryError> {
     let access = Access::new(
         kit.operator(&journal.authorities)?,
         journal.contacts.clone(),
@@ -53,15 +65,68 @@ pub async fn run(
                 Err(error) => problems.push(format!("the identity home: {}", explain(&error))),
             }
         }
-        if problems.is_empty() || began.elapsed() >= limit {
-            return Ok(problems);
+        let found = match problems.is_empty() {
+            true => check_clients(kit, journal).await?,
+            false => Verification {
+                problems,
+                unchecked: Vec::new(),
+            },
+        };
+        if found.problems.is_empty() || began.elapsed() >= limit {
+            return Ok(found);
         }
         if Instant::now() >= progress_at {
             progress_at = Instant::now() + PROGRESS_EVERY;
-            kms_os::say_err!("Waiting for:\n  {}", problems.join("\n  "));
+            kms_os::say_err!("Waiting for:\n  {}", found.problems.join("\n  "));
         }
         sleep(PAUSE).await;
     }
+}
+
+async fn check_clients(kit: &Kit, journal: &Journal) -> Result<Verification, RecoveryError> {
+    let keys = kit.backup_keys()?;
+    let mut found = Verification::default();
+    for (region, written) in &journal.regions {
+        let Some(access) = &written.client else {
+            found.unchecked.push(format!(
+                "no client request was sent to {region}, which an earlier release wrote"
+            ));
+            continue;
+        };
+        let checks = access
+            .addresses
+            .values()
+            .map(|it| client_check::run(access, &keys, region, it));
+        for (node, check) in access.addresses.keys().zip(join_all(checks).await) {
+            let node = node_name(region, *node);
+            match check {
+                ClientCheck::Served => {}
+                ClientCheck::Unavailable(why) => found.problems.push(format!("{node}: {why}")),
+                ClientCheck::NotChecked(why) => found.unchecked.push(format!(
+                    "a client's request to {node} did not succeed: {why}"
+                )),
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns a warning for each recovered Region whose time waits for a confirmation.
+pub async fn clock_warnings(kit: &Kit, journal: &Journal) -> Result<Vec<String>, RecoveryError> {
+    let access = Access::new(
+        kit.operator(&journal.authorities)?,
+        journal.contacts.clone(),
+    );
+    let checks = journal.regions.keys().map(async |region| {
+let clock = async |leader: &mut AdminClient| Ok(leader.clock(Default::default()).await?);
+let problem = match access.command(Some(region), clock).await {
+Ok(it) if it.calendar_ms.saturating_sub(it.region_time_ms) <= MOST_CLOCK_STEP_MS => return None,
+Ok(_) => "is still that of its backup, so rotations, deletions and expiries wait".to_owned(),
+Err(error) => format!("could not be checked ({})", explain(&error)),
+};
+Some(format!("the time of {region} {problem}. Review it with `meridian region clock --in {region}`, and then add `--confirm {region}`"))
+});
+    Ok(join_all(checks).await.into_iter().flatten().collect())
 }
 
 /// Says what has been checked.

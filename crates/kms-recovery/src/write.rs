@@ -2,73 +2,55 @@
 
 use kms_admin::{
     AdminClient, OperatorError, OperatorOrders,
-    access::{Access, BACKUP_RECIPIENT, Contact},
+    access::Access,
     admin_messages as messages,
-    deployment::{contacts, order, voter_entries},
-    first_keys::write_region_keys,
-    node_file::{ApiTls, Listen, Member, NodeFile, Role, RootKey, Tls},
+    deployment::{contacts, order},
 };
-use kms_crypto::VerifyingKey;
-use kms_node::{
-    Hex,
-    backup::restore::{Recovered, RestoreError},
-};
+use kms_crypto::Envelope;
+use kms_node::{Hex, backup::restore::Recovered};
 use kms_os::{
-    error::{cannot_create, io_error},
-    file::{private_dir, replace_private, write_private},
+    error::cannot_create,
     system::{OsEntropy, now},
 };
 use kms_region::OrderedAction;
-use kms_rootkey::{FileProvider, RootKeyProvider};
-use kms_state::{
-    DeploymentFact, Directory, RegionClock, RegionRole, RemovedVoter, RestoredKeys, SignedOrder,
-    State, Voter, decode, encode,
-};
-use kms_types::{Entropy, Incarnation, RegionMode};
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    time::Duration,
-};
-use toml::Table;
+use kms_state::{DeploymentFact, Directory, SignedOrder, State};
+use std::{collections::BTreeMap, time::Duration};
+use zeroize::Zeroizing;
 
 use crate::{
-    directories::{self, CONFIG, copy, listen_address, node_name, permitted_names},
+    directories::node_name,
     error::RecoveryError,
     findings::FindingKind,
-    journal::{Journal, OutputDir, VOTER, WrittenRegion, identity_dir},
-    kit::{Kit, public, write_credentials},
+    journal::{ClientAccess, Journal, OutputDir, WrittenRegion},
+    kit::{AccessSecret, Kit, public, write_credentials},
     merge::Sources,
+    node_files::{NewIdentity, NodeWriter},
     plan::{Plan, RegionPlan},
-    profile::split_address,
-    rebuild::Rebuild,
 };
 
 /// A running Region sends at least two messages in this time.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// The keys and the incarnation of a recovered Region.
-struct NewIdentity {
-    dir: PathBuf,
-    voter: Voter,
-}
-
-/// Everything that the directories of all nodes have in common.
-struct NodeWriter<'a> {
-    kit: &'a Kit,
-    /// Any source, for the deployment's id and mode.
-    model: &'a Recovered,
-    directory: &'a Directory,
-    contacts: &'a [Contact],
-    registration: Option<SignedOrder>,
-}
-
-/// Writes and commits the output directory. `verifier` checks the orders in the sources.
+/// Carries out a confirmed plan, and commits the output directory.
 pub async fn run(
+    output: &OutputDir,
+    kit: &mut Kit,
+    plan: &mut Plan,
+) -> Result<Journal, RecoveryError> {
+    if let Some(hosts) = &plan.wider_api_hosts {
+        kit.api_authority = kit.api_authority.widened(hosts, now())?;
+    }
+    execute(output, kit, &kit.order_authority()?, plan, None).await
+}
+
+/// `verifier` checks the orders in the sources. With a `passphrase`, the root keys are sealed and
+/// no operator directory is written.
+pub(crate) async fn execute(
     output: &OutputDir,
     kit: &Kit,
     verifier: &OperatorOrders,
     plan: &mut Plan,
+    passphrase: Option<&Zeroizing<String>>,
 ) -> Result<Journal, RecoveryError> {
     let staged = output.begin()?;
     let confirmed = plan.as_json();
@@ -79,13 +61,19 @@ pub async fn run(
     let identities = identities.collect::<Result<Vec<_>, _>>()?;
     let directory = match plan.proposer() {
         Some(_) => renew(kit, plan, &identities).await?,
-        None => found_again(plan, &identities)?,
+        None => plan.new_directory(&Vec::from_iter(
+            identities.iter().map(|it| it.voter.clone()),
+        ))?,
     };
-    let sources = plan.sources();
-    let registers = sources.registers();
-    let model = *sources.0.first().ok_or(OperatorError::NoRegion)?;
+    if !plan.carry.deleted_access_keys.is_empty() && !plan.can_change_identities() {
+        return Err(RecoveryError::HomeMoved);
+    }
+
+    let rebuild = plan.rebuild(&directory, verifier);
+    let model = *rebuild.sources.0.first().ok_or(OperatorError::NoRegion)?;
     let identity_key = kms_state::iam::identity_key_id(model.about().deployment);
-    let home = registers
+    let home = rebuild
+        .registers
         .get(&identity_key)
         .and_then(|it| Some(&it.committed.as_ref()?.primary));
     let contacts = contacts(&directory, home, |region| {
@@ -95,50 +83,26 @@ pub async fn run(
             .cloned()
             .unwrap_or_default()
     });
-    let rebuild = Rebuild {
-        sources: &sources,
-        registers: &registers,
-        directory: &directory,
-        has_majority: plan.has_majority(),
-        level: plan.level(),
-        authority: verifier,
-        keys: match plan.keys_disabled {
-            true => RestoredKeys::Disabled,
-            false => RestoredKeys::AsTheyWere,
-        },
-        now: now(),
-    };
-    let registration = registration(kit, plan, model)?;
+    let own_authority = kit.authority.certificate_pem();
     let writer = NodeWriter {
         kit,
         model,
         directory: &directory,
         contacts: &contacts,
-        registration,
+        registration: registration(kit, plan, model)?,
+        trusted: [own_authority, &plan.authorities.replace(own_authority, "")].concat(),
     };
-    let trusted = format!(
-        "{}{}",
-        kit.authority.certificate_pem(),
-        plan.authorities
-            .replace(kit.authority.certificate_pem(), "")
-    );
+    let mut secrets = rebuild.sources.access_secrets(&kit.backup_keys()?);
+    secrets.retain(|(id, _)| !plan.carry.deleted_access_keys.contains(id));
+
     let mut regions = BTreeMap::new();
     for (lost, identity) in plan.lost.iter().zip(&identities) {
         kms_os::say_err!("Writing the nodes of {}...", lost.region);
-        let root_keys = (!lost.is_witness)
-            .then(|| FileProvider::new(identity.dir.join("root.key")).root_keys());
-        let rebuilt = rebuild.region(&lost.region, root_keys.transpose()?.as_ref())?;
+        let root_keys = (!lost.is_witness).then(|| identity.root_keys(passphrase));
+        let rebuilt = rebuild.region(&lost.region, root_keys.transpose()?.as_ref(), now())?;
         for node in &lost.nodes {
             let dir = staged.join(node_name(&lost.region, node.id));
-            writer.write(&dir, lost, identity, node)?;
-            replace_private(&dir.join("ca.pem"), trusted.as_bytes())?;
-            let mut config = crate::toml_file::read_node(&dir.join(CONFIG))
-                .map_err(RecoveryError::Description)?;
-            config
-                .check()
-                .map_err(cannot_create("a node's configuration"))?;
-            config.data_dir = dir.join("data");
-            rebuilt.write(&config)?;
+            rebuilt.write(&writer.write(&dir, lost, identity, node)?)?;
         }
         let missing = lost
             .findings
@@ -158,40 +122,37 @@ pub async fn run(
                 .map(Hex)
                 .collect(),
             missing: missing.map(|finding| finding.item.clone()).collect(),
+            client: Some(client_access(kit, lost, &secrets)?),
         };
         regions.insert(lost.region.clone(), written);
     }
+    if passphrase.is_none() {
+        let profiles = plan
+            .lost
+            .iter()
+            .filter(|it| !it.is_witness)
+            .map(|it| (it.region.clone(), it.profile.clone()));
+        let profile = kit.profile(
+            home.unwrap_or(&model.about.region),
+            &rebuild.sources,
+            &profiles.collect(),
+        )?;
+        let operator = staged.join("operator");
+        kit.write_operator_dir(&operator, &contacts)?;
+        writer.write_trust(&operator)?;
+        write_credentials(&operator, &profile, &secrets)?;
+    }
 
-    let operator = staged.join("operator");
-    let mut secrets = sources.access_secrets(&kit.backup_keys()?);
-    kit.write_operator_dir(&operator, &contacts)?;
-    replace_private(&operator.join("ca.pem"), trusted.as_bytes())?;
-    write_credentials(
-        &operator,
-        &kit.profile(home.unwrap_or(&model.about().region), &sources)?,
-        &secrets,
-    )?;
-    writer
-        .registration
-        .iter()
-        .try_for_each(|it| public::write(&operator, it))?;
     // The home renews access keys by itself if its own state has the same secrets.
     let of_home = home.and_then(|home| plan.source(home)).map(|it| &it.data);
-    let newest = sources
+    let newest = rebuild
+        .sources
         .newest_identity()
         .map(|state| state.identity().position());
     if let Some(home) = of_home.filter(|it| Some(it.state().identity().position()) == newest) {
-        let kept: BTreeMap<_, _> = Sources(vec![home])
-            .access_secrets(&[])
-            .into_iter()
-            .collect();
+        let kept = BTreeMap::from_iter(Sources(vec![home]).access_secrets(&[]));
         secrets.retain(|(id, _)| !kept.contains_key(id));
     }
-    let recipient = kit.recipient()?;
-    let sealed = secrets.iter().map(|(id, secret)| {
-        let sealed = recipient.seal_access_secret(id, secret, &mut OsEntropy);
-        sealed.map(|sealed| (id.clone(), Hex(sealed)))
-    });
     let journal = Journal {
         written_at: now().to_rfc3339(),
         plan: confirmed,
@@ -199,41 +160,43 @@ pub async fn run(
         regions,
         contacts,
         authorities: plan.authorities.clone(),
-        secrets: sealed
-            .collect::<Result<_, _>>()
-            .map_err(cannot_create("the journal"))?,
+        secrets: encrypt_secrets(kit, &secrets)?,
     };
     output.commit(&journal)?;
     Ok(journal)
 }
 
-impl NewIdentity {
-    /// An interrupted run may already have announced an identity, so that one is used again.
-    fn ensure(work: &Path, lost: &RegionPlan) -> Result<Self, RecoveryError> {
-        let dir = identity_dir(work, &lost.region, &lost.nodes);
-        let unusable = || cannot_create(format!("the identity of {}", lost.region));
-        if !dir.exists() {
-            directories::create::<RecoveryError>(&dir, |dir| {
-                let entropy: &mut dyn Entropy = &mut OsEntropy;
-                let root_key = (!lost.is_witness).then(|| dir.join("root.key"));
-                let public =
-                    write_region_keys(&dir.join("signing.key"), root_key.as_deref(), entropy)?;
-                let voter = Voter {
-                    incarnation: Incarnation::from_random(entropy.array()),
-                    verifying_key: VerifyingKey(
-                        hex::FromHex::from_hex(public).map_err(unusable())?,
-                    ),
-                    role: root_key.map_or(RegionRole::Witness, |_| RegionRole::Data),
-                };
-                Ok(write_private(&dir.join(VOTER), &encode(&voter))?)
-            })?;
-        }
-        let bytes = std::fs::read(dir.join(VOTER)).map_err(io_error("read", &dir))?;
-        Ok(Self {
-            voter: decode(&bytes).map_err(cannot_create("a Region's identity"))?,
-            dir,
-        })
-    }
+fn client_access(
+    kit: &Kit,
+    lost: &RegionPlan,
+    secrets: &[AccessSecret],
+) -> Result<ClientAccess, RecoveryError> {
+    let roots = lost.profile.access_keys("credential");
+    let root = secrets
+        .iter()
+        .find(|(id, _)| roots.iter().any(|it| it.0 == id));
+    let nodes = lost.nodes.iter().filter(|_| !lost.is_witness);
+    Ok(ClientAccess {
+        addresses: nodes.map(|it| (it.id, it.api.clone())).collect(),
+        names: lost.profile.api_names.clone(),
+        authority: kit.api_authority.certificate_pem().to_owned(),
+        credential: encrypt_secrets(kit, root)?.pop(),
+    })
+}
+
+fn encrypt_secrets<'a>(
+    kit: &Kit,
+    secrets: impl IntoIterator<Item = &'a AccessSecret>,
+) -> Result<Vec<(String, Hex<Envelope>)>, RecoveryError> {
+    let recipient = kit.recipient()?;
+    let encrypt = |(id, secret): &AccessSecret| {
+        let sealed = recipient.seal_access_secret(id, secret, &mut OsEntropy);
+        Ok((
+            id.clone(),
+            Hex(sealed.map_err(cannot_create("the journal"))?),
+        ))
+    };
+    secrets.into_iter().map(encrypt).collect()
 }
 
 /// Has the running Regions admit the new incarnations, as `region renew --stays-primary` does.
@@ -302,37 +265,6 @@ async fn require_silence(leader: &mut AdminClient, plan: &Plan) -> Result<(), Re
     }
 }
 
-/// Returns the directory in which every Region is a new incarnation.
-fn found_again(plan: &Plan, identities: &[NewIdentity]) -> Result<Directory, RecoveryError> {
-    let mut new = plan.lost.iter().zip(identities).peekable();
-    let (first, identity) = new.peek().ok_or(OperatorError::NoRegion)?;
-    let alone = plan.directory.alone(&first.region, identity.voter.clone());
-    let mut directory = alone.map_err(RestoreError::from)?;
-    // All sources are now superseded, also those of a Region that was restored separately.
-    for earlier in plan.sources().states().filter_map(State::directory) {
-        directory.generation = directory.generation.max(earlier.generation + 1);
-        for (region, voter) in &earlier.voters {
-            let removed = RemovedVoter {
-                region: region.clone(),
-                verifying_key: voter.verifying_key,
-            };
-            directory
-                .removed
-                .entry(voter.incarnation)
-                .or_insert(removed);
-        }
-    }
-    for (lost, identity) in new {
-        let nodes = lost.nodes.iter().map(|node| node.cluster.clone());
-        directory
-            .voters
-            .insert(lost.region.clone(), identity.voter.clone());
-        directory.links.insert(lost.region.clone(), nodes.collect());
-        directory.before.insert(lost.region.clone());
-    }
-    Ok(directory)
-}
-
 /// Returns the order that registers the kit. Running Regions keep the kit that they have.
 fn registration(
     kit: &Kit,
@@ -359,122 +291,4 @@ fn registration(
         OrderedAction::Deployment(fact),
     );
     kit.sign_as_authority(&order).map(Some)
-}
-
-impl NodeWriter<'_> {
-    fn write(
-        &self,
-        dir: &Path,
-        lost: &RegionPlan,
-        identity: &NewIdentity,
-        node: &Member,
-    ) -> Result<(), RecoveryError> {
-        let Kit {
-            authority,
-            api_authority,
-            ..
-        } = self.kit;
-        let host = split_address(&node.api).0;
-        let api = match lost.is_witness {
-            // No client calls it, so its host need not be one that clients accept.
-            true => api_authority
-                .widened(&[host.into()], now())?
-                .issue(&[host.into()], now())?,
-            false => api_authority.issue(
-                &permitted_names(api_authority, host, &lost.profile.api_names),
-                now(),
-            )?,
-        };
-        directories::write_certificates(dir, authority, &lost.region, node.id, Some(&api))?;
-        authority
-            .issue_issuer(&lost.region, now())?
-            .write(dir, "issuer")?;
-        self.registration
-            .iter()
-            .try_for_each(|it| public::write(dir, it))?;
-        copy(&identity.dir.join("signing.key"), &dir.join("signing.key"))?;
-        let failed = || cannot_create("a node's configuration");
-        let mut table = Table::try_from(self.config(lost, identity, node)?).map_err(failed())?;
-        if !lost.is_witness {
-            copy(&identity.dir.join("root.key"), &dir.join("root.key"))?;
-            self.kit.write_recipient(dir)?;
-            let mut profile = lost.profile.clone();
-            if profile.backup("to").is_some() {
-                profile.set("backup", "recipients", vec![BACKUP_RECIPIENT]);
-            }
-            table.extend(profile.settings());
-        }
-        // Data of a local cluster stays confined to loopback.
-        let is_virtual = self.model.state().clock() != RegionClock::Real;
-        if is_virtual || self.model.about().provenance().mode == Some(RegionMode::Test) {
-            table.insert(
-                "local".into(),
-                BTreeMap::from([("virtual_clock", is_virtual)]).into(),
-            );
-        }
-        private_dir(&dir.join("data"))?;
-        Ok(write_private(
-            &dir.join(CONFIG),
-            toml::to_string(&table).map_err(failed())?.as_bytes(),
-        )?)
-    }
-
-    fn config(
-        &self,
-        lost: &RegionPlan,
-        identity: &NewIdentity,
-        node: &Member,
-    ) -> Result<NodeFile, RecoveryError> {
-        let listen = |address| {
-            let (host, port) = split_address(address);
-            listen_address(host, port.unwrap_or_default())
-        };
-        let host = split_address(&node.api).0;
-        // Nodes that share a host cannot share a port.
-        let addresses = self.contacts.iter().flat_map(|contact| &contact.nodes);
-        let has_own_host = addresses.filter(|it| split_address(it).0 == host).count() <= 1;
-        let health_port = lost.profile.health_port.filter(|_| has_own_host);
-        Ok(NodeFile {
-            deployment: self.model.about().deployment.to_string(),
-            region: lost.region.to_string(),
-            node: node.id,
-            role: if lost.is_witness {
-                Role::Witness
-            } else {
-                Role::Data
-            },
-            incarnation: identity.voter.incarnation.to_string(),
-            backup_recipients: vec![self.kit.recipient()?.id().to_string()],
-            data_dir: "data".into(),
-            bootstrap: false,
-            usage_interval_s: None,
-            signing_key: "signing.key".into(),
-            invitation: None,
-            trusted_proxies: Vec::new(),
-            listen: Listen {
-                api: listen(&node.api),
-                health: health_port.map(|port| listen_address(host, port)),
-                cluster: listen(&node.cluster),
-            },
-            tls: Tls {
-                ca: "ca.pem".into(),
-                cert: "node.pem".into(),
-                key: "node.key".into(),
-                issuer: Some("issuer.pem".into()),
-            },
-            api_tls: ApiTls {
-                cert: "api.pem".into(),
-                key: "api.key".into(),
-                plain_http: false,
-            },
-            root_key: (!lost.is_witness).then(|| RootKey {
-                file: "root.key".into(),
-            }),
-            member: lost.nodes.clone(),
-            voter: voter_entries(self.directory, self.contacts),
-            credential: Vec::new(),
-            oidc_issuer: Vec::new(),
-            local: None,
-        })
-    }
 }

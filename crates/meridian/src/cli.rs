@@ -149,6 +149,12 @@ enum Command {
     /// Host a PKCS#11 module for the parent process.
     #[command(name = kms_pkcs11::MODULE_COMMAND, hide = true)]
     Pkcs11Module,
+    /// Delete the directory of a rehearsal when the parent process ends.
+    #[command(name = kms_recovery::rehearsal::CLEANER_COMMAND, hide = true)]
+    RehearsalCleaner {
+        /// The directory.
+        dir: std::path::PathBuf,
+    },
     /// The helper processes of `test`.
     #[command(name = meridian_apptest::HELPER_COMMAND, hide = true, subcommand)]
     TestHelper(meridian_apptest::HelperCommand),
@@ -286,6 +292,9 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
         Command::Hsm(command) => Box::pin(async { Ok(crate::hsm::run(command).await?) }),
         Command::Cert(command) => Box::pin(async move { cert::run(&command).await }),
         Command::Backup(command) => Box::pin(async move { backup::run(&command).await }),
+        Command::RehearsalCleaner { dir } => {
+            Box::pin(async move { Ok(kms_recovery::rehearsal::clean_up(&dir).await?) })
+        }
         Command::Recover(args) => Box::pin(recover::run(args)),
         Command::Kit(command) => Box::pin(kit::run(command)),
         Command::Restore(args) => Box::pin(async move { restore::run(&args).await }),

@@ -6,14 +6,16 @@ mod args;
 pub(crate) use args::{EXAMPLES, RecoverArgs};
 
 use kms_admin::confirm::{ConfirmArgs, Cost};
-use kms_os::{say, table::escape_text};
+use kms_os::{say, system::now, table::escape_text};
 use kms_recovery::{
     RecoveryError, directories, disk,
     journal::{Journal, OutputDir},
     kit::Kit,
     plan::Plan,
     rehearsal::{self, Rehearsal},
-    survey, verify, write,
+    survey,
+    verify::{self, Verification},
+    write,
 };
 use serde_json::{Value, json};
 use std::{
@@ -50,19 +52,13 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<(), Failure> {
         OutputDir::lock(dir)?.publish()?;
         return finish(&args, &kit, dir, &journal).await;
     }
-    let mut plan = plan(&args, &mut kit).await?;
+    let mut plan = plan(&args, &kit).await?;
     if !args.json {
-        plan.print();
+        say!("{}", plan.text(now()));
     }
     let dir = confirm(&args, &plan)
         .inspect_err(|_| answer(&args, &plan.as_json(), "planned", None, &[]))?;
-    let journal = write::run(
-        &OutputDir::lock(dir)?,
-        &kit,
-        &kit.order_authority()?,
-        &mut plan,
-    )
-    .await?;
+    let journal = write::run(&OutputDir::lock(dir)?, &mut kit, &mut plan).await?;
     drop(plan);
     finish(&args, &kit, dir, &journal).await
 }
@@ -124,22 +120,34 @@ async fn check(
     limit: Duration,
 ) -> Result<(), Failure> {
     let limit = limit.min(Duration::from_millis(args.timeout.as_ms()));
-    let problems = verify::run(kit, journal, limit, verify::PROGRESS_EVERY).await?;
+    let Verification {
+        problems,
+        unchecked,
+    } = verify::run(kit, journal, limit, verify::PROGRESS_EVERY).await?;
     if !problems.is_empty() {
         answer(args, &journal.plan, "not verified", None, &[]);
         return Err(RecoveryError::NotVerified(problems).into());
     }
     kms_os::file::replace_private(&dir.join(VERIFIED), &[])?;
-    let warnings = verify::backup_warnings(kit, journal).await?;
+    let of_backups = verify::backup_warnings(kit, journal).await?;
+    let of_clocks = verify::clock_warnings(kit, journal).await?;
+    let warnings = [&unchecked[..], &of_clocks, &of_backups].concat();
     answer(
         args,
         &journal.plan,
         "verified",
-        Some(journal.ciphertext_count()),
+        Some((journal.ciphertext_count(), unchecked.is_empty())),
         &warnings,
     );
     if !args.json {
-        say!("Recovered. {}", verify::summary(journal));
+        say!(
+            "{}",
+            match unchecked.is_empty() {
+                true => "Recovered. Each data node has served a signed request to its API.",
+                false => "The nodes have their keys, but clients may NOT be able to use them.",
+            }
+        );
+        say!("{}", verify::summary(journal));
         say!(
             "Use `{}` as your operator directory.",
             dir.join("operator").display()
@@ -154,7 +162,13 @@ async fn check(
     for warning in &warnings {
         kms_os::say_err!("\nWARNING: {}", escape_text(warning));
     }
-    if !warnings.is_empty() {
+    if !unchecked.is_empty() {
+        kms_os::say_err!(
+            "Check the API certificates and ports, and repeat this command. For certificates of \
+             your own authority, set AWS_CA_BUNDLE."
+        );
+    }
+    if !of_backups.is_empty() {
         kms_os::say_err!("New keys and changes are at risk until `meridian kit check` passes.");
     }
     Ok(())
@@ -164,20 +178,22 @@ fn answer(
     args: &RecoverArgs,
     plan: &Value,
     status: &str,
-    decrypted: Option<usize>,
+    checked: Option<(usize, bool)>,
     warnings: &[String],
 ) {
+    let (decrypted, serves_clients) = checked.unzip();
     let answer = json!({
         "status": status,
         "plan": plan,
         "output": args.output,
         "decrypted": decrypted,
+        "serves_clients": serves_clients,
         "warnings": warnings,
     });
     say::answer(args.json, &answer, || {});
 }
 
-async fn plan(args: &RecoverArgs, kit: &mut Kit) -> Result<Plan, Failure> {
+async fn plan(args: &RecoverArgs, kit: &Kit) -> Result<Plan, Failure> {
     let mut disks = Vec::new();
     for named in &args.disks {
         let path = directories::config_in(named);
@@ -189,17 +205,23 @@ async fn plan(args: &RecoverArgs, kit: &mut Kit) -> Result<Plan, Failure> {
     }
     let request = args.request();
     let survey = survey::run(&request, kit, disks).await?;
-    Ok(Plan::new(&request, kit, survey)?)
+    let warnings = survey.warnings.clone();
+    let plan = Plan::new(&request, kit, &kit.order_authority()?, survey);
+    Ok(plan.inspect_err(|_| {
+        warnings
+            .iter()
+            .for_each(|it| kms_os::say_err!("WARNING: {it}."))
+    })?)
 }
 
-async fn rehearse(args: &RecoverArgs, mut kit: Kit) -> Result<(), Failure> {
+async fn rehearse(args: &RecoverArgs, kit: Kit) -> Result<(), Failure> {
     let began = Instant::now();
-    let plan = plan(args, &mut kit).await?;
+    let plan = plan(args, &kit).await?;
     let read = began.elapsed();
     let limit = Duration::from_millis(args.timeout.as_ms());
     let show = |plan: &Plan| {
         if !args.json {
-            plan.print();
+            say!("{}", plan.text(now()));
         }
     };
     let Rehearsal {

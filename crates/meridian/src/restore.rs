@@ -5,7 +5,7 @@ use clap::Args;
 use kms_node::{
     NodeConfig,
     backup::{
-        Location,
+        BackupSource, Location, Selection,
         restore::{Recovered, RestoreError, Restored, RestoredKeys, UnfinishedRestore},
     },
     config::{BackupConfig, Role},
@@ -18,11 +18,11 @@ use kms_os::{
 };
 use kms_recovery::{
     RecoveryError,
-    restore::{config_file::ConfigFile, surroundings},
+    restore::{RestorePlan, RestoreRequest, config_file::ConfigFile, surroundings},
     select,
 };
-use kms_rootkey::{FileProvider, RootKeyProvider};
-use kms_types::{Entropy, Incarnation, Region};
+use kms_rootkey::{FileProvider, RootKeyProvider, RootKeys};
+use kms_types::{Entropy, Incarnation, Region, Timestamp, limits::MOST_CLOCK_STEP_MS};
 use serde_json::{Value, json};
 use std::{
     path::{Path, PathBuf},
@@ -111,7 +111,7 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         .iter()
         .map(|path| ConfigFile::open(path, &config));
     let others: Vec<_> = others.collect::<Result<_, _>>()?;
-    let mut found = read(args, &config).await?;
+    let found = read(args, &config).await?;
     let materials = found.open_materials()?;
     let mut checked = found.check(&config);
     // An invitation names the incarnation, so a random one would not match it.
@@ -133,28 +133,39 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         checked = found.check(&config);
     }
     checked.map_err(|error| advise(error, &args.config, found.about().voters.len() > 1))?;
-    let plan_id = found.plan_id(&config);
-    let is_planned = found.check_plan(&config, args.plan.as_deref());
     let sources = surroundings::locations(&args.files, &found, &config, &mut notes).await;
-    if is_alone {
-        let key = args.key.as_deref().map(read_key).transpose()?.map(Arc::new);
-        surroundings::absorb_others(&mut found, sources, key, &config, &mut notes).await?;
-    }
-    let mut answer = json!({
-        "notes": notes,
-        "about": describe(found.about()),
-        "materials": materials,
-        "left_out": left_out(&found),
-        "data_dir": config.data_dir,
-        "plan": plan_id,
-    });
+    let key = args.key.as_deref().map(read_key).transpose()?.map(Arc::new);
+    let nearby = surroundings::other_sources(
+        &found,
+        selection(sources, None, &config),
+        key.as_slice(),
+        &config,
+        &mut notes,
+    )
+    .await?;
+    let root_keys = root_keys(args, &config, is_confirmed, &mut notes)?;
     let keys = match args.keys_disabled {
         true => RestoredKeys::Disabled,
         false => RestoredKeys::AsTheyWere,
     };
+    let request = RestoreRequest {
+        keys,
+        has_chosen: args.history.is_some(),
+        root_keys,
+    };
+    let planned = RestorePlan::new(found, &nearby, &config, request, notes)?;
+    let found = &planned.source;
+    let plan_id = &planned.id;
+    let mut answer = json!(planned);
+    if let Value::Object(fields) = &mut answer {
+        fields.insert("about".into(), describe(found.about()));
+        fields.insert("materials".into(), materials.into());
+        fields.insert("left_out".into(), left_out(found));
+        fields.insert("data_dir".into(), json!(config.data_dir));
+    }
     if !args.json {
-        say!("{}", plan(&found, materials, &config, keys));
-        notes.iter().for_each(|note| say!("{note}"));
+        say!("{}", plan(found, materials, &config, keys));
+        planned.lines().iter().for_each(|line| say!("{line}"));
     }
     let Some(target) = target else {
         say::answer(args.json, &answer, || {
@@ -167,12 +178,7 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         });
     };
     let target = target?;
-    is_planned?;
-    let root_key = config.root_key.as_ref().filter(|it| it.file.exists());
-    let root_key = root_key
-        .map(|it| args.opener.open_configured(it))
-        .transpose()?;
-    let root_keys = root_key.map(|file| file.root_keys()).transpose()?;
+    planned.check_confirmed(args.plan.as_deref())?;
     if !others.is_empty() {
         // This node's comes first: a repeated command copies the identity from it to the others.
         for file in [&own].into_iter().chain(&others) {
@@ -181,13 +187,53 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
             file.disable_bootstrap()?;
         }
     }
-    let restored = found.restore(target, &config, keys, now(), root_keys)?;
+    let state_at = found.about.region_time;
+    let restored = planned.execute(target, &config, now())?;
     if let Value::Object(fields) = &mut answer {
         fields.insert("made".into(), json!(restored.made));
         fields.insert("scheduled".into(), json!(restored.scheduled));
     }
-    say::answer(args.json, &answer, || say!("{}", done(&config, &restored)));
+    say::answer(args.json, &answer, || {
+        say!("{}", done(&config, &restored, state_at))
+    });
     Ok(())
+}
+
+/// Opens the node's root key, if it has one. A run that only plans never asks for a passphrase.
+fn root_keys(
+    args: &RestoreArgs,
+    config: &NodeConfig,
+    is_confirmed: bool,
+    notes: &mut Vec<String>,
+) -> Result<Option<RootKeys>, Failure> {
+    let Some(configured) = config.root_key.as_ref().filter(|it| it.file.exists()) else {
+        return Ok(None);
+    };
+    if is_confirmed {
+        return Ok(Some(args.opener.open_configured(configured)?.root_keys()?));
+    }
+    let keys = FileProvider::new(&configured.file).root_keys().ok();
+    if keys.is_none() {
+        notes.push(
+            "Whether the root key was retired is checked only when --confirm opens it.".into(),
+        );
+    }
+    Ok(keys)
+}
+
+fn selection(
+    sources: Vec<BackupSource>,
+    history: Option<String>,
+    config: &NodeConfig,
+) -> Selection {
+    // Without the file, the plan says that the signer's authority is unknown.
+    let authorities = kms_os::file::read_to_string(&config.tls.ca).unwrap_or_default();
+    Selection {
+        sources,
+        region: Some(config.region.clone()),
+        history,
+        authorities,
+    }
 }
 
 /// Marks the data directory, and stops the configuration from founding the Region.
@@ -211,13 +257,7 @@ async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Fail
     if let Some(key) = &args.key {
         let bucket = config.backup.as_ref().map(BackupConfig::bucket);
         let sources = select::sources(&args.files, &bucket.unwrap_or_default())?;
-        let authorities = kms_os::file::read_to_string(&config.tls.ca).unwrap_or_default();
-        let selection = kms_node::backup::Selection {
-            sources,
-            region: Some(config.region.clone()),
-            history: args.history.clone(),
-            authorities,
-        };
+        let selection = selection(sources, args.history.clone(), config);
         return Ok(select::newest(selection, &[read_key(key)?.into()]).await?);
     }
     let configured = config.root_key.as_ref().map(|root_key| &root_key.file);
@@ -278,7 +318,7 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig, keys: RestoredKe
     text
 }
 
-fn done(config: &NodeConfig, restored: &Restored) -> String {
+fn done(config: &NodeConfig, restored: &Restored, state_at: Timestamp) -> String {
     let mut text = format!(
         "`{}` is restored in `{}`: start node {}, then add any others with empty data directories \
          (`meridian node add`)",
@@ -291,6 +331,9 @@ fn done(config: &NodeConfig, restored: &Restored) -> String {
             "\n`{}` was missing and has been generated: the other nodes need it too",
             path.display()
         ));
+    }
+    if now().millis_since(state_at) > MOST_CLOCK_STEP_MS {
+        text.push_str("\nIts time is that of the backup, so rotations, deletions and expiries may wait until you run `meridian region clock` and --confirm it");
     }
     if restored.scheduled > 0 {
         text.push_str(&format!(

@@ -215,6 +215,7 @@ pub async fn run(
     config.listen.api = args.listen_api.unwrap_or(config.listen.api);
     config.listen.health = args.listen_health.or(config.listen.health);
     config.listen.cluster = args.listen_cluster.unwrap_or(config.listen.cluster);
+    config.log = args.log.clone().or(config.log);
     config.profile = Some(serde_json::to_string(&Profile::of(&args.config, &config)?)?);
     let public_kit = args.config.with_file_name(public::FILE);
     if public_kit.exists() {

@@ -5,7 +5,10 @@ use kms_admin::OperatorOrders;
 use kms_crypto::RecoveryKey;
 use kms_node::{
     NodeConfig,
-    backup::{BackupName, BackupSource, Location, Selection, restore::Recovered},
+    backup::{
+        About, BackupName, BackupSource, Location, Selection,
+        restore::{Recovered, RestoreError},
+    },
     config::BackupConfig,
 };
 use kms_os::{
@@ -15,7 +18,8 @@ use kms_os::{
 use kms_types::Region;
 use std::{sync::Arc, time::Duration};
 
-use crate::{aws, error::RecoveryError, merge::Sources};
+use super::OtherSources;
+use crate::{aws, error::RecoveryError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A lost bucket must not hold up a restore from elsewhere.
@@ -97,52 +101,77 @@ pub async fn locations(
         .collect()
 }
 
-/// Adds the rotations, stops and revocations in other Regions' backups. Those Regions will follow
-/// this one's records when they are added again, and would lose whatever it lacks.
-pub async fn absorb_others(
-    found: &mut Recovered,
-    sources: Vec<BackupSource>,
-    key: Option<Arc<RecoveryKey>>,
+/// Reads the Region's other histories. For a Region that is restored alone, it also reads the other
+/// Regions' backups: they will follow its records when they are added again, and would lose
+/// whatever it lacks.
+pub async fn other_sources(
+    found: &Recovered,
+    mut selection: Selection,
+    keys: &[Arc<RecoveryKey>],
     config: &NodeConfig,
     notes: &mut Vec<String>,
-) -> Result<(), RecoveryError> {
+) -> Result<OtherSources, RecoveryError> {
+    let mut others = OtherSources::default();
+    match other_histories(found, &selection, keys).await {
+        Ok(histories) => others.histories = histories,
+        Err(error) => notes.push(format!(
+            "Could not compare it with other backups: {}.",
+            explain(&error)
+        )),
+    }
     let directory = found.state().directory().cloned().unwrap_or_default();
-    let mut selection = Selection {
-        sources,
-        region: None,
-        history: None,
-        authorities: String::new(),
+    let is_needed = |it: &&Region| {
+        config.invitation.is_none() && **it != config.region && directory.is_data(it)
     };
-    let mut others = Vec::new();
-    for region in directory
-        .voters
-        .keys()
-        .filter(|it| **it != config.region && directory.is_data(it))
-    {
+    for region in directory.voters.keys().filter(is_needed) {
         selection.region = Some(region.clone());
-        let histories = selection
-            .histories(key.as_slice(), &|_| {})
-            .await
-            .unwrap_or_default();
+        let histories = selection.histories(keys, &|_| {}).await.unwrap_or_default();
         let states = histories.into_iter().flat_map(|history| history.newest);
-        let states: Vec<_> = states
-            .filter(|it| directory.is_present(region, it.about().incarnation))
-            .collect();
-        match <[_; 1]>::try_from(states) {
-            Ok([state]) => others.push(state),
+        let states = states.filter(|it| {
+            directory.is_present(region, it.about.incarnation) && found.distrust(it).is_none()
+        });
+        match <[_; 1]>::try_from(Vec::from_iter(states)) {
+            Ok([state]) => others.regions.push(state),
             Err(_) => notes.push(format!(
                 "Could not check the backups of `{region}`, which may have newer key material. \
                  `meridian recover` combines all Regions."
             )),
         }
     }
-    if !others.is_empty() {
+    if !others.regions.is_empty() {
         let pem = kms_os::file::read(&config.tls.ca).map_err(io_error("read", &config.tls.ca))?;
-        let authority = OperatorOrders::from_pem(&pem).map_err(cannot_create("a verifier"))?;
-        let keys = crate::merge::absorb(found, &Sources(others.iter().collect()), &authority).len();
-        notes.push(format!(
-            "Stops and operator revocations in the other Regions' backups are kept. Keys with newer material there: {keys}."
+        others.verifier = Some(Box::new(
+            OperatorOrders::from_pem(&pem).map_err(cannot_create("a verifier"))?,
         ));
     }
-    Ok(())
+    Ok(others)
+}
+
+async fn other_histories(
+    found: &Recovered,
+    selection: &Selection,
+    keys: &[Arc<RecoveryKey>],
+) -> Result<Vec<(String, Recovered)>, RestoreError> {
+    let own = &found.about;
+    let is_other = |about: &About| {
+        (about.deployment, &about.region) == (own.deployment, &own.region)
+            && (about.incarnation != own.incarnation
+                || about.log_index > own.log_index
+                || about
+                    .position()
+                    .is_some_and(|it| !found.state().has_been_at(&it)))
+    };
+    // Usually the headers show that there is none, which saves decrypting everything again.
+    let mut has_other = false;
+    for source in selection.sources.iter().filter(|_| !keys.is_empty()) {
+        has_other |= source.headers().await?.iter().any(|it| is_other(&it.about));
+    }
+    if !has_other {
+        return Ok(Vec::new());
+    }
+    let histories = selection.histories(keys, &|_| {}).await?.into_iter();
+    histories
+        .filter(|it| is_other(&it.summary.about))
+        .map(|it| Ok((it.summary.name, it.newest?)))
+        .collect()
 }

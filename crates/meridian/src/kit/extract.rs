@@ -127,6 +127,6 @@ pub(super) async fn operator(args: &OperatorArgs) -> Result<(), Failure> {
 async fn credentials(kit: &Kit, access: &Access) -> Result<(Profile, Vec<AccessSecret>), Failure> {
     let home = kit.read_region(&mut access.leader(None).await?).await?;
     let sources = Sources(vec![&home]);
-    let profile = kit.profile(&home.about().region, &sources)?;
+    let profile = kit.profile(&home.about().region, &sources, &Default::default())?;
     Ok((profile, sources.access_secrets(&kit.backup_keys()?)))
 }

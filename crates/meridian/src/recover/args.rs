@@ -16,6 +16,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
   meridian recover /backups --kit recovery.kit --rehearse     try it on this machine, and time it
   meridian recover /backups --kit recovery.kit --lost us-east-1 --output ./recovered
   meridian recover --kit recovery.kit --lost us-east-1 --disk ./us-east-1-node-3 --output ./recovered
+  meridian recover /backups --kit recovery.kit --lost us-east-1 --output ./second-attempt \\
+      --history NAME --carry-keys --carry-denials             keep the keys of both histories
   meridian recover s3://backups/kms --kit recovery.kit --output ./recovered \\
       --lost us-east-1=10.5.0.11,10.5.0.12,10.5.0.13 --lost eu-west-1=10.6.0.11 --lost eu-central-1=10.7.0.11
 
@@ -42,9 +44,20 @@ pub(crate) struct RecoverArgs {
     /// The cluster address of a running node that no source knows. May be repeated.
     #[arg(long = "peer", value_name = "HOST:PORT")]
     pub(super) peers: Vec<String>,
-    /// Which history to use, where the command lists several. May be repeated.
+    /// Which history to continue, where the command lists several. One name also decides for the
+    /// Regions that ran with it. May be repeated.
     #[arg(long = "history", value_name = "NAME")]
     pub(super) histories: Vec<String>,
+    /// Also recover the keys and key materials that other histories made. Keys arrive disabled,
+    /// with the default policy; materials of existing keys only decrypt.
+    #[arg(long)]
+    carry_keys: bool,
+    /// Like --carry-keys, for one key. May be repeated.
+    #[arg(long, value_name = "KEY_ID")]
+    carry_key: Vec<kms_types::KeyId>,
+    /// Also apply other histories' key stops, disabled states and deletions of access keys.
+    #[arg(long)]
+    carry_denials: bool,
     /// Rebuild this lost Region although it has no backup or disk. May be repeated.
     #[arg(long, value_name = "REGION")]
     pub(super) without_backup: Vec<Region>,
@@ -100,6 +113,9 @@ impl RecoverArgs {
             output: self.output.clone(),
             confirm: self.confirm.clone(),
             rehearse: self.rehearse,
+            carry_keys: self.carry_keys,
+            carry_key: self.carry_key.clone(),
+            carry_denials: self.carry_denials,
         }
     }
 }

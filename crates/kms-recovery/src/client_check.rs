@@ -1,0 +1,91 @@
+//! One signed request to a recovered node's API, as a client would make it.
+
+use kms_client::{AwsEnvironment, CallError, Client, Credentials, Endpoint, service::KMS};
+use kms_crypto::RecoveryKey;
+use kms_os::{error::explain, net::with_port};
+use kms_pki::api_tls::client_config;
+use kms_types::Region;
+use serde_json::{Value, json};
+use std::{sync::Arc, time::Duration};
+
+use crate::{journal::ClientAccess, profile::split_address};
+
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ClientCheck {
+    Served,
+    /// The node responds that it cannot serve now.
+    Unavailable(String),
+    /// The operator may yet install a certificate, open a firewall or have changed the credential.
+    NotChecked(String),
+}
+
+/// Lists one key, which is no use of a key and changes nothing.
+pub(crate) async fn run(
+    access: &ClientAccess,
+    keys: &[Arc<RecoveryKey>],
+    region: &Region,
+    address: &str,
+) -> ClientCheck {
+    let credential = access
+        .credential
+        .as_ref()
+        .and_then(|(id, sealed)| Some((id, keys.iter().find_map(|key| key.open(id, &sealed.0))?)));
+    let Some((id, secret)) = credential else {
+        return ClientCheck::NotChecked("no root credential is known".into());
+    };
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", id.as_str()),
+        ("AWS_SECRET_ACCESS_KEY", &secret),
+    ];
+    let credentials = Credentials::new(AwsEnvironment::of(variables));
+    let (host, port) = split_address(address);
+    let mut first_error = None;
+    for name in [host]
+        .into_iter()
+        .chain(access.names.iter().map(String::as_str))
+    {
+        let url = format!("https://{}", with_port(name, port.unwrap_or_default()));
+        let Some((uri, tls)) = url
+            .parse()
+            .ok()
+            .zip(client_config(trusted(access).as_bytes()).ok())
+        else {
+            continue;
+        };
+        let endpoint = Endpoint::at(uri, address.to_owned(), tls);
+        let client = Client::new(&KMS, region.as_str(), endpoint, credentials.clone());
+        match client
+            .call_once::<Value>("ListKeys", &json!({ "Limit": 1 }), TIME_LIMIT)
+            .await
+        {
+            Ok(_) => return ClientCheck::Served,
+            Err(
+                error @ CallError::Refused {
+                    is_retryable: true, ..
+                },
+            ) => return ClientCheck::Unavailable(explain(&error)),
+            Err(error @ CallError::Refused { .. }) => {
+                return ClientCheck::NotChecked(explain(&error));
+            }
+            Err(error) => first_error = first_error.or(Some(explain(&error))),
+        }
+    }
+    ClientCheck::NotChecked(
+        first_error.unwrap_or_else(|| format!("cannot use TLS with `{address}`")),
+    )
+}
+
+/// An operator who installs other certificates names their authority as clients do.
+fn trusted(access: &ClientAccess) -> String {
+    let environment = AwsEnvironment::of_process();
+    let bundle = environment
+        .get("AWS_CA_BUNDLE")
+        .and_then(|it| kms_os::file::read_text_file(it).ok());
+    format!(
+        "{}\n{}",
+        access.authority,
+        bundle.as_deref().map_or("", |it| it)
+    )
+}

@@ -1,0 +1,433 @@
+//! Finds the keys and denials that one state of a Region has and another lacks.
+//!
+//! A difference alone does not say which side changed. So each one names a fact, which is looked up
+//! in the [`digests`] of the state at which the two histories forked.
+
+use kms_state::{
+    ControlRecord, Grant, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, Register,
+    RestrictionStage, State, StopOrder, encode,
+    iam::{AccessKeyStatus, PolicyDocument},
+};
+use kms_types::{AccountId, KeyId, MaterialId};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
+
+use crate::profile::Profile;
+
+/// Something that only the other state has.
+#[derive(Debug)]
+pub(crate) enum Extra {
+    /// One material of a key, or a key that has none.
+    Key(KeyId, Option<MaterialId>),
+    /// A replica of a key that the own history has in other Regions.
+    Replica(KeyId),
+    Stop(StopOrder),
+    Disabled(KeyId),
+    AccessKeyDeleted(String),
+    /// A denial that is never carried over.
+    Other {
+        item: String,
+        what: String,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Difference {
+    pub(crate) extra: Extra,
+    fact: Fact,
+    /// Whether content alone proves that the own state never saw it.
+    pub(crate) is_certain: bool,
+}
+
+/// The digest of a fact that the other state has, or lacks.
+#[derive(Debug, Clone, Copy)]
+enum Fact {
+    Has(u64),
+    Lacks(u64),
+}
+
+struct Comparison<'a> {
+    own: &'a State,
+    other: &'a State,
+    registers: &'a BTreeMap<KeyId, Register>,
+    found: Vec<Difference>,
+}
+
+impl Difference {
+    /// Returns `true` if the other history made this change after the state with these digests.
+    pub(crate) fn is_after(&self, base: &BTreeSet<u64>) -> bool {
+        match self.fact {
+            Fact::Has(digest) => !base.contains(&digest),
+            Fact::Lacks(digest) => base.contains(&digest),
+        }
+    }
+}
+
+/// Compares two states. `registers` has any records of the own history that are newer than `own`.
+pub(crate) fn compare(
+    own: &State,
+    registers: &BTreeMap<KeyId, Register>,
+    other: &State,
+) -> Vec<Difference> {
+    let mut comparison = Comparison {
+        own,
+        other,
+        registers,
+        found: Vec::new(),
+    };
+    accounts_keys(other).for_each(|key| comparison.materials(key));
+    accounts_keys(own).for_each(|key| comparison.key_denials(key));
+    comparison.identities();
+    comparison.operator_denials();
+    comparison.found
+}
+
+/// Returns the digests of all facts that [`compare`] can name. Recovered states store them, so the
+/// text of a fact must never change.
+pub(crate) fn digests(state: &State) -> BTreeSet<u64> {
+    let mut all = BTreeSet::new();
+    for key in accounts_keys(state) {
+        all.extend([digest("key", key.id), policy_digest(key)]);
+        all.extend(lifecycle_digest(key));
+        all.extend(active_materials(key).map(|id| digest("material", id)));
+        all.extend(state.grants_of(key.id, None).map(|it| grant_digest(it)));
+        let is_member = state
+            .committed(&key.id)
+            .is_some_and(|it| is_member(state, it));
+        all.extend(is_member.then(|| digest("replica", key.id)));
+    }
+    let destroyed = state
+        .records()
+        .filter(|it| it.0.first() == Some(&b'T'))
+        .filter_map(|it| {
+            Some(KeyId::from_parts(
+                kms_types::KeyIdKind::SingleRegion,
+                *it.0.last_chunk()?,
+            ))
+        });
+    all.extend(destroyed.map(|it| digest("destroyed", it)));
+    for stored in state.identity().all() {
+        all.insert(identity_digest(&stored.record.key()));
+        all.extend(permissions(&stored.record).map(|it| record_digest(&it)));
+    }
+    all.extend(state.stop_orders_after(0).map(|(_, it)| stop_digest(it)));
+    all.extend(
+        state
+            .revoked_operators()
+            .keys()
+            .map(|it| digest("revoked", it)),
+    );
+    all.extend(state.isolated().map(|it| digest("isolated", it)));
+    all.extend(
+        credentials(state)
+            .iter()
+            .flatten()
+            .map(|it| digest("credential", it)),
+    );
+    all
+}
+
+/// Describes who gains access if a key has its own policy, and not that of another copy.
+pub(crate) fn policy_gain(own: (&State, &Key), other: (&State, &Key)) -> Option<String> {
+    let [ours, theirs] = [own, other].map(|(state, key)| {
+        (
+            key.policy.document(),
+            state.region().map_or("", |it| it.as_str()),
+        )
+    });
+    if ours.0 == theirs.0 {
+        return None;
+    }
+    let arn = format!("arn:aws:kms:{}:{}:key/{}", ours.1, own.1.account, own.1.id);
+    meridian_drift::access_beyond(&arn, ours, theirs)
+}
+
+impl<'a> Comparison<'a> {
+    fn add(&mut self, extra: Extra, fact: Fact, is_certain: bool) {
+        self.found.push(Difference {
+            extra,
+            fact,
+            is_certain,
+        });
+    }
+
+    fn name(&mut self, item: impl Display, what: impl Display, fact: Fact, is_certain: bool) {
+        let item = item.to_string();
+        let what = what.to_string();
+        self.add(Extra::Other { item, what }, fact, is_certain);
+    }
+
+    fn record(&self, key: &KeyId) -> Option<&'a ControlRecord> {
+        let newer = self.registers.get(key).and_then(|it| it.committed.as_ref());
+        newer.or(self.own.committed(key)).map(|it| &**it)
+    }
+
+    fn materials(&mut self, theirs: &Key) {
+        let key = theirs.id;
+        let copy = self.own.key(&key);
+        // Nobody has deleted a key that was given up: its material was lost.
+        let record = self.record(&key).filter(|it| !it.is_given_up());
+        let is_deleted = match key.is_multi_region() {
+            true => record.is_some_and(ControlRecord::is_destroyed),
+            false => copy.is_none() && self.own.is_taken(&key),
+        };
+        let is_evicted = self
+            .other
+            .committed(&key)
+            .is_some_and(|it| !is_member(self.other, it));
+        if is_deleted || is_evicted {
+            return;
+        }
+        let elsewhere = record.filter(|it| !is_member(self.own, it));
+        if elsewhere.is_some() {
+            self.add(
+                Extra::Replica(key),
+                Fact::Has(digest("replica", key)),
+                false,
+            );
+        } else if copy.is_none() && theirs.held.is_empty() {
+            self.add(Extra::Key(key, None), Fact::Has(digest("key", key)), true);
+        }
+        for id in active_materials(theirs) {
+            let is_known = copy.is_some_and(|it| {
+                // Its owner has imported material, and may have deleted it here.
+                it.held.contains_key(&id)
+                    && it
+                        .material(&id)
+                        .is_none_or(|it| it.status == MaterialStatus::Active)
+                    || it.is_external() && it.material(&id).is_some()
+            });
+            let is_elsewhere =
+                elsewhere.is_some_and(|it| it.materials.iter().any(|it| it.id == id));
+            if !is_known && !is_elsewhere {
+                self.add(
+                    Extra::Key(key, Some(id)),
+                    Fact::Has(digest("material", id)),
+                    true,
+                );
+            }
+        }
+    }
+
+    fn key_denials(&mut self, ours: &Key) {
+        let key = ours.id;
+        let own_record = self.record(&key);
+        if own_record.is_some_and(|it| !is_member(self.own, it)) {
+            return;
+        }
+        if let Some(record) = self
+            .other
+            .committed(&key)
+            .filter(|it| !is_member(self.other, it) && !it.is_given_up())
+        {
+            let is_newer =
+                record.is_destroyed() || own_record.is_some_and(|it| it.version < record.version);
+            let fact = match record.is_destroyed() {
+                true => Fact::Has(digest("destroyed", key)),
+                false => Fact::Lacks(digest("replica", key)),
+            };
+            return self.name(key, "is deleted or evicted", fact, is_newer);
+        }
+        let Some(theirs) = self.other.key(&key) else {
+            if !key.is_multi_region() && self.other.is_taken(&key) {
+                self.name(key, "is deleted", Fact::Has(digest("destroyed", key)), true);
+            }
+            return;
+        };
+        // To undo a change that it had seen, the own history would need a further revision.
+        let is_certain = theirs.revision >= ours.revision && theirs.created_at == ours.created_at;
+        if let Some(fact) =
+            lifecycle_digest(theirs).filter(|_| ours.lifecycle == Lifecycle::Enabled)
+        {
+            match theirs.lifecycle {
+                Lifecycle::Disabled => self.add(Extra::Disabled(key), Fact::Has(fact), is_certain),
+                _ => self.name(key, "is pending deletion", Fact::Has(fact), is_certain),
+            }
+        }
+        if let Some(gain) = policy_gain((self.own, ours), (self.other, theirs)) {
+            let what = format!("has a stricter policy ({gain})");
+            self.name(key, what, Fact::Has(policy_digest(theirs)), is_certain);
+        }
+        for id in active_materials(ours).filter(|_| ours.is_external()) {
+            if theirs.material(&id).is_some() && !theirs.held.contains_key(&id) {
+                let fact = Fact::Lacks(digest("material", id));
+                self.name(key, "lacks its imported material", fact, is_certain);
+            }
+        }
+        for grant in self.own.grants_of(key, None) {
+            if self.other.grant(&key, &grant.id).is_none() {
+                let what = format!("lacks grant {}", grant.id);
+                self.name(key, what, Fact::Lacks(grant_digest(grant)), false);
+            }
+        }
+    }
+
+    fn identities(&mut self) {
+        let own = self.own.identity();
+        let other = self.other.identity();
+        let unseen = BTreeSet::from_iter(other.changes_missing_in(own));
+        for stored in own.all() {
+            let Some(ours) = permissions(&stored.record) else {
+                continue;
+            };
+            let key = ours.key();
+            let is_certain = unseen.contains(&key);
+            let deleted = Fact::Lacks(identity_digest(&key));
+            match (other.record(&key).and_then(permissions), key) {
+                (None, IdentityKey::AccessKey(id)) => {
+                    self.add(Extra::AccessKeyDeleted(id), deleted, is_certain)
+                }
+                (None, key) => self.name(key, "is deleted", deleted, is_certain),
+                (Some(theirs), key) if may_deny_more(&theirs, ours) => {
+                    let fact = Fact::Has(record_digest(&theirs));
+                    self.name(key, "was changed, and may allow less", fact, is_certain);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn operator_denials(&mut self) {
+        let Self { own, other, .. } = *self;
+        for (_, order) in other.stop_orders_after(0) {
+            if order.stage != RestrictionStage::Lifted
+                && own.stop_order(&order.restriction).is_none()
+            {
+                let fact = Fact::Has(stop_digest(order));
+                match order.restriction.is_stop() {
+                    true => self.add(Extra::Stop(order.clone()), fact, true),
+                    false => self.name(order.restriction.key, "has a bound", fact, true),
+                }
+            }
+        }
+        for key in other
+            .revoked_operators()
+            .keys()
+            .filter(|it| own.revoked_since(it).is_none())
+        {
+            self.name(
+                format!("operator {key}"),
+                "is revoked",
+                Fact::Has(digest("revoked", key)),
+                true,
+            );
+        }
+        for region in other.isolated().filter(|it| !own.is_isolated_from(it)) {
+            self.name(
+                region,
+                "is isolated",
+                Fact::Has(digest("isolated", region)),
+                false,
+            );
+        }
+        if let Some((ours, theirs)) = credentials(own).zip(credentials(other)) {
+            for id in ours.difference(&theirs) {
+                self.name(
+                    id,
+                    "is not configured",
+                    Fact::Lacks(digest("credential", id)),
+                    false,
+                );
+            }
+        }
+    }
+}
+
+fn accounts_keys(state: &State) -> impl Iterator<Item = &Key> {
+    let all = state.keys().map(|key| &**key);
+    all.filter(|key| key.account != AccountId::SYSTEM)
+}
+
+fn active_materials(key: &Key) -> impl Iterator<Item = MaterialId> {
+    let active = key
+        .materials
+        .iter()
+        .filter(|it| it.status == MaterialStatus::Active);
+    active
+        .map(|it| it.id)
+        .filter(|id| key.held.contains_key(id))
+}
+
+fn is_member(state: &State, record: &ControlRecord) -> bool {
+    state.region().is_some_and(|it| record.is_active_member(it))
+}
+
+fn credentials(state: &State) -> Option<BTreeSet<String>> {
+    let profile = Profile::recorded(state)?;
+    let lists = ["credential", "service"].map(|list| profile.access_keys(list));
+    Some(lists.concat().iter().map(|it| it.0.to_owned()).collect())
+}
+
+/// Returns a record without the parts that only mirror other records, or `None` if it permits
+/// nothing.
+fn permissions(record: &IdentityRecord) -> Option<IdentityRecord> {
+    let mut record = record.clone();
+    match &mut record {
+        IdentityRecord::User(user) => user.access_keys.clear(),
+        IdentityRecord::Group(group) => group.members.clear(),
+        IdentityRecord::Role(role) => role.description.clear(),
+        IdentityRecord::Policy(policy) => {
+            policy.attachments = 0;
+            policy.boundary_uses = 0;
+        }
+        IdentityRecord::AccessKey(key) => key.sealed_secret.clear(),
+        IdentityRecord::OidcProvider(_) => {}
+        IdentityRecord::AccessKeySecret(_) | IdentityRecord::RecoveryKey(_) => return None,
+    }
+    Some(record)
+}
+
+/// Returns `false` if `theirs` is `ours`, or only adds permissions to it.
+fn may_deny_more(theirs: &IdentityRecord, mut ours: IdentityRecord) -> bool {
+    use IdentityRecord::{AccessKey, Group, Role, User};
+    let add = |ours: &mut BTreeMap<_, _>, theirs: &BTreeMap<String, PolicyDocument>| {
+        // A JSON escape could spell the word.
+        let may_deny = |text: &str| text.contains("Deny") || text.contains("\\u");
+        for (name, policy) in theirs.iter().filter(|it| !may_deny(it.1.text())) {
+            ours.entry(name.clone()).or_insert(policy.clone());
+        }
+    };
+    match (&mut ours, theirs) {
+        (User(ours), User(theirs)) => add(&mut ours.inline_policies, &theirs.inline_policies),
+        (Group(ours), Group(theirs)) => add(&mut ours.inline_policies, &theirs.inline_policies),
+        (Role(ours), Role(theirs)) => add(&mut ours.inline_policies, &theirs.inline_policies),
+        (_, AccessKey(theirs)) if theirs.status == AccessKeyStatus::Active => return false,
+        _ => {}
+    }
+    ours != *theirs
+}
+
+fn lifecycle_digest(key: &Key) -> Option<u64> {
+    match key.lifecycle {
+        Lifecycle::Enabled => None,
+        Lifecycle::Disabled => Some(digest("disabled", key.id)),
+        _ => Some(digest("deletion", key.id)),
+    }
+}
+
+fn policy_digest(key: &Key) -> u64 {
+    digest("policy", format!("{} {}", key.id, key.policy.document()))
+}
+
+fn grant_digest(grant: &Grant) -> u64 {
+    digest("grant", format!("{} {}", grant.key, grant.id))
+}
+
+fn stop_digest(order: &StopOrder) -> u64 {
+    digest("stop", hex::encode(encode(&order.restriction)))
+}
+
+fn identity_digest(key: &IdentityKey) -> u64 {
+    digest("identity", hex::encode(encode(key)))
+}
+
+fn record_digest(record: &IdentityRecord) -> u64 {
+    digest("permissions", hex::encode(encode(record)))
+}
+
+fn digest(kind: &str, value: impl Display) -> u64 {
+    let hash = kms_crypto::sha256(&[format!("{kind} {value}").as_bytes()]);
+    u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default())
+}

@@ -1,0 +1,90 @@
+//! A plan as the operator reads it.
+
+use kms_os::{span::Span, table::escape_text};
+use kms_types::Timestamp;
+
+use super::{Plan, RegionPlan};
+use crate::{findings::describe_disabled, survey::describe_empty};
+
+impl Plan {
+    /// Returns the text, with the ages of the sources at `now`.
+    pub fn text(&self, now: Timestamp) -> String {
+        let mut lines = Vec::new();
+        for region in self.others.keys() {
+            let state = match self.running.contains(region) {
+                true => "running",
+                false => "does not respond",
+            };
+            lines.push(format!("{region}: {state}, and stays as it is"));
+        }
+        for lost in &self.lost {
+            let nodes: Vec<_> = lost.nodes.iter().map(|it| it.cluster.as_str()).collect();
+            lines.push(format!("{}: returns at {}", lost.region, nodes.join(", ")));
+            lines.extend(
+                self.region_lines(lost, now)
+                    .iter()
+                    .map(|it| format!("  {it}")),
+            );
+        }
+        lines.extend(describe_empty(&self.empty_locations).map(|it| format!("{it}.")));
+        lines.extend(
+            self.unchecked
+                .iter()
+                .map(|it| format!("Could not check {it}.")),
+        );
+        for (source, keys) in &self.unused {
+            lines.push(format!(
+                "Keep {source}. It is not used, and only it has material of:"
+            ));
+            lines.extend(keys.iter().map(|key| format!("  {key}")));
+        }
+        if self.sources().states().any(|it| it.level() < self.level) {
+            lines.push(format!(
+                "They return at feature level {}: run them with this release.",
+                self.level
+            ));
+        }
+        lines.extend(self.keys_disabled.then(|| "Keys return disabled.".into()));
+        lines.push("Recovered Regions have new, unsealed root keys and empty audit logs. Their sessions end.".into());
+        lines.extend(self.warnings.iter().map(|it| format!("WARNING: {it}.")));
+        Vec::from_iter(lines.iter().map(|it| escape_text(it))).join("\n")
+    }
+
+    fn region_lines(&self, lost: &RegionPlan, now: Timestamp) -> Vec<String> {
+        let mut lines = Vec::new();
+        match self.source(&lost.region) {
+            _ if lost.is_witness => {
+                lines.push("It is a witness, and is rebuilt from the others.".into())
+            }
+            None => lines.push(
+                "It has no backup: its single-Region keys, aliases and grants are lost.".into(),
+            ),
+            Some(source) => {
+                let age =
+                    Span::from_ms(now.millis_since(source.data.about.region_time) / 1000 * 1000);
+                lines.push(format!("Newest state, {age} old: {}", source.describe()));
+                lines.extend(lost.locations.iter().map(|it| format!("Read from `{it}`.")));
+                let weakness = source.data.authenticity.weakness();
+                lines.extend(
+                    weakness.map(|it| {
+                        format!("It {it}: anyone who can write there could have made it.")
+                    }),
+                );
+                lines.push(
+                    "Later changes that no other source has are lost, including revocations."
+                        .into(),
+                );
+            }
+        }
+        lines.extend(lost.findings.0.iter().map(ToString::to_string));
+        if self.keys_disabled || !self.carry.keys.is_empty() {
+            lines.extend(describe_disabled(&lost.disabled_before));
+        }
+        lines.extend(
+            lost.backup_to
+                .iter()
+                .map(|to| format!("It backs up to {to}.")),
+        );
+        lines
+    }
+}
