@@ -1,14 +1,12 @@
 """A node that is restarted while it joins still joins, and its Region is not taken for rolled back (invariant A5)."""
 
 import concurrent.futures
-import re
 import shutil
 import signal
-import urllib.request
 
 import pytest
 
-from harness import settings
+from harness import settings, settled
 from harness.cluster import wait_until
 from harness.production import EAST, WEST, Production, until
 
@@ -22,11 +20,8 @@ KEYS = settings.rounds("join_keys", short=500, full=1500)
 
 def gauge(node, name):
     """Returns None while the node does not respond."""
-    try:
-        with urllib.request.urlopen(f"http://{node.host}:8102/metrics", timeout=5) as response:
-            return int(re.search(rf"(?m)^meridian_{name}\b.* (\d+)$", response.read().decode())[1])
-    except OSError:
-        return None
+    metrics = settled.scrape(settled.WatchedNode(node.region, f"{node.host}:8102", node.directory / "data"))
+    return int(metrics[f"meridian_{name}"]) if metrics else None
 
 
 def fill_log(site, keys=KEYS):
