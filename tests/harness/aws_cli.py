@@ -8,6 +8,8 @@ import signal
 import subprocess
 import unittest.mock
 
+import pytest
+
 # Hands the arguments to `run_script`, and takes the exit code and the output from it.
 SHELL_FUNCTION = r"""aws() (
   printf '%s\0' "$@" >"$AWS_PIPES/request"
@@ -26,7 +28,7 @@ def run(words: list[str], env: dict[str, str]) -> tuple[int, str]:
         return awscli.clidriver.create_clidriver().main(words), output.getvalue()
 
 
-def run_script(script: pathlib.Path, env: dict[str, str], scratch: pathlib.Path) -> None:
+def run_script(script: pathlib.Path, env: dict[str, str], scratch: pathlib.Path, timeout_s: int = 280) -> None:
     """Runs a shell script whose `aws` commands come one at a time."""
     request, response = scratch / "request", scratch / "response"
     os.mkfifo(request)
@@ -36,11 +38,18 @@ def run_script(script: pathlib.Path, env: dict[str, str], scratch: pathlib.Path)
     wrapper = f'{SHELL_FUNCTION}\n(. "$0")\ncode=$?\n: >"$AWS_PIPES/request"\nexit "$code"'
     shell_env = env | {"AWS_PIPES": str(scratch)}
     shell = subprocess.Popen(["sh", "-c", wrapper, script], env=shell_env, stdout=subprocess.DEVNULL, process_group=0)
+    # Only a signal interrupts both a wait for a pipe and the CLI, which does not catch pytest's failure.
+    handler = signal.signal(signal.SIGALRM, lambda *_: pytest.fail(f"{script} did not end within {timeout_s} s"))
+    signal.alarm(timeout_s)
     try:
         while words := request.read_text().split("\0")[:-1]:
             code, output = run(words, env)
             response.write_text(f"{code}\n{output}")
     except BaseException:
         os.killpg(shell.pid, signal.SIGKILL)
+        shell.wait()
         raise
+    finally:
+        signal.alarm(0)
+        signal.signal(signal.SIGALRM, handler)
     assert shell.wait() == 0, f"{script} failed"

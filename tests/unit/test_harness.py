@@ -3,7 +3,15 @@
 import base64
 import datetime
 
-from harness import canary, raw
+import pytest
+
+from harness import aws_cli, canary, raw
+
+
+def test_a_script_that_hangs_fails_its_test(tmp_path):
+    (tmp_path / "script").write_text("sleep 600")
+    with pytest.raises(pytest.fail.Exception, match="did not end within 1 s"):
+        aws_cli.run_script(tmp_path / "script", {}, tmp_path, timeout_s=1)
 
 
 def test_a_secret_is_found_in_every_form(tmp_path):
