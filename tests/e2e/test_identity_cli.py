@@ -2,16 +2,15 @@
 in other Regions as soon as `meridian region status` shows no lag."""
 
 import base64
+import contextlib
 import functools
+import io
 import json
-import os
-import subprocess
-import sysconfig
 
 import pytest
 from botocore.exceptions import ClientError
 
-from harness import settings
+from harness import aws_cli, settings
 from harness.clients import code, multi_region_key
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
@@ -28,27 +27,22 @@ class Aws:
     """The aws client in a clean environment, with the credentials that it is given."""
 
     def __init__(self, cluster, tmp_path):
-        path = os.pathsep.join([sysconfig.get_path("scripts"), os.environ["PATH"]])
-        self.env = {**cluster.env(), "PATH": path, "HOME": str(tmp_path), "AWS_PAGER": ""}
+        self.env = {**cluster.env(), "HOME": str(tmp_path), "AWS_PAGER": "", "AWS_EC2_METADATA_DISABLED": "true"}
 
-    def run(self, *words, credentials=None, check=True):
-        env = dict(self.env)
-        for name, value in (credentials or {}).items():
-            env[name.upper()] = value
-        command = ["aws", *words, "--output", "json"]
-        return subprocess.run(command, env=env, capture_output=True, text=True, timeout=120, check=check)
+    def run(self, *words, credentials=None) -> tuple[int, str, str]:
+        env = self.env | {name.upper(): value for name, value in (credentials or {}).items()}
+        with contextlib.redirect_stderr(io.StringIO()) as errors:
+            return *aws_cli.run([*words, "--output", "json"], env), errors.getvalue()
 
     def __call__(self, *words, credentials=None):
-        try:
-            text = self.run(*words, credentials=credentials).stdout
-        except subprocess.CalledProcessError as error:
-            raise AssertionError(f"aws {' '.join(words)}: {error.stderr}") from error
-        return json.loads(text) if text.strip() else None
+        exit_code, output, errors = self.run(*words, credentials=credentials)
+        assert exit_code == 0, f"aws {' '.join(words)}: {errors}"
+        return json.loads(output) if output.strip() else None
 
     def refused(self, *words, credentials=None) -> str:
-        result = self.run(*words, credentials=credentials, check=False)
-        assert result.returncode != 0, result.stdout
-        return result.stderr
+        exit_code, output, errors = self.run(*words, credentials=credentials)
+        assert exit_code != 0, output
+        return errors
 
 
 @pytest.fixture(scope="module")

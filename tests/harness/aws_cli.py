@@ -1,6 +1,7 @@
 """Runs the real AWS CLI inside the test process, which saves a second of imports for each command."""
 
 import contextlib
+import functools
 import io
 import os
 import pathlib
@@ -8,6 +9,7 @@ import signal
 import subprocess
 import unittest.mock
 
+import botocore.loaders
 import pytest
 
 # Hands the arguments to `run_script`, and takes the exit code and the output from it.
@@ -17,6 +19,9 @@ SHELL_FUNCTION = r"""aws() (
   exit "$code"
 )"""
 
+# Finding and parsing the API models is most of a command's time.
+shared_loader = functools.cache(botocore.loaders.create_loader)
+
 
 def run(words: list[str], env: dict[str, str]) -> tuple[int, str]:
     """Returns the exit code and the output. It replaces the environment meanwhile, so calls must not overlap."""
@@ -25,7 +30,9 @@ def run(words: list[str], env: dict[str, str]) -> tuple[int, str]:
         import awscli.clidriver
 
         os.environ["AWS_DATA_PATH"] = str(pathlib.Path(awscli.__file__).with_name("data"))
-        return awscli.clidriver.create_clidriver().main(words), output.getvalue()
+        driver = awscli.clidriver.create_clidriver()
+        driver.session.register_component("data_loader", shared_loader(os.environ["AWS_DATA_PATH"]))
+        return driver.main(words), output.getvalue()
 
 
 def run_script(script: pathlib.Path, env: dict[str, str], scratch: pathlib.Path, timeout_s: int = 280) -> None:
