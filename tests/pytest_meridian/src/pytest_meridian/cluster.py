@@ -16,6 +16,8 @@ import threading
 from collections.abc import Sequence
 
 import boto3
+import botocore.loaders
+import botocore.session
 from botocore.config import Config
 
 from pytest_meridian import binary
@@ -26,6 +28,8 @@ CREDENTIALS = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
 KEPT_LINES = 200
 END_TIMEOUT_S = 30
 READY_TIMEOUT_S = 90
+
+_shared_loader = functools.cache(botocore.loaders.create_loader)
 
 
 class ClusterError(Exception):
@@ -122,7 +126,11 @@ class Cluster:
         """A boto3 client of `region`, or of the first. `options` go to boto3, for example `config` or credentials."""
         options.setdefault("config", Config(connect_timeout=5, read_timeout=30, retries={"mode": "standard"}))
         options = {**self.credentials, "endpoint_url": self.endpoint, **options}
-        return boto3.session.Session().client(service, region_name=region or self.regions[0], **options)
+        # A new session sees the current environment. It shares only the API models, which are slow to load.
+        core = botocore.session.get_session()
+        session = boto3.session.Session(botocore_session=core)
+        core.register_component("data_loader", _shared_loader(core.get_config_variable("data_path")))
+        return session.client(service, region_name=region or self.regions[0], **options)
 
     def node_client(self, node: str, **options):
         """A client of one node, `eu-west-1/2` or `eu-west-1/leader`."""
