@@ -44,7 +44,11 @@ def check_python(root: pathlib.Path, files: list[pathlib.Path]) -> bool:
 
 def check_javascript(root: pathlib.Path, files: list[pathlib.Path]) -> bool:
     """Installs the pinned ESLint and runs it. Returns whether it passed."""
-    subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], cwd=ESLINT, check=True)
+    made_from = ESLINT / "node_modules" / ".made_from"
+    wanted = (ESLINT / "package.json").read_text() + (ESLINT / "package-lock.json").read_text()
+    if not made_from.exists() or made_from.read_text() != wanted:
+        subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], cwd=ESLINT, check=True)
+        made_from.write_text(wanted)
     eslint = ESLINT / "node_modules" / ".bin" / "eslint"
     return run_on([str(eslint), "--max-warnings=0", "--config", str(ESLINT / "eslint.config.mjs")], root, files)
 

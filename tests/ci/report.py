@@ -20,7 +20,7 @@ def installation_notice(level: Level) -> str:
     ]
     if level != Level.DEFAULT:
         items.append("with pip, AWS emulators into target/")
-        items.append("with npm, ESLint into tests/ci/eslint and AWS's SDKs into temporary directories")
+        items.append("with npm, ESLint into tests/ci/eslint and AWS's SDKs into target/")
     if level == Level.FULL:
         items.append("more programs from these registries and conda-forge, and as root a Debian system, into target/")
     if level != Level.DEFAULT and os.geteuid() == 0:

@@ -1,6 +1,7 @@
 """The AWS SDK for JavaScript, driven from Python through tests/javascript/kms.mjs."""
 
 import base64
+import fcntl
 import json
 import os
 import pathlib
@@ -27,10 +28,26 @@ def missing() -> str | None:
 def install(folder: pathlib.Path, sources: pathlib.Path = SOURCES) -> pathlib.Path:
     """The script and exactly the packages of package-lock.json in `folder`."""
     shutil.copytree(sources, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules"))
-    command = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=300, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    subprocess.run(["cp", "-a", node_modules(sources), folder], check=True, timeout=300)
     return folder
+
+
+def node_modules(sources: pathlib.Path) -> pathlib.Path:
+    """Installs the packages once for all tests, because npm takes several CPU-seconds even from its cache."""
+    shared = settings.ROOT / "target" / "npm" / sources.name
+    manifests = [sources / "package.json", sources / "package-lock.json"]
+    made_from, wanted = shared / "node_modules" / ".made_from", "".join(path.read_text() for path in manifests)
+    with manifests[0].open() as lock:  # Test files run in parallel.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not made_from.exists() or made_from.read_text() != wanted:
+            shared.mkdir(parents=True, exist_ok=True)
+            for path in manifests:
+                shutil.copy(path, shared)
+            command = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
+            done = subprocess.run(command, cwd=shared, capture_output=True, text=True, timeout=300, check=False)
+            assert done.returncode == 0, done.stdout + done.stderr
+            made_from.write_text(wanted)
+    return made_from.parent
 
 
 class Refused(AssertionError):
