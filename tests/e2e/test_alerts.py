@@ -1,6 +1,7 @@
 """The alerting rules for Prometheus: each fires for what it is meant for, and not when all is well."""
 
 import json
+import os
 import re
 import subprocess
 
@@ -109,8 +110,10 @@ def run(promtool, tmp_path, cases: list[dict], interval: str):
     # JSON is YAML.
     file = tmp_path / "cases.yml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": interval, "tests": cases}))
+    # promtool evaluates one rule at a time, so further threads only spin and collect garbage.
+    env = os.environ | {"GOMAXPROCS": "1", "GOGC": "400"}
     for command in (["check", "rules", RULES], ["test", "rules", file]):
-        done = subprocess.run([promtool, *command], capture_output=True, text=True, timeout=280, check=False)
+        done = subprocess.run([promtool, *command], env=env, capture_output=True, text=True, timeout=280, check=False)
         assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
 
 
