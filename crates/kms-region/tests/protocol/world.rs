@@ -425,6 +425,9 @@ impl World {
         let end = self.now.plus_millis(ms);
         while self.now < end {
             for _ in 0..100 {
+                if self.net.is_empty() {
+                    break;
+                }
                 for parcel in std::mem::take(&mut self.net) {
                     self.deliver(parcel);
                 }
