@@ -69,9 +69,14 @@ fn of_file(file: &SourceFile, retired: &[Retired]) -> Vec<Problem> {
         let word = row.found_in(&file.path)?;
         Some(Problem::new(&file.path, row.advice(word)))
     });
+    // One search of the whole file rules out most rows.
+    let retired: Vec<_> = {
+        let lowercase = file.text.to_ascii_lowercase();
+        retired.filter(|row| row.may_occur_in(&lowercase)).collect()
+    };
     let lines = file.text.lines().enumerate();
     let text = lines.flat_map(|(at, line)| {
-        let rows = retired.clone();
+        let rows = retired.iter();
         rows.filter_map(move |row| {
             let word = row.found_in(line)?;
             Some(Problem::at(&file.path, at + 1, row.advice(word)))
@@ -89,7 +94,7 @@ impl Retired {
     /// The first of the words that stands in the line and means what the row is about.
     fn found_in(&self, line: &str) -> Option<&str> {
         // Most lines have no such word, and splitting names takes time.
-        if !self.words.iter().any(|word| may_stand_in(line, word)) {
+        if !self.may_occur_in(&line.to_ascii_lowercase()) {
             return None;
         }
         let mut text = line.to_owned();
@@ -106,16 +111,15 @@ impl Retired {
         self.words.iter().find(stands).map(String::as_str)
     }
 
+    /// Returns whether the text contains the first word of any of the row's phrases.
+    fn may_occur_in(&self, lowercase: &str) -> bool {
+        let mut first_words = self.words.iter().filter_map(|word| word.split(' ').next());
+        first_words.any(|word| lowercase.contains(&word.to_ascii_lowercase()))
+    }
+
     fn advice(&self, word: &str) -> String {
         format!("`{word}`: say {}", self.say)
     }
-}
-
-/// Whether the letters that the word begins with are there, in whatever case.
-fn may_stand_in(line: &str, word: &str) -> bool {
-    let word = word.split(' ').next().unwrap_or_default().as_bytes();
-    let mut places = line.as_bytes().windows(word.len().max(1));
-    places.any(|place| place.eq_ignore_ascii_case(word))
 }
 
 /// The text without a phrase, in whatever case.
