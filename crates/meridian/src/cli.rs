@@ -2,7 +2,7 @@
 
 mod presentation;
 
-use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use kms_client::AwsEnvironment;
@@ -11,6 +11,7 @@ use meridian_agent::commands as agent;
 use meridian_files::commands;
 use meridian_kubernetes::plugin;
 use std::{
+    ffi::OsString,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     process::ExitCode,
@@ -163,7 +164,8 @@ enum Command {
 /// Runs the program; the exit code is 0, 1 for a failure, 2 for a wrong command line.
 pub fn main() -> ExitCode {
     kms_os::platform::prepare_process();
-    let matches = command_tree().get_matches();
+    let words: Vec<_> = std::env::args_os().collect();
+    let matches = match_frequent_command(&words).unwrap_or_else(|| command_tree().get_matches());
     let cli = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut command_tree()).exit());
     // This command has exit codes of its own, and the user's program must keep the user's umask.
@@ -197,6 +199,42 @@ pub fn main() -> ExitCode {
 
 fn command_tree() -> clap::Command {
     presentation::group_by_task(presentation::add_region_aliases(Cli::command()))
+}
+
+type DefineCommand = fn(clap::Command) -> clap::Command;
+
+/// The commands that supervisors and scripts start many times.
+const FREQUENT_COMMANDS: [(&str, DefineCommand); 6] = [
+    ("server", server::ServerArgs::augment_args),
+    (
+        "local",
+        with_subcommands::<meridian_local::commands::LocalCommand>,
+    ),
+    ("region", with_subcommands::<operate::region::RegionCommand>),
+    ("node", with_subcommands::<operate::node::NodeCommand>),
+    ("audit", with_subcommands::<operate::audit::AuditCommand>),
+    (
+        meridian_apptest::HELPER_COMMAND,
+        with_subcommands::<meridian_apptest::HelperCommand>,
+    ),
+];
+
+fn with_subcommands<S: Subcommand>(command: clap::Command) -> clap::Command {
+    S::augment_subcommands(command).subcommand_required(true)
+}
+
+/// Builds one branch of the command tree, because building all of it is most of a short command's
+/// time. Returns `None` for help and for errors, whose texts need the whole tree.
+fn match_frequent_command(words: &[OsString]) -> Option<ArgMatches> {
+    let word = words.get(1)?;
+    let (name, define) = FREQUENT_COMMANDS.iter().find(|(name, _)| word == name)?;
+    let root = clap::Command::new("meridian")
+        .version(env!("CARGO_PKG_VERSION"))
+        .propagate_version(true)
+        .subcommand(define(clap::Command::new(name)));
+    presentation::add_region_aliases(root)
+        .try_get_matches_from(words)
+        .ok()
 }
 
 fn write_man_pages(directory: &Path) -> Result<(), Failure> {
@@ -366,6 +404,30 @@ mod tests {
     #[test]
     fn command_line_is_consistent() {
         command_tree().debug_assert();
+    }
+
+    #[test]
+    fn a_frequent_command_is_parsed_as_by_the_whole_tree() {
+        for (line, is_valid) in [
+            ("meridian server --config meridian.toml", true),
+            ("meridian local up --nodes 1 --detach", true),
+            ("meridian region status --json", true),
+            ("meridian node compare --region eu-west-1", true),
+            ("meridian audit verify", true),
+            ("meridian local", false),
+            ("meridian local up --help", false),
+            ("meridian local up --version", false),
+            ("meridian region status --jsno", false),
+        ] {
+            let words: Vec<_> = line.split(' ').map(OsString::from).collect();
+            let expected = command_tree().try_get_matches_from(&words).ok();
+            assert_eq!(expected.is_some(), is_valid, "{line}");
+            let parse = |matches| format!("{:?}", Cli::from_arg_matches(&matches));
+            assert_eq!(
+                match_frequent_command(&words).map(parse),
+                expected.map(parse)
+            );
+        }
     }
 
     /// What prints is printed by `say::answer`, but for these.
