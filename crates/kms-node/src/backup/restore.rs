@@ -21,7 +21,6 @@ use kms_types::{
     DeploymentId, Entropy, HistoryId, Incarnation, KeyId, MaterialId, ModeMismatch, NodeId,
     ProposalId, Region, Timestamp,
 };
-use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
@@ -417,44 +416,6 @@ impl Recovered {
             }
         }
         Ok(opened)
-    }
-
-    /// Returns a short id of what a restore would do: which state it writes, to which node, and
-    /// which files it leaves out.
-    pub fn plan_id(&self, config: &NodeConfig) -> String {
-        let left_out: Vec<&str> = self.left_out.iter().map(|file| &*file.name).collect();
-        let plan = (
-            self.applied.state.hash(),
-            self.applied.index,
-            left_out,
-            config.node,
-            config.invitation.is_some(),
-        );
-        let digest = Sha256::digest(kms_state::encode(&plan));
-        hex::encode(digest.iter().take(6).copied().collect::<Vec<u8>>())
-    }
-
-    /// Checks that the operator has confirmed this very plan. Without a plan id, only a restore
-    /// that leaves nothing out counts as confirmed.
-    pub fn check_plan(
-        &self,
-        config: &NodeConfig,
-        confirmed: Option<&str>,
-    ) -> Result<(), RestoreError> {
-        match (confirmed, self.left_out.first()) {
-            (None, None) => Ok(()),
-            (None, Some(first)) => Err(RestoreError::LossUnconfirmed {
-                first: first.clone(),
-                plan: self.plan_id(config),
-            }),
-            (Some(confirmed), _) => match self.plan_id(config) {
-                current if current.eq_ignore_ascii_case(confirmed) => Ok(()),
-                current => Err(RestoreError::PlanChanged {
-                    confirmed: confirmed.to_owned(),
-                    current,
-                }),
-            },
-        }
     }
 
     /// Refuses what [`Self::restore`] would refuse, before anybody is asked to confirm it.

@@ -4,8 +4,8 @@
 //! encrypted content = length (u16) ‖ certificates and signature ‖ state or changes
 //! ```
 //!
-//! The signature covers the header and the plaintext. Anyone can encrypt a file for a backup key, so
-//! decrypting one proves nothing about its writer.
+//! The signature covers the header and the plaintext. Anyone can encrypt a file for a backup key,
+//! so decrypting one proves nothing about its writer.
 
 use kms_backup::{About, BackupError, BackupId};
 use kms_crypto::KeyPin;

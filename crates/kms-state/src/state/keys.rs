@@ -259,6 +259,13 @@ impl State {
             || self.tables.destroyed_ids.contains_key(id)
     }
 
+    /// Returns the ids of all destroyed keys.
+    pub fn destroyed_keys(&self) -> impl Iterator<Item = &KeyId> {
+        let shared = self.registers().filter(|(_, it)| it.is_destroyed());
+        let regional = self.tables.destroyed_ids.keys();
+        regional.chain(shared.map(|(id, _)| id))
+    }
+
     pub(crate) fn put_key(&mut self, key: Key) {
         let id = key.id;
         let tables = &mut *self.tables;

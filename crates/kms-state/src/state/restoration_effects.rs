@@ -40,7 +40,9 @@ impl State {
                 service_events, access_key_usage, audit_outbox, stop_orders, deployment_orders,
                 profiles, undone_identities, seen_states, former_nodes;
             // Compared below.
-            other: meta, keys, key_stores, backing_keys, domain_keys, successions,
+            other: meta, keys, key_stores, successions,
+                // The same rows, marked as restored or wrapped by the new root key.
+                backing_keys, domain_keys,
                 // The planner compares these with the other Regions' records.
                 registers,
                 // Positions and proofs end with their incarnation.

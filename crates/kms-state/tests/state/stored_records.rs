@@ -609,6 +609,25 @@ fn deployment_orders_and_profiles_are_golden() {
     );
 }
 
+#[test]
+fn seen_states_and_former_nodes_are_golden() {
+    let mut state = every_table();
+    let seen = kms_state::SeenState {
+        incarnation: kms_types::Incarnation::from_random([1; 16]),
+        log_index: 9,
+        leaderships: vec![(2, kms_state::LeadershipId([3; 16]))],
+        is_origin: true,
+    };
+    state.record_seen_state(&seen, &[4, 5]);
+    state.replace_nodes(&[kms_crypto::KeyPin::of(b"node")].into(), &[].into());
+    insta::assert_snapshot!(stored_forms(&mut state, [], b"wx"));
+
+    let many = Vec::from_iter(0..100_000);
+    state.record_seen_state(&seen, &many);
+    let restored = State::restore(state.records()).unwrap();
+    assert!(restored.seen_digests(&seen).iter().eq(&many));
+}
+
 /// Applies commands, and returns their encodings and the rows of `tables`.
 #[cfg(test)]
 fn stored_forms(

@@ -81,7 +81,8 @@ async fn histories(site: &Site, authority: &Authority) -> Vec<(u64, &'static str
 
 #[tokio::test]
 async fn an_upgrade_other_leaders_and_renewed_certificates_stay_one_history() {
-    let (mut site, authority) = (Site::new(), Authority::generate(ISSUED_AT).unwrap());
+    let mut site = Site::new();
+    let authority = Authority::generate(ISSUED_AT).unwrap();
     write_chain(&mut site, None).await;
     assert_eq!(histories(&site, &authority).await, [(2, "unsigned")]);
     write_chain(&mut site, Some(node(&authority))).await;
