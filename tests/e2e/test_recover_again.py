@@ -12,11 +12,11 @@ import subprocess
 import tomllib
 
 import pytest
-from compat.stored.clock import Clock
 
+from compat.stored.clock import Clock
 from harness import releases, settings
 from harness.cluster import wait_until
-from harness.production import EAST, WEST, WITNESS, Node, Production, findings, install, outcome, until
+from harness.production import EAST, SOUTH, WEST, WITNESS, Node, Production, findings, install, outcome, until
 
 CARRY = ["--carry-keys", "--carry-denials"]
 
@@ -162,6 +162,7 @@ def test_a_recovery_keeps_settings_and_says_what_is_left_to_do(tmp_path, monkeyp
             done = site.run(*command)
             assert ("Recovered." in done.stdout) == site.json(*command)["serves_clients"] == serves_clients
             assert ("certificate not valid for name" not in done.stderr) == serves_clients
+            assert "All keys are disabled" in done.stdout
             assert ("meridian region clock" not in done.stderr) == serves_clients
             site.run("region", "clock", "--confirm", EAST, operator=output / "operator")
             new.kill()
@@ -208,6 +209,26 @@ def test_a_killed_rehearsal_leaves_nothing_behind(tmp_path):
 
 
 @pytest.mark.full
+def test_a_region_added_again_is_no_fork_but_one_rebuilt_without_its_backups_is(tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
+        site.add_region(SOUTH)
+        given_up = site.create_key(SOUTH)
+        site.back_up(SOUTH)
+        site.run("region", "remove", SOUTH, "--in", EAST, "--confirm", SOUTH)
+        site.kill(SOUTH)
+        site.nodes = site.of(EAST, WEST)
+        site.add_region(SOUTH)
+        site.create_key(WEST)
+        site.run("backup", "create", "--in", WEST, "--output", found_later := tmp_path / "west.backup")
+        site.back_up(EAST, SOUTH)
+        site.kill(*site.regions())
+        plan = site.recover(*site.regions(), flags=["--without-backup", WEST])
+        assert list(plan["unused"].values()) == [[given_up]] and not plan["warnings"]
+        site.back_up()
+        assert f"`{WEST}` has several histories" in site.fails(*site.recover_command(), found_later, "--rehearse")
+
+
+@pytest.mark.full
 def test_backups_of_a_removed_node_are_not_believed(tmp_path):
     with Production(tmp_path, {EAST: 3}, scheduled_backups=False) as site:
         stolen = site.of(EAST)[2]
@@ -217,7 +238,8 @@ def test_backups_of_a_removed_node_are_not_believed(tmp_path):
         site.kill(EAST)
         site.nodes = [stolen]
         disk = (stolen.directory / "data").rename(tmp_path / "disk")
-        site.run("restore", "--from-disk", disk, "--config", stolen.config, "--others", stolen.config, "--confirm", EAST)
+        configs = ["--config", stolen.config, "--others", stolen.config]
+        site.run("restore", "--from-disk", disk, *configs, "--confirm", EAST)
         site.start(stolen)
         recipient = ["--recipient", site.operator / "backup.key.pub"]
         site.run("backup", "create", "--output", site.backups, *recipient, *site.at(stolen))

@@ -11,6 +11,7 @@ import pytest
 
 from compat.stored import expiry, fixture, key_stores, restrictions
 from compat.stored.calls import differences
+from compat.stored.clock import Clock
 from compat.stored.content import CONTEXT
 from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS
 from harness import releases, settings
@@ -240,6 +241,16 @@ def test_a_backup_restores_whole(production, release):
 @pytest.mark.parametrize("release", releases.since("01c2dc39"))
 def test_a_manual_backup_restores_whole(production):
     assert_restores_whole(production, production.deployment(production.clock()), production.root / "manual-backups")
+
+
+@pytest.mark.full
+def test_a_backup_is_recovered_with_a_kit_made_from_its_keys(production):
+    region, kit = production.deployment(Clock()), production.root / "made.kit"
+    region.run("kit", "create", "--from", production.directory, "--output", kit)
+    rehearse = ["recover", production.directory / "backups", "--kit", kit, "--rehearse", "--timeout", "60s", "--json"]
+    result = json.loads(region.run(*rehearse).stdout)
+    assert result["decrypted"] > 1 and result["warnings"] == []
+    assert [lost["authenticity"] for lost in result["plan"]["lost"]] == ["unsigned"]
 
 
 def assert_restores_whole(production, region, backups):

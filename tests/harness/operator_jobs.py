@@ -260,6 +260,7 @@ class Operator:
         print("  recovers", *placed, *flags)
         for lost in site.recover(*placed, flags=flags)["lost"]:
             assert all(it["kind"] == "changed" for it in lost["findings"]), lost
+            assert lost["is_witness"] or lost["authenticity"] in ("signed", "direct"), lost
             key = last.get(region := lost["region"], "")
             if key and site.kms(region).describe_key(KeyId=key)["KeyMetadata"]["Enabled"]:
                 assert lost["state_at_ms"] <= disabled_by_ms, "the loss is outside the plan's window"

@@ -1,21 +1,32 @@
 //! How two states of one Region are related, across recoveries. No clock is consulted.
 
-use kms_node::backup::restore::Recovered;
-use kms_state::{Register, SeenState, State};
+use kms_node::backup::{About, restore::Recovered};
+use kms_state::{Lifecycle, Register, RestoredKeys, SeenState, State};
 use kms_types::KeyId;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::compare::{Difference, compare, digests};
+use crate::{
+    compare::{Difference, Extra, compare},
+    digests::{digests, precaution_digest},
+};
 
 /// Records in a new incarnation's first state where it comes from, and what it leaves behind.
 pub(crate) fn record<'a>(
     state: &mut State,
     origin: Option<&Recovered>,
     left_behind: impl Iterator<Item = &'a Recovered>,
+    keys: RestoredKeys,
 ) {
     if let Some(origin) = origin {
-        state.record_seen_state(&position(origin), &Vec::from_iter(digests(origin.state())));
+        let mut all = Vec::from_iter(digests(origin.state()));
+        let disabled = state
+            .keys()
+            .filter(|it| keys == RestoredKeys::Disabled && it.lifecycle == Lifecycle::Enabled);
+        all.extend(disabled.map(|it| precaution_digest(it.id)));
+        state.record_seen_state(&position(origin), &all);
         state.replace_nodes(&origin.applied.member_keys(), &BTreeSet::new());
+    } else {
+        record_no_origin(state);
     }
     for other in left_behind {
         if !is_settled(state, other) {
@@ -48,9 +59,11 @@ pub(crate) fn has_unseen(successor: &Recovered, earlier: &Recovered) -> bool {
         .filter(|it| it.incarnation == now.incarnation);
     let base = seen.max_by_key(|it| (now.continues(it), it.log_index));
     let base = base.map(|it| state.seen_digests(it));
+    // If it ran beyond an unrecorded fork, any difference may be a denial.
+    let is_open = base.is_none() && !may_descend(successor, earlier);
     since(found, base, successor, earlier)
         .iter()
-        .any(|it| it.is_certain)
+        .any(|it| it.is_certain || is_open)
 }
 
 /// Returns the keys and denials that `other` has gained since it forked from `own`, and that
@@ -77,12 +90,71 @@ pub(crate) fn may_descend(own: &Recovered, other: &Recovered) -> bool {
     if let Some(origin) = origins.find(|it| it.incarnation == other.incarnation) {
         return origin.continues(&other);
     }
-    // A recovered Region continues the numbering of its origin's log, without its leaderships.
-    let first_entry = state.leaderships().first().map_or(u64::MAX, |it| it.0);
-    other.log_index < first_entry
+    other.log_index < first_entry(state)
         && state
             .directory()
             .is_some_and(|it| it.removed.contains_key(&other.incarnation))
+}
+
+/// Records that a Region was rebuilt without any state of the incarnations that it replaces.
+fn record_no_origin(state: &mut State) {
+    let removed = state
+        .directory()
+        .map(|it| it.removed.clone())
+        .unwrap_or_default();
+    for (incarnation, voter) in removed {
+        if Some(&voter.region) == state.region() {
+            state.record_seen_state(
+                &SeenState {
+                    incarnation,
+                    log_index: 0,
+                    leaderships: Vec::new(),
+                    is_origin: false,
+                },
+                &[],
+            );
+        }
+    }
+}
+
+/// Returns `true` if the operator removed `earlier` and added its Region again, empty, which is no
+/// fork.
+pub(crate) fn was_added_after(own: &Recovered, earlier: &Recovered) -> bool {
+    let state = own.state();
+    let incarnation = earlier.about.incarnation;
+    let is_recovered = state
+        .seen_states()
+        .any(|it| it.incarnation == incarnation && (it.is_origin || it.log_index == 0));
+    let is_replaced = state
+        .directory()
+        .is_some_and(|it| it.removed.contains_key(&incarnation));
+    let Some((ours, theirs)) = state.identity_key().zip(earlier.state().identity_key()) else {
+        return false;
+    };
+    // A recovery keeps the Region's first domain key, and its replica of the identity key.
+    let held = ours.held.iter().find(|it| it.1.domain_version == 1);
+    let is_unrelated = match held.zip(earlier.domain_keys.get(&1)) {
+        Some(((id, wrapped), first)) => first.unwrap_key(&ours.id, ours.spec, id, wrapped).is_err(),
+        None => ours.created_at != theirs.created_at,
+    };
+    is_replaced && !is_recovered && is_unrelated
+}
+
+/// Judges by a header alone whether a replaced incarnation went further than `own` has seen.
+pub(crate) fn is_beyond_seen(own: &State, other: &About) -> bool {
+    let seen = own
+        .seen_states()
+        .filter(|it| it.incarnation == other.incarnation);
+    other.log_index
+        > seen
+            .map(|it| it.log_index)
+            .max()
+            .unwrap_or(first_entry(own))
+}
+
+/// A recovered Region continues the numbering of its origin's log, without its leaderships.
+fn first_entry(state: &State) -> u64 {
+    state.leaderships().first().map_or(u64::MAX, |it| it.0)
 }
 
 /// Without the digests of a base, only content can be judged. A denial then stays uncertain if
@@ -93,10 +165,17 @@ fn since(
     own: &Recovered,
     other: &Recovered,
 ) -> Vec<Difference> {
-    found.retain(|it| base.as_ref().is_none_or(|base| it.is_after(base)));
-    if base.is_some() || !may_descend(own, other) {
-        found.iter_mut().for_each(|it| it.is_certain = true);
-    }
+    let origin = other.state().seen_states().rfind(|it| it.is_origin);
+    let precautions = origin
+        .map(|it| other.state().seen_digests(it))
+        .unwrap_or_default();
+    let is_forked = !may_descend(own, other);
+    found.retain_mut(|it| {
+let is_new = base.as_ref().map(|base| it.is_after(base));
+let is_precaution = matches!(it.extra, Extra::Disabled(key) if precautions.contains(&precaution_digest(key)));
+it.is_certain = is_new.unwrap_or(it.is_certain || is_forked && !it.is_absence()) && !is_precaution;
+is_new != Some(false) || base.iter().any(|base| it.may_be_repeated(base))
+});
     found
 }
 

@@ -26,6 +26,10 @@ impl Candidate {
         &self.data.about.region
     }
 
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.name.eq_ignore_ascii_case(name)
+    }
+
     pub(crate) fn is_running(&self) -> bool {
         matches!(self.origin, Origin::Running(_))
     }
@@ -78,7 +82,9 @@ impl Candidate {
 
     /// Returns `true` if `other` belongs to a deployment in which this state has no place.
     pub(crate) fn is_rival(&self, other: &Self) -> bool {
-        !self.knows(other) && (other.replaces(self) || self.counterpart_in(other).is_some())
+        let has_counterpart =
+            other.directory().voters.contains_key(self.region()) && !other.has_voter(self);
+        !self.knows(other) && (other.replaces(self) || has_counterpart)
     }
 
     /// Returns `true` if `other` ran with a history that was left behind for this one.

@@ -28,7 +28,7 @@ pub(crate) struct CarryOver {
 
 #[derive(Debug)]
 pub(crate) struct CarriedKey {
-    /// The most complete copy in another history, and its record there.
+    /// The most complete copy in another history, and its newest record there.
     pub(crate) original: Arc<Key>,
     record: Option<Arc<ControlRecord>>,
     /// The Regions in which it was found.
@@ -43,7 +43,7 @@ impl CarryOver {
             Extra::Stop(order) => self.stops.push(order.clone()),
             Extra::Disabled(key) => self.disabled.extend([(from.region().clone(), *key)]),
             Extra::AccessKeyDeleted(id) => self.deleted_access_keys.extend([id.clone()]),
-            Extra::Replica(_) | Extra::Other { .. } => {}
+            Extra::Replica(_) | Extra::DeletionCancelled(_) | Extra::Other { .. } => {}
         }
     }
 
@@ -60,13 +60,15 @@ impl CarryOver {
         };
         let carried = self.keys.entry(*id).or_insert_with(|| CarriedKey {
             original: key.clone(),
-            record: state.committed(id).cloned(),
+            record: None,
             regions: BTreeSet::new(),
             materials: BTreeMap::new(),
         });
         if key.held.len() > carried.original.held.len() {
             carried.original = key.clone();
         }
+        let records = carried.record.iter().chain(state.committed(id));
+        carried.record = records.max_by_key(|it| &it.version).cloned();
         carried.regions.insert(from.region().clone());
         let info = material.and_then(|it| key.material(it));
         carried.materials.extend(info.map(|it| (it.id, it.clone())));
@@ -229,13 +231,11 @@ impl CarriedKey {
         }
     }
 
-    /// Returns `None` for a single-Region key.
+    /// Returns `None` for a single-Region key. The Region of the newest record is always a member.
     fn new_record(&self, known_epoch: u64, regions: &BTreeSet<&Region>) -> Option<ControlRecord> {
         let original = self.record.as_deref()?;
-        let members = original
-            .active_members()
-            .chain(&self.regions)
-            .filter(|it| regions.contains(it));
+        // A Region that the other history has evicted does not get the material back.
+        let members = original.active_members().filter(|it| regions.contains(it));
         let members: BTreeMap<_, _> = members.map(|it| (it.clone(), Membership::Active)).collect();
         let primary = members
             .keys()

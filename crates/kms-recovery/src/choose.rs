@@ -53,7 +53,12 @@ pub(crate) fn choose(
         chosen.extend(decisions.newest(own)?);
     }
     let heads = chosen.clone();
-    chosen.retain(|it| decisions.is_fixed(it) || !heads.iter().any(|head| head.has_rejected(it)));
+    chosen.retain(|it| {
+        decisions.is_fixed(it)
+            || !heads
+                .iter()
+                .any(|head| head.has_rejected(it) && decisions.doubt(it, head).is_none())
+    });
     let mut chosen = decisions.without_doubtful(&chosen)?;
     let Some(leading) = decisions.leading(&chosen)? else {
         return Ok(None);
@@ -83,7 +88,7 @@ impl<'a> Decisions<'a> {
     ) -> Result<Self, RecoveryError> {
         let mut named = Vec::new();
         for name in &request.histories {
-            let found = Vec::from_iter(all.iter().filter(|it| it.name.eq_ignore_ascii_case(name)));
+            let found = Vec::from_iter(all.iter().filter(|it| it.has_name(name)));
             if found.is_empty() {
                 return Err(RecoveryError::UnknownHistory(name.clone()));
             }
@@ -154,7 +159,9 @@ impl<'a> Decisions<'a> {
         old.data.distrust(&new.data).is_none()
             && (new.data.continues(&old.data)
                 || is_successor
-                    && (self.is_decided(new) || !ancestry::has_unseen(&new.data, &old.data)))
+                    && (self.is_decided(new)
+                        || ancestry::was_added_after(&new.data, &old.data)
+                        || !ancestry::has_unseen(&new.data, &old.data)))
     }
 
     /// Picks among the states of one Region.
@@ -206,6 +213,13 @@ impl<'a> Decisions<'a> {
                 .iter()
                 .filter_map(|it| Some((*it, self.doubt(it, candidate)?)));
             let (better, reasons): (Vec<_>, Vec<_>) = doubting.unzip();
+            // A witness writes no backups.
+            let is_witness = |it: &&Candidate| {
+                it.has_voter(candidate) && !it.directory().is_data(candidate.region())
+            };
+            if better.iter().any(is_witness) {
+                continue;
+            }
             let sources = Sources(better.iter().map(|it| &it.data).collect());
             match better.first().zip(reasons.first()) {
                 Some((other, why))
@@ -284,7 +298,7 @@ fn describe_choices(choices: &[&Candidate]) -> Vec<String> {
         facts.extend(
             choices
                 .iter()
-                .find_map(|it| it.data.distrust(&choice.data))
+                .find_map(|it| choice.data.doubt_beside(&it.data))
                 .map(str::to_owned),
         );
         let mut keys = BTreeSet::new();
@@ -311,7 +325,7 @@ fn describe_choices(choices: &[&Candidate]) -> Vec<String> {
             denials = denials.max(found.len());
         }
         facts.push(format!(
-            "new or rotated keys: {}, new denials: {denials}",
+            "in this Region, new or rotated keys: {}, new denials: {denials}",
             keys.len()
         ));
         facts.join("; ")

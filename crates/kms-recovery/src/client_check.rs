@@ -26,7 +26,7 @@ pub(crate) async fn run(
     access: &ClientAccess,
     keys: &[Arc<RecoveryKey>],
     region: &Region,
-    address: &str,
+    (address, name): &(String, String),
 ) -> ClientCheck {
     let credential = access
         .credential
@@ -40,41 +40,25 @@ pub(crate) async fn run(
         ("AWS_SECRET_ACCESS_KEY", &secret),
     ];
     let credentials = Credentials::new(AwsEnvironment::of(variables));
-    let (host, port) = split_address(address);
-    let mut first_error = None;
-    for name in [host]
-        .into_iter()
-        .chain(access.names.iter().map(String::as_str))
+    let url = format!(
+        "https://{}",
+        with_port(name, split_address(address).1.unwrap_or_default())
+    );
+    let (Ok(uri), Ok(tls)) = (url.parse(), client_config(trusted(access).as_bytes())) else {
+        return ClientCheck::NotChecked(format!("cannot use TLS with `{url}`"));
+    };
+    let endpoint = Endpoint::at(uri, address.clone(), tls);
+    let client = Client::new(&KMS, region.as_str(), endpoint, credentials);
+    match client
+        .call_once::<Value>("ListKeys", &json!({ "Limit": 1 }), TIME_LIMIT)
+        .await
     {
-        let url = format!("https://{}", with_port(name, port.unwrap_or_default()));
-        let Some((uri, tls)) = url
-            .parse()
-            .ok()
-            .zip(client_config(trusted(access).as_bytes()).ok())
-        else {
-            continue;
-        };
-        let endpoint = Endpoint::at(uri, address.to_owned(), tls);
-        let client = Client::new(&KMS, region.as_str(), endpoint, credentials.clone());
-        match client
-            .call_once::<Value>("ListKeys", &json!({ "Limit": 1 }), TIME_LIMIT)
-            .await
-        {
-            Ok(_) => return ClientCheck::Served,
-            Err(
-                error @ CallError::Refused {
-                    is_retryable: true, ..
-                },
-            ) => return ClientCheck::Unavailable(explain(&error)),
-            Err(error @ CallError::Refused { .. }) => {
-                return ClientCheck::NotChecked(explain(&error));
-            }
-            Err(error) => first_error = first_error.or(Some(explain(&error))),
+        Ok(_) => ClientCheck::Served,
+        Err(error @ CallError::Refused { .. }) if error.is_retryable() => {
+            ClientCheck::Unavailable(explain(&error))
         }
+        Err(error) => ClientCheck::NotChecked(explain(&error)),
     }
-    ClientCheck::NotChecked(
-        first_error.unwrap_or_else(|| format!("cannot use TLS with `{address}`")),
-    )
 }
 
 /// An operator who installs other certificates names their authority as clients do.

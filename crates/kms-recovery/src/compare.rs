@@ -1,20 +1,23 @@
 //! Finds the keys and denials that one state of a Region has and another lacks.
 //!
 //! A difference alone does not say which side changed. So each one names a fact, which is looked up
-//! in the [`digests`] of the state at which the two histories forked.
+//! in the digests of the state at which the two histories forked.
 
 use kms_state::{
-    ControlRecord, Grant, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, Register,
-    RestrictionStage, State, StopOrder, encode,
+    ControlRecord, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, Register,
+    RestrictionStage, State, StopOrder,
     iam::{AccessKeyStatus, PolicyDocument},
 };
-use kms_types::{AccountId, KeyId, MaterialId};
+use kms_types::{KeyId, MaterialId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
 };
 
-use crate::profile::Profile;
+use crate::digests::{
+    accounts_keys, active_materials, credentials, digest, grant_digest, identity_digest, is_member,
+    lifecycle_digest, permissions, policy_digest, record_digest, revision_digest, stop_digest,
+};
 
 /// Something that only the other state has.
 #[derive(Debug)]
@@ -23,6 +26,8 @@ pub(crate) enum Extra {
     Key(KeyId, Option<MaterialId>),
     /// A replica of a key that the own history has in other Regions.
     Replica(KeyId),
+    /// A key that the own history is going to destroy.
+    DeletionCancelled(KeyId),
     Stop(StopOrder),
     Disabled(KeyId),
     AccessKeyDeleted(String),
@@ -37,6 +42,8 @@ pub(crate) enum Extra {
 pub(crate) struct Difference {
     pub(crate) extra: Extra,
     fact: Fact,
+    /// For a denial that can be lifted and imposed again, the other copy's key and revision.
+    revision: Option<(KeyId, u64)>,
     /// Whether content alone proves that the own state never saw it.
     pub(crate) is_certain: bool,
 }
@@ -56,6 +63,21 @@ struct Comparison<'a> {
 }
 
 impl Difference {
+    /// Returns `true` if the other state lacks something, which it may also never have had.
+    pub(crate) fn is_absence(&self) -> bool {
+        matches!(self.fact, Fact::Lacks(_))
+    }
+
+    /// Returns `true` if the key has changed at least twice since the state with these digests,
+    /// which is enough to lift the denial and to impose it again.
+    pub(crate) fn may_be_repeated(&self, base: &BTreeSet<u64>) -> bool {
+        self.revision.is_some_and(|(key, now)| {
+            ![now, now.saturating_sub(1)]
+                .iter()
+                .any(|it| base.contains(&revision_digest(key, *it)))
+        })
+    }
+
     /// Returns `true` if the other history made this change after the state with these digests.
     pub(crate) fn is_after(&self, base: &BTreeSet<u64>) -> bool {
         match self.fact {
@@ -84,51 +106,6 @@ pub(crate) fn compare(
     comparison.found
 }
 
-/// Returns the digests of all facts that [`compare`] can name. Recovered states store them, so the
-/// text of a fact must never change.
-pub(crate) fn digests(state: &State) -> BTreeSet<u64> {
-    let mut all = BTreeSet::new();
-    for key in accounts_keys(state) {
-        all.extend([digest("key", key.id), policy_digest(key)]);
-        all.extend(lifecycle_digest(key));
-        all.extend(active_materials(key).map(|id| digest("material", id)));
-        all.extend(state.grants_of(key.id, None).map(|it| grant_digest(it)));
-        let is_member = state
-            .committed(&key.id)
-            .is_some_and(|it| is_member(state, it));
-        all.extend(is_member.then(|| digest("replica", key.id)));
-    }
-    let destroyed = state
-        .records()
-        .filter(|it| it.0.first() == Some(&b'T'))
-        .filter_map(|it| {
-            Some(KeyId::from_parts(
-                kms_types::KeyIdKind::SingleRegion,
-                *it.0.last_chunk()?,
-            ))
-        });
-    all.extend(destroyed.map(|it| digest("destroyed", it)));
-    for stored in state.identity().all() {
-        all.insert(identity_digest(&stored.record.key()));
-        all.extend(permissions(&stored.record).map(|it| record_digest(&it)));
-    }
-    all.extend(state.stop_orders_after(0).map(|(_, it)| stop_digest(it)));
-    all.extend(
-        state
-            .revoked_operators()
-            .keys()
-            .map(|it| digest("revoked", it)),
-    );
-    all.extend(state.isolated().map(|it| digest("isolated", it)));
-    all.extend(
-        credentials(state)
-            .iter()
-            .flatten()
-            .map(|it| digest("credential", it)),
-    );
-    all
-}
-
 /// Describes who gains access if a key has its own policy, and not that of another copy.
 pub(crate) fn policy_gain(own: (&State, &Key), other: (&State, &Key)) -> Option<String> {
     let [ours, theirs] = [own, other].map(|(state, key)| {
@@ -148,6 +125,7 @@ impl<'a> Comparison<'a> {
     fn add(&mut self, extra: Extra, fact: Fact, is_certain: bool) {
         self.found.push(Difference {
             extra,
+            revision: None,
             fact,
             is_certain,
         });
@@ -222,13 +200,17 @@ impl<'a> Comparison<'a> {
             .committed(&key)
             .filter(|it| !is_member(self.other, it) && !it.is_given_up())
         {
-            let is_newer =
-                record.is_destroyed() || own_record.is_some_and(|it| it.version < record.version);
+            let is_newer = record.is_destroyed()
+                || own_record.is_some_and(|it| it.version < record.version)
+                    && self
+                        .own
+                        .region()
+                        .is_some_and(|it| record.removed.contains_key(it));
             let fact = match record.is_destroyed() {
                 true => Fact::Has(digest("destroyed", key)),
                 false => Fact::Lacks(digest("replica", key)),
             };
-            return self.name(key, "is deleted or evicted", fact, is_newer);
+            return self.name(key, "has no copy", fact, is_newer);
         }
         let Some(theirs) = self.other.key(&key) else {
             if !key.is_multi_region() && self.other.is_taken(&key) {
@@ -238,17 +220,31 @@ impl<'a> Comparison<'a> {
         };
         // To undo a change that it had seen, the own history would need a further revision.
         let is_certain = theirs.revision >= ours.revision && theirs.created_at == ours.created_at;
+        let is_ending =
+            |it: &Key| !matches!(it.lifecycle, Lifecycle::Enabled | Lifecycle::Disabled);
+        if is_ending(ours) && !is_ending(theirs) {
+            self.add(
+                Extra::DeletionCancelled(key),
+                Fact::Lacks(digest("deletion", key)),
+                is_certain,
+            );
+        }
+        let earlier = self.found.len();
         if let Some(fact) =
             lifecycle_digest(theirs).filter(|_| ours.lifecycle == Lifecycle::Enabled)
         {
-            match theirs.lifecycle {
-                Lifecycle::Disabled => self.add(Extra::Disabled(key), Fact::Has(fact), is_certain),
-                _ => self.name(key, "is pending deletion", Fact::Has(fact), is_certain),
+            // Such a key cannot be used either, and is disabled if the deletion is cancelled.
+            if is_ending(theirs) {
+                self.name(key, "is pending deletion", Fact::Has(fact), is_certain);
             }
+            self.add(Extra::Disabled(key), Fact::Has(fact), is_certain);
         }
         if let Some(gain) = policy_gain((self.own, ours), (self.other, theirs)) {
             let what = format!("has a stricter policy ({gain})");
             self.name(key, what, Fact::Has(policy_digest(theirs)), is_certain);
+        }
+        for denial in self.found.iter_mut().skip(earlier) {
+            denial.revision = Some((key, theirs.revision));
         }
         for id in active_materials(ours).filter(|_| ours.is_external()) {
             if theirs.material(&id).is_some() && !theirs.held.contains_key(&id) {
@@ -282,7 +278,11 @@ impl<'a> Comparison<'a> {
                 (None, key) => self.name(key, "is deleted", deleted, is_certain),
                 (Some(theirs), key) if may_deny_more(&theirs, ours) => {
                     let fact = Fact::Has(record_digest(&theirs));
-                    self.name(key, "was changed, and may allow less", fact, is_certain);
+                    let what = match key {
+                        IdentityKey::AccessKey(_) => "is inactive",
+                        _ => "was changed, and may allow less",
+                    };
+                    self.name(key, what, fact, is_certain);
                 }
                 _ => {}
             }
@@ -296,9 +296,14 @@ impl<'a> Comparison<'a> {
                 && own.stop_order(&order.restriction).is_none()
             {
                 let fact = Fact::Has(stop_digest(order));
-                match order.restriction.is_stop() {
-                    true => self.add(Extra::Stop(order.clone()), fact, true),
-                    false => self.name(order.restriction.key, "has a bound", fact, true),
+                match order.restriction.bound_ms() {
+                    None => self.add(Extra::Stop(order.clone()), fact, true),
+                    Some(ms) => self.name(
+                        order.restriction.key,
+                        format!("has a bound of {ms} ms"),
+                        fact,
+                        true,
+                    ),
                 }
             }
         }
@@ -335,50 +340,6 @@ impl<'a> Comparison<'a> {
     }
 }
 
-fn accounts_keys(state: &State) -> impl Iterator<Item = &Key> {
-    let all = state.keys().map(|key| &**key);
-    all.filter(|key| key.account != AccountId::SYSTEM)
-}
-
-fn active_materials(key: &Key) -> impl Iterator<Item = MaterialId> {
-    let active = key
-        .materials
-        .iter()
-        .filter(|it| it.status == MaterialStatus::Active);
-    active
-        .map(|it| it.id)
-        .filter(|id| key.held.contains_key(id))
-}
-
-fn is_member(state: &State, record: &ControlRecord) -> bool {
-    state.region().is_some_and(|it| record.is_active_member(it))
-}
-
-fn credentials(state: &State) -> Option<BTreeSet<String>> {
-    let profile = Profile::recorded(state)?;
-    let lists = ["credential", "service"].map(|list| profile.access_keys(list));
-    Some(lists.concat().iter().map(|it| it.0.to_owned()).collect())
-}
-
-/// Returns a record without the parts that only mirror other records, or `None` if it permits
-/// nothing.
-fn permissions(record: &IdentityRecord) -> Option<IdentityRecord> {
-    let mut record = record.clone();
-    match &mut record {
-        IdentityRecord::User(user) => user.access_keys.clear(),
-        IdentityRecord::Group(group) => group.members.clear(),
-        IdentityRecord::Role(role) => role.description.clear(),
-        IdentityRecord::Policy(policy) => {
-            policy.attachments = 0;
-            policy.boundary_uses = 0;
-        }
-        IdentityRecord::AccessKey(key) => key.sealed_secret.clear(),
-        IdentityRecord::OidcProvider(_) => {}
-        IdentityRecord::AccessKeySecret(_) | IdentityRecord::RecoveryKey(_) => return None,
-    }
-    Some(record)
-}
-
 /// Returns `false` if `theirs` is `ours`, or only adds permissions to it.
 fn may_deny_more(theirs: &IdentityRecord, mut ours: IdentityRecord) -> bool {
     use IdentityRecord::{AccessKey, Group, Role, User};
@@ -397,37 +358,4 @@ fn may_deny_more(theirs: &IdentityRecord, mut ours: IdentityRecord) -> bool {
         _ => {}
     }
     ours != *theirs
-}
-
-fn lifecycle_digest(key: &Key) -> Option<u64> {
-    match key.lifecycle {
-        Lifecycle::Enabled => None,
-        Lifecycle::Disabled => Some(digest("disabled", key.id)),
-        _ => Some(digest("deletion", key.id)),
-    }
-}
-
-fn policy_digest(key: &Key) -> u64 {
-    digest("policy", format!("{} {}", key.id, key.policy.document()))
-}
-
-fn grant_digest(grant: &Grant) -> u64 {
-    digest("grant", format!("{} {}", grant.key, grant.id))
-}
-
-fn stop_digest(order: &StopOrder) -> u64 {
-    digest("stop", hex::encode(encode(&order.restriction)))
-}
-
-fn identity_digest(key: &IdentityKey) -> u64 {
-    digest("identity", hex::encode(encode(key)))
-}
-
-fn record_digest(record: &IdentityRecord) -> u64 {
-    digest("permissions", hex::encode(encode(record)))
-}
-
-fn digest(kind: &str, value: impl Display) -> u64 {
-    let hash = kms_crypto::sha256(&[format!("{kind} {value}").as_bytes()]);
-    u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default())
 }

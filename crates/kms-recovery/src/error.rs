@@ -72,6 +72,8 @@ pub enum RecoveryError {
     SeveralHistories { region: Region, found: Vec<String> },
     #[error("no history is named `{0}`; run the command without --history to list them")]
     UnknownHistory(String),
+    #[error("--carry-from takes a history that is left behind, and none is named `{0}`")]
+    UnknownDonor(String),
     #[error("two copies of the deployment are running; name the real one with --history NAME:{}", lines(.0))]
     SeveralRunning(Vec<String>),
     #[error(
@@ -101,6 +103,10 @@ pub enum RecoveryError {
     Split(Region, Region, Vec<String>),
     #[error("`{0}` is not a Region of this deployment; add one with `meridian region invite`")]
     UnknownRegion(Region),
+    #[error(
+        "only another history has `{0}`. To keep it, pass --history {1} instead, with --carry-keys"
+    )]
+    RegionOfOtherHistory(Region, String),
     #[error(
         "every Region is running, so there is nothing to recover; for one lost node, use `meridian node replace`"
     )]

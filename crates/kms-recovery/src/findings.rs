@@ -42,6 +42,11 @@ pub(crate) struct Finding {
 pub(crate) enum Remedy {
     Carried,
     Flag(&'static str),
+    /// The flag works only if that history is named.
+    Excluded {
+        why: &'static str,
+        flag: &'static str,
+    },
     Manual(&'static str),
 }
 
@@ -99,6 +104,16 @@ impl Findings {
         });
     }
 
+    /// Names backups of another history that cannot be compared.
+    pub(crate) fn add_unread(&mut self, item: &str, history: &str, why: &str) {
+        let detail =
+            format!("{history} may have later keys and denials, but cannot be read: {why}");
+        self.0.insert(Finding {
+            history: Some(history.to_owned()),
+            ..Finding::new(FindingKind::Missing, item, detail)
+        });
+    }
+
     /// Names a key or a denial that the history `from` has, and that `own` lacks.
     pub(crate) fn add_difference(
         &mut self,
@@ -118,9 +133,12 @@ impl Findings {
             Extra::Key(key, _) | Extra::Replica(key) => (
                 Missing,
                 key.to_string(),
-                "exists only",
+                "exists",
                 "it arrives disabled, with the default policy, and no grants, aliases or tags",
             ),
+            Extra::DeletionCancelled(key) => {
+                (Missing, key.to_string(), "is not pending deletion", kept)
+            }
             Extra::Stop(order) => (
                 WorksAgain,
                 order.restriction.key.to_string(),
@@ -136,10 +154,14 @@ impl Findings {
         let (kind, advice) = match remedy {
             _ if !difference.is_certain => (
                 Changed,
-                "nothing records whether this history saw that and changed it".to_owned(),
+                "whether anyone decided that after the fork is unknown, so check it".to_owned(),
             ),
             Remedy::Carried => (Carried, effect.to_owned()),
             Remedy::Flag(flag) => (kind, format!("to keep that, pass {flag}")),
+            Remedy::Excluded { why, flag } => (
+                kind,
+                format!("that history {why}, so this needs {flag} --carry-from {from}"),
+            ),
             Remedy::Manual(advice) => (kind, advice.to_owned()),
         };
         self.0.insert(Finding {

@@ -62,10 +62,8 @@ pub(crate) struct WrittenRegion {
 /// What a client needs to call a recovered Region.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ClientAccess {
-    /// Empty for a witness.
-    pub(crate) addresses: BTreeMap<NodeId, String>,
-    /// Names in the API certificates besides the nodes' own.
-    pub(crate) names: Vec<String>,
+    /// Each node's API address, and the name by which clients call it. Empty for a witness.
+    pub(crate) addresses: BTreeMap<NodeId, (String, String)>,
     /// The API authority, in PEM.
     pub(crate) authority: String,
     /// A root access key, with its secret encrypted for the kit.
@@ -126,6 +124,42 @@ impl Journal {
                 .iter()
                 .map(|(node, address)| (node_name(region, *node), address))
         })
+    }
+
+    /// Says what the confirmed plan has left for the operator to do.
+    pub fn reminders(&self) -> Vec<&'static str> {
+        fn list<'a>(of: &'a Value, name: &str) -> &'a [Value] {
+            of.get(name)
+                .and_then(Value::as_array)
+                .map_or(&[], Vec::as_slice)
+        }
+        let findings = list(&self.plan, "lost")
+            .iter()
+            .flat_map(|it| list(it, "findings"));
+        let has = |kind| {
+            findings
+                .clone()
+                .any(|it| it.get("kind").is_some_and(|it| it == kind))
+        };
+        let all = [
+            (
+                self.options.contains("--keys-disabled"),
+                "All keys are disabled. Enable those that are not listed as `disabled_before`.",
+            ),
+            (
+                has("carried") && self.options.iter().any(|it| it.starts_with("--carry-key")),
+                "Carried keys are disabled. Set their policies, and then enable them.",
+            ),
+            (
+                has("works_again"),
+                "Some denials were lost: review the plan's `works_again` findings.",
+            ),
+            (
+                has("missing"),
+                "Not everything was recovered: review the plan's `missing` findings.",
+            ),
+        ];
+        all.iter().filter(|it| it.0).map(|it| it.1).collect()
     }
 
     /// Returns the number of test ciphertexts.

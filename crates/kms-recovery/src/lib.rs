@@ -13,6 +13,7 @@ mod carry;
 mod choose;
 mod client_check;
 mod compare;
+mod digests;
 pub mod directories;
 pub mod disk;
 mod error;

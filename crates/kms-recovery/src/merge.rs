@@ -30,7 +30,7 @@ impl<'a> Sources<'a> {
         Self(candidates.iter().map(|it| &it.data).collect())
     }
 
-    /// Returns `true` if merging `other` would change the directory, IAM records or a key's record.
+    /// Returns `true` if merging `other` would add anything that Regions share.
     pub(crate) fn is_behind(&self, other: &Recovered) -> bool {
         let other = other.state();
         let generation = |state: &State| state.directory().map(|it| it.generation);
@@ -43,18 +43,42 @@ impl<'a> Sources<'a> {
                 theirs.position() >= ours.position() && !theirs.all().eq(ours.all())
             });
         let is_newer = |theirs: &Arc<ControlRecord>| {
-            let mut known = self.states().filter_map(|it| it.committed(&theirs.key));
+            let registers = self.states().filter_map(|it| it.register(&theirs.key));
+            let mut known = registers.flat_map(|it| it.committed.iter().chain(&it.accepted));
             !known.any(|ours| {
                 ours == theirs
                     || (ours.is_destroyed(), &ours.version)
                         > (theirs.is_destroyed(), &theirs.version)
             })
         };
-        has_newer_identity
+        let has_new_order = other.stop_orders_after(0).any(|(_, order)| {
+            !self
+                .states()
+                .any(|it| it.has_stop_order(&order.restriction, order.stage))
+        }) || other
+            .revoked_operators()
+            .keys()
+            .any(|key| self.states().all(|it| it.revoked_since(key).is_none()));
+        // Even an older record brings its material, as after an unsafe promotion.
+        let has_new_material = other
+            .keys()
+            .filter(|it| it.id.is_multi_region())
+            .any(|key| {
+                let records = self.states().filter_map(|it| it.committed(&key.id));
+                key.held.keys().any(|id| {
+                    records
+                        .clone()
+                        .flat_map(|it| &it.materials)
+                        .all(|it| it.id != *id)
+                })
+            });
+        has_new_order
+            || has_new_material
+            || has_newer_identity
             || self.states().all(|it| generation(it) < generation(other))
             || other
                 .registers()
-                .flat_map(|(_, it)| &it.committed)
+                .flat_map(|(_, it)| it.committed.iter().chain(&it.accepted))
                 .any(is_newer)
     }
 

@@ -7,7 +7,7 @@ mod text;
 use kms_admin::{OperatorError, is_retired, node_file::Member};
 use kms_node::backup::restore::RestoreError;
 use kms_region::OrderAuthority;
-use kms_state::{Directory, Level, RemovedVoter, State, Voter};
+use kms_state::{Directory, Level, RemovedVoter, RestoredKeys, State, Voter};
 use kms_types::{KeyId, Region};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ pub struct Plan {
     pub(crate) unchecked: BTreeSet<String>,
     pub(crate) warnings: BTreeSet<String>,
     /// Sources that are not used, with the keys whose material only they have.
-    pub(crate) unused: BTreeMap<String, Vec<KeyId>>,
+    unused: BTreeMap<String, Vec<KeyId>>,
 }
 
 #[derive(Serialize)]
@@ -223,7 +223,10 @@ impl Plan {
             carry: &self.carry,
             has_majority: self.has_majority(),
             level: self.level,
-            keys_disabled: self.keys_disabled,
+            keys: match self.keys_disabled {
+                true => RestoredKeys::Disabled,
+                false => RestoredKeys::AsTheyWere,
+            },
         }
     }
 
@@ -297,7 +300,18 @@ impl Plan {
         for LostRegion { region, .. } in &request.lost {
             let may_return = self.running.is_empty() && self.source(region).is_some();
             if !self.directory.voters.contains_key(region) && !may_return {
-                return Err(RecoveryError::UnknownRegion(region.clone()));
+                return Err(
+                    match self
+                        .passed_over
+                        .iter()
+                        .find(|it| it.region() == region && self.running.is_empty())
+                    {
+                        Some(other) => {
+                            RecoveryError::RegionOfOtherHistory(region.clone(), other.name.clone())
+                        }
+                        None => RecoveryError::UnknownRegion(region.clone()),
+                    },
+                );
             }
             // A node without a directory has an empty disk.
             let mut nodes = survey

@@ -47,7 +47,7 @@ pub(crate) struct Rebuild<'a> {
     pub(crate) level: Level,
     /// Verifies the orders in the sources.
     pub(crate) authority: &'a dyn OrderAuthority,
-    pub(crate) keys_disabled: bool,
+    pub(crate) keys: RestoredKeys,
 }
 
 /// The first state of a new incarnation.
@@ -96,7 +96,7 @@ impl Rebuild<'_> {
             .iter()
             .copied()
             .filter(|it| it.about.region == *region);
-        ancestry::record(&mut state, origin, left_behind);
+        ancestry::record(&mut state, origin, left_behind, self.keys);
 
         let wrap = |key| Some(root_keys?.newest().wrap_domain_key(key, &mut OsEntropy));
         let with = Restoration {
@@ -110,10 +110,7 @@ impl Rebuild<'_> {
             place: RestoredPlace::Among(Box::new(self.directory.clone())),
             domain_keys: own.domain_keys.values().filter_map(wrap).collect(),
             clocks: now,
-            keys: match self.keys_disabled {
-                true => RestoredKeys::Disabled,
-                false => RestoredKeys::AsTheyWere,
-            },
+            keys: self.keys,
         };
         let mut state = state
             .restored(&with)

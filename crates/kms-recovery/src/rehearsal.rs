@@ -6,6 +6,7 @@
 use futures::future::select_all;
 use kms_os::error::io_error;
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     net::{Ipv4Addr, TcpListener},
     path::Path,
@@ -26,7 +27,9 @@ use crate::{
     kit::{Kit, draw_seed},
     plan::Plan,
     request::RecoveryRequest,
-    survey, verify, write,
+    survey,
+    verify::{self, Verification},
+    write,
 };
 
 /// Nodes report problems while they start, so those are shown only if they last.
@@ -103,19 +106,26 @@ pub async fn run(
         format!("{name} exited: {}", log.lines().last().unwrap_or_default())
     });
 
-    let problems = tokio::select! {
-        found = verify::run(&kit, &journal, limit, QUIET_FOR) => {
-            found.map(|it| [it.problems, it.unchecked].concat())
-        }
-        (exit, ..) = select_all(ends.map(Box::pin)) => Ok(vec![exit]),
-        _ = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => Ok(vec!["it was interrupted".into()]),
+    let failed = |problem| {
+        Ok(Verification {
+            problems: vec![problem],
+            unchecked: Vec::new(),
+        })
+    };
+    let found = tokio::select! {
+        found = verify::run(&kit, &journal, limit, QUIET_FOR) => found,
+        (exit, ..) = select_all(ends.map(Box::pin)) => failed(exit),
+        _ = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => failed("it was interrupted".into()),
     };
     let total = began.elapsed();
     for (_, node) in &mut nodes {
         drop(node.kill().await);
     }
     directories::remove_tree(dir.path())?;
-    let mut problems = problems?;
+    let Verification {
+        mut problems,
+        unchecked,
+    } = found?;
     let findings = plan.lost.iter().flat_map(|lost| &lost.findings.0);
     let missing = findings.filter(|it| it.kind == FindingKind::Missing && it.history.is_none());
     problems.extend(missing.map(|it| format!("{}: {}", it.item, it.detail)));
@@ -128,22 +138,26 @@ pub async fn run(
     Ok(Rehearsal {
         journal,
         problems,
-        warnings: warnings(&plan),
+        warnings: [warnings(&plan), unchecked].concat(),
         write: written,
         start: total - written,
     })
 }
 
 fn warnings(plan: &Plan) -> Vec<String> {
+    let findings = plan.lost.iter().flat_map(|lost| &lost.findings.0);
+    let left =
+        findings.filter(|it| matches!(it.kind, FindingKind::Missing | FindingKind::WorksAgain));
+    let histories = BTreeSet::from_iter(left.flat_map(|it| &it.history));
     let data_regions = plan.lost.iter().filter(|it| !it.is_witness);
     let sources = data_regions.filter_map(|it| plan.source(&it.region));
     sources
         .filter(|it| it.data.about().keys == 0)
         .map(|it| format!("the newest state of {} has no keys", it.region()))
         .chain(
-            plan.unused
-                .keys()
-                .map(|it| format!("only {it} has some key material")),
+            histories
+                .iter()
+                .map(|it| format!("the plan leaves keys, denials or files of {it} behind")),
         )
         .chain(plan.warnings.clone())
         .collect()

@@ -27,6 +27,8 @@ pub struct RecoveryRequest {
     pub carry_key: Vec<kms_types::KeyId>,
     /// Carries over other histories' stops, disabled states and deletions of access keys.
     pub carry_denials: bool,
+    /// The names of the histories to carry from. If empty, all that show no sign of forgery.
+    pub carry_from: Vec<String>,
     /// Replaces the configured backup location.
     pub backup_to: Option<Location>,
     /// Replaces the configured S3 endpoint.
@@ -71,6 +73,11 @@ impl RecoveryRequest {
         all.extend(self.carry_keys.then(|| "--carry-keys".into()));
         all.extend(self.carry_key.iter().map(|it| format!("--carry-key {it}")));
         all.extend(self.carry_denials.then(|| "--carry-denials".into()));
+        all.extend(
+            self.carry_from
+                .iter()
+                .map(|it| format!("--carry-from {it}")),
+        );
         all.extend(self.keys_disabled.then(|| "--keys-disabled".into()));
         all
     }

@@ -8,10 +8,10 @@ use kms_node::{
     NodeConfig,
     backup::restore::{Recovered, RestoreError, Restored, RestoredKeys, UnfinishedRestore},
 };
-use kms_os::table::escape_text;
+use kms_os::{system::OsEntropy, table::escape_text};
 use kms_region::OrderAuthority;
 use kms_rootkey::RootKeys;
-use kms_types::{KeyId, Timestamp};
+use kms_types::{Entropy, Incarnation, KeyId, Timestamp};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -120,7 +120,7 @@ impl RestorePlan {
                 && !it.continues(&source)
         };
         let rejected = others.histories.iter().map(|it| &it.1).filter(is_rejected);
-        ancestry::record(&mut merged.state, Some(&source), rejected);
+        ancestry::record(&mut merged.state, Some(&source), rejected, request.keys);
         source.applied = merged;
         Ok(Self {
             id: hex::encode(kms_crypto::sha256(&[&identity]).split_at(6).0),
@@ -187,4 +187,39 @@ impl RestorePlan {
             self.request.root_keys,
         )
     }
+}
+
+/// Checks that the node can be restored without splitting its deployment. If the restore edits the
+/// configurations of all nodes, it gives `config` a new incarnation where one is needed.
+pub async fn check_identity(
+    found: &Recovered,
+    config: &mut NodeConfig,
+    edits_all_nodes: bool,
+    notes: &mut Vec<String>,
+) -> Result<(), RecoveryError> {
+    let mut checked = found.check(config);
+    // An invitation names the incarnation, so a random one would not match it.
+    let is_alone = config.invitation.is_none();
+    let may_renew = edits_all_nodes && is_alone;
+    if is_alone && let Some(peer) = surroundings::listening_peers(found, config).await.first() {
+        let split = RecoveryError::WouldSplit {
+            region: config.region.clone(),
+            peer: peer.clone(),
+        };
+        match checked {
+            Err(RestoreError::SameIncarnation(_)) if !may_renew => return Err(split),
+            _ => notes.push(format!("{split}.")),
+        }
+    }
+    if may_renew && matches!(checked, Err(RestoreError::SameIncarnation(_))) {
+        config.incarnation = new_incarnation();
+        checked = found.check(config);
+    }
+    Ok(checked?)
+}
+
+/// Draws a random incarnation.
+pub fn new_incarnation() -> Incarnation {
+    let entropy: &mut dyn Entropy = &mut OsEntropy;
+    Incarnation::from_random(entropy.array())
 }

@@ -3,7 +3,9 @@
 use futures::future::join_all;
 use kms_admin::{OperatorError, deployment::DeploymentView, operator::NodeView};
 use kms_crypto::RecoveryKey;
-use kms_node::backup::{BackupSource, BucketOptions, Location, Selection, restore::RestoreError};
+use kms_node::backup::{
+    About, BackupSource, BucketOptions, Location, Selection, restore::RestoreError,
+};
 use kms_os::{error::explain, net};
 use kms_state::Directory;
 use kms_types::{Incarnation, Region};
@@ -35,8 +37,8 @@ pub struct Survey {
     pub(crate) profiles: BTreeMap<Region, Profile>,
     /// The nodes that respond, by address.
     pub(crate) nodes: BTreeMap<String, NodeView>,
-    /// Backups that cannot be read, with their Region and their incarnation if that is known.
-    pub(crate) unreadable: Vec<(Region, Option<Incarnation>, String)>,
+    /// Backups that cannot be read, with their Region and their header if that is known.
+    pub(crate) unreadable: Vec<(Region, Option<About>, String)>,
     /// Locations and addresses that could not be checked.
     pub(crate) unchecked: BTreeSet<String>,
     /// Named locations without a readable backup of this deployment.
@@ -298,11 +300,10 @@ impl Survey {
                             data,
                         });
                     }
-                    Err(error) => self.unreadable.push((
-                        region.clone(),
-                        Some(about.incarnation),
-                        explain(&error),
-                    )),
+                    Err(error) => {
+                        self.unreadable
+                            .push((region.clone(), Some(about.clone()), explain(&error)))
+                    }
                 }
             }
         }

@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, time::Duration};
 use zeroize::Zeroizing;
 
 use crate::{
-    directories::node_name,
+    directories::{node_name, permitted_names},
     error::RecoveryError,
     findings::FindingKind,
     journal::{ClientAccess, Journal, OutputDir, WrittenRegion},
@@ -26,6 +26,7 @@ use crate::{
     merge::Sources,
     node_files::{NewIdentity, NodeWriter},
     plan::{Plan, RegionPlan},
+    profile::split_address,
 };
 
 /// A running Region sends at least two messages in this time.
@@ -176,9 +177,22 @@ fn client_access(
         .iter()
         .find(|(id, _)| roots.iter().any(|it| it.0 == id));
     let nodes = lost.nodes.iter().filter(|_| !lost.is_witness);
+    let addresses = nodes.map(|node| {
+        let names = permitted_names(
+            &kit.api_authority,
+            split_address(&node.api).0,
+            &lost.profile.api_names,
+        );
+        (
+            node.id,
+            (
+                node.api.clone(),
+                names.into_iter().next().unwrap_or_default(),
+            ),
+        )
+    });
     Ok(ClientAccess {
-        addresses: nodes.map(|it| (it.id, it.api.clone())).collect(),
-        names: lost.profile.api_names.clone(),
+        addresses: addresses.collect(),
         authority: kit.api_authority.certificate_pem().to_owned(),
         credential: encrypt_secrets(kit, root)?.pop(),
     })

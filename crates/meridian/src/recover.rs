@@ -157,7 +157,11 @@ async fn check(
              delete those that you have copied to their hosts.",
             dir.display()
         );
-        say!("Never start the old nodes.");
+        say!(
+            "Never start the old nodes. The plan is in `{}`.",
+            dir.join("recovery.json").display()
+        );
+        journal.reminders().iter().for_each(|it| say!("{it}"));
     }
     for warning in &warnings {
         kms_os::say_err!("\nWARNING: {}", escape_text(warning));

@@ -10,19 +10,17 @@ use kms_node::{
     },
     config::{BackupConfig, Role},
 };
-use kms_os::{
-    error::explain,
-    say,
-    span::Span,
-    system::{OsEntropy, now},
-};
+use kms_os::{error::explain, say, span::Span, system::now};
 use kms_recovery::{
     RecoveryError,
-    restore::{RestorePlan, RestoreRequest, config_file::ConfigFile, surroundings},
+    restore::{
+        RestorePlan, RestoreRequest, check_identity, config_file::ConfigFile, new_incarnation,
+        surroundings,
+    },
     select,
 };
 use kms_rootkey::{FileProvider, RootKeyProvider, RootKeys};
-use kms_types::{Entropy, Incarnation, Region, Timestamp, limits::MOST_CLOCK_STEP_MS};
+use kms_types::{Region, Timestamp, limits::MOST_CLOCK_STEP_MS};
 use serde_json::{Value, json};
 use std::{
     path::{Path, PathBuf},
@@ -113,25 +111,8 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let others: Vec<_> = others.collect::<Result<_, _>>()?;
     let found = read(args, &config).await?;
     let materials = found.open_materials()?;
-    let mut checked = found.check(&config);
-    // An invitation names the incarnation, so a random one would not match it.
-    let is_alone = config.invitation.is_none();
-    let may_renew = !others.is_empty() && is_alone;
     let mut notes = Vec::new();
-    if is_alone && let Some(peer) = surroundings::listening_peers(&found, &config).await.first() {
-        let split = RecoveryError::WouldSplit {
-            region: config.region.clone(),
-            peer: peer.clone(),
-        };
-        match checked {
-            Err(RestoreError::SameIncarnation(_)) if !may_renew => return Err(split.into()),
-            _ => notes.push(format!("{split}.")),
-        }
-    }
-    if may_renew && matches!(checked, Err(RestoreError::SameIncarnation(_))) {
-        config.incarnation = new_incarnation();
-        checked = found.check(&config);
-    }
+    let checked = check_identity(&found, &mut config, !others.is_empty(), &mut notes).await;
     checked.map_err(|error| advise(error, &args.config, found.about().voters.len() > 1))?;
     let sources = surroundings::locations(&args.files, &found, &config, &mut notes).await;
     let key = args.key.as_deref().map(read_key).transpose()?.map(Arc::new);
@@ -248,11 +229,6 @@ fn begin(file: &ConfigFile, config: &NodeConfig) -> Result<UnfinishedRestore, Re
     target
 }
 
-fn new_incarnation() -> Incarnation {
-    let entropy: &mut dyn Entropy = &mut OsEntropy;
-    Incarnation::from_random(entropy.array())
-}
-
 async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Failure> {
     if let Some(key) = &args.key {
         let bucket = config.backup.as_ref().map(BackupConfig::bucket);
@@ -345,7 +321,10 @@ fn done(config: &NodeConfig, restored: &Restored, state_at: Timestamp) -> String
 }
 
 /// The command that helps, where there is one.
-fn advise(error: RestoreError, config: &Path, has_peers: bool) -> Failure {
+fn advise(error: RecoveryError, config: &Path, has_peers: bool) -> Failure {
+    let RecoveryError::Restore(error) = error else {
+        return error.into();
+    };
     let command = match &error {
         RestoreError::SameIncarnation(old) => {
             if has_peers {

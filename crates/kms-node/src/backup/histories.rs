@@ -200,8 +200,7 @@ fn summarize(heads: Vec<(BackupId, Recovered)>, failures: &[Failure<'_>]) -> Vec
         states
             .clone()
             .flatten()
-            .filter(|it| own.is_some_and(|own| own.about.log_index >= it.about.log_index))
-            .find_map(|it| it.distrust(own?))
+            .find_map(|it| own?.doubt_beside(it))
     };
     let doubts: Vec<_> = states.clone().map(doubt).collect();
     let histories = found

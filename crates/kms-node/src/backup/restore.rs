@@ -329,6 +329,19 @@ impl Recovered {
         is_retired.then_some("is signed under a retired authority")
     }
 
+    /// Says why this state may be forged, given `other`. Every successor knows its predecessor's
+    /// nodes as replaced, which is no reason to doubt the predecessor.
+    pub fn doubt_beside(&self, other: &Self) -> Option<&'static str> {
+        let directory = other.state().directory();
+        let is_replaced = directory
+            .is_some_and(|it| it.removed.contains_key(&self.about.incarnation))
+            || other
+                .state()
+                .seen_states()
+                .any(|it| it.incarnation == self.about.incarnation);
+        other.distrust(self).filter(|_| !is_replaced)
+    }
+
     /// Returns how well a backup must be authenticated to follow this state; higher is better.
     pub fn trust_level(&self) -> u8 {
         match &self.authenticity {

@@ -1,9 +1,10 @@
 //! Compares the state that each lost Region would get with every source.
 
-use kms_node::backup::restore::Recovered;
+mod other_histories;
+
 use kms_region::OrderAuthority;
-use kms_state::{Level, Lifecycle, State};
-use kms_types::{KeyId, KeyOrigin, Region};
+use kms_state::{Level, State};
+use kms_types::{KeyId, Region};
 use std::collections::BTreeSet;
 
 use super::{Plan, RegionPlan};
@@ -11,9 +12,8 @@ use crate::{
     ancestry,
     candidate::Candidate,
     carry::CarryOver,
-    compare::{Difference, Extra},
     error::RecoveryError,
-    findings::{FindingKind, Findings, Remedy, disabled_keys, keys_only_in},
+    findings::{FindingKind, Findings, disabled_keys, keys_only_in},
     rebuild::Rebuild,
     request::RecoveryRequest,
     survey::{Survey, describe_empty},
@@ -27,6 +27,7 @@ struct Assessment<'a> {
     survey: &'a Survey,
     lost: &'a RegionPlan,
     findings: Findings,
+    warnings: BTreeSet<String>,
     disabled_before: BTreeSet<KeyId>,
 }
 
@@ -38,6 +39,13 @@ impl Plan {
         survey: &Survey,
         verifier: &dyn OrderAuthority,
     ) -> Result<(), RecoveryError> {
+        if let Some(name) = request
+            .carry_from
+            .iter()
+            .find(|name| !self.passed_over.iter().any(|it| it.has_name(name)))
+        {
+            return Err(RecoveryError::UnknownDonor(name.clone()));
+        }
         let mut carry = CarryOver::default();
         let mut results = Vec::new();
         let rebuild = self.rebuild(&self.directory, verifier);
@@ -50,12 +58,17 @@ impl Plan {
                 survey,
                 lost,
                 findings: Findings::default(),
+                warnings: BTreeSet::new(),
                 disabled_before: BTreeSet::new(),
             };
             assessment.own_history()?;
             assessment.other_histories(&mut carry)?;
             assessment.configuration();
-            results.push((assessment.findings, assessment.disabled_before));
+            results.push((
+                assessment.findings,
+                assessment.disabled_before,
+                assessment.warnings,
+            ));
         }
         if let Some(key) = request
             .carry_key
@@ -65,11 +78,12 @@ impl Plan {
             let why = "the chosen history has it or has destroyed it, or no other history of a lost Region has it";
             return Err(RecoveryError::CannotCarry(*key, why));
         }
-        for (lost, (mut findings, disabled_before)) in self.lost.iter_mut().zip(results) {
+        for (lost, (mut findings, disabled_before, warnings)) in self.lost.iter_mut().zip(results) {
             findings
                 .0
                 .retain(|it| it.material.is_none_or(|(key, id)| !carry.has(&key, id)));
             lost.findings = findings;
+            self.warnings.extend(warnings);
             lost.disabled_before = disabled_before;
         }
         self.carry = carry;
@@ -83,6 +97,17 @@ impl Plan {
                 && !own.is_some_and(|own| own.is_running() && other.data.continues(&own.data))
             {
                 self.unused.insert(other.describe(), keys);
+            }
+        }
+        for running in self.chosen.iter().filter(|it| it.is_running()) {
+            let here = running.region();
+            for peer in running
+                .data
+                .state()
+                .isolated()
+                .filter(|it| *it == here || request.is_lost(it))
+            {
+                self.warnings.insert(format!("{here} has isolated {peer}, so the recovery may wait until you run `meridian region return {peer} --in {here}`"));
             }
         }
         if self.level < Level::ANCESTRY && !request.histories.is_empty() {
@@ -110,28 +135,32 @@ impl<'a> Assessment<'a> {
         let region = &self.lost.region;
         let sources = &self.rebuild.sources;
         let own = self.own();
-        let is_earlier = |it: &_| {
-            own.is_some_and(|own| own.directory().removed.contains_key(it) || own.has_seen(*it))
-        };
-        let unreadable = self
-            .survey
-            .unreadable
-            .iter()
-            .filter(|(of, it, _)| of == region && !it.iter().any(is_earlier));
-        let unreadable = unreadable.map(|(.., why)| why.clone());
+        let unreadable = self.survey.unreadable.iter().filter(|it| it.0 == *region);
         if own.is_none() && !self.request.without_backup.contains(region) {
             let others = self
                 .passed_over()
                 .map(|it| format!("{} belongs to another history", it.describe()));
             let reasons = describe_empty(&self.plan.empty_locations)
-                .chain(unreadable)
+                .chain(unreadable.map(|it| it.2.clone()))
                 .chain(others);
             return Err(RecoveryError::NoOwnSource(
                 region.clone(),
                 reasons.collect(),
             ));
         }
-        unreadable.for_each(|why| self.findings.add(FindingKind::Missing, "backups", why));
+        for (_, about, why) in unreadable {
+            let earlier = own.zip(about.as_ref()).filter(|(own, it)| {
+                own.directory().removed.contains_key(&it.incarnation)
+                    || own.has_seen(it.incarnation)
+            });
+            match earlier {
+                None => self.findings.add(FindingKind::Missing, "backups", why),
+                Some((own, it)) if ancestry::is_beyond_seen(own.data.state(), it) => self
+                    .findings
+                    .add_unread("backups", &it.incarnation.to_string(), why),
+                Some(_) => {}
+            }
+        }
         self.findings.add_shared_keys(
             region,
             own.map(|it| it.data.state()),
@@ -183,121 +212,6 @@ impl<'a> Assessment<'a> {
         let known_home = own.identity_home().map(|(home, _)| home.as_str());
         if known_home != reporter && !self.plan.directory.is_majority(confirming) {
             self.findings.add_reported_identities(own, newest);
-        }
-    }
-
-    fn other_histories(&mut self, carry: &mut CarryOver) -> Result<(), RecoveryError> {
-        let region = &self.lost.region;
-        let empty;
-        let own = match self.own() {
-            Some(own) => &own.data,
-            None => {
-                empty = self.rebuild.empty(region)?;
-                &empty
-            }
-        };
-        let mut others = self
-            .passed_over()
-            .filter(|it| !own.continues(&it.data))
-            .peekable();
-        if others.peek().is_none() {
-            return Ok(());
-        }
-        let merged = self.rebuild.merged(own, true).state;
-        for other in others {
-            self.check_continued(own, other);
-            for difference in
-                ancestry::since_fork(own, &merged, &self.rebuild.registers, &other.data)
-            {
-                let remedy = self.remedy(&difference, &merged, other)?;
-                if remedy == Remedy::Carried {
-                    carry.add(&difference.extra, other);
-                }
-                let was_disabled = |key| {
-                    other
-                        .data
-                        .state()
-                        .key(&key)
-                        .is_some_and(|it| it.lifecycle != Lifecycle::Enabled)
-                };
-                self.disabled_before.extend(match difference.extra {
-                    Extra::Disabled(key) if difference.is_certain => Some(key),
-                    Extra::Key(key, _)
-                        if remedy == Remedy::Carried
-                            && merged.key(&key).is_none()
-                            && was_disabled(key) =>
-                    {
-                        Some(key)
-                    }
-                    _ => None,
-                });
-                self.findings
-                    .add_difference(&difference, &other.name, &merged, remedy);
-            }
-        }
-        Ok(())
-    }
-
-    /// A drill's copy looks like a successor while production makes no new key or denial.
-    fn check_continued(&mut self, own: &Recovered, other: &Candidate) {
-        let is_decided = !self.request.histories.is_empty()
-            || self.plan.proposer().is_some()
-            || ancestry::is_settled(own.state(), &other.data);
-        if !is_decided
-            && self.own().is_some_and(|it| it.replaces(other))
-            && !ancestry::may_descend(own, &other.data)
-        {
-            let detail = format!(
-                "{0} ran beyond the backup from which this state was recovered; its later aliases, tags and permissions are lost. If this state is a drill's copy, pass --history {0}",
-                other.name
-            );
-            self.findings.add(FindingKind::Changed, "history", detail);
-        }
-    }
-
-    fn remedy(
-        &self,
-        difference: &Difference,
-        merged: &State,
-        from: &Candidate,
-    ) -> Result<Remedy, RecoveryError> {
-        let request = self.request;
-        let with_flag = |is_set, flag| {
-            if is_set {
-                Remedy::Carried
-            } else {
-                Remedy::Flag(flag)
-            }
-        };
-        Ok(match &difference.extra {
-            Extra::Key(key, _) => match (
-                self.obstacle(key, merged, from),
-                request.carry_key.contains(key),
-            ) {
-                (Some(why), true) => return Err(RecoveryError::CannotCarry(*key, why)),
-                (Some(why), false) => Remedy::Manual(why),
-                (None, is_named) => with_flag(is_named || request.carry_keys, "--carry-keys"),
-            },
-            Extra::Replica(_) => Remedy::Manual("replicate the key again"),
-            _ if !difference.is_certain => Remedy::Manual("repeat that if you still want it"),
-            Extra::AccessKeyDeleted(_) if !self.plan.can_change_identities() => {
-                Remedy::Manual("delete it at the identity home, which is running")
-            }
-            Extra::Stop(_) | Extra::Disabled(_) | Extra::AccessKeyDeleted(_) => {
-                with_flag(request.carry_denials, "--carry-denials")
-            }
-            Extra::Other { .. } => Remedy::Manual("repeat that after the recovery"),
-        })
-    }
-
-    /// Says why a key's material cannot be carried over.
-    fn obstacle(&self, key: &KeyId, merged: &State, from: &Candidate) -> Option<&'static str> {
-        let is_known = merged.key(key).is_some() || self.rebuild.registers.contains_key(key);
-        match from.data.state().key(key)?.origin {
-            KeyOrigin::External if is_known => Some("its material must be imported again"),
-            KeyOrigin::AwsKms | KeyOrigin::External => (key.is_multi_region() && self.plan.proposer().is_some())
-                .then_some("multi-Region material crosses only in a recovery of all Regions, so keep its source"),
-            _ => Some("it is in a custom key store, so keep its source"),
         }
     }
 

@@ -16,6 +16,10 @@ impl Plan {
                 false => "does not respond",
             };
             lines.push(format!("{region}: {state}, and stays as it is"));
+            let weakness = self
+                .source(region)
+                .and_then(|it| it.data.authenticity.weakness());
+            lines.extend(weakness.map(|it| format!("  Its backup is read, and {it}.")));
         }
         for lost in &self.lost {
             let nodes: Vec<_> = lost.nodes.iter().map(|it| it.cluster.as_str()).collect();

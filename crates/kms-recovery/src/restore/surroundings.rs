@@ -5,10 +5,7 @@ use kms_admin::OperatorOrders;
 use kms_crypto::RecoveryKey;
 use kms_node::{
     NodeConfig,
-    backup::{
-        About, BackupName, BackupSource, Location, Selection,
-        restore::{Recovered, RestoreError},
-    },
+    backup::{About, BackupName, BackupSource, History, Location, Selection, restore::Recovered},
     config::BackupConfig,
 };
 use kms_os::{
@@ -36,7 +33,7 @@ pub async fn listening_peers(found: &Recovered, config: &NodeConfig) -> Vec<Regi
             .unwrap_or_default(),
     );
     peers.retain(|peer, _| *peer != config.region && found.about().voters.contains(peer));
-    let probes = peers.into_iter().map(async |(peer, nodes)| {
+    let probes = peers.into_iter().map(|(peer, nodes)| async move {
         let attempts = nodes
             .iter()
             .map(|at| net::connect(at, net::Staleness::Allowed, CONNECT_TIMEOUT));
@@ -112,12 +109,24 @@ pub async fn other_sources(
     notes: &mut Vec<String>,
 ) -> Result<OtherSources, RecoveryError> {
     let mut others = OtherSources::default();
-    match other_histories(found, &selection, keys).await {
-        Ok(histories) => others.histories = histories,
-        Err(error) => notes.push(format!(
+    let mut note = |error| {
+        notes.push(format!(
             "Could not compare it with other backups: {}.",
             explain(&error)
-        )),
+        ))
+    };
+    for history in other_histories(found, &selection, keys)
+        .await
+        .map_err(&mut note)
+        .unwrap_or_default()
+    {
+        others.histories.extend(
+            history
+                .newest
+                .map(|it| (history.summary.name, it))
+                .map_err(RecoveryError::from)
+                .map_err(&mut note),
+        );
     }
     let directory = found.state().directory().cloned().unwrap_or_default();
     let is_needed = |it: &&Region| {
@@ -151,7 +160,7 @@ async fn other_histories(
     found: &Recovered,
     selection: &Selection,
     keys: &[Arc<RecoveryKey>],
-) -> Result<Vec<(String, Recovered)>, RestoreError> {
+) -> Result<Vec<History>, RecoveryError> {
     let own = &found.about;
     let is_other = |about: &About| {
         (about.deployment, &about.region) == (own.deployment, &own.region)
@@ -163,15 +172,17 @@ async fn other_histories(
     };
     // Usually the headers show that there is none, which saves decrypting everything again.
     let mut has_other = false;
-    for source in selection.sources.iter().filter(|_| !keys.is_empty()) {
+    for source in &selection.sources {
         has_other |= source.headers().await?.iter().any(|it| is_other(&it.about));
     }
     if !has_other {
         return Ok(Vec::new());
     }
+    if keys.is_empty() {
+        return Err(RecoveryError::Description(
+            "only `meridian recover` reads both a disk and backups".into(),
+        ));
+    }
     let histories = selection.histories(keys, &|_| {}).await?.into_iter();
-    histories
-        .filter(|it| is_other(&it.summary.about))
-        .map(|it| Ok((it.summary.name, it.newest?)))
-        .collect()
+    Ok(histories.filter(|it| is_other(&it.summary.about)).collect())
 }

@@ -11,7 +11,7 @@ use super::{
     world::{create_key, found},
     *,
 };
-use crate::{candidate::Origin, compare::digests};
+use crate::{candidate::Origin, digests::digests};
 
 /// Production with one multi-Region key, and a lab that was recovered from its backups.
 struct Fork {
@@ -77,9 +77,8 @@ fn choosing(site: &Site, lost: &[Site]) -> RecoveryRequest {
 #[test]
 fn a_lab_that_still_runs_is_not_taken_for_production() {
     let fork = Fork::new();
-    let (lost, both) = (&fork.production[..1], || {
-        fork.with_running(&[&fork.production, &fork.lab])
-    });
+    let lost = &fork.production[..1];
+    let both = || fork.with_running(&[&fork.production, &fork.lab]);
     assert!(fork.refusal(&lose(lost), both()).contains("two copies"));
     let plan = fork
         .operator
@@ -115,7 +114,10 @@ fn a_predecessor_that_only_kept_running_is_pointed_out() {
             .plan(&lose(&fork.lab), fork.backups())
             .unwrap();
         assert_eq!(
-            findings(&plan, fork.lab[0].region(), "changed", "drill's copy").len(),
+            plan.warnings
+                .iter()
+                .filter(|it| it.contains("drill's copy"))
+                .count(),
             expected
         );
         fork.production[0].start(&mut fork.dice);
@@ -142,8 +144,14 @@ fn beside_running_regions_only_regional_keys_are_carried() {
         [shared.to_string()].into()
     );
     assert_eq!(
-        Vec::from_iter(plan.unused.into_values().flatten()),
-        [shared; 3]
+        Vec::from_iter(
+            plan.as_json()["unused"]
+                .as_object()
+                .unwrap()
+                .values()
+                .cloned()
+        ),
+        vec![serde_json::json!([shared]); 3]
     );
     request.carry_key = vec![shared];
     assert!(
@@ -230,6 +238,10 @@ fn an_isolation_a_replicas_deny_and_disabled_keys_are_named() {
         isolated: true,
     });
     sites[0].set_disabled(key, true);
+    sites[1].run(Command::SetIsolation {
+        region: own.clone(),
+        isolated: true,
+    });
     sites[1].set_deny(key, true);
     let request = RecoveryRequest {
         keys_disabled: true,
@@ -248,6 +260,7 @@ fn an_isolation_a_replicas_deny_and_disabled_keys_are_named() {
         [key.to_string()].into()
     );
     assert!(findings(&plan, &own, "changed", "table").is_empty());
+    assert!(plan.warnings.first().unwrap().contains("region return"));
     assert!(
         plan.text(fork.dice.clock())
             .contains(&format!("disabled before: {key}"))
@@ -265,5 +278,146 @@ fn the_stored_digest_of_a_fact_does_not_change() {
             7031460566540207693,
             13129730349324059286
         ]
+    );
+}
+
+#[test]
+fn a_predecessors_unreadable_backups_are_named_if_they_go_further() {
+    let fork = Fork::new();
+    let region = fork.lab[0].region();
+    for further in [0, 1] {
+        let mut about = fork.production[0].candidate().data.about;
+        about.log_index += further;
+        let survey = Survey {
+            candidates: candidates(&fork.lab),
+            unreadable: vec![(region.clone(), Some(about), "torn".into())],
+            ..Survey::default()
+        };
+        let plan = Plan::new(&lose(&fork.lab), &fork.operator.0, &AnyOperator, survey).unwrap();
+        assert_eq!(
+            findings(&plan, region, "missing", "torn").len() as u64,
+            further
+        );
+    }
+    let mut sources = fork.backups();
+    sources[0].data.left_out.push(kms_node::backup::LeftOut {
+        name: "later".into(),
+        why: "torn".into(),
+    });
+    let plan = fork.operator.plan(&lose(&fork.lab), sources).unwrap();
+    assert!(findings(&plan, region, "missing", "torn").contains("later"));
+}
+
+#[test]
+fn a_doubtful_history_is_carried_from_only_by_name() {
+    let mut fork = Fork::new();
+    let key = create_key(&mut fork.lab, 0, SingleRegion, &mut fork.dice).to_string();
+    for (carry_from, kind, text) in [
+        (vec![], "missing", "is unsigned, so this needs"),
+        (vec![fork.lab[0].name()], "carried", ""),
+    ] {
+        let mut sources = fork.backups();
+        sources[3].data.authenticity = Authenticity::Unsigned;
+        let request = RecoveryRequest {
+            carry_keys: true,
+            carry_from,
+            ..choosing(&fork.production[0], &fork.lab)
+        };
+        let plan = fork.operator.plan(&request, sources).unwrap();
+        assert!(findings(&plan, fork.lab[0].region(), kind, text).contains(&key));
+    }
+}
+
+#[test]
+fn a_precaution_or_a_repeated_denial_is_named_and_not_carried() {
+    let mut fork = Fork::new();
+    let repeated = create_key(&mut fork.production, 0, SingleRegion, &mut fork.dice);
+    fork.production[0].set_disabled(repeated, true);
+    let request = RecoveryRequest {
+        keys_disabled: true,
+        ..lose(&fork.production)
+    };
+    let plan = fork
+        .operator
+        .plan(&request, candidates(&fork.production))
+        .unwrap();
+    fork.lab = execute(plan, &fork.lab, false, &mut fork.dice);
+    fork.lab[0].set_disabled(repeated, false);
+    fork.production[0].set_disabled(repeated, false);
+    fork.production[0].set_disabled(repeated, true);
+    for (kept, key) in [(&fork.production[0], fork.key), (&fork.lab[0], repeated)] {
+        let request = RecoveryRequest {
+            carry_denials: true,
+            ..choosing(kept, &fork.lab)
+        };
+        let plan = fork.operator.plan(&request, fork.backups()).unwrap();
+        assert_eq!(
+            findings(&plan, kept.region(), "changed", "is disabled"),
+            [key.to_string()].into()
+        );
+        assert!(!plan.lost[0].disabled_before.contains(&key));
+    }
+}
+
+#[test]
+fn a_cancelled_deletion_is_named_and_a_scheduled_one_only_disables() {
+    let mut fork = Fork::new();
+    let [cancelled, scheduled] =
+        [(); 2].map(|()| create_key(&mut fork.production, 0, SingleRegion, &mut fork.dice));
+    let schedule = |key| Command::ScheduleDeletion {
+        key,
+        window_days: 7,
+    };
+    fork.production[0].run(schedule(cancelled));
+    let plan = fork
+        .operator
+        .plan(&lose(&fork.lab), candidates(&fork.production))
+        .unwrap();
+    fork.lab = execute(plan, &fork.lab, false, &mut fork.dice);
+    fork.production[0].run(Command::CancelDeletion { key: cancelled });
+    let question = fork.refusal(&lose(&fork.lab), fork.backups());
+    assert!(question.contains("several histories") && !question.contains("removed"));
+
+    fork.production[0].run(schedule(scheduled));
+    let request = RecoveryRequest {
+        carry_denials: true,
+        ..choosing(&fork.lab[0], &fork.lab)
+    };
+    let plan = fork.operator.plan(&request, fork.backups()).unwrap();
+    assert_eq!(
+        findings(&plan, fork.lab[0].region(), "missing", "cancel"),
+        [cancelled.to_string()].into()
+    );
+    fork.lab = execute(plan, &fork.lab, false, &mut fork.dice);
+    assert_eq!(
+        fork.lab[0].state.key(&scheduled).unwrap().lifecycle,
+        kms_state::Lifecycle::Disabled
+    );
+
+    fork.lab[0].set_disabled(scheduled, false);
+    let plan = fork.operator.plan(&request, fork.backups()).unwrap();
+    assert!(findings(&plan, fork.lab[0].region(), "carried", "").is_empty());
+}
+
+#[test]
+fn after_an_unrecorded_fork_an_access_key_that_one_side_never_had_is_not_deleted() {
+    let mut fork = Fork::new();
+    fork.production = found(1, 6, &mut fork.dice);
+    fork.production[0].toggle_access_key("AKIAOLD");
+    let plan = fork
+        .operator
+        .plan(&lose(&fork.production), candidates(&fork.production));
+    fork.lab = execute(plan.unwrap(), &fork.production, true, &mut fork.dice);
+    fork.lab[0].model.branch = 1;
+    fork.production[0].toggle_access_key("AKIANEW");
+    fork.lab[0].toggle_access_key("AKIAOLD");
+    let request = RecoveryRequest {
+        carry_denials: true,
+        ..choosing(&fork.production[0], &fork.lab)
+    };
+    let plan = fork.operator.plan(&request, fork.backups()).unwrap();
+    assert_eq!(
+        plan.carry.deleted_access_keys,
+        ["AKIAOLD".to_owned()].into()
     );
 }

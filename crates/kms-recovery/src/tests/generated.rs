@@ -363,6 +363,23 @@ impl History<'_> {
                 .into_iter()
                 .collect();
             request.carry_denials = !self.has_unrecorded_fork && self.dice.one_in(2);
+            // Unsigned histories, and the denials of those that were left behind, must be named.
+            let is_left = |it: &FoundBranch| {
+                it.sites.iter().zip(&chosen.sites).any(|(other, own)| {
+                    !own.model.went_through(&other.model)
+                        && own
+                            .model
+                            .read
+                            .get(&other.model.branch)
+                            .is_some_and(|it| it.0 >= other.model.versions.len())
+                })
+            };
+            let needs_names =
+                self.has_unrecorded_fork || request.carry_denials && found.iter().any(is_left);
+            let others = found
+                .iter()
+                .filter(|it| needs_names && !std::ptr::eq(*it, chosen));
+            request.carry_from = others.flat_map(|it| &it.sites).map(Site::name).collect();
         }
         let plan = self.plan(&request, found).unwrap();
         let mut sites = execute(plan, &chosen.sites, is_old_release, &mut self.dice);

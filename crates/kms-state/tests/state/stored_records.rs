@@ -612,6 +612,13 @@ fn deployment_orders_and_profiles_are_golden() {
 #[test]
 fn seen_states_and_former_nodes_are_golden() {
     let mut state = every_table();
+    stored_forms(
+        &mut state,
+        [Command::RaiseLevel {
+            to: Level::ANCESTRY,
+        }],
+        b"",
+    );
     let seen = kms_state::SeenState {
         incarnation: kms_types::Incarnation::from_random([1; 16]),
         log_index: 9,

@@ -104,10 +104,8 @@ async fn an_upgrade_other_leaders_and_renewed_certificates_stay_one_history() {
 #[tokio::test]
 async fn a_forged_backup_or_increment_does_not_hide_the_signed_state() {
     let authority = Authority::generate(ISSUED_AT).unwrap();
-    let (stranger, removed) = (
-        node(&Authority::generate(ISSUED_AT).unwrap()),
-        node(&authority),
-    );
+    let stranger = node(&Authority::generate(ISSUED_AT).unwrap());
+    let removed = node(&authority);
     for (forger, shown) in [
         (None, "unsigned"),
         (Some(stranger), "unknown authority"),

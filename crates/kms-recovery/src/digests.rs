@@ -1,0 +1,136 @@
+//! The facts of a state, as the digests that a recovered Region stores.
+
+use kms_state::{
+    ControlRecord, Grant, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, State,
+    StopOrder, encode,
+};
+use kms_types::{AccountId, KeyId, MaterialId};
+use std::{collections::BTreeSet, fmt::Display};
+
+use crate::profile::Profile;
+
+/// Returns the digests of all facts that a comparison can name. Recovered states store them, so the
+/// text of a fact must never change.
+pub(crate) fn digests(state: &State) -> BTreeSet<u64> {
+    let mut all = BTreeSet::new();
+    for key in accounts_keys(state) {
+        all.extend([
+            digest("key", key.id),
+            revision_digest(key.id, key.revision),
+            policy_digest(key),
+        ]);
+        all.extend(lifecycle_digest(key));
+        all.extend(active_materials(key).map(|id| digest("material", id)));
+        all.extend(state.grants_of(key.id, None).map(|it| grant_digest(it)));
+        let is_member = state
+            .committed(&key.id)
+            .is_some_and(|it| is_member(state, it));
+        all.extend(is_member.then(|| digest("replica", key.id)));
+    }
+    all.extend(state.destroyed_keys().map(|it| digest("destroyed", it)));
+    for stored in state.identity().all() {
+        all.insert(identity_digest(&stored.record.key()));
+        all.extend(permissions(&stored.record).map(|it| record_digest(&it)));
+    }
+    all.extend(state.stop_orders_after(0).map(|(_, it)| stop_digest(it)));
+    all.extend(
+        state
+            .revoked_operators()
+            .keys()
+            .map(|it| digest("revoked", it)),
+    );
+    all.extend(state.isolated().map(|it| digest("isolated", it)));
+    all.extend(
+        credentials(state)
+            .iter()
+            .flatten()
+            .map(|it| digest("credential", it)),
+    );
+    all
+}
+
+pub(crate) fn accounts_keys(state: &State) -> impl Iterator<Item = &Key> {
+    let all = state.keys().map(|key| &**key);
+    all.filter(|key| key.account != AccountId::SYSTEM)
+}
+
+pub(crate) fn active_materials(key: &Key) -> impl Iterator<Item = MaterialId> {
+    let active = key
+        .materials
+        .iter()
+        .filter(|it| it.status == MaterialStatus::Active);
+    active
+        .map(|it| it.id)
+        .filter(|id| key.held.contains_key(id))
+}
+
+pub(crate) fn is_member(state: &State, record: &ControlRecord) -> bool {
+    state.region().is_some_and(|it| record.is_active_member(it))
+}
+
+pub(crate) fn credentials(state: &State) -> Option<BTreeSet<String>> {
+    let profile = Profile::recorded(state)?;
+    let lists = ["credential", "service"].map(|list| profile.access_keys(list));
+    Some(lists.concat().iter().map(|it| it.0.to_owned()).collect())
+}
+
+/// Returns a record without the parts that only mirror other records, or `None` if it permits
+/// nothing.
+pub(crate) fn permissions(record: &IdentityRecord) -> Option<IdentityRecord> {
+    let mut record = record.clone();
+    match &mut record {
+        IdentityRecord::User(user) => user.access_keys.clear(),
+        IdentityRecord::Group(group) => group.members.clear(),
+        IdentityRecord::Role(role) => role.description.clear(),
+        IdentityRecord::Policy(policy) => {
+            policy.attachments = 0;
+            policy.boundary_uses = 0;
+        }
+        IdentityRecord::AccessKey(key) => key.sealed_secret.clear(),
+        IdentityRecord::OidcProvider(_) => {}
+        IdentityRecord::AccessKeySecret(_) | IdentityRecord::RecoveryKey(_) => return None,
+    }
+    Some(record)
+}
+
+pub(crate) fn lifecycle_digest(key: &Key) -> Option<u64> {
+    match key.lifecycle {
+        Lifecycle::Enabled => None,
+        Lifecycle::Disabled => Some(digest("disabled", key.id)),
+        _ => Some(digest("deletion", key.id)),
+    }
+}
+
+/// Marks a key that `--keys-disabled` has disabled, which was no decision about that key.
+pub(crate) fn precaution_digest(key: KeyId) -> u64 {
+    digest("disabled by recovery", key)
+}
+
+pub(crate) fn revision_digest(key: KeyId, revision: u64) -> u64 {
+    digest("revision", format!("{key} {revision}"))
+}
+
+pub(crate) fn policy_digest(key: &Key) -> u64 {
+    digest("policy", format!("{} {}", key.id, key.policy.document()))
+}
+
+pub(crate) fn grant_digest(grant: &Grant) -> u64 {
+    digest("grant", format!("{} {}", grant.key, grant.id))
+}
+
+pub(crate) fn stop_digest(order: &StopOrder) -> u64 {
+    digest("stop", hex::encode(encode(&order.restriction)))
+}
+
+pub(crate) fn identity_digest(key: &IdentityKey) -> u64 {
+    digest("identity", hex::encode(encode(key)))
+}
+
+pub(crate) fn record_digest(record: &IdentityRecord) -> u64 {
+    digest("permissions", hex::encode(encode(record)))
+}
+
+pub(crate) fn digest(kind: &str, value: impl Display) -> u64 {
+    let hash = kms_crypto::sha256(&[format!("{kind} {value}").as_bytes()]);
+    u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default())
+}

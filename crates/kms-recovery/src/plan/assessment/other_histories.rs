@@ -1,0 +1,179 @@
+//! Decides for each key and denial of another history whether it is carried over or only named.
+
+use kms_node::backup::restore::Recovered;
+use kms_state::{Lifecycle, State};
+use kms_types::{KeyId, KeyOrigin};
+
+use super::Assessment;
+use crate::{
+    ancestry,
+    candidate::Candidate,
+    carry::CarryOver,
+    compare::{Difference, Extra},
+    error::RecoveryError,
+    findings::Remedy,
+};
+
+impl Assessment<'_> {
+    pub(super) fn other_histories(&mut self, carry: &mut CarryOver) -> Result<(), RecoveryError> {
+        let region = &self.lost.region;
+        let empty;
+        let own = match self.own() {
+            Some(own) => &own.data,
+            None => {
+                empty = self.rebuild.empty(region)?;
+                &empty
+            }
+        };
+        // The keys of a Region that was removed are given up, unless the operator asks for them.
+        let is_named = !self.request.carry_key.is_empty() || !self.request.carry_from.is_empty();
+        let is_given_up = |it: &Candidate| !is_named && ancestry::was_added_after(own, &it.data);
+        let others = Vec::from_iter(
+            self.passed_over()
+                .filter(|it| !own.continues(&it.data) && !is_given_up(it)),
+        );
+        if others.is_empty() {
+            return Ok(());
+        }
+        let merged = self.rebuild.merged(own, true).state;
+        for other in others {
+            self.check_continued(own, other);
+            for file in other.data.left_out() {
+                self.findings.add_unread(&file.name, &other.name, &file.why);
+            }
+            let donor = self.donor_status(other);
+            for difference in
+                ancestry::since_fork(own, &merged, &self.rebuild.registers, &other.data)
+            {
+                let remedy = self.remedy(&difference, &merged, other, donor)?;
+                if remedy == Remedy::Carried {
+                    carry.add(&difference.extra, other);
+                }
+                let was_disabled = |key| {
+                    other
+                        .data
+                        .state()
+                        .key(&key)
+                        .is_some_and(|it| it.lifecycle != Lifecycle::Enabled)
+                };
+                self.disabled_before.extend(match difference.extra {
+                    Extra::Disabled(key)
+                        if remedy == Remedy::Carried
+                            || difference.is_certain && self.request.keys_disabled =>
+                    {
+                        Some(key)
+                    }
+                    Extra::Key(key, _)
+                        if remedy == Remedy::Carried
+                            && merged.key(&key).is_none()
+                            && was_disabled(key) =>
+                    {
+                        Some(key)
+                    }
+                    _ => None,
+                });
+                self.findings
+                    .add_difference(&difference, &other.name, &merged, remedy);
+            }
+        }
+        Ok(())
+    }
+
+    /// A drill's copy looks like a successor while production makes no new key or denial.
+    fn check_continued(&mut self, own: &Recovered, other: &Candidate) {
+        let is_decided = !self.request.histories.is_empty()
+            || self.plan.proposer().is_some()
+            || ancestry::is_settled(own.state(), &other.data);
+        if !is_decided
+            && self.own().is_some_and(|it| it.replaces(other))
+            && !ancestry::may_descend(own, &other.data)
+        {
+            let detail = format!(
+                "{0} ran beyond the backup from which the state of {1} was recovered; its later aliases, tags and permissions are lost. If that state is a drill's copy, pass --history {0}",
+                other.name, self.lost.region
+            );
+            self.warnings.insert(detail);
+        }
+    }
+
+    /// Says why nothing is carried from a history. Forged material would make forged ciphertexts
+    /// decrypt, so a doubtful history must be named.
+    fn donor_status(&self, donor: &Candidate) -> Result<(), &'static str> {
+        let same = self.passed_over().filter(|it| it.has_voter(donor));
+        let doubt = same
+            .chain(self.own())
+            .find_map(|it| donor.data.doubt_beside(&it.data));
+        let named = &self.request.carry_from;
+        if !named.is_empty() {
+            return self
+                .plan
+                .passed_over
+                .iter()
+                .filter(|it| named.iter().any(|name| it.has_name(name)))
+                .any(|it| {
+                    it.name == donor.name
+                        || it.region() != donor.region() && it.has_voter(donor) && doubt.is_none()
+                })
+                .then_some(())
+                .ok_or("is not among --carry-from");
+        }
+        doubt.map_or(Ok(()), Err)
+    }
+
+    fn remedy(
+        &self,
+        difference: &Difference,
+        merged: &State,
+        from: &Candidate,
+        donor: Result<(), &'static str>,
+    ) -> Result<Remedy, RecoveryError> {
+        let request = self.request;
+        let with_flag = |is_set, flag| match donor {
+            Err(why) => Remedy::Excluded { why, flag },
+            Ok(()) if is_set => Remedy::Carried,
+            Ok(()) => Remedy::Flag(flag),
+        };
+        Ok(match &difference.extra {
+            Extra::Key(key, _) => match (
+                self.obstacle(key, merged, from),
+                request.carry_key.contains(key),
+            ) {
+                (Some(why), true) => return Err(RecoveryError::CannotCarry(*key, why)),
+                (Some(why), false) => Remedy::Manual(why),
+                (None, is_named) => with_flag(is_named || request.carry_keys, "--carry-keys"),
+            },
+            Extra::DeletionCancelled(_) => {
+                Remedy::Manual("cancel its deletion here, or it is destroyed")
+            }
+            Extra::Replica(_) => Remedy::Manual("replicate the key again"),
+            _ if !difference.is_certain => Remedy::Manual("repeat that if you still want it"),
+            Extra::AccessKeyDeleted(_) if !self.plan.can_change_identities() => {
+                Remedy::Manual("delete it at the identity home, which is running")
+            }
+            // The operator has declined these before, or has lifted them since.
+            Extra::Stop(_) | Extra::Disabled(_) | Extra::AccessKeyDeleted(_)
+                if request.carry_from.is_empty() && ancestry::is_settled(merged, &from.data) =>
+            {
+                Remedy::Excluded {
+                    why: "was left behind before",
+                    flag: "--carry-denials",
+                }
+            }
+            Extra::Stop(_) | Extra::Disabled(_) | Extra::AccessKeyDeleted(_) => {
+                with_flag(request.carry_denials, "--carry-denials")
+            }
+            Extra::Other { .. } => Remedy::Manual("repeat that after the recovery"),
+        })
+    }
+
+    /// Says why a key's material cannot be carried over.
+    fn obstacle(&self, key: &KeyId, merged: &State, from: &Candidate) -> Option<&'static str> {
+        let is_known = merged.key(key).is_some() || self.rebuild.registers.contains_key(key);
+        match from.data.state().key(key)?.origin {
+            KeyOrigin::External if is_known => Some("its material must be imported again"),
+            KeyOrigin::AwsKms | KeyOrigin::External => (key.is_multi_region() && self.plan.proposer().is_some())
+                .then_some("multi-Region material crosses only in a recovery of all Regions, so keep its source"),
+            _ => Some("it is in a custom key store, so keep its source"),
+        }
+    }
+}
