@@ -175,7 +175,8 @@ def test_an_old_kit_and_a_retired_root_key_are_pointed_out(tmp_path):
     with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
         [node], old_kit = site.nodes, site.kit
         retired = (node.directory / "root.key").read_bytes()
-        site.run("region", "rekey", EAST, "--files", node.directory, "--confirm", EAST)
+        rekey = ["region", "rekey", EAST, "--files", node.directory, "--confirm", EAST]
+        wait_until(lambda: site.run(*rekey, check=False).returncode == 0, "the node has read its new keys", every_s=1)
         site.back_up()
         site.replace_authority()
         site.back_up()

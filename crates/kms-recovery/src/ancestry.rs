@@ -1,4 +1,4 @@
-//! How two states of one Region are related, across recoveries. No clock is consulted.
+//! How two states of one Region are related, across recoveries.
 
 use kms_node::backup::{About, restore::Recovered};
 use kms_state::{Lifecycle, Register, RestoredKeys, SeenState, State};
@@ -24,7 +24,6 @@ pub(crate) fn record<'a>(
             .filter(|it| keys == RestoredKeys::Disabled && it.lifecycle == Lifecycle::Enabled);
         all.extend(disabled.map(|it| precaution_digest(it.id)));
         state.record_seen_state(&position(origin), &all);
-        state.replace_nodes(&origin.applied.member_keys(), &BTreeSet::new());
     } else {
         record_no_origin(state);
     }
@@ -35,7 +34,6 @@ pub(crate) fn record<'a>(
                 ..position(other)
             };
             state.record_seen_state(&seen, &Vec::from_iter(digests(other.state())));
-            state.replace_nodes(&other.applied.member_keys(), &BTreeSet::new());
         }
     }
 }
@@ -59,11 +57,10 @@ pub(crate) fn has_unseen(successor: &Recovered, earlier: &Recovered) -> bool {
         .filter(|it| it.incarnation == now.incarnation);
     let base = seen.max_by_key(|it| (now.continues(it), it.log_index));
     let base = base.map(|it| state.seen_digests(it));
-    // If it ran beyond an unrecorded fork, any difference may be a denial.
-    let is_open = base.is_none() && !may_descend(successor, earlier);
+
     since(found, base, successor, earlier)
         .iter()
-        .any(|it| it.is_certain || is_open)
+        .any(|it| it.is_certain)
 }
 
 /// Returns the keys and denials that `other` has gained since it forked from `own`, and that
@@ -165,17 +162,34 @@ fn since(
     own: &Recovered,
     other: &Recovered,
 ) -> Vec<Difference> {
-    let origin = other.state().seen_states().rfind(|it| it.is_origin);
+    // If the fork came after that recovery, its precautions are part of the base.
+    let is_shared = own
+        .state()
+        .seen_states()
+        .any(|it| it.is_origin && it.incarnation == other.about.incarnation)
+        || own.about.incarnation == other.about.incarnation;
+    let origin = other
+        .state()
+        .seen_states()
+        .rfind(|it| it.is_origin)
+        .filter(|_| !is_shared);
     let precautions = origin
         .map(|it| other.state().seen_digests(it))
         .unwrap_or_default();
     let is_forked = !may_descend(own, other);
     found.retain_mut(|it| {
-let is_new = base.as_ref().map(|base| it.is_after(base));
-let is_precaution = matches!(it.extra, Extra::Disabled(key) if precautions.contains(&precaution_digest(key)));
-it.is_certain = is_new.unwrap_or(it.is_certain || is_forked && !it.is_absence()) && !is_precaution;
-is_new != Some(false) || base.iter().any(|base| it.may_be_repeated(base))
-});
+        let is_new = base.as_ref().map(|base| it.is_after(base));
+        let is_precaution = match it.extra {
+            // The revision of a multi-Region key also counts the records that follow a recovery.
+            Extra::Disabled(key) if key.is_multi_region() || !it.may_be_repeated(&precautions) => {
+                precautions.contains(&precaution_digest(key))
+            }
+            _ => false,
+        };
+        it.is_certain =
+            is_new.unwrap_or(it.is_certain || is_forked && !it.is_absence()) && !is_precaution;
+        is_new != Some(false) || base.iter().any(|base| it.may_be_repeated(base))
+    });
     found
 }
 

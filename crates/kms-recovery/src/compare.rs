@@ -255,7 +255,13 @@ impl<'a> Comparison<'a> {
         for grant in self.own.grants_of(key, None) {
             if self.other.grant(&key, &grant.id).is_none() {
                 let what = format!("lacks grant {}", grant.id);
-                self.name(key, what, Fact::Lacks(grant_digest(grant)), false);
+                // Such a grant is older than the fork, so the other history has had it.
+                let both_had_it = Some(grant.created_at)
+                    < self
+                        .own
+                        .running_since()
+                        .min(Some(self.other.calendar_time()));
+                self.name(key, what, Fact::Lacks(grant_digest(grant)), both_had_it);
             }
         }
     }

@@ -65,8 +65,8 @@ pub enum RecoveryError {
     )]
     NoSource(Vec<String>),
     #[error(
-        "`{region}` has several histories; choose one with --history NAME:{}\nIts plan then names what \
-         the others have. --carry-keys and --carry-denials bring their keys and stops along",
+        "`{region}` has several histories; choose one with --history NAME:{}\nIts plan then \
+         names what the others have. --carry-keys and --carry-denials bring their keys and stops",
         lines(found)
     )]
     SeveralHistories { region: Region, found: Vec<String> },
@@ -74,7 +74,10 @@ pub enum RecoveryError {
     UnknownHistory(String),
     #[error("--carry-from takes a history that is left behind, and none is named `{0}`")]
     UnknownDonor(String),
-    #[error("two copies of the deployment are running; name the real one with --history NAME:{}", lines(.0))]
+    #[error("`{1}` has key {0}, but may be forged: name the history to trust with --carry-from")]
+    DoubtfulDonor(kms_types::KeyId, String),
+    #[error("two copies of the deployment are running; name the real one with --history \
+        NAME:{}", lines(.0))]
     SeveralRunning(Vec<String>),
     #[error(
         "a majority of the Regions is running, and `{0}` was never part of their deployment. Omit \

@@ -225,7 +225,8 @@ impl Findings {
     }
 
     pub(crate) fn add_revived_root_key(&mut self) {
-        let detail = "this root key was retired, and will open the Region again. Move the file away to get a new one, or run `meridian region rekey` afterwards";
+        let detail = "this root key was retired, and will open the Region again. Move the file \
+            away to get a new one, or run `meridian region rekey` afterwards";
         self.add(FindingKind::WorksAgain, "root.key", detail);
     }
 
@@ -272,7 +273,8 @@ impl Findings {
                 continue;
             }
             if copy.is_none() && record.is_active_member(region) {
-                let detail = "its policy, grants and aliases here are unknown; it returns disabled, with another Region's policy";
+                let detail = "its policy, grants and aliases here are unknown; it returns \
+                    disabled, with another Region's policy";
                 self.add(FindingKind::Changed, key, detail);
             }
             let active = record

@@ -96,6 +96,10 @@ impl Rebuild<'_> {
             .iter()
             .copied()
             .filter(|it| it.about.region == *region);
+        // Unlike a restore, a recovery gives every node a new key.
+        for earlier in left_behind.clone().chain(origin) {
+            state.replace_nodes(&earlier.applied.member_keys(), &Default::default());
+        }
         ancestry::record(&mut state, origin, left_behind, self.keys);
 
         let wrap = |key| Some(root_keys?.newest().wrap_domain_key(key, &mut OsEntropy));

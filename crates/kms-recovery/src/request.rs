@@ -82,6 +82,10 @@ impl RecoveryRequest {
         all
     }
 
+    pub(crate) fn carries(&self) -> bool {
+        self.carry_keys || self.carry_denials || !self.carry_key.is_empty()
+    }
+
     pub(crate) fn is_lost(&self, region: &Region) -> bool {
         self.lost.iter().any(|lost| lost.region == *region)
     }

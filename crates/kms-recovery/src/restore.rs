@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     ancestry,
     error::RecoveryError,
-    findings::{Findings, Remedy, describe_disabled, disabled_keys},
+    findings::{FindingKind, Findings, Remedy, describe_disabled, disabled_keys},
     merge::{Sources, absorb},
 };
 
@@ -76,29 +76,48 @@ impl RestorePlan {
             config.node,
             config.invitation.is_some(),
         ));
+        let mut findings = Findings::default();
         let mut merged = source.applied.clone();
         if let Some(verifier) = &others.verifier {
+            let (trusted, doubtful): (Vec<_>, Vec<_>) = others
+                .regions
+                .iter()
+                .partition(|it| source.distrust(it).is_none());
             let keys;
-            (merged, keys) = absorb(
-                &source,
-                &Sources(others.regions.iter().collect()),
-                &**verifier,
-            );
+            (merged, keys) = absorb(&source, &Sources(trusted), &**verifier);
+            // A forged backup's orders can only deny, but its material would encrypt new data.
+            let doubtful = Sources(doubtful);
+            merged.state = doubtful.with_orders(merged.state, &**verifier);
+            for key in absorb(&source, &doubtful, &**verifier).1 {
+                let detail = "another Region's backup has newer material, but no trusted \
+                    signature; `meridian recover` lets you accept it";
+                findings.add(FindingKind::Missing, key, detail);
+            }
             notes.push(format!(
-                "Stops and operator revocations in the other Regions' backups are kept. Keys with newer material there: {}.",
+                "Stops and operator revocations in the other Regions' backups are kept. Keys \
+                 with newer material there: {}.",
                 keys.len()
             ));
             let records = Vec::from_iter(keys.iter().map(|it| merged.state.committed(it)));
             identity.extend(kms_state::encode(&(records, merged.state.stop_sequence())));
         }
 
-        let mut findings = Findings::default();
         let root_key = request.root_keys.as_ref().map(|it| &**it.newest());
         findings.add_restoration(&source, root_key)?;
         others
             .regions
             .iter()
             .for_each(|it| findings.add_other_region(&source, it, false));
+        let regions = others
+            .regions
+            .iter()
+            .map(|it| (it.about.region.as_str(), it));
+        for (name, other) in regions.chain(others.histories.iter().map(|it| (it.0.as_str(), &it.1)))
+        {
+            for file in other.left_out() {
+                findings.add_unread(&file.name, name, &file.why);
+            }
+        }
         for (name, other) in &others.histories {
             for difference in ancestry::since_fork(&source, &merged.state, &BTreeMap::new(), other)
             {

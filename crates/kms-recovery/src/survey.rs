@@ -232,7 +232,8 @@ impl Survey {
             .iter()
             .any(|((_, it), (_, opens))| !opens && !is_replaced(it))
         {
-            let warning = "the newest backups are encrypted for another key, so this kit has probably been replaced. Use the one that `meridian kit replace` wrote";
+            let warning = "the newest backups are encrypted for another key, so this kit has \
+                probably been replaced. Use the one that `meridian kit replace` wrote";
             self.warnings.insert(warning.into());
         }
         let recipient = kit.recipient()?.id();

@@ -118,14 +118,19 @@ pub async fn clock_warnings(kit: &Kit, journal: &Journal) -> Result<Vec<String>,
         journal.contacts.clone(),
     );
     let checks = journal.regions.keys().map(async |region| {
-let clock = async |leader: &mut AdminClient| Ok(leader.clock(Default::default()).await?);
-let problem = match access.command(Some(region), clock).await {
-Ok(it) if it.calendar_ms.saturating_sub(it.region_time_ms) <= MOST_CLOCK_STEP_MS => return None,
-Ok(_) => "is still that of its backup, so rotations, deletions and expiries wait".to_owned(),
-Err(error) => format!("could not be checked ({})", explain(&error)),
-};
-Some(format!("the time of {region} {problem}. Review it with `meridian region clock --in {region}`, and then add `--confirm {region}`"))
-});
+        let clock = async |leader: &mut AdminClient| Ok(leader.clock(Default::default()).await?);
+        let problem = match access.command(Some(region), clock).await {
+            Ok(it) if it.calendar_ms.saturating_sub(it.region_time_ms) <= MOST_CLOCK_STEP_MS => {
+                return None;
+            }
+            Ok(_) => "is still that of its backup, so rotations and deletions wait".to_owned(),
+            Err(error) => format!("could not be checked ({})", explain(&error)),
+        };
+        Some(format!(
+            "the time of {region} {problem}. Review it with \
+             `meridian region clock --in {region}`, and then add `--confirm {region}`"
+        ))
+    });
     Ok(join_all(checks).await.into_iter().flatten().collect())
 }
 

@@ -309,7 +309,10 @@ fn done(config: &NodeConfig, restored: &Restored, state_at: Timestamp) -> String
         ));
     }
     if now().millis_since(state_at) > MOST_CLOCK_STEP_MS {
-        text.push_str("\nIts time is that of the backup, so rotations, deletions and expiries may wait until you run `meridian region clock` and --confirm it");
+        text.push_str(
+            "\nIts time is that of the backup, so rotations, deletions and expiries \
+            may wait until you run `meridian region clock` and --confirm it",
+        );
     }
     if restored.scheduled > 0 {
         text.push_str(&format!(

@@ -75,7 +75,8 @@ impl Plan {
             .iter()
             .find(|it| !carry.keys.contains_key(it))
         {
-            let why = "the chosen history has it or has destroyed it, or no other history of a lost Region has it";
+            let why = "the chosen history has it or has destroyed it, or no other history of a \
+                lost Region has it";
             return Err(RecoveryError::CannotCarry(*key, why));
         }
         for (lost, (mut findings, disabled_before, warnings)) in self.lost.iter_mut().zip(results) {
@@ -107,11 +108,15 @@ impl Plan {
                 .isolated()
                 .filter(|it| *it == here || request.is_lost(it))
             {
-                self.warnings.insert(format!("{here} has isolated {peer}, so the recovery may wait until you run `meridian region return {peer} --in {here}`"));
+                self.warnings.insert(format!(
+                    "{here} has isolated {peer}, so the recovery may \
+                    wait until you run `meridian region return {peer} --in {here}`"
+                ));
             }
         }
         if self.level < Level::ANCESTRY && !request.histories.is_empty() {
-            let warning = "below feature level 7 the choice of a history is not recorded; move the other's backups to a location of their own";
+            let warning = "below feature level 7 the choice of a history is not recorded; move \
+                the other's backups to a location of their own";
             self.warnings.insert(warning.into());
         }
         Ok(())
@@ -263,7 +268,8 @@ impl<'a> Assessment<'a> {
             self.findings.add(kind, setting, detail);
         }
         if !profile.is_complete {
-            let detail = "an earlier release recorded them, without `private_key_cache`, flags and variables; compare the new configuration with yours";
+            let detail = "an earlier release recorded them, without `private_key_cache`, flags \
+                and variables; compare the new configuration with yours";
             self.findings.add(FindingKind::Changed, "settings", detail);
         }
         if backup_to.is_none() && !self.request.rehearse {

@@ -49,7 +49,11 @@ impl Plan {
             ));
         }
         lines.extend(self.keys_disabled.then(|| "Keys return disabled.".into()));
-        lines.push("Recovered Regions have new, unsealed root keys and empty audit logs. Their sessions end.".into());
+        lines.push(
+            "Recovered Regions have new, unsealed root keys and empty audit logs. Their \
+            sessions end."
+                .into(),
+        );
         lines.extend(self.warnings.iter().map(|it| format!("WARNING: {it}.")));
         Vec::from_iter(lines.iter().map(|it| escape_text(it))).join("\n")
     }

@@ -136,9 +136,7 @@ pub async fn other_sources(
         selection.region = Some(region.clone());
         let histories = selection.histories(keys, &|_| {}).await.unwrap_or_default();
         let states = histories.into_iter().flat_map(|history| history.newest);
-        let states = states.filter(|it| {
-            directory.is_present(region, it.about.incarnation) && found.distrust(it).is_none()
-        });
+        let states = states.filter(|it| directory.is_present(region, it.about.incarnation));
         match <[_; 1]>::try_from(Vec::from_iter(states)) {
             Ok([state]) => others.regions.push(state),
             Err(_) => notes.push(format!(

@@ -421,3 +421,28 @@ fn after_an_unrecorded_fork_an_access_key_that_one_side_never_had_is_not_deleted
         ["AKIAOLD".to_owned()].into()
     );
 }
+
+#[test]
+fn a_key_that_is_disabled_long_after_a_cautious_recovery_is_a_denial() {
+    let mut fork = Fork::new();
+    let request = RecoveryRequest {
+        keys_disabled: true,
+        ..lose(&fork.lab)
+    };
+    let plan = fork
+        .operator
+        .plan(&request, candidates(&fork.production))
+        .unwrap();
+    fork.production = execute(plan, &fork.production, false, &mut fork.dice);
+    fork.production[0].set_disabled(fork.key, false);
+    let plan = fork
+        .operator
+        .plan(&lose(&fork.lab), candidates(&fork.production))
+        .unwrap();
+    fork.lab = execute(plan, &fork.lab, false, &mut fork.dice);
+    fork.production[0].set_disabled(fork.key, true);
+    assert!(
+        fork.refusal(&lose(&fork.lab), fork.backups())
+            .contains("new denials: 1")
+    );
+}

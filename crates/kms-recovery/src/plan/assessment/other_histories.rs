@@ -11,7 +11,7 @@ use crate::{
     carry::CarryOver,
     compare::{Difference, Extra},
     error::RecoveryError,
-    findings::Remedy,
+    findings::{FindingKind, Remedy},
 };
 
 impl Assessment<'_> {
@@ -25,18 +25,18 @@ impl Assessment<'_> {
                 &empty
             }
         };
-        // The keys of a Region that was removed are given up, unless the operator asks for them.
-        let is_named = !self.request.carry_key.is_empty() || !self.request.carry_from.is_empty();
-        let is_given_up = |it: &Candidate| !is_named && ancestry::was_added_after(own, &it.data);
-        let others = Vec::from_iter(
-            self.passed_over()
-                .filter(|it| !own.continues(&it.data) && !is_given_up(it)),
-        );
+        let others = Vec::from_iter(self.passed_over().filter(|it| !own.continues(&it.data)));
         if others.is_empty() {
             return Ok(());
         }
         let merged = self.rebuild.merged(own, true).state;
         for other in others {
+            if !self.request.carries() && ancestry::was_added_after(own, &other.data) {
+                let detail =
+                    "the Region began empty after it; --carry-keys lists and recovers what it has";
+                self.findings.add(FindingKind::Changed, &other.name, detail);
+                continue;
+            }
             self.check_continued(own, other);
             for file in other.data.left_out() {
                 self.findings.add_unread(&file.name, &other.name, &file.why);
@@ -89,7 +89,9 @@ impl Assessment<'_> {
             && !ancestry::may_descend(own, &other.data)
         {
             let detail = format!(
-                "{0} ran beyond the backup from which the state of {1} was recovered; its later aliases, tags and permissions are lost. If that state is a drill's copy, pass --history {0}",
+                "{0} ran beyond the backup from which the state of {1} was recovered; its later \
+                 aliases, tags and permissions are lost. If that state is a drill's copy, pass \
+                 --history {0}",
                 other.name, self.lost.region
             );
             self.warnings.insert(detail);
@@ -140,6 +142,9 @@ impl Assessment<'_> {
             ) {
                 (Some(why), true) => return Err(RecoveryError::CannotCarry(*key, why)),
                 (Some(why), false) => Remedy::Manual(why),
+                (None, true) if donor.is_err() && request.carry_from.is_empty() => {
+                    return Err(RecoveryError::DoubtfulDonor(*key, from.name.clone()));
+                }
                 (None, is_named) => with_flag(is_named || request.carry_keys, "--carry-keys"),
             },
             Extra::DeletionCancelled(_) => {
@@ -171,8 +176,12 @@ impl Assessment<'_> {
         let is_known = merged.key(key).is_some() || self.rebuild.registers.contains_key(key);
         match from.data.state().key(key)?.origin {
             KeyOrigin::External if is_known => Some("its material must be imported again"),
-            KeyOrigin::AwsKms | KeyOrigin::External => (key.is_multi_region() && self.plan.proposer().is_some())
-                .then_some("multi-Region material crosses only in a recovery of all Regions, so keep its source"),
+            KeyOrigin::AwsKms | KeyOrigin::External => {
+                (key.is_multi_region() && self.plan.proposer().is_some()).then_some(
+                    "multi-Region material crosses only in a recovery of all Regions, so \
+                    keep its source",
+                )
+            }
             _ => Some("it is in a custom key store, so keep its source"),
         }
     }
