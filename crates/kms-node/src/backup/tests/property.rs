@@ -256,7 +256,7 @@ impl World<'_> {
         let mut catalog = Catalog::new(self.folder.clone());
         catalog.refresh_region(&region()).await.unwrap();
         let files: Vec<_> = catalog.files().cloned().collect();
-        let found = histories::group(&files, &[recovery_key()], &|_| {}).await;
+        let found = histories::group(&files, &[recovery_key()], "", &|_| {}).await;
         found.unwrap()
     }
 
