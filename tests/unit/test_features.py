@@ -35,4 +35,5 @@ def test_a_build_of_the_program_gets_no_test_features():
 
 def test_only_servers_depend_on_the_api_server():
     dependents = {line.split()[0] for line in tree("--invert=kms-http").splitlines()}
-    assert dependents == {"kms-http", "kms-node", "meridian-agent", "meridian"}
+    # kms-recovery writes the data directories of nodes, with the code of kms-node.
+    assert dependents == {"kms-http", "kms-node", "kms-recovery", "meridian-agent", "meridian"}

@@ -528,10 +528,10 @@ mod tests {
             regions.collect::<Vec<_>>()
         };
         for (region, node) in [("eu-west-1", "b:1"), ("eu-west-1", "c:1")] {
-            let access = deployment(folder).unwrap();
+            let access = Access::of_directory(folder).unwrap();
             access.remember(contact(region, node)).unwrap();
         }
-        let access = deployment(folder).unwrap();
+        let access = Access::of_directory(folder).unwrap();
         assert_eq!(found(&access), ["us-east-1", "eu-west-1"]);
         let Way::Regions(contacts) = &access.way else {
             panic!("a folder names Regions");
