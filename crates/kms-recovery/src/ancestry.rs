@@ -50,7 +50,11 @@ pub(crate) fn has_unseen(successor: &Recovered, earlier: &Recovered) -> bool {
     if is_settled(state, earlier) {
         return false;
     }
-    let found = compare(state, &BTreeMap::new(), earlier.state());
+    let mut found = compare(state, &BTreeMap::new(), earlier.state());
+    // An unrecorded recovery may have started from a later state than any that is recorded.
+    if may_descend(successor, earlier) {
+        found.retain(|it| it.is_certain);
+    }
     let now = position(earlier);
     let seen = state
         .seen_states()
@@ -149,9 +153,12 @@ pub(crate) fn is_beyond_seen(own: &State, other: &About) -> bool {
             .unwrap_or(first_entry(own))
 }
 
+/// Returns a log entry that follows the fork of every unrecorded recovery that led to `state`.
 /// A recovered Region continues the numbering of its origin's log, without its leaderships.
 fn first_entry(state: &State) -> u64 {
-    state.leaderships().first().map_or(u64::MAX, |it| it.0)
+    let oldest = state.seen_states().find(|it| it.is_origin);
+    let leaderships = oldest.map_or_else(|| state.leaderships(), |it| it.leaderships.clone());
+    leaderships.first().map_or(u64::MAX, |it| it.0)
 }
 
 /// Without the digests of a base, only content can be judged. A denial then stays uncertain if

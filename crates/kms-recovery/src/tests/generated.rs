@@ -18,6 +18,10 @@ use crate::{
     request::RecoveryRequest,
 };
 
+/// The seeds of a carried key that its first history destroys, and of a recorded state that is
+/// older than an unrecorded fork.
+const RARE_HISTORIES: [u64; 2] = [158, 902_439];
+
 /// The backups of one branch that a recovery finds, one for each Region.
 struct FoundBranch {
     sites: Vec<Site>,
@@ -46,7 +50,7 @@ fn generated_histories_are_recovered_as_the_model_expects() {
     let count = number("MERIDIAN_TEST_FULL").map_or(500, |_| 5_000);
     let operator = Operator::new();
     let mut counts = BTreeMap::new();
-    for seed in first..first + count {
+    for seed in (first..first + count).chain(RARE_HISTORIES) {
         let history = History {
             dice: dice(seed),
             operator: &operator,
