@@ -57,7 +57,7 @@ pub use domain_key::DomainKey;
 pub use envelope::{Envelope, EnvelopeBinding, ReceiverKey, ReceiverPublic, seal_envelope};
 pub use error::CryptoError;
 pub use grant_token::GrantToken;
-pub use hash::{Sha256, sha256};
+pub use hash::{Hashing, Sha256, sha256};
 pub use key_pin::{KeyPin, NotAPin};
 pub use marker::Marker;
 pub use material::{KeyMaterial, commitment, material_id};

@@ -10,7 +10,6 @@ mod chain;
 mod content;
 pub(crate) mod evidence;
 mod find;
-mod hashing;
 mod histories;
 pub mod manual;
 pub mod restore;

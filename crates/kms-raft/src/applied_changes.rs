@@ -8,10 +8,14 @@
 //! No value is empty, so that an empty one stands for a record that is gone; and no key is, so that
 //! an empty one is the end.
 
-use crate::applied::{Applied, AppliedMark};
-use crate::snapshot_format::{Hashing, HashingReader, SnapshotError, read_part, write_part};
+use kms_crypto::Hashing;
 use kms_state::Change;
 use std::io::{self, Read, Write};
+
+use crate::{
+    applied::{Applied, AppliedMark},
+    snapshot_format::{SnapshotError, append_hash, check_hash, read_part, write_part},
+};
 
 const MAGIC: &[u8; 8] = b"MERIDCHG";
 
@@ -25,7 +29,7 @@ pub struct AppliedChanges {
 impl AppliedChanges {
     /// Reads what [`Applied::write_changes_since`] wrote, to its end.
     pub fn read_from(input: impl Read) -> Result<Self, SnapshotError> {
-        let mut input = HashingReader::new(input);
+        let mut input = Hashing::new(input);
         let mut magic = [0; MAGIC.len()];
         input.read_exact(&mut magic)?;
         if &magic != MAGIC {
@@ -37,7 +41,7 @@ impl AppliedChanges {
         while let Some(change) = read_change(&mut input)? {
             changes.push(change);
         }
-        input.finish()?;
+        check_hash(input)?;
         Ok(Self { mark, changes })
     }
 
@@ -55,7 +59,7 @@ pub(crate) fn write(now: &Applied, earlier: &Applied, out: impl Write) -> io::Re
         write_change(&mut out, &change)?;
     }
     write_part(&mut out, b"")?;
-    out.finish()
+    append_hash(out)
 }
 
 pub(crate) fn write_change(out: &mut impl Write, change: &Change) -> io::Result<()> {

@@ -6,11 +6,14 @@
 //!
 //! Does not name, move or sync files.
 
-use crate::applied::{Applied, AppliedMark};
-use crate::decoder::decode_while;
-use kms_crypto::Sha256;
+use kms_crypto::{Hashing, Sha256};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
+
+use crate::{
+    applied::{Applied, AppliedMark},
+    decoder::decode_while,
+};
 
 const MAGIC: &[u8; 8] = b"MERIDSNP";
 const HASH_BYTES: u64 = 32;
@@ -66,7 +69,7 @@ pub(crate) fn write(applied: &Applied, out: impl Write) -> io::Result<()> {
         write_part(&mut out, &key)?;
         write_part(&mut out, &value)?;
     }
-    out.finish()
+    append_hash(out)
 }
 
 pub(crate) fn write_part(out: &mut impl Write, part: &[u8]) -> io::Result<()> {
@@ -128,9 +131,9 @@ pub(crate) fn read(mut input: impl Read) -> Result<Applied, SnapshotError> {
 /// The state of a snapshot that can be read only once. Its hash is compared at the end, so that it
 /// has to come from somewhere that does not forge: the content of a backup, say.
 pub(crate) fn read_once(input: impl Read) -> Result<Applied, SnapshotError> {
-    let mut input = HashingReader::new(input);
+    let mut input = Hashing::new(input);
     let applied = read(&mut input)?;
-    input.finish()?;
+    check_hash(input)?;
     Ok(applied)
 }
 
@@ -154,70 +157,24 @@ pub(crate) fn read_part(input: &mut impl Read) -> Result<Vec<u8>, SnapshotError>
     }
 }
 
-/// Hashes what is written through it.
-pub(crate) struct Hashing<W> {
-    inner: W,
-    hash: Sha256,
+/// Appends the hash of everything that has been written.
+pub(crate) fn append_hash(out: Hashing<impl Write>) -> io::Result<()> {
+    let (mut out, hash) = out.finish();
+    out.write_all(&hash)?;
+    out.flush()
 }
 
-impl<W: Write> Hashing<W> {
-    pub(crate) fn new(inner: W) -> Self {
-        let hash = Sha256::default();
-        Self { inner, hash }
+/// Checks that the input ends with the hash of everything that has been read.
+pub(crate) fn check_hash(input: Hashing<impl Read>) -> Result<(), SnapshotError> {
+    let (mut input, hash) = input.finish();
+    let mut stored = [0; HASH_BYTES as usize];
+    input.read_exact(&mut stored)?;
+    if hash != stored {
+        return Err(SnapshotError::HashMismatch);
     }
-
-    /// Writes the hash of all before.
-    pub(crate) fn finish(self) -> io::Result<()> {
-        let Self { mut inner, hash } = self;
-        inner.write_all(&hash.finalize())?;
-        inner.flush()
-    }
-}
-
-impl<W: Write> Write for Hashing<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.inner.write(bytes)?;
-        self.hash.update(bytes.get(..written).unwrap_or_default());
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
-}
-
-/// Hashes what is read through it.
-pub(crate) struct HashingReader<R> {
-    inner: R,
-    hash: Sha256,
-}
-
-impl<R: Read> HashingReader<R> {
-    pub(crate) fn new(inner: R) -> Self {
-        let hash = Sha256::default();
-        Self { inner, hash }
-    }
-
-    /// Compares the hash that follows, with which everything has to end.
-    pub(crate) fn finish(self) -> Result<(), SnapshotError> {
-        let Self { mut inner, hash } = self;
-        let mut stored = [0; HASH_BYTES as usize];
-        inner.read_exact(&mut stored)?;
-        if hash.finalize().as_slice() != stored.as_slice() {
-            return Err(SnapshotError::HashMismatch);
-        }
-        // Whoever proves its content piece by piece has proven the last one only here.
-        match inner.read(&mut [0])? {
-            0 => Ok(()),
-            _ => Err(SnapshotError::Malformed("it has trailing data")),
-        }
-    }
-}
-
-impl<R: Read> Read for HashingReader<R> {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let read = self.inner.read(bytes)?;
-        self.hash.update(bytes.get(..read).unwrap_or_default());
-        Ok(read)
+    // A reader that authenticates chunks has checked the last one only at its end.
+    match input.read(&mut [0])? {
+        0 => Ok(()),
+        _ => Err(SnapshotError::Malformed("it has trailing data")),
     }
 }

@@ -1,12 +1,12 @@
 //! A backup on its way into an archive, and read back from there by who has just written it.
 
 use kms_backup::{BackupId, SealedBackup};
-use kms_crypto::backup::BackupKey;
+use kms_crypto::{Hashing, backup::BackupKey};
 use kms_engine::entropy::OsEntropy;
 use kms_raft::{Applied, AppliedChanges};
 use std::io::{self, Read, Write};
 
-use super::{BoxError, Content, Source, hashing::Hashing, signature};
+use super::{BoxError, Content, Source, signature};
 
 pub(super) struct NewBackup {
     pub(super) source: Source,
@@ -32,7 +32,7 @@ impl Content for NewBackup {
     fn write(&mut self, out: &mut dyn Write) -> Result<(), BoxError> {
         let mut out = Hashing::new(out);
         self.written = Some(self.source.write(&mut OsEntropy, &mut out)?);
-        self.digest = out.finish();
+        self.digest = out.finish().1;
         Ok(())
     }
 
@@ -66,5 +66,5 @@ impl Content for NewBackup {
 pub(super) fn digest(input: &mut dyn Read) -> io::Result<[u8; 32]> {
     let mut out = Hashing::new(io::sink());
     io::copy(input, &mut out)?;
-    Ok(out.finish())
+    Ok(out.finish().1)
 }

@@ -8,15 +8,13 @@
 //! so decrypting one proves nothing about its writer.
 
 use kms_backup::{About, BackupError, BackupId};
-use kms_crypto::KeyPin;
+use kms_crypto::{Hashing, KeyPin};
 use kms_pki::{TlsIdentity, TlsPeer, signature::CertifiedSignature};
 use kms_state::{Level, State, decode, encode};
 use std::{
     io::{self, Read, Write},
     sync::Arc,
 };
-
-use super::hashing::Hashing;
 
 const CONTEXT: &[u8] = b"meridian/v1/backup-signature\0";
 
@@ -83,7 +81,7 @@ pub(super) fn write(
 ) -> Result<(), BackupError> {
     let mut hashing = Hashing::new(io::sink());
     content(&mut hashing)?;
-    let signature = CertifiedSignature::new(signer, &message(id, hashing.finish()));
+    let signature = CertifiedSignature::new(signer, &message(id, hashing.finish().1));
     let signature = encode(&signature.ok_or(BackupError::CannotSign)?);
     let length = u16::try_from(signature.len()).map_err(|_| BackupError::CannotSign)?;
     out.write_all(&length.to_le_bytes())?;
@@ -103,7 +101,7 @@ pub(super) fn read<T, E: From<BackupError>>(
     let signature = read_signature(input)?;
     let mut hashing = Hashing::new(input);
     let content = read(&mut hashing)?;
-    match signature.signer(&message(id, hashing.finish())) {
+    match signature.signer(&message(id, hashing.finish().1)) {
         Some((TlsPeer::Node { region, .. }, key)) if region == about.region && key == node => {}
         _ => return Err(BackupError::BadSignature.into()),
     }
