@@ -193,6 +193,52 @@ def test_an_old_kit_and_a_retired_root_key_are_pointed_out(tmp_path):
         assert "this root key was retired" in site.fails(*restore)
 
 
+def test_a_restore_of_an_older_backup_carries_later_keys_and_stops(tmp_path):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        [node], kms, stopped = site.nodes, site.kms(EAST), site.create_key(EAST)
+        secret = site.encrypt(EAST, stopped)
+        site.back_up()
+        [older] = site.backups.glob("*.backup")
+        later = site.create_key(EAST)
+        blob = site.encrypt(EAST, later)
+        site.run("key", "stop", stopped)
+        site.back_up()
+        site.kill(EAST)
+        shutil.rmtree(node.directory / "data")
+        restore = ["restore", older, "--key", site.authority / "backup.key", "--config", node.config]
+        restore += ["--others", node.config]
+        plain, carrying = (site.json(*restore, *flags, check=False) for flags in ([], CARRY))
+        assert {(it["kind"], it["item"]) for it in plain["findings"]} == {("missing", later), ("works_again", stopped)}
+        confirmed = [*restore, *CARRY, "--confirm", EAST, "--plan"]
+        assert "the plan is now" in site.fails(*confirmed, plain["plan"])
+        assert "review what the plan carries" in site.fails(*confirmed[:-1])
+        [newer] = set(site.backups.glob("*.backup")) - {older}
+        intact = newer.read_bytes()
+        newer.write_bytes(intact[:-9])
+        assert f"missing: {newer.name}" in site.fails(*confirmed, carrying["plan"])
+        newer.write_bytes(intact)
+        site.run(*confirmed, carrying["plan"])
+        site.start(node)
+        until("DisabledException", kms.decrypt, CiphertextBlob=blob)
+        kms.enable_key(KeyId=later)
+        kms.decrypt(CiphertextBlob=blob)
+        assert outcome(kms.decrypt, CiphertextBlob=secret) == "DisabledException"
+
+
+def test_a_new_api_authority_is_part_of_the_verdict(tmp_path):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        site.back_up()
+        site.kill(EAST)
+        site.run("cert", "api-authority", "kms.example.com", "--output", narrow := tmp_path / "narrow")
+        for file in narrow.iterdir():
+            install(file, site.authority)
+        site.kit.unlink()
+        site.run("kit", "create", "--from", site.output, "--output", site.kit)
+        assert (EAST, "changed", "api-ca.pem") in findings(site.recover(site.placed(EAST)))
+        answer = site.json(*site.recover_command(EAST), "--output", site.operator.parent)
+        assert not answer["serves_clients"] and "operator/api-ca.pem" in answer["warnings"][0]
+
+
 @pytest.mark.slow
 def test_a_killed_rehearsal_leaves_nothing_behind(tmp_path):
     with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:

@@ -1,7 +1,7 @@
 //! How two states of one Region are related, across recoveries.
 
 use kms_node::backup::{About, restore::Recovered};
-use kms_state::{Lifecycle, Register, RestoredKeys, SeenState, State};
+use kms_state::{Lifecycle, Register, RestoredKeys, SeenRole, SeenState, State};
 use kms_types::KeyId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,10 +29,12 @@ pub(crate) fn record<'a>(
     }
     for other in left_behind {
         if !is_settled(state, other) {
-            let seen = SeenState {
-                is_origin: false,
+            let mut seen = SeenState {
+                role: SeenRole::LeftBehind,
                 ..position(other)
             };
+            // A removed node can list itself as a member of a state that it forges.
+            seen.nodes.retain(|it| !state.is_former_node(it));
             state.record_seen_state(&seen, &Vec::from_iter(digests(other.state())));
         }
     }
@@ -56,9 +58,7 @@ pub(crate) fn has_unseen(successor: &Recovered, earlier: &Recovered) -> bool {
         found.retain(|it| it.is_certain);
     }
     let now = position(earlier);
-    let seen = state
-        .seen_states()
-        .filter(|it| it.incarnation == now.incarnation);
+    let seen = state.seen_states_of(now.incarnation);
     let base = seen.max_by_key(|it| (now.continues(it), it.log_index));
     let base = base.map(|it| state.seen_digests(it));
 
@@ -87,14 +87,11 @@ pub(crate) fn since_fork(
 pub(crate) fn may_descend(own: &Recovered, other: &Recovered) -> bool {
     let state = own.state();
     let other = position(other);
-    let mut origins = state.seen_states().filter(|it| it.is_origin);
+    let mut origins = state.seen_states().filter(|it| it.is_origin());
     if let Some(origin) = origins.find(|it| it.incarnation == other.incarnation) {
         return origin.continues(&other);
     }
-    other.log_index < first_entry(state)
-        && state
-            .directory()
-            .is_some_and(|it| it.removed.contains_key(&other.incarnation))
+    other.log_index < first_entry(state) && state.replaces(other.incarnation)
 }
 
 /// Records that a Region was rebuilt without any state of the incarnations that it replaces.
@@ -110,7 +107,8 @@ fn record_no_origin(state: &mut State) {
                     incarnation,
                     log_index: 0,
                     leaderships: Vec::new(),
-                    is_origin: false,
+                    nodes: BTreeSet::new(),
+                    role: SeenRole::NotFound,
                 },
                 &[],
             );
@@ -124,11 +122,8 @@ pub(crate) fn was_added_after(own: &Recovered, earlier: &Recovered) -> bool {
     let state = own.state();
     let incarnation = earlier.about.incarnation;
     let is_recovered = state
-        .seen_states()
-        .any(|it| it.incarnation == incarnation && (it.is_origin || it.log_index == 0));
-    let is_replaced = state
-        .directory()
-        .is_some_and(|it| it.removed.contains_key(&incarnation));
+        .seen_states_of(incarnation)
+        .any(|it| it.role != SeenRole::LeftBehind);
     let Some((ours, theirs)) = state.identity_key().zip(earlier.state().identity_key()) else {
         return false;
     };
@@ -138,14 +133,12 @@ pub(crate) fn was_added_after(own: &Recovered, earlier: &Recovered) -> bool {
         Some(((id, wrapped), first)) => first.unwrap_key(&ours.id, ours.spec, id, wrapped).is_err(),
         None => ours.created_at != theirs.created_at,
     };
-    is_replaced && !is_recovered && is_unrelated
+    state.replaces(incarnation) && !is_recovered && is_unrelated
 }
 
 /// Judges by a header alone whether a replaced incarnation went further than `own` has seen.
 pub(crate) fn is_beyond_seen(own: &State, other: &About) -> bool {
-    let seen = own
-        .seen_states()
-        .filter(|it| it.incarnation == other.incarnation);
+    let seen = own.seen_states_of(other.incarnation);
     other.log_index
         > seen
             .map(|it| it.log_index)
@@ -156,7 +149,7 @@ pub(crate) fn is_beyond_seen(own: &State, other: &About) -> bool {
 /// Returns a log entry that follows the fork of every unrecorded recovery that led to `state`.
 /// A recovered Region continues the numbering of its origin's log, without its leaderships.
 fn first_entry(state: &State) -> u64 {
-    let oldest = state.seen_states().find(|it| it.is_origin);
+    let oldest = state.seen_states().find(|it| it.is_origin());
     let leaderships = oldest.map_or_else(|| state.leaderships(), |it| it.leaderships.clone());
     leaderships.first().map_or(u64::MAX, |it| it.0)
 }
@@ -173,12 +166,12 @@ fn since(
     let is_shared = own
         .state()
         .seen_states()
-        .any(|it| it.is_origin && it.incarnation == other.about.incarnation)
+        .any(|it| it.is_origin() && it.incarnation == other.about.incarnation)
         || own.about.incarnation == other.about.incarnation;
     let origin = other
         .state()
         .seen_states()
-        .rfind(|it| it.is_origin)
+        .rfind(|it| it.is_origin())
         .filter(|_| !is_shared);
     let precautions = origin
         .map(|it| other.state().seen_digests(it))
@@ -203,7 +196,7 @@ fn since(
 /// Returns the digests of the last state that both histories went through, if that is recorded.
 fn fork_digests(one: &Recovered, other: &Recovered) -> Option<BTreeSet<u64>> {
     let [ours, theirs] = [one, other].map(|source| {
-        let origins = source.state().seen_states().filter(|it| it.is_origin);
+        let origins = source.state().seen_states().filter(|it| it.is_origin());
         Vec::from_iter(origins.cloned().chain([position(source)]))
     });
     let (ours, theirs) = ours.iter().rev().find_map(|ours| {
@@ -231,6 +224,7 @@ fn position(source: &Recovered) -> SeenState {
         incarnation: source.about.incarnation,
         log_index: source.applied.index,
         leaderships: source.state().leaderships(),
-        is_origin: true,
+        nodes: source.applied.member_keys(),
+        role: SeenRole::Origin,
     }
 }

@@ -22,6 +22,14 @@ pub(crate) enum Origin {
 }
 
 impl Candidate {
+    pub(crate) fn of_backup(name: String, data: Recovered) -> Self {
+        Self {
+            name,
+            origin: Origin::Backup,
+            data,
+        }
+    }
+
     pub(crate) fn region(&self) -> &Region {
         &self.data.about.region
     }
@@ -63,21 +71,11 @@ impl Candidate {
     }
 
     pub(crate) fn replaces(&self, other: &Self) -> bool {
-        self.directory()
-            .removed
-            .contains_key(&other.data.about.incarnation)
+        self.data.state().replaces(other.data.about.incarnation)
     }
 
     pub(crate) fn knows(&self, other: &Self) -> bool {
         self.has_voter(other) || self.replaces(other)
-    }
-
-    /// Returns `true` if a recovery that led to this state has read one of that incarnation.
-    pub(crate) fn has_seen(&self, incarnation: Incarnation) -> bool {
-        self.data
-            .state()
-            .seen_states()
-            .any(|it| it.incarnation == incarnation)
     }
 
     /// Returns `true` if `other` belongs to a deployment in which this state has no place.
@@ -92,7 +90,7 @@ impl Candidate {
         !self.knows(other)
             && self
                 .counterpart_in(other)
-                .is_some_and(|it| self.has_seen(it))
+                .is_some_and(|it| self.data.state().supersedes(it))
     }
 
     /// Returns the incarnation of this Region that `other` ran with, if it is unknown here.

@@ -120,9 +120,8 @@ impl CarryOver {
         donors: &Sources<'_>,
     ) -> Result<(), RecoveryError> {
         for (id, carried) in &self.keys {
-            let record = registers.get(id).and_then(|it| it.committed.as_ref());
             let was_here = carried.regions.contains(region);
-            if !record.map_or(was_here, |it| it.is_active_member(region)) {
+            if !carried.arrives_in(region, registers) {
                 continue;
             }
             let own = state.key(id).filter(|it| !it.held.is_empty());
@@ -197,6 +196,20 @@ impl CarryOver {
 }
 
 impl CarriedKey {
+    pub(crate) fn arrives_in(
+        &self,
+        region: &Region,
+        registers: &BTreeMap<KeyId, Register>,
+    ) -> bool {
+        match registers
+            .get(&self.original.id)
+            .and_then(|it| it.committed.as_ref())
+        {
+            Some(record) => record.is_active_member(region),
+            None => self.regions.contains(region) && !self.original.id.is_multi_region(),
+        }
+    }
+
     fn materials(&self) -> Vec<MaterialInfo> {
         let mut all = Vec::from_iter(self.materials.values().cloned());
         all.sort_by_key(|it| (it.rotated_at, it.created_at));
@@ -231,7 +244,7 @@ impl CarriedKey {
         }
     }
 
-    /// Returns `None` for a single-Region key. The Region of the newest record is always a member.
+    /// Returns `None` for a single-Region key.
     fn new_record(&self, known_epoch: u64, regions: &BTreeSet<&Region>) -> Option<ControlRecord> {
         let original = self.record.as_deref()?;
         // A Region that the other history has evicted does not get the material back.

@@ -155,7 +155,7 @@ impl<'a> Decisions<'a> {
     }
 
     fn supersedes(&self, new: &Candidate, old: &Candidate) -> bool {
-        let is_successor = new.replaces(old) || new.has_seen(old.data.about.incarnation);
+        let is_successor = new.data.state().supersedes(old.data.about.incarnation);
         old.data.distrust(&new.data).is_none()
             && (new.data.continues(&old.data)
                 || is_successor
@@ -303,7 +303,8 @@ fn describe_choices(choices: &[&Candidate]) -> Vec<String> {
         );
         let mut keys = BTreeSet::new();
         let mut denials = 0;
-        for other in choices.iter().filter(|it| it.region() == choice.region()) {
+        let others = choices.iter().filter(|it| !it.is_among(&[choice]));
+        for other in others.filter(|it| it.region() == choice.region()) {
             facts.extend(
                 choice
                     .replaces(other)

@@ -44,7 +44,9 @@ pub(crate) async fn run(
         "https://{}",
         with_port(name, split_address(address).1.unwrap_or_default())
     );
-    let (Ok(uri), Ok(tls)) = (url.parse(), client_config(trusted(access).as_bytes())) else {
+    let bundle = ca_bundle();
+    let trusted = [&access.authority, bundle.as_deref().unwrap_or_default()].join("\n");
+    let (Ok(uri), Ok(tls)) = (url.parse(), client_config(trusted.as_bytes())) else {
         return ClientCheck::NotChecked(format!("cannot use TLS with `{url}`"));
     };
     let endpoint = Endpoint::at(uri, address.clone(), tls);
@@ -57,19 +59,17 @@ pub(crate) async fn run(
         Err(error @ CallError::Refused { .. }) if error.is_retryable() => {
             ClientCheck::Unavailable(explain(&error))
         }
-        Err(error) => ClientCheck::NotChecked(explain(&error)),
+        Err(error) => ClientCheck::NotChecked(explain(&error) + &bundle.err().unwrap_or_default()),
     }
 }
 
 /// An operator who installs other certificates names their authority as clients do.
-fn trusted(access: &ClientAccess) -> String {
+fn ca_bundle() -> Result<String, String> {
     let environment = AwsEnvironment::of_process();
-    let bundle = environment
-        .get("AWS_CA_BUNDLE")
-        .and_then(|it| kms_os::file::read_text_file(it).ok());
-    format!(
-        "{}\n{}",
-        access.authority,
-        bundle.as_deref().map_or("", |it| it)
-    )
+    let Some(path) = environment.get("AWS_CA_BUNDLE") else {
+        return Ok(String::new());
+    };
+    kms_os::file::read_text_file(path)
+        .map(|it| it.to_string())
+        .map_err(|error| format!(" (AWS_CA_BUNDLE cannot be read: {error})"))
 }

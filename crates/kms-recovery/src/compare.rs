@@ -8,7 +8,7 @@ use kms_state::{
     RestrictionStage, State, StopOrder,
     iam::{AccessKeyStatus, PolicyDocument},
 };
-use kms_types::{KeyId, MaterialId};
+use kms_types::{KeyArn, KeyId, MaterialId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
@@ -117,8 +117,12 @@ pub(crate) fn policy_gain(own: (&State, &Key), other: (&State, &Key)) -> Option<
     if ours.0 == theirs.0 {
         return None;
     }
-    let arn = format!("arn:aws:kms:{}:{}:key/{}", ours.1, own.1.account, own.1.id);
-    meridian_drift::access_beyond(&arn, ours, theirs)
+    let arn = KeyArn {
+        region: own.0.region()?.clone(),
+        account: own.1.account,
+        key: own.1.id,
+    };
+    meridian_drift::access_beyond(&arn.to_string(), ours, theirs)
 }
 
 impl<'a> Comparison<'a> {

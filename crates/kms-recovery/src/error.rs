@@ -94,6 +94,8 @@ pub enum RecoveryError {
         why: &'static str,
         other: String,
     },
+    #[error("nothing is restored: review what the plan carries over, and add --plan {0}")]
+    CarryUnconfirmed(String),
     #[error("cannot carry over key {0}: {1}")]
     CannotCarry(kms_types::KeyId, &'static str),
     #[error("a running Region has become the identity home: repeat the command for a new plan")]

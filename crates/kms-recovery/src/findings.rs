@@ -35,6 +35,8 @@ pub(crate) struct Finding {
     /// What is missing, in case another history supplies it.
     #[serde(skip)]
     pub(crate) material: Option<(KeyId, Option<MaterialId>)>,
+    #[serde(skip)]
+    pub(crate) carried_key: Option<KeyId>,
 }
 
 /// How something that only another history has gets into the recovered Region.
@@ -67,6 +69,7 @@ impl Finding {
             detail: detail.into(),
             history: None,
             material: None,
+            carried_key: None,
         }
     }
 }
@@ -166,6 +169,10 @@ impl Findings {
         };
         self.0.insert(Finding {
             history: Some(from.to_owned()),
+            carried_key: match difference.extra {
+                Extra::Key(key, _) if kind == Carried => Some(key),
+                _ => None,
+            },
             ..Finding::new(kind, item, format!("{what} in {from}; {advice}"))
         });
     }

@@ -43,6 +43,9 @@ pub struct Journal {
     pub(crate) regions: BTreeMap<Region, WrittenRegion>,
     pub(crate) contacts: Vec<Contact>,
     pub(crate) authorities: String,
+    /// Whether clients need the new `api-ca.pem`, because theirs does not cover the new hosts.
+    #[serde(default)]
+    pub has_new_api_authority: bool,
     /// The secrets that the identity home lacks, encrypted for the kit.
     pub(crate) secrets: Vec<(String, Hex<Envelope>)>,
 }

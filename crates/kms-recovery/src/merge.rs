@@ -6,13 +6,12 @@
 use kms_crypto::{KeyMaterial, RecoveryKey};
 use kms_node::backup::restore::{Recovered, apply};
 use kms_os::system::OsEntropy;
-use kms_raft::Applied;
 use kms_region::{OrderAuthority, deployment_orders, stop::verify_orders};
 use kms_state::{
     Command, ControlRecord, Key, Level, Lifecycle, MaterialStatus, Register, RestrictionStage,
     State,
 };
-use kms_types::{AccountId, KeyId, MaterialId};
+use kms_types::{AccountId, KeyId, MaterialId, Region};
 use std::{collections::BTreeMap, sync::Arc};
 use zeroize::Zeroizing;
 
@@ -85,6 +84,49 @@ impl<'a> Sources<'a> {
     /// Returns the states.
     pub fn states(&self) -> impl Iterator<Item = &State> + Clone {
         self.0.iter().map(|source| source.state())
+    }
+
+    pub(crate) fn of_region(&self, region: &Region) -> impl Iterator<Item = &'a Recovered> {
+        self.0
+            .iter()
+            .copied()
+            .filter(move |it| it.about.region == *region)
+    }
+
+    /// Returns the other Regions' states that `own` trusts, and those that may be forged.
+    pub(crate) fn beside(&self, own: &Recovered) -> [Self; 2] {
+        let others = self
+            .0
+            .iter()
+            .copied()
+            .filter(|it| it.about.region != own.about.region);
+        <[_; 2]>::from(others.partition(|it| own.distrust(it).is_none())).map(Self)
+    }
+
+    /// Returns the records of the keys of `own` that have been rotated since.
+    pub(crate) fn rotations(&self, own: &Recovered) -> Vec<ControlRecord> {
+        let records = self.registers().into_values().filter_map(|it| it.committed);
+        let rotated = records.filter(|record| {
+            let known = own.state().committed(&record.key);
+            known.is_some_and(|it| it.version < record.version && it.materials != record.materials)
+                && record.is_active_member(&own.about.region)
+                && own.state().key(&record.key).is_some()
+        });
+        rotated.map(Arc::unwrap_or_clone).collect()
+    }
+
+    /// Commits those records in `state`, which continues `own`.
+    pub(crate) fn add_rotations(&self, own: &Recovered, state: &mut State, index: &mut u64) {
+        for records in self
+            .rotations(own)
+            .chunks(RECORDS_PER_ENTRY)
+            .map(<[_]>::to_vec)
+        {
+            records
+                .iter()
+                .for_each(|it| self.complete_key(own, state, it));
+            apply(state, index, Command::CommitRecords { records });
+        }
     }
 
     /// Returns the highest feature level.
@@ -234,52 +276,4 @@ impl<'a> Sources<'a> {
                     it.status != MaterialStatus::Active || self.holds(&record.key, &it.id)
                 })
     }
-}
-
-/// Adds newer material, stops and revocations from other Regions' backups, for a Region that is
-/// restored alone. Also returns the keys that gained material.
-pub(crate) fn absorb(
-    target: &Recovered,
-    others: &Sources<'_>,
-    authority: &dyn OrderAuthority,
-) -> (Applied, Vec<KeyId>) {
-    let mut state = target.state().clone();
-    let mut index = target.applied.index;
-    let mut records = Vec::new();
-    for record in others
-        .registers()
-        .into_values()
-        .filter_map(|it| it.committed)
-    {
-        // A restore may be meant to undo a deletion, so only rotations are taken over.
-        let own = state
-            .committed(&record.key)
-            .filter(|own| own.version < record.version);
-        let is_rotated = own.is_some_and(|own| own.materials != record.materials);
-        if is_rotated
-            && record.is_active_member(&target.about.region)
-            && state.key(&record.key).is_some()
-        {
-            others.complete_key(target, &mut state, &record);
-            records.push(ControlRecord::clone(&record));
-        }
-    }
-    for records in records.chunks(RECORDS_PER_ENTRY) {
-        apply(
-            &mut state,
-            &mut index,
-            Command::CommitRecords {
-                records: records.to_vec(),
-            },
-        );
-    }
-    let state = others.with_orders(state, authority);
-    (
-        Applied {
-            state,
-            index,
-            ..target.applied.clone()
-        },
-        records.iter().map(|it| it.key).collect(),
-    )
 }

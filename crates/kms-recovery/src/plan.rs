@@ -27,8 +27,24 @@ use crate::{
     survey::{Survey, describe_empty},
 };
 
+/// How a lost Region returns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Method {
+    /// On new nodes that the kit certifies, with the newest shared data of any source.
+    Recover,
+    /// On a node with its own configuration, from the state that the operator has named. That may
+    /// be meant to undo a deletion, so other Regions add only rotations and denials.
+    Restore {
+        /// `false` if running Regions have invited it.
+        is_alone: bool,
+        /// Whether the operator has chosen among several histories.
+        has_chosen: bool,
+    },
+}
+
 /// Everything that a recovery will do.
 pub struct Plan {
+    method: Method,
     pub(crate) chosen: Vec<Candidate>,
     passed_over: Vec<Candidate>,
     /// The directory before the recovery.
@@ -71,6 +87,26 @@ pub(crate) struct RegionPlan {
     pub(crate) profile: Profile,
 }
 
+impl RegionPlan {
+    fn new(region: &Region, own: Option<&Candidate>) -> Self {
+        Self {
+            region: region.clone(),
+            is_witness: false,
+            nodes: Vec::new(),
+            source: own.map(Candidate::describe),
+            authenticity: own.map(|it| it.data.authenticity.as_str()),
+            locations: own
+                .map(|it| it.data.locations().clone())
+                .unwrap_or_default(),
+            state_at_ms: own.map(|it| it.data.about.region_time.as_millis()),
+            backup_to: None,
+            findings: Findings::default(),
+            disabled_before: BTreeSet::new(),
+            profile: Profile::default(),
+        }
+    }
+}
+
 impl Plan {
     /// Plans a recovery, or says what the operator must decide first. `verifier` checks the orders
     /// in the sources.
@@ -111,6 +147,43 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Plans the restore of `source`. The survey has at most one state of each other Region.
+    pub(crate) fn for_restore(
+        request: &RecoveryRequest,
+        source: Candidate,
+        is_alone: bool,
+        verifier: &dyn OrderAuthority,
+        survey: &mut Survey,
+    ) -> Result<Self, RecoveryError> {
+        let (passed_over, mut chosen): (Vec<_>, Vec<_>) = survey
+            .candidates
+            .drain(..)
+            .partition(|it| it.region() == source.region());
+        let lost = vec![RegionPlan::new(source.region(), Some(&source))];
+        let directory = source.directory().clone();
+        let level = source.data.state().level();
+        chosen.insert(0, source);
+        let mut plan = Self {
+            method: Method::Restore {
+                is_alone,
+                has_chosen: !request.histories.is_empty(),
+            },
+            lost,
+            level,
+            ..Self::of_choice(
+                request,
+                Choice {
+                    chosen,
+                    passed_over,
+                    directory,
+                },
+                survey,
+            )
+        };
+        plan.assess(request, survey, verifier)?;
+        Ok(plan)
+    }
+
     fn choose_sources(
         request: &RecoveryRequest,
         kit: &Kit,
@@ -119,17 +192,13 @@ impl Plan {
         let mut candidates = std::mem::take(&mut survey.candidates);
         candidates.retain(|it| kit.check_deployment(it.data.about.deployment, "").is_ok());
         let choice = choose(request, candidates, |directory| survey.serving(directory))?;
-        let Choice {
-            chosen,
-            passed_over,
-            directory,
-        } = choice.ok_or_else(|| {
+        let choice = choice.ok_or_else(|| {
             let unreadable = survey.unreadable.iter().map(|(.., why)| why);
             let reasons = unreadable.chain(&survey.unchecked).cloned();
             let empty = describe_empty(&survey.empty_locations);
             RecoveryError::NoSource(empty.chain(reasons).collect())
         })?;
-        let sources = Sources::of(&chosen);
+        let sources = Sources::of(&choice.chosen);
         if sources
             .states()
             .filter_map(State::trust_root)
@@ -137,21 +206,31 @@ impl Plan {
         {
             return Err(RecoveryError::KitReplaced);
         }
-        let mut running = survey.serving(&directory);
+        let mut running = survey.serving(&choice.directory);
         let mut level = Level::NEWEST;
-        for source in chosen.iter().filter(|it| it.is_running()) {
+        for source in choice.chosen.iter().filter(|it| it.is_running()) {
             running.insert(source.region().clone());
             // Running Regions may still need to go back to their previous release.
             level = sources.level();
-            survey.forget_nodes_outside(&directory);
+            survey.forget_nodes_outside(&choice.directory);
         }
         Ok(Self {
             authorities: kit.ordered_authorities(&sources),
-            chosen,
-            passed_over,
-            directory,
             running,
             level,
+            ..Self::of_choice(request, choice, survey)
+        })
+    }
+
+    fn of_choice(request: &RecoveryRequest, choice: Choice, survey: &Survey) -> Self {
+        Self {
+            method: Method::Recover,
+            chosen: choice.chosen,
+            passed_over: choice.passed_over,
+            directory: choice.directory,
+            authorities: String::new(),
+            running: BTreeSet::new(),
+            level: Level::NEWEST,
             lost: Vec::new(),
             others: BTreeMap::new(),
             wider_api_hosts: None,
@@ -162,7 +241,7 @@ impl Plan {
             unchecked: survey.unchecked.clone(),
             warnings: survey.warnings.clone(),
             unused: BTreeMap::new(),
-        })
+        }
     }
 
     pub(crate) fn sources(&self) -> Sources<'_> {
@@ -184,6 +263,9 @@ impl Plan {
 
     /// Returns `true` if no running Region can change IAM records meanwhile.
     pub(crate) fn can_change_identities(&self) -> bool {
+        if let Method::Restore { is_alone, .. } = self.method {
+            return is_alone;
+        }
         let mut running = self.chosen.iter().filter(|it| it.is_running());
         running.all(|it| {
             let home = it.data.state().identity_home();
@@ -206,7 +288,10 @@ impl Plan {
         authority: &'a dyn OrderAuthority,
     ) -> Rebuild<'a> {
         let sources = self.sources();
-        let mut registers = sources.registers();
+        let mut registers = match self.method {
+            Method::Recover => sources.registers(),
+            Method::Restore { .. } => BTreeMap::new(),
+        };
         let data_regions = self
             .lost
             .iter()
@@ -215,6 +300,7 @@ impl Plan {
         self.carry
             .amend_registers(&mut registers, &sources, &data_regions.collect());
         Rebuild {
+            method: self.method,
             sources,
             registers,
             directory,

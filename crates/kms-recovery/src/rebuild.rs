@@ -14,7 +14,7 @@ use kms_region::OrderAuthority;
 use kms_rootkey::RootKeys;
 use kms_state::{
     Command, Directory, Level, MaterialStatus, Register, Restoration, RestoredKeys, RestoredPlace,
-    State,
+    State, Voter,
 };
 use kms_types::{Entropy, HistoryId, KeyId, KeySpec, Region, Timestamp};
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -24,6 +24,7 @@ use crate::{
     carry::CarryOver,
     error::RecoveryError,
     merge::{RECORDS_PER_ENTRY, Sources},
+    plan::Method,
 };
 
 /// The number of materials that a Region's nodes are asked to decrypt with.
@@ -32,6 +33,7 @@ const MAX_TEST_CIPHERTEXTS: usize = 500;
 /// The parts of a recovery that all its Regions share.
 #[derive(Debug)]
 pub(crate) struct Rebuild<'a> {
+    pub(crate) method: Method,
     /// The chosen state of every Region, lost or running.
     pub(crate) sources: Sources<'a>,
     /// The states that were read and not chosen.
@@ -66,60 +68,13 @@ impl Rebuild<'_> {
         root_keys: Option<&RootKeys>,
         now: Timestamp,
     ) -> Result<RebuiltRegion, RecoveryError> {
-        let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let unknown = || RecoveryError::UnknownRegion(region.clone());
-        let empty = self.empty(region)?;
-        let origin = self
-            .sources
-            .0
-            .iter()
-            .copied()
-            .find(|it| it.about.region == *region);
-        let own = origin.unwrap_or(&empty);
+        let voter = self.directory.voters.get(region);
+        let voter = voter.ok_or_else(|| RecoveryError::UnknownRegion(region.clone()))?;
+        let place = |_: &mut _, _: &mut _| RestoredPlace::Among(Box::new(self.directory.clone()));
         let RebuiltRegion {
             mut state,
             mut index,
-        } = self.merged(own, root_keys.is_some());
-        if let Some(domain) = own.domain_keys.values().next_back() {
-            self.carry.add_keys(
-                &mut state,
-                region,
-                domain,
-                &self.registers,
-                &self.passed_over,
-            )?;
-        }
-        self.carry.add_denials(&mut state, region)?;
-        let left_behind = self
-            .passed_over
-            .0
-            .iter()
-            .copied()
-            .filter(|it| it.about.region == *region);
-        // Unlike a restore, a recovery gives every node a new key.
-        for earlier in left_behind.clone().chain(origin) {
-            state.replace_nodes(&earlier.applied.member_keys(), &Default::default());
-        }
-        ancestry::record(&mut state, origin, left_behind, self.keys);
-
-        let wrap = |key| Some(root_keys?.newest().wrap_domain_key(key, &mut OsEntropy));
-        let with = Restoration {
-            voter: self
-                .directory
-                .voters
-                .get(region)
-                .ok_or_else(unknown)?
-                .clone(),
-            history: HistoryId::from_random(entropy.array()),
-            place: RestoredPlace::Among(Box::new(self.directory.clone())),
-            domain_keys: own.domain_keys.values().filter_map(wrap).collect(),
-            clocks: now,
-            keys: self.keys,
-        };
-        let mut state = state
-            .restored(&with)
-            .ok_or_else(unknown)?
-            .map_err(RestoreError::from)?;
+        } = self.incarnation(region, voter, root_keys, place, now)?;
         if !self.has_majority {
             // As after any survey, each primary then wins a new epoch, which renews the proofs.
             state.clear_registers();
@@ -137,10 +92,87 @@ impl Rebuild<'_> {
         Ok(RebuiltRegion { state, index })
     }
 
+    /// Builds the first state of a new incarnation. `place` may add what an invitation requires.
+    pub(crate) fn incarnation(
+        &self,
+        region: &Region,
+        voter: &Voter,
+        root_keys: Option<&RootKeys>,
+        place: impl FnOnce(&mut State, &mut u64) -> RestoredPlace,
+        now: Timestamp,
+    ) -> Result<RebuiltRegion, RecoveryError> {
+        let origin = self.sources.of_region(region).next();
+        let own = match origin {
+            Some(own) => own,
+            None => &self.empty(region)?,
+        };
+        let RebuiltRegion {
+            mut state,
+            mut index,
+        } = self.merged(own, root_keys.is_some());
+        if let Some(domain) = own.domain_keys.values().next_back() {
+            self.carry.add_keys(
+                &mut state,
+                region,
+                domain,
+                &self.registers,
+                &self.passed_over,
+            )?;
+        }
+        self.carry.add_denials(&mut state, region)?;
+
+        let left_behind = self
+            .passed_over
+            .of_region(region)
+            .filter(|it| match self.method {
+                Method::Recover => true,
+                // A later recovery asks about every history that the operator has not turned down.
+                Method::Restore { has_chosen, .. } => {
+                    has_chosen
+                        && own.other_incarnations.contains(&it.about.incarnation)
+                        && !it.continues(own)
+                }
+            });
+        ancestry::record(&mut state, origin, left_behind, self.keys);
+        // Only a recovery gives every node a new key.
+        if self.method == Method::Recover {
+            for earlier in self.passed_over.of_region(region).chain(origin) {
+                state.replace_nodes(&earlier.applied.member_keys(), &Default::default());
+            }
+        }
+
+        let entropy: &mut dyn Entropy = &mut OsEntropy;
+        let wrap = |key| Some(root_keys?.newest().wrap_domain_key(key, &mut OsEntropy));
+        let with = Restoration {
+            voter: voter.clone(),
+            history: HistoryId::from_random(entropy.array()),
+            place: place(&mut state, &mut index),
+            domain_keys: own.domain_keys.values().filter_map(wrap).collect(),
+            clocks: now,
+            keys: self.keys,
+        };
+        let state = state
+            .restored(&with)
+            .ok_or_else(|| RecoveryError::UnknownRegion(region.clone()))?;
+        Ok(RebuiltRegion {
+            state: state.map_err(RestoreError::from)?,
+            index,
+        })
+    }
+
     /// Returns a Region's state with what the other Regions of its history know.
     pub(crate) fn merged(&self, own: &Recovered, is_data: bool) -> RebuiltRegion {
         let mut index = own.applied.index;
         let mut state = own.state().clone();
+
+        if self.method != Method::Recover {
+            // A forged backup's orders can only deny, but its material would encrypt new data.
+            let [trusted, doubtful] = self.sources.beside(own);
+            trusted.add_rotations(own, &mut state, &mut index);
+            let state =
+                doubtful.with_orders(trusted.with_orders(state, self.authority), self.authority);
+            return RebuiltRegion { state, index };
+        }
         apply(
             &mut state,
             &mut index,

@@ -112,11 +112,11 @@ pub async fn run(
             unchecked: Vec::new(),
         })
     };
+    let interrupted = select_all(signals.iter_mut().map(|it| Box::pin(it.recv())));
     let found = tokio::select! {
         found = verify::run(&kit, &journal, limit, QUIET_FOR) => found,
         (exit, ..) = select_all(ends.map(Box::pin)) => failed(exit),
-        _ = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => failed("it was \
-            interrupted".into()),
+        _ = interrupted => failed("it was interrupted".into()),
     };
     let total = began.elapsed();
     for (_, node) in &mut nodes {

@@ -1,184 +1,258 @@
-//! Restores one node from its configuration, without a recovery kit. Its plan comes from the same
-//! comparisons as that of a recovery.
+//! Restores one node with its own configuration, without a recovery kit. The planner and the
+//! builder of states are those of a recovery.
 
-pub mod config_file;
-pub mod surroundings;
+mod config_file;
+mod surroundings;
 
+use kms_crypto::RecoveryKey;
 use kms_node::{
     NodeConfig,
-    backup::restore::{Recovered, RestoreError, Restored, RestoredKeys, UnfinishedRestore},
+    backup::restore::{Recovered, RestoreError, RestoredNode, UnfinishedRestore},
 };
-use kms_os::{system::OsEntropy, table::escape_text};
+use kms_os::{error::explain, system::OsEntropy, table::escape_text};
 use kms_region::OrderAuthority;
 use kms_rootkey::RootKeys;
-use kms_types::{Entropy, Incarnation, KeyId, Timestamp};
-use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::{
-    ancestry,
-    error::RecoveryError,
-    findings::{FindingKind, Findings, Remedy, describe_disabled, disabled_keys},
-    merge::{Sources, absorb},
+use kms_types::{Entropy, Incarnation, Timestamp};
+use serde_json::{Value, json};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
 };
 
-/// The states that a restore has found besides its source.
-#[derive(Default)]
-pub struct OtherSources {
-    /// Other histories and later states of the Region, with their names.
-    pub(crate) histories: Vec<(String, Recovered)>,
-    /// The other Regions' backups, if the Region is restored alone.
-    pub(crate) regions: Vec<Recovered>,
-    pub(crate) verifier: Option<Box<dyn OrderAuthority>>,
-}
+use crate::{
+    candidate::Candidate, error::RecoveryError, findings::FindingKind, plan::Plan,
+    request::RecoveryRequest, survey::Survey,
+};
+use config_file::ConfigFile;
 
-/// The options of a restore.
-pub struct RestoreRequest {
-    /// Whether keys return disabled.
-    pub keys: RestoredKeys,
-    /// Whether the operator has chosen among several histories.
-    pub has_chosen: bool,
-    /// The node's root keys, if they exist and have been opened.
+pub use surroundings::read_backups;
+
+/// The node that a restore writes.
+pub struct Destination {
+    config: NodeConfig,
+    /// The configuration files that get the new incarnation, starting with this node's.
+    files: Vec<ConfigFile>,
+    /// Its root keys, if they exist and have been opened.
     pub root_keys: Option<RootKeys>,
-}
-
-/// Everything that a restore will write. Its JSON form has what differs from the sources.
-#[derive(Serialize)]
-pub struct RestorePlan {
-    /// The state to restore.
-    #[serde(skip)]
-    pub source: Recovered,
-    #[serde(skip)]
-    request: RestoreRequest,
-    /// Identifies the state, the node, and the files that are left out.
-    #[serde(rename = "plan")]
-    pub id: String,
     notes: Vec<String>,
-    authenticity: &'static str,
-    findings: Findings,
-    disabled_before: BTreeSet<KeyId>,
 }
 
-impl RestorePlan {
-    /// Plans without I/O. `notes` says what the search for `others` has noticed.
-    pub fn new(
-        mut source: Recovered,
-        others: &OtherSources,
-        config: &NodeConfig,
-        request: RestoreRequest,
-        mut notes: Vec<String>,
+/// A planned restore.
+pub struct Restore {
+    plan: Plan,
+    verifier: Box<dyn OrderAuthority>,
+    destination: Destination,
+    /// Identifies the state, the node, the files that are left out, and what is carried over.
+    pub id: String,
+    carries: bool,
+}
+
+/// What a restore has written.
+pub struct Restored {
+    /// Key files that did not exist. The Region's other nodes need them too.
+    pub made: Vec<PathBuf>,
+    /// The number of keys whose waiting period for deletion starts again.
+    pub scheduled: usize,
+}
+
+impl Destination {
+    /// `config` was read from `path`. `others` are the configurations of the Region's other nodes.
+    /// Fails if `source` cannot be restored there.
+    pub async fn new(
+        source: &Recovered,
+        mut config: NodeConfig,
+        path: &Path,
+        others: &[PathBuf],
     ) -> Result<Self, RecoveryError> {
-        let left_out = Vec::from_iter(source.left_out.iter().map(|it| it.name.clone()));
+        let own = others.first().map(|_| Ok(ConfigFile::new(path)));
+        let others = others.iter().map(|it| ConfigFile::open(it, &config));
+        let files: Vec<_> = own.into_iter().chain(others).collect::<Result<_, _>>()?;
+        let mut notes = Vec::new();
+        check_identity(source, &mut config, !files.is_empty(), &mut notes).await?;
+        Ok(Self {
+            config,
+            files,
+            root_keys: None,
+            notes,
+        })
+    }
+}
+
+/// Marks the data directory, and stops the configuration at `path` from founding the Region.
+pub fn begin(config: &NodeConfig, path: &Path) -> Result<UnfinishedRestore, RestoreError> {
+    let target = UnfinishedRestore::begin(&config.data_dir);
+    let file = ConfigFile::new(path);
+    file.discard_ticket();
+    // A configuration may be read-only. The marker protects this directory in any case.
+    if let Err(error) = file.disable_bootstrap() {
+        let error = explain(&error);
+        kms_os::say_err!("warning: {error}\nSet `bootstrap = false` in it yourself.");
+    }
+    target
+}
+
+impl Restore {
+    /// Reads the backups beside `source`, and plans. Changes nothing.
+    pub async fn plan(
+        request: &RecoveryRequest,
+        source: Recovered,
+        keys: &[Arc<RecoveryKey>],
+        mut destination: Destination,
+    ) -> Result<Self, RecoveryError> {
+        let Destination {
+            config,
+            root_keys,
+            notes,
+            ..
+        } = &mut destination;
+        let candidates = surroundings::other_sources(request, &source, keys, config, notes).await;
+        let has_regions = candidates.iter().any(|it| *it.region() != config.region);
+        let verifier = surroundings::verifier(config, has_regions)?;
+        if root_keys.is_none() && config.root_key.as_ref().is_some_and(|it| it.file.exists()) {
+            notes.push(
+                "Whether the root key was retired is checked only when --confirm opens it.".into(),
+            );
+        }
+
+        let mut survey = Survey {
+            candidates,
+            root_keys: root_keys.take(),
+            ..Survey::default()
+        };
+        let source = Candidate::of_backup(String::new(), source);
+        let plan = Plan::for_restore(
+            request,
+            source,
+            config.invitation.is_none(),
+            &*verifier,
+            &mut survey,
+        )?;
+        *root_keys = survey.root_keys;
+
+        let source = plan.source(&config.region).map(|it| &it.data);
+        let source = source.ok_or_else(|| RecoveryError::UnknownRegion(config.region.clone()))?;
+        let [trusted, _] = plan.sources().beside(source);
+        let rotations = trusted.rotations(source);
+        // Findings may change while another history runs, and scripts add `--keys-disabled` only
+        // when they confirm, so the id covers neither.
         let mut identity = kms_state::encode(&(
             source.state().hash(),
             source.applied.index,
-            left_out,
+            Vec::from_iter(source.left_out.iter().map(|it| &it.name)),
             config.node,
             config.invitation.is_some(),
         ));
-        let mut findings = Findings::default();
-        let mut merged = source.applied.clone();
-        if let Some(verifier) = &others.verifier {
-            let (trusted, doubtful): (Vec<_>, Vec<_>) = others
-                .regions
-                .iter()
-                .partition(|it| source.distrust(it).is_none());
-            let keys;
-            (merged, keys) = absorb(&source, &Sources(trusted), &**verifier);
-            // A forged backup's orders can only deny, but its material would encrypt new data.
-            let doubtful = Sources(doubtful);
-            merged.state = doubtful.with_orders(merged.state, &**verifier);
-            for key in absorb(&source, &doubtful, &**verifier).1 {
-                let detail = "another Region's backup has newer material, but no trusted \
-                    signature; `meridian recover` lets you accept it";
-                findings.add(FindingKind::Missing, key, detail);
-            }
+        if has_regions {
+            let merged = plan
+                .rebuild(&plan.directory, &*verifier)
+                .merged(source, true);
+            identity.extend(kms_state::encode(&(
+                Vec::from_iter(rotations.iter().map(Some)),
+                merged.state.stop_sequence(),
+            )));
             notes.push(format!(
                 "Stops and operator revocations in the other Regions' backups are kept. Keys \
-                 with newer material there: {}.",
-                keys.len()
+                with newer material there: {}.",
+                rotations.len()
             ));
-            let records = Vec::from_iter(keys.iter().map(|it| merged.state.committed(it)));
-            identity.extend(kms_state::encode(&(records, merged.state.stop_sequence())));
         }
-
-        let root_key = request.root_keys.as_ref().map(|it| &**it.newest());
-        findings.add_restoration(&source, root_key)?;
-        others
-            .regions
-            .iter()
-            .for_each(|it| findings.add_other_region(&source, it, false));
-        let regions = others
-            .regions
-            .iter()
-            .map(|it| (it.about.region.as_str(), it));
-        for (name, other) in regions.chain(others.histories.iter().map(|it| (it.0.as_str(), &it.1)))
-        {
-            for file in other.left_out() {
-                findings.add_unread(&file.name, name, &file.why);
+        for finding in plan.lost.iter().flat_map(|it| &it.findings.0) {
+            if finding.kind == FindingKind::Carried {
+                identity.extend(finding.to_string().bytes());
             }
         }
-        for (name, other) in &others.histories {
-            for difference in ancestry::since_fork(&source, &merged.state, &BTreeMap::new(), other)
-            {
-                findings.add_difference(
-                    &difference,
-                    name,
-                    &merged.state,
-                    Remedy::Manual("`restore` leaves that behind"),
-                );
-            }
-            if root_key.is_some_and(|it| other.state().is_root_key_retired(it.recipient())) {
-                findings.add_revived_root_key();
-            }
-        }
-        // Only a history that the operator has turned down is not asked about again.
-        let is_rejected = |it: &&Recovered| {
-            request.has_chosen
-                && source.other_incarnations.contains(&it.about.incarnation)
-                && !it.continues(&source)
-        };
-        let rejected = others.histories.iter().map(|it| &it.1).filter(is_rejected);
-        ancestry::record(&mut merged.state, Some(&source), rejected, request.keys);
-        source.applied = merged;
+        notes.extend(plan.warnings.iter().map(|it| format!("WARNING: {it}.")));
+        let id = hex::encode(kms_crypto::sha256(&[&identity]).split_at(6).0);
         Ok(Self {
-            id: hex::encode(kms_crypto::sha256(&[&identity]).split_at(6).0),
-            authenticity: source.authenticity.as_str(),
-            disabled_before: disabled_keys(source.state()),
-            source,
-            request,
-            notes,
-            findings,
+            plan,
+            verifier,
+            destination,
+            id,
+            carries: request.carries(),
         })
     }
 
-    /// Returns the notes and findings as text.
+    fn source(&self) -> Option<&Recovered> {
+        Some(&self.plan.source(&self.destination.config.region)?.data)
+    }
+
+    /// Returns what differs from the sources.
+    pub fn as_json(&self) -> Value {
+        let lost = self.plan.lost.first();
+        json!({
+            "plan": self.id,
+            "notes": self.destination.notes,
+            "authenticity": self.source().map(|it| it.authenticity.as_str()),
+            "findings": lost.map(|it| &it.findings),
+            "disabled_before": lost.map(|it| &it.disabled_before),
+        })
+    }
+
+    /// Returns the same as text.
     pub fn lines(&self) -> Vec<String> {
-        let weakness = self.source.authenticity.weakness();
+        let weakness = self.source().and_then(|it| it.authenticity.weakness());
         let weakness = weakness.map(|it| {
             format!("The backup {it}: anyone who can write to its location could have made it.")
         });
         let findings = self
-            .findings
-            .0
+            .plan
+            .lost
             .iter()
-            .map(|it| escape_text(&it.to_string()));
-        let mut lines = Vec::from_iter(
-            weakness
-                .into_iter()
-                .chain(self.notes.clone())
-                .chain(findings),
-        );
-        if self.request.keys == RestoredKeys::Disabled {
-            lines.extend(describe_disabled(&self.disabled_before));
-        }
-        lines
+            .flat_map(|it| self.plan.finding_lines(it));
+        weakness
+            .into_iter()
+            .chain(self.destination.notes.clone())
+            .chain(findings.map(|it| escape_text(&it)))
+            .collect()
     }
 
-    /// Checks that the operator has confirmed this very plan. Without a plan id, only a restore
-    /// that leaves no file out counts as confirmed.
-    pub fn check_confirmed(&self, id: Option<&str>) -> Result<(), RestoreError> {
-        match (id, self.source.left_out.first()) {
+    /// Writes the node's data directory, if `confirmed` is this plan's id. Without an id, only a
+    /// restore that leaves no file out counts as confirmed.
+    pub fn execute(
+        self,
+        confirmed: Option<&str>,
+        target: UnfinishedRestore,
+        now: Timestamp,
+    ) -> Result<Restored, RecoveryError> {
+        self.check_confirmed(confirmed)?;
+        // Otherwise a location that fails to respond would carry nothing, unnoticed.
+        if self.carries && confirmed.is_none() {
+            return Err(RecoveryError::CarryUnconfirmed(self.id));
+        }
+        let Destination {
+            config,
+            files,
+            root_keys,
+            ..
+        } = self.destination;
+        // This node's comes first: a repeated command copies the identity from it to the others.
+        for file in files {
+            file.set_incarnation(config.incarnation)?;
+            file.discard_ticket();
+            file.disable_bootstrap()?;
+        }
+        let node = RestoredNode::open(target, &config, root_keys)?;
+        let rebuild = self.plan.rebuild(&self.plan.directory, &*self.verifier);
+        let built = rebuild.incarnation(
+            &config.region,
+            &node.voter,
+            Some(&node.root_keys),
+            |state, index| node.place(state, index),
+            now,
+        )?;
+        let scheduled = built
+            .state
+            .keys()
+            .filter(|it| it.lifecycle.is_scheduled())
+            .count();
+        Ok(Restored {
+            made: node.write(built.state, built.index)?,
+            scheduled,
+        })
+    }
+
+    fn check_confirmed(&self, id: Option<&str>) -> Result<(), RestoreError> {
+        match (id, self.source().and_then(|it| it.left_out.first())) {
             (None, Some(first)) => Err(RestoreError::LossUnconfirmed {
                 first: first.clone(),
                 plan: self.id.clone(),
@@ -190,27 +264,11 @@ impl RestorePlan {
             _ => Ok(()),
         }
     }
-
-    /// Writes the node's data directory.
-    pub fn execute(
-        self,
-        target: UnfinishedRestore,
-        config: &NodeConfig,
-        now: Timestamp,
-    ) -> Result<Restored, RestoreError> {
-        self.source.restore(
-            target,
-            config,
-            self.request.keys,
-            now,
-            self.request.root_keys,
-        )
-    }
 }
 
 /// Checks that the node can be restored without splitting its deployment. If the restore edits the
 /// configurations of all nodes, it gives `config` a new incarnation where one is needed.
-pub async fn check_identity(
+async fn check_identity(
     found: &Recovered,
     config: &mut NodeConfig,
     edits_all_nodes: bool,

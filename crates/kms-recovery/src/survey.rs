@@ -47,6 +47,8 @@ pub struct Survey {
     pub warnings: BTreeSet<String>,
     /// Incarnations that an interrupted run with the same output directory has created.
     pub(crate) unfinished: Vec<Incarnation>,
+    /// The root keys that a restored node keeps, if they could be opened.
+    pub(crate) root_keys: Option<kms_rootkey::RootKeys>,
     pub(crate) backup_keys: Vec<Arc<RecoveryKey>>,
 }
 
@@ -293,14 +295,9 @@ impl Survey {
                 let about = &history.summary.about;
                 match history.newest {
                     _ if kit.check_deployment(about.deployment, "").is_err() => {}
-                    Ok(data) => {
-                        let name = history.summary.name;
-                        self.candidates.push(Candidate {
-                            name,
-                            origin: Origin::Backup,
-                            data,
-                        });
-                    }
+                    Ok(data) => self
+                        .candidates
+                        .push(Candidate::of_backup(history.summary.name, data)),
                     Err(error) => {
                         self.unreadable
                             .push((region.clone(), Some(about.clone()), explain(&error)))

@@ -3,6 +3,7 @@
 mod cases;
 mod generated;
 mod model;
+mod restore;
 mod world;
 
 use kms_region::{Order, OrderAuthority};

@@ -161,6 +161,7 @@ pub(crate) async fn execute(
         regions,
         contacts,
         authorities: plan.authorities.clone(),
+        has_new_api_authority: plan.wider_api_hosts.is_some(),
         secrets: encrypt_secrets(kit, &secrets)?,
     };
     output.commit(&journal)?;

@@ -79,7 +79,7 @@ pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use small_map::SmallMap;
 pub use state::{
     AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, InStore, OutboxEntry, Restoration,
-    RestorationEffect, RestoredKeys, RestoredPlace, SeenState, State, named_grant_id,
+    RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState, State, named_grant_id,
 };
 pub use stop::{KeyAccess, Restriction, RestrictionKind, RestrictionStage, StopOrder};
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};

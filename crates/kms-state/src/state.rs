@@ -29,7 +29,7 @@ mod stop_orders;
 mod table;
 mod usage;
 
-pub use ancestry::SeenState;
+pub use ancestry::{SeenRole, SeenState};
 pub use audit_outbox::{AuditDraft, AuditEventId, OutboxEntry};
 pub use grants::named_grant_id;
 pub use histories::{History, HistoryOrigin};

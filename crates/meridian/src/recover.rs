@@ -3,7 +3,7 @@
 
 mod args;
 
-pub(crate) use args::{EXAMPLES, RecoverArgs};
+pub(crate) use args::{CarryArgs, EXAMPLES, RecoverArgs};
 
 use kms_admin::confirm::{ConfirmArgs, Cost};
 use kms_os::{say, system::now, table::escape_text};
@@ -131,18 +131,29 @@ async fn check(
     kms_os::file::replace_private(&dir.join(VERIFIED), &[])?;
     let of_backups = verify::backup_warnings(kit, journal).await?;
     let of_clocks = verify::clock_warnings(kit, journal).await?;
-    let warnings = [&unchecked[..], &of_clocks, &of_backups].concat();
+    let bundle = dir.join("operator/api-ca.pem");
+    let of_bundle = journal.has_new_api_authority.then(|| {
+        format!(
+            "clients reject the new hosts until you give them `{}`",
+            bundle.display()
+        )
+    });
+    let warnings = [&unchecked, of_bundle.as_slice(), &of_clocks, &of_backups].concat();
     answer(
         args,
         &journal.plan,
         "verified",
-        Some((journal.ciphertext_count(), unchecked.is_empty())),
+        Some((
+            journal.ciphertext_count(),
+            unchecked.is_empty() && of_bundle.is_none(),
+        )),
         &warnings,
     );
     if !args.json {
         say!(
             "{}",
             match unchecked.is_empty() {
+                true if of_bundle.is_some() => "Recovered, but clients need a new CA bundle.",
                 true => "Recovered. Each data node has served a signed request to its API.",
                 false => "The nodes have their keys, but clients may NOT be able to use them.",
             }

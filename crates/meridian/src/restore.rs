@@ -5,19 +5,16 @@ use clap::Args;
 use kms_node::{
     NodeConfig,
     backup::{
-        BackupSource, Location, Selection,
-        restore::{Recovered, RestoreError, Restored, RestoredKeys, UnfinishedRestore},
+        Location,
+        restore::{Recovered, RestoreError},
     },
-    config::{BackupConfig, Role},
+    config::Role,
 };
-use kms_os::{error::explain, say, span::Span, system::now};
+use kms_os::{say, span::Span, system::now};
 use kms_recovery::{
     RecoveryError,
-    restore::{
-        RestorePlan, RestoreRequest, check_identity, config_file::ConfigFile, new_incarnation,
-        surroundings,
-    },
-    select,
+    request::RecoveryRequest,
+    restore::{self, Destination, Restore, Restored, new_incarnation},
 };
 use kms_rootkey::{FileProvider, RootKeyProvider, RootKeys};
 use kms_types::{Region, Timestamp, limits::MOST_CLOCK_STEP_MS};
@@ -31,6 +28,7 @@ use crate::{
     backup::{describe, left_out, read_key, text},
     failure::Failure,
     opener::OpenerArgs,
+    recover::CarryArgs,
     server,
 };
 
@@ -61,11 +59,13 @@ pub struct RestoreArgs {
     /// Which history to restore, if the backups belong to several. The command lists them.
     #[arg(long, value_name = "NAME", requires = "files")]
     history: Option<String>,
+    #[command(flatten)]
+    carry: CarryArgs,
     /// The private key of one of the backup's recipients.
     #[arg(long, value_name = "FILE", requires = "files")]
     key: Option<PathBuf>,
     /// Restore from the data directory of a surviving, stopped node instead of a backup.
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "history"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "history", "carry"])]
     from_disk: Option<PathBuf>,
     /// The root key of that node [default: the one in the configuration].
     #[arg(long, value_name = "FILE", requires = "from_disk")]
@@ -89,7 +89,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
     /// The plan id from a run without --confirm. Fails unless exactly that state is restored.
-    /// Required if later backups are damaged.
+    /// Required if later backups are damaged, and with the --carry flags.
     #[arg(long, value_name = "ID")]
     plan: Option<String>,
     /// Print JSON.
@@ -99,83 +99,63 @@ pub struct RestoreArgs {
 
 /// Runs the command.
 pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
-    let mut config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
+    let config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
     let is_confirmed = args.confirm.as_ref() == Some(&config.region);
-    let own = ConfigFile::new(&args.config);
     // Before anything that may fail: a node must not found an empty Region in this directory.
-    let target = (is_confirmed && config.role == Role::Data).then(|| begin(&own, &config));
-    let others = args
-        .others
-        .iter()
-        .map(|path| ConfigFile::open(path, &config));
-    let others: Vec<_> = others.collect::<Result<_, _>>()?;
-    let found = read(args, &config).await?;
-    let materials = found.open_materials()?;
-    let mut notes = Vec::new();
-    let checked = check_identity(&found, &mut config, !others.is_empty(), &mut notes).await;
-    checked.map_err(|error| advise(error, &args.config, found.about().voters.len() > 1))?;
-    let sources = surroundings::locations(&args.files, &found, &config, &mut notes).await;
+    let target =
+        (is_confirmed && config.role == Role::Data).then(|| restore::begin(&config, &args.config));
+    let request = RecoveryRequest {
+        backups: args.files.clone(),
+        histories: Vec::from_iter(args.history.clone()),
+        keys_disabled: args.keys_disabled,
+        ..args.carry.request()
+    };
     let key = args.key.as_deref().map(read_key).transpose()?.map(Arc::new);
-    let nearby = surroundings::other_sources(
-        &found,
-        selection(sources, None, &config),
-        key.as_slice(),
-        &config,
-        &mut notes,
-    )
-    .await?;
-    let root_keys = root_keys(args, &config, is_confirmed, &mut notes)?;
-    let keys = match args.keys_disabled {
-        true => RestoredKeys::Disabled,
-        false => RestoredKeys::AsTheyWere,
+    let found = match key.as_slice() {
+        [] => read_disk(args, &config)?,
+        keys => restore::read_backups(&request, keys, &config).await?,
     };
-    let request = RestoreRequest {
-        keys,
-        has_chosen: args.history.is_some(),
-        root_keys,
-    };
-    let planned = RestorePlan::new(found, &nearby, &config, request, notes)?;
-    let found = &planned.source;
-    let plan_id = &planned.id;
-    let mut answer = json!(planned);
+    let materials = found.open_materials()?;
+    let about = found.about.clone();
+    let summary = plan(&found, materials, &config, args.keys_disabled);
+    let left_out = left_out(&found);
+    let destination = Destination::new(&found, config.clone(), &args.config, &args.others).await;
+    let mut destination =
+        destination.map_err(|error| advise(error, &args.config, about.voters.len() > 1))?;
+    destination.root_keys = root_keys(args, &config, is_confirmed)?;
+    let planned = Restore::plan(&request, found, key.as_slice(), destination).await?;
+
+    let mut answer = planned.as_json();
     if let Value::Object(fields) = &mut answer {
-        fields.insert("about".into(), describe(found.about()));
+        fields.insert("about".into(), describe(&about));
         fields.insert("materials".into(), materials.into());
-        fields.insert("left_out".into(), left_out(found));
+        fields.insert("left_out".into(), left_out);
         fields.insert("data_dir".into(), json!(config.data_dir));
     }
     if !args.json {
-        say!("{}", plan(found, materials, &config, keys));
+        say!("{summary}");
         planned.lines().iter().for_each(|line| say!("{line}"));
     }
     let Some(target) = target else {
         say::answer(args.json, &answer, || {
-            let region = &config.region;
-            say!("To restore exactly this, add: --confirm {region} --plan {plan_id}");
+            say!(
+                "To restore exactly this, add: --confirm {} --plan {}",
+                config.region,
+                planned.id
+            );
         });
         return Err(Failure::RestoreUnconfirmed {
             region: config.region,
             data_dir: config.data_dir,
         });
     };
-    let target = target?;
-    planned.check_confirmed(args.plan.as_deref())?;
-    if !others.is_empty() {
-        // This node's comes first: a repeated command copies the identity from it to the others.
-        for file in [&own].into_iter().chain(&others) {
-            file.set_incarnation(config.incarnation)?;
-            file.discard_ticket();
-            file.disable_bootstrap()?;
-        }
-    }
-    let state_at = found.about.region_time;
-    let restored = planned.execute(target, &config, now())?;
+    let restored = planned.execute(args.plan.as_deref(), target?, now())?;
     if let Value::Object(fields) = &mut answer {
         fields.insert("made".into(), json!(restored.made));
         fields.insert("scheduled".into(), json!(restored.scheduled));
     }
     say::answer(args.json, &answer, || {
-        say!("{}", done(&config, &restored, state_at))
+        say!("{}", done(&config, &restored, about.region_time))
     });
     Ok(())
 }
@@ -185,57 +165,17 @@ fn root_keys(
     args: &RestoreArgs,
     config: &NodeConfig,
     is_confirmed: bool,
-    notes: &mut Vec<String>,
 ) -> Result<Option<RootKeys>, Failure> {
     let Some(configured) = config.root_key.as_ref().filter(|it| it.file.exists()) else {
         return Ok(None);
     };
-    if is_confirmed {
-        return Ok(Some(args.opener.open_configured(configured)?.root_keys()?));
-    }
-    let keys = FileProvider::new(&configured.file).root_keys().ok();
-    if keys.is_none() {
-        notes.push(
-            "Whether the root key was retired is checked only when --confirm opens it.".into(),
-        );
-    }
-    Ok(keys)
+    Ok(match is_confirmed {
+        true => Some(args.opener.open_configured(configured)?.root_keys()?),
+        false => FileProvider::new(&configured.file).root_keys().ok(),
+    })
 }
 
-fn selection(
-    sources: Vec<BackupSource>,
-    history: Option<String>,
-    config: &NodeConfig,
-) -> Selection {
-    // Without the file, the plan says that the signer's authority is unknown.
-    let authorities = kms_os::file::read_to_string(&config.tls.ca).unwrap_or_default();
-    Selection {
-        sources,
-        region: Some(config.region.clone()),
-        history,
-        authorities,
-    }
-}
-
-/// Marks the data directory, and stops the configuration from founding the Region.
-fn begin(file: &ConfigFile, config: &NodeConfig) -> Result<UnfinishedRestore, RestoreError> {
-    let target = UnfinishedRestore::begin(&config.data_dir);
-    file.discard_ticket();
-    // A configuration may be read-only. The marker protects this directory in any case.
-    if let Err(error) = file.disable_bootstrap() {
-        let error = explain(&error);
-        kms_os::say_err!("warning: {error}\nSet `bootstrap = false` in it yourself.");
-    }
-    target
-}
-
-async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Failure> {
-    if let Some(key) = &args.key {
-        let bucket = config.backup.as_ref().map(BackupConfig::bucket);
-        let sources = select::sources(&args.files, &bucket.unwrap_or_default())?;
-        let selection = selection(sources, args.history.clone(), config);
-        return Ok(select::newest(selection, &[read_key(key)?.into()]).await?);
-    }
+fn read_disk(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Failure> {
     let configured = config.root_key.as_ref().map(|root_key| &root_key.file);
     let root_key = args.root_key.as_ref().or(configured);
     // The command line lets nobody get here without the one or the other.
@@ -249,12 +189,12 @@ async fn read(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Fail
 }
 
 /// What comes back, and what does not.
-fn plan(found: &Recovered, materials: u64, config: &NodeConfig, keys: RestoredKeys) -> String {
+fn plan(found: &Recovered, materials: u64, config: &NodeConfig, keys_disabled: bool) -> String {
     let about = found.about();
     let age = now().millis_since(about.region_time) / 1000 * 1000;
-    let key_states = match keys {
-        RestoredKeys::Disabled => "Keys will be restored as disabled",
-        RestoredKeys::AsTheyWere => "`--keys-disabled` restores keys as disabled",
+    let key_states = match keys_disabled {
+        true => "Keys will be restored as disabled",
+        false => "`--keys-disabled` restores keys as disabled",
     };
     let mut text = format!(
         "{}; all {materials} key materials decrypt.\nChanges acknowledged after that time, {} \

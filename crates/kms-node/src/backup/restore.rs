@@ -1,45 +1,35 @@
-//! Begins a Region anew from a backup, or from the disk of a node that is left of it
-//! (docs/adr/0035-backups.md): writes the data directory of its first node, as a new incarnation.
-//!
-//! Runs where no node does. Asks nobody for leave: who may do it can read the keys of the Region.
+//! A Region's state outside of its nodes, and the data directory from which a restored node starts
+//! (docs/adr/0035-backups.md).
 
+mod node;
 mod unfinished;
 
 use kms_archive::ArchiveError;
 use kms_backup::{About, BackupError, Lineage};
-use kms_crypto::{
-    CryptoError, DomainKey, KeyMaterial, SigningKey, VerifyingKey, WrappedDomainKey, material_id,
-};
+use kms_crypto::{CryptoError, DomainKey, KeyMaterial, KeyPin, WrappedDomainKey, material_id};
 use kms_engine::entropy::OsEntropy;
 use kms_raft::{Applied, SnapshotError, StorageError};
 use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
-use kms_state::{
-    Command, DirectoryError, Level, Origin, Proposal, RegionClock, RegionRole, Restoration,
-    RestoredPlace, State, Voter,
-};
+use kms_state::{Command, DirectoryError, Level, Origin, Proposal, RegionClock, State};
 use kms_types::{
-    DeploymentId, Entropy, HistoryId, Incarnation, KeyId, MaterialId, ModeMismatch, NodeId,
-    ProposalId, Region, Timestamp,
+    DeploymentId, Entropy, Incarnation, KeyId, MaterialId, ModeMismatch, NodeId, ProposalId, Region,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, BufReader},
     path::{Path, PathBuf},
-    sync::Arc,
 };
-use zeroize::Zeroizing;
 
 use crate::{
-    admin::invitation::{Invitation, InvitationError},
+    admin::invitation::InvitationError,
     backup::{self, Authenticity, FileError, HistorySummary, LeftOut},
     config::{NodeConfig, Role},
     host::data_dir::{self, DataDirError},
-    keys::{root_keys, root_tokens},
-    node::read_signing_keys,
 };
 
 pub use kms_state::RestoredKeys;
+pub use node::RestoredNode;
 pub use unfinished::UnfinishedRestore;
 
 /// Why a Region cannot be begun anew.
@@ -275,15 +265,6 @@ pub struct Recovered {
     pub authenticity: Authenticity,
 }
 
-/// What was written.
-#[derive(Debug)]
-pub struct Restored {
-    /// Keys that did not exist and were made: the Region's other nodes need them, too.
-    pub made: Vec<PathBuf>,
-    /// How many keys wait for their deletion, each for its whole window from now on.
-    pub scheduled: u64,
-}
-
 impl Recovered {
     /// Returns a state that was read from a node or its disk.
     pub fn new(
@@ -307,6 +288,16 @@ impl Recovered {
 
     /// Says why `later` cannot be believed to follow this state, whatever it claims.
     pub fn distrust(&self, later: &Self) -> Option<&'static str> {
+        // A restored node keeps its key, and signs before its Region has pinned that again.
+        self.distrust_unless(later, |node| self.authenticity.signer() == Some(*node))
+    }
+
+    /// `may_sign` excepts some of the nodes that this state knows as removed.
+    fn distrust_unless(
+        &self,
+        later: &Self,
+        may_sign: impl Fn(&KeyPin) -> bool,
+    ) -> Option<&'static str> {
         if later.trust_level() < self.trust_level() {
             return later.authenticity.weakness();
         }
@@ -317,8 +308,7 @@ impl Recovered {
         if self.authenticity != Authenticity::Direct && self.trust_level() < later.trust_level() {
             return None;
         }
-        // A restored node keeps its key, and signs before its Region has pinned that again.
-        if self.state().is_former_node(node) && self.authenticity.signer() != Some(*node) {
+        if self.state().is_former_node(node) && !may_sign(node) {
             return Some("is signed by a node that was removed");
         }
         let is_retired = self
@@ -332,14 +322,10 @@ impl Recovered {
     /// Says why this state may be forged, given `other`. Every successor knows its predecessor's
     /// nodes as replaced, which is no reason to doubt the predecessor.
     pub fn doubt_beside(&self, other: &Self) -> Option<&'static str> {
-        let directory = other.state().directory();
-        let is_replaced = directory
-            .is_some_and(|it| it.removed.contains_key(&self.about.incarnation))
-            || other
-                .state()
-                .seen_states()
-                .any(|it| it.incarnation == self.about.incarnation);
-        other.distrust(self).filter(|_| !is_replaced)
+        other.distrust_unless(self, |node| {
+            let mut seen = other.state().seen_states_of(self.about.incarnation);
+            other.authenticity.signer() == Some(*node) || seen.any(|it| it.nodes.contains(node))
+        })
     }
 
     /// Returns how well a backup must be authenticated to follow this state; higher is better.
@@ -431,7 +417,7 @@ impl Recovered {
         Ok(opened)
     }
 
-    /// Refuses what [`Self::restore`] would refuse, before anybody is asked to confirm it.
+    /// Checks that this state can be restored for the node of `config`.
     pub fn check(&self, config: &NodeConfig) -> Result<(), RestoreError> {
         let About {
             deployment, region, ..
@@ -447,10 +433,9 @@ impl Recovered {
         if config.role == Role::Witness {
             return Err(RestoreError::Witness);
         }
-        let directory = self.applied.state.directory();
         if self.about.incarnation == config.incarnation
             || self.other_incarnations.contains(&config.incarnation)
-            || directory.is_some_and(|known| known.removed.contains_key(&config.incarnation))
+            || self.state().replaces(config.incarnation)
         {
             return Err(RestoreError::SameIncarnation(config.incarnation));
         }
@@ -464,58 +449,6 @@ impl Recovered {
         }
         data_dir::check_persistent(config)?;
         unfinished::check_available(&config.data_dir)
-    }
-
-    /// Writes the data directory of the node that the configuration is for. It begins the Region
-    /// anew, alone: other nodes join it. The directory is read back before a node may use it.
-    pub fn restore(
-        &self,
-        mut target: UnfinishedRestore,
-        config: &NodeConfig,
-        keys: RestoredKeys,
-        clocks: Timestamp,
-        unsealed: Option<RootKeys>,
-    ) -> Result<Restored, RestoreError> {
-        self.check(config)?;
-        let mut members = config.initial_members();
-        let own = members
-            .remove(&config.node)
-            .ok_or(RestoreError::NotAMember)?;
-        let entropy: &mut dyn Entropy = &mut OsEntropy;
-        let roots = unsealed.map_or_else(|| root_keys(config, entropy, &mut target), Ok)?;
-        let root = roots.newest();
-        let signing = signing_key(config, entropy, &mut target)?;
-        let wrapped = self.domain_keys.values();
-        let mut state = self.applied.state.clone();
-        let mut index = self.applied.index;
-        let place = place(config, signing.verifying(), &mut state, &mut index)?;
-        let with = Restoration {
-            history: HistoryId::from_random(entropy.array()),
-            voter: Voter {
-                incarnation: config.incarnation,
-                verifying_key: signing.verifying(),
-                role: RegionRole::Data,
-            },
-            place,
-            domain_keys: wrapped
-                .map(|domain| root.wrap_domain_key(domain, entropy))
-                .collect(),
-            clocks,
-            keys,
-        };
-        let restored = state.restored(&with);
-        let state = restored.ok_or_else(|| RestoreError::NoRegion(config.data_dir.clone()))??;
-        let scheduled = state
-            .keys()
-            .filter(|key| key.lifecycle.is_scheduled())
-            .count();
-        let root_key = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
-        open_domain_keys(&state, &roots, &root_key.file)?;
-        let applied = Applied::alone(config.node, own, index, state);
-        Ok(Restored {
-            made: write_data_dir(target, config, &applied)?,
-            scheduled: u64::try_from(scheduled).unwrap_or(u64::MAX),
-        })
     }
 }
 
@@ -562,71 +495,6 @@ fn open_domain_keys(
         }),
         None => Ok(opened),
     }
-}
-
-/// Among the Regions that have invited it, or alone. Adds their stops and revocations to `state`.
-fn place(
-    config: &NodeConfig,
-    signing: VerifyingKey,
-    state: &mut State,
-    index: &mut u64,
-) -> Result<RestoredPlace, RestoreError> {
-    let Some(path) = &config.invitation else {
-        return Ok(RestoredPlace::Alone);
-    };
-    let invitation = Invitation::read(path)?;
-    invitation.check(config, signing)?;
-    // The node verifies and applies these when it starts.
-    if !invitation.deployment_orders.is_empty() {
-        let to = Level::DEPLOYMENT_ORDERS;
-        apply(state, index, Command::RaiseLevel { to });
-    }
-    state.apply_deployment_orders(&[], &invitation.revoked());
-    let orders: Vec<_> = invitation.stop_orders.into_iter().map(|it| it.0).collect();
-    *state = state.with_stop_orders(&orders);
-    Ok(RestoredPlace::Among(Box::new(invitation.directory)))
-}
-
-/// The Region's root key. One that was lost with the Region is made anew: nothing lies under it.
-fn root_keys(
-    config: &NodeConfig,
-    entropy: &mut dyn Entropy,
-    target: &mut UnfinishedRestore,
-) -> Result<RootKeys, RestoreError> {
-    let file = config.root_key.as_ref().ok_or(RestoreError::Witness)?;
-    target.create_key_if_missing(&file.file, || {
-        FileProvider::create(&file.file, entropy)?;
-        Ok(())
-    })?;
-    let opened = root_keys::open_file(config)?.ok_or(RestoreError::Witness)?;
-    let keys = match opened.root_keys() {
-        Err(RootKeyError::Sealed { .. }) if !file.tokens.is_empty() => {
-            root_tokens::open(&opened, &file.tokens)?.root_keys()
-        }
-        keys => keys,
-    };
-    Ok(keys?)
-}
-
-/// The same for the key that the Region signs with. Others who have invited it know that already.
-fn signing_key(
-    config: &NodeConfig,
-    entropy: &mut dyn Entropy,
-    target: &mut UnfinishedRestore,
-) -> Result<Arc<SigningKey>, RestoreError> {
-    let path = &config.signing_key;
-    if config.invitation.is_none() {
-        target.create_key_if_missing(path, || {
-            let seed = Zeroizing::new(entropy.array::<32>());
-            let text = Zeroizing::new(hex::encode(seed.as_slice()));
-            kms_os::file::create(path, text.as_bytes()).map_err(io_error(path))
-        })?;
-    }
-    let keys = read_signing_keys(path).map_err(|error| RestoreError::SigningKey {
-        path: path.to_owned(),
-        why: error.to_string(),
-    })?;
-    Ok(keys.newest())
 }
 
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RestoreError + '_ {

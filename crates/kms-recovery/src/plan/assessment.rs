@@ -7,7 +7,7 @@ use kms_state::{Level, State};
 use kms_types::{KeyId, Region};
 use std::collections::BTreeSet;
 
-use super::{Plan, RegionPlan};
+use super::{Method, Plan, RegionPlan};
 use crate::{
     ancestry,
     candidate::Candidate,
@@ -63,7 +63,13 @@ impl Plan {
             };
             assessment.own_history()?;
             assessment.other_histories(&mut carry)?;
-            assessment.configuration();
+            match self.method {
+                Method::Recover => {
+                    assessment.shared_data();
+                    assessment.configuration();
+                }
+                Method::Restore { .. } => assessment.unmerged_regions(),
+            }
             results.push((
                 assessment.findings,
                 assessment.disabled_before,
@@ -88,6 +94,7 @@ impl Plan {
             lost.disabled_before = disabled_before;
         }
         self.carry = carry;
+        self.correct_carried_replicas(verifier);
 
         for other in &self.passed_over {
             let own = self.source(other.region());
@@ -120,6 +127,37 @@ impl Plan {
             self.warnings.insert(warning.into());
         }
         Ok(())
+    }
+
+    /// A multi-Region key arrives where its newest record has members, not where it was found.
+    fn correct_carried_replicas(&mut self, verifier: &dyn OrderAuthority) {
+        if self.carry.keys.is_empty() {
+            return;
+        }
+        let registers = self.rebuild(&self.directory, verifier).registers;
+        for RegionPlan {
+            region, findings, ..
+        } in &mut self.lost
+        {
+            for (key, carried) in &self.carry.keys {
+                match (
+                    carried.regions.contains(region),
+                    carried.arrives_in(region, &registers),
+                ) {
+                    (true, false) => {
+                        findings.0.retain(|it| it.carried_key != Some(*key));
+                        let detail =
+                            "its newest record has no replica here; replicate it if needed";
+                        findings.add(FindingKind::Missing, key, detail);
+                    }
+                    (false, true) => {
+                        let detail = "comes from another Region's backup of the other history";
+                        findings.add(FindingKind::Carried, key, detail);
+                    }
+                    _ => {}
+                }
+            }
+        }
     }
 }
 
@@ -154,10 +192,9 @@ impl<'a> Assessment<'a> {
             ));
         }
         for (_, about, why) in unreadable {
-            let earlier = own.zip(about.as_ref()).filter(|(own, it)| {
-                own.directory().removed.contains_key(&it.incarnation)
-                    || own.has_seen(it.incarnation)
-            });
+            let earlier = own
+                .zip(about.as_ref())
+                .filter(|(own, it)| own.data.state().supersedes(it.incarnation));
             match earlier {
                 None => self.findings.add(FindingKind::Missing, "backups", why),
                 Some((own, it)) if ancestry::is_beyond_seen(own.data.state(), it) => self
@@ -166,19 +203,20 @@ impl<'a> Assessment<'a> {
                 Some(_) => {}
             }
         }
-        self.findings.add_shared_keys(
-            region,
-            own.map(|it| it.data.state()),
-            sources,
-            &self.rebuild.registers,
-        );
         let Some(own) = own.map(|it| &it.data) else {
             return Ok(());
         };
 
         own.open_materials()?;
         self.disabled_before = disabled_keys(own.state());
-        self.findings.add_restoration(own, None)?;
+        let root_key = self.survey.root_keys.as_ref().map(|it| &**it.newest());
+        self.findings.add_restoration(own, root_key)?;
+        if root_key.is_some_and(|key| {
+            self.passed_over()
+                .any(|it| it.data.state().is_root_key_retired(key.recipient()))
+        }) {
+            self.findings.add_revived_root_key();
+        }
         let same = self
             .passed_over()
             .map(|it| &it.data)
@@ -199,12 +237,36 @@ impl<'a> Assessment<'a> {
         let accounted_for: Vec<_> = found.chain(self.survey.unfinished.clone()).collect();
         self.findings
             .add_missing_incarnation(own, sources, &accounted_for);
-        self.identities(own.state());
         Ok(())
     }
 
-    fn identities(&mut self, own: &State) {
-        let Some(newest) = self.rebuild.sources.newest_identity() else {
+    /// Names what a restore cannot take from the other Regions' backups.
+    fn unmerged_regions(&mut self) {
+        let Some(own) = self.own() else {
+            return;
+        };
+        let [trusted, doubtful] = self.rebuild.sources.beside(&own.data);
+        for record in doubtful.rotations(&own.data) {
+            let detail = "another Region's backup has newer material, but no trusted signature; \
+                `meridian recover` lets you accept it";
+            self.findings.add(FindingKind::Missing, record.key, detail);
+        }
+        for other in trusted.0.iter().chain(&doubtful.0) {
+            for file in other.left_out() {
+                self.findings
+                    .add_unread(&file.name, other.about.region.as_str(), &file.why);
+            }
+        }
+    }
+
+    fn shared_data(&mut self) {
+        let Rebuild {
+            sources, registers, ..
+        } = self.rebuild;
+        let own = self.own().map(|it| it.data.state());
+        self.findings
+            .add_shared_keys(&self.lost.region, own, sources, registers);
+        let Some((own, newest)) = own.zip(sources.newest_identity()) else {
             return;
         };
         self.findings.add_undone_identities(own, newest);

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 
 use super::{Plan, RegionPlan};
 use crate::{
-    candidate::Candidate,
     directories::permitted_names,
     error::RecoveryError,
-    findings::{FindingKind, Findings},
+    findings::FindingKind,
     kit::Kit,
     profile::split_address,
     request::{LostRegion, RecoveryRequest},
@@ -127,19 +126,11 @@ impl Plan {
             profile.remove_outputs();
         }
         Ok(RegionPlan {
-            region: region.clone(),
             is_witness,
             nodes,
-            source: own.map(Candidate::describe),
-            locations: own
-                .map(|it| it.data.locations().clone())
-                .unwrap_or_default(),
-            state_at_ms: own.map(|own| own.data.about().region_time.as_millis()),
             backup_to: profile.backup("to").map(str::to_owned),
-            findings: Findings::default(),
-            disabled_before: BTreeSet::new(),
-            authenticity: own.map(|it| it.data.authenticity.as_str()),
             profile,
+            ..RegionPlan::new(region, own)
         })
     }
 

@@ -58,6 +58,14 @@ impl Plan {
         Vec::from_iter(lines.iter().map(|it| escape_text(it))).join("\n")
     }
 
+    pub(crate) fn finding_lines(&self, lost: &RegionPlan) -> Vec<String> {
+        let mut lines = Vec::from_iter(lost.findings.0.iter().map(ToString::to_string));
+        if self.keys_disabled || !self.carry.keys.is_empty() {
+            lines.extend(describe_disabled(&lost.disabled_before));
+        }
+        lines
+    }
+
     fn region_lines(&self, lost: &RegionPlan, now: Timestamp) -> Vec<String> {
         let mut lines = Vec::new();
         match self.source(&lost.region) {
@@ -84,10 +92,7 @@ impl Plan {
                 );
             }
         }
-        lines.extend(lost.findings.0.iter().map(ToString::to_string));
-        if self.keys_disabled || !self.carry.keys.is_empty() {
-            lines.extend(describe_disabled(&lost.disabled_before));
-        }
+        lines.extend(self.finding_lines(lost));
         lines.extend(
             lost.backup_to
                 .iter()

@@ -11,7 +11,7 @@ use toml::Spanned;
 use zeroize::Zeroizing;
 
 /// The configuration file of one node of the Region that is restored.
-pub struct ConfigFile(PathBuf);
+pub(super) struct ConfigFile(PathBuf);
 
 /// The settings that a restore reads or changes.
 #[derive(Deserialize)]
@@ -24,12 +24,12 @@ struct Settings {
 
 impl ConfigFile {
     /// Does not check the file.
-    pub fn new(path: &Path) -> Self {
+    pub(super) fn new(path: &Path) -> Self {
         Self(path.to_owned())
     }
 
     /// Checks that the file is for the same deployment and Region as `config`.
-    pub fn open(path: &Path, config: &NodeConfig) -> Result<Self, RestoreError> {
+    pub(super) fn open(path: &Path, config: &NodeConfig) -> Result<Self, RestoreError> {
         let file = Self::new(path);
         let (_, found) = file.read()?;
         if (found.deployment, &found.region) != (config.deployment, &config.region) {
@@ -42,7 +42,7 @@ impl ConfigFile {
     }
 
     /// Replaces the Region's incarnation, which the list of voters repeats.
-    pub fn set_incarnation(&self, new: Incarnation) -> Result<(), RestoreError> {
+    pub(super) fn set_incarnation(&self, new: Incarnation) -> Result<(), RestoreError> {
         let (text, found) = self.read()?;
         if found.incarnation == new {
             return Ok(());
@@ -56,7 +56,7 @@ impl ConfigFile {
     }
 
     /// Turns `bootstrap = true` into `false`, so that an empty disk does not found the Region.
-    pub fn disable_bootstrap(&self) -> Result<(), RestoreError> {
+    pub(super) fn disable_bootstrap(&self) -> Result<(), RestoreError> {
         let (mut text, found) = self.read()?;
         let Some(enabled) = found.bootstrap.filter(|value| *value.get_ref()) else {
             return Ok(());
@@ -66,7 +66,7 @@ impl ConfigFile {
     }
 
     /// Deletes the ticket from `init`, so that an empty disk does not found the Region.
-    pub fn discard_ticket(&self) {
+    pub(super) fn discard_ticket(&self) {
         let ticket = FoundingTicket::beside(&self.0);
         if let Err(error) = ticket.discard() {
             let path = ticket.path().display();

@@ -1,4 +1,4 @@
-//! Looks beyond the one source of a restore: at other backups, and at running Regions.
+//! Reads the source of a restore, and looks beyond it at other backups and at running Regions.
 
 use futures::future::join_all;
 use kms_admin::OperatorOrders;
@@ -12,18 +12,48 @@ use kms_os::{
     error::{cannot_create, explain, io_error},
     net,
 };
+use kms_region::{Order, OrderAuthority};
+use kms_state::{OperatorKey, SignedOrder, TrustRoot};
 use kms_types::Region;
 use std::{sync::Arc, time::Duration};
 
-use super::OtherSources;
-use crate::{aws, error::RecoveryError};
+use crate::{aws, candidate::Candidate, error::RecoveryError, request::RecoveryRequest, select};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A lost bucket must not hold up a restore from elsewhere.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Reads the newest state of the backups and the history that a request names.
+pub async fn read_backups(
+    request: &RecoveryRequest,
+    keys: &[Arc<RecoveryKey>],
+    config: &NodeConfig,
+) -> Result<Recovered, RecoveryError> {
+    let bucket = config.backup.as_ref().map(BackupConfig::bucket);
+    let sources = select::sources(&request.backups, &bucket.unwrap_or_default())?;
+    let history = request.histories.first().cloned();
+    select::newest(
+        Selection {
+            history,
+            ..selection(sources, config)
+        },
+        keys,
+    )
+    .await
+}
+
+fn selection(sources: Vec<BackupSource>, config: &NodeConfig) -> Selection {
+    Selection {
+        sources,
+        region: Some(config.region.clone()),
+        history: None,
+        // Without the file, the plan says that the signer's authority is unknown.
+        authorities: kms_os::file::read_to_string(&config.tls.ca).unwrap_or_default(),
+    }
+}
+
 /// Returns the other Regions that accept connections at a known address.
-pub async fn listening_peers(found: &Recovered, config: &NodeConfig) -> Vec<Region> {
+pub(super) async fn listening_peers(found: &Recovered, config: &NodeConfig) -> Vec<Region> {
     let mut peers = config.peer_regions();
     peers.extend(
         found
@@ -47,7 +77,7 @@ pub async fn listening_peers(found: &Recovered, config: &NodeConfig) -> Vec<Regi
 }
 
 /// Opens the named and the configured locations, and notes a newer backup in the configured one.
-pub async fn locations(
+async fn locations(
     named: &[Location],
     found: &Recovered,
     config: &NodeConfig,
@@ -89,41 +119,48 @@ pub async fn locations(
             Err(_) => Some(format!("Could not check `{to}` for newer backups: it does not respond.")),
         });
     }
-    archives
+    // A location lists only files with the usual names.
+    let files = select::sources(named, &bucket)
         .into_iter()
-        .map(|archive| BackupSource {
-            archive,
-            name: None,
-        })
-        .collect()
+        .flatten()
+        .filter(|it| it.name.is_some());
+    let places = archives.into_iter().map(|archive| BackupSource {
+        archive,
+        name: None,
+    });
+    places.chain(files).collect()
 }
 
 /// Reads the Region's other histories. For a Region that is restored alone, it also reads the other
 /// Regions' backups: they will follow its records when they are added again, and would lose
 /// whatever it lacks.
-pub async fn other_sources(
+pub(super) async fn other_sources(
+    request: &RecoveryRequest,
     found: &Recovered,
-    mut selection: Selection,
     keys: &[Arc<RecoveryKey>],
     config: &NodeConfig,
     notes: &mut Vec<String>,
-) -> Result<OtherSources, RecoveryError> {
-    let mut others = OtherSources::default();
+) -> Vec<Candidate> {
+    let mut selection = selection(
+        locations(&request.backups, found, config, notes).await,
+        config,
+    );
+    let mut others = Vec::new();
     let mut note = |error| {
         notes.push(format!(
             "Could not compare it with other backups: {}.",
             explain(&error)
         ))
     };
-    for history in other_histories(found, &selection, keys)
+    for history in other_histories(found, &selection, keys, request.carries())
         .await
         .map_err(&mut note)
         .unwrap_or_default()
     {
-        others.histories.extend(
+        others.extend(
             history
                 .newest
-                .map(|it| (history.summary.name, it))
+                .map(|it| Candidate::of_backup(history.summary.name, it))
                 .map_err(RecoveryError::from)
                 .map_err(&mut note),
         );
@@ -138,26 +175,48 @@ pub async fn other_sources(
         let states = histories.into_iter().flat_map(|history| history.newest);
         let states = states.filter(|it| directory.is_present(region, it.about.incarnation));
         match <[_; 1]>::try_from(Vec::from_iter(states)) {
-            Ok([state]) => others.regions.push(state),
+            Ok([state]) => others.push(Candidate::of_backup(region.to_string(), state)),
             Err(_) => notes.push(format!(
                 "Could not check the backups of `{region}`, which may have newer key material. \
                  `meridian recover` combines all Regions."
             )),
         }
     }
-    if !others.regions.is_empty() {
-        let pem = kms_os::file::read(&config.tls.ca).map_err(io_error("read", &config.tls.ca))?;
-        others.verifier = Some(Box::new(
-            OperatorOrders::from_pem(&pem).map_err(cannot_create("a verifier"))?,
-        ));
+    others
+}
+
+/// Only other Regions' orders need verifying, so without them the node needs no `ca.pem` yet.
+pub(super) fn verifier(
+    config: &NodeConfig,
+    has_regions: bool,
+) -> Result<Box<dyn OrderAuthority>, RecoveryError> {
+    if !has_regions {
+        return Ok(Box::new(NoAuthority));
     }
-    Ok(others)
+    let pem = kms_os::file::read(&config.tls.ca).map_err(io_error("read", &config.tls.ca))?;
+    Ok(Box::new(
+        OperatorOrders::from_pem(&pem).map_err(cannot_create("a verifier"))?,
+    ))
+}
+
+#[derive(Debug)]
+struct NoAuthority;
+
+impl OrderAuthority for NoAuthority {
+    fn read(&self, _: &SignedOrder, _: Option<&TrustRoot>) -> Option<Order> {
+        None
+    }
+
+    fn signer(&self, _: &SignedOrder) -> Option<OperatorKey> {
+        None
+    }
 }
 
 async fn other_histories(
     found: &Recovered,
     selection: &Selection,
     keys: &[Arc<RecoveryKey>],
+    reads_all: bool,
 ) -> Result<Vec<History>, RecoveryError> {
     let own = &found.about;
     let is_other = |about: &About| {
@@ -169,7 +228,7 @@ async fn other_histories(
                     .is_some_and(|it| !found.state().has_been_at(&it)))
     };
     // Usually the headers show that there is none, which saves decrypting everything again.
-    let mut has_other = false;
+    let mut has_other = reads_all;
     for source in &selection.sources {
         has_other |= source.headers().await?.iter().any(|it| is_other(&it.about));
     }
@@ -182,5 +241,12 @@ async fn other_histories(
         ));
     }
     let histories = selection.histories(keys, &|_| {}).await?.into_iter();
-    Ok(histories.filter(|it| is_other(&it.summary.about)).collect())
+    let has_damage = |it: &History| {
+        it.newest
+            .as_ref()
+            .is_ok_and(|it| it.about.deployment == own.deployment && !it.left_out.is_empty())
+    };
+    Ok(histories
+        .filter(|it| is_other(&it.summary.about) || has_damage(it))
+        .collect())
 }

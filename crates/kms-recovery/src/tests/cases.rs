@@ -446,3 +446,79 @@ fn a_key_that_is_disabled_long_after_a_cautious_recovery_is_a_denial() {
             .contains("new denials: 1")
     );
 }
+
+#[test]
+fn a_file_that_claims_a_replaced_incarnation_donates_only_if_one_of_its_nodes_signed() {
+    let mut fork = Fork::new();
+    let removed = kms_crypto::KeyPin::of(b"removed before the recovery");
+    fork.lab[0]
+        .state
+        .replace_nodes(&[removed].into(), &[].into());
+    let key = create_key(&mut fork.production, 0, SingleRegion, &mut fork.dice).to_string();
+    let request = RecoveryRequest {
+        carry_keys: true,
+        ..choosing(&fork.lab[0], &fork.lab)
+    };
+    let signed = |node, authority| Authenticity::Signed { node, authority };
+    let member = fork.production[0].node_key;
+    for (authenticity, kind, text) in [
+        (signed(member, Some(String::new())), "carried", ""),
+        (signed(removed, Some(String::new())), "missing", "removed"),
+        (signed(member, None), "missing", "unknown authority"),
+        (Authenticity::Unsigned, "missing", "unsigned"),
+    ] {
+        let mut sources = fork.backups();
+        sources[0].data.authenticity = authenticity;
+        let plan = fork.operator.plan(&request, sources).unwrap();
+        assert!(
+            findings(&plan, fork.lab[0].region(), kind, text).contains(&key),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn only_keys_that_will_arrive_are_listed_as_carried() {
+    let mut fork = Fork::new();
+    let shared = create_key(&mut fork.lab, 0, MultiRegion, &mut fork.dice);
+    let damaged = create_key(&mut fork.lab, 1, SingleRegion, &mut fork.dice);
+    let mut record = kms_state::ControlRecord::clone(fork.lab[0].state.committed(&shared).unwrap());
+    record.version = record.version.next();
+    record.members.remove(fork.lab[2].region());
+    fork.lab[0].run(Command::CommitRecords {
+        records: vec![record],
+    });
+    let mut sources = fork.backups();
+    sources[4].data.domain_keys.clear();
+    let request = RecoveryRequest {
+        carry_keys: true,
+        ..choosing(&fork.production[0], &fork.lab)
+    };
+    let plan = fork.operator.plan(&request, sources).unwrap();
+    let named = |at: usize, kind, text| findings(&plan, fork.lab[at].region(), kind, text);
+    assert!(named(1, "missing", "does not unwrap").contains(&damaged.to_string()));
+    assert_eq!(named(2, "missing", "no replica"), named(0, "carried", ""));
+    assert!(named(2, "carried", "").is_empty());
+    let sites = execute(plan, &fork.production, false, &mut fork.dice);
+    assert_eq!(
+        [0, 2].map(|at| sites[at].state.key(&shared).is_some()),
+        [true, false]
+    );
+}
+
+#[test]
+fn a_removed_nodes_state_stays_doubtful_after_it_was_left_behind() {
+    let mut fork = Fork::new();
+    fork.production[0]
+        .state
+        .replace_nodes(&[fork.lab[0].node_key].into(), &[].into());
+    let key = create_key(&mut fork.lab, 0, SingleRegion, &mut fork.dice).to_string();
+    for _ in 0..2 {
+        let plan = fork
+            .operator
+            .plan(&choosing(&fork.production[0], &fork.lab), fork.backups())
+            .unwrap();
+        assert!(findings(&plan, fork.lab[0].region(), "missing", "removed").contains(&key));
+        fork.production = execute(plan, &fork.production, false, &mut fork.dice);
+    }
+}

@@ -378,8 +378,11 @@ impl History<'_> {
                             .is_some_and(|it| it.0 >= other.model.versions.len())
                 })
             };
-            let needs_names =
-                self.has_unrecorded_fork || request.carry_denials && found.iter().any(is_left);
+            let is_mixed =
+                |it: &FoundBranch| chosen.sites[0].is_signed() != it.sites[0].is_signed();
+            let needs_names = self.has_unrecorded_fork
+                || found.iter().any(is_mixed)
+                || request.carry_denials && found.iter().any(is_left);
             let others = found
                 .iter()
                 .filter(|it| needs_names && !std::ptr::eq(*it, chosen));

@@ -59,7 +59,7 @@ impl Dice {
         }
     }
 
-    fn material(&mut self) -> KeyMaterial {
+    pub(super) fn material(&mut self) -> KeyMaterial {
         KeyMaterial::generate(KeySpec::SymmetricDefault, self).unwrap()
     }
 }
@@ -274,7 +274,7 @@ impl Site {
         });
     }
 
-    fn order_stop(&mut self, (key, nonce): (KeyId, u64), is_lifted: bool) {
+    pub(super) fn order_stop(&mut self, (key, nonce): (KeyId, u64), is_lifted: bool) {
         let restriction = Restriction {
             key,
             number: 1,
@@ -390,7 +390,13 @@ pub(super) fn create_key(sites: &mut [Site], at: usize, kind: KeyIdKind, dice: &
 }
 
 /// Makes a material current in all Regions, as the Region protocol would.
-fn share(sites: &mut [Site], at: usize, id: KeyId, material: &KeyMaterial, dice: &mut Dice) {
+pub(super) fn share(
+    sites: &mut [Site],
+    at: usize,
+    id: KeyId,
+    material: &KeyMaterial,
+    dice: &mut Dice,
+) {
     let original = sites[at].state.key(&id).unwrap().clone();
     let mut record = ControlRecord::clone(sites[at].state.committed(&id).unwrap());
     let new = sites[at].wrap(id, material, dice);

@@ -26,11 +26,29 @@ pub struct SeenState {
     pub log_index: u64,
     /// Its leaderships, each with its first log entry.
     pub leaderships: Vec<(u64, LeadershipId)>,
-    /// `true` if the recovery continued this state, and `false` if it left it behind.
-    pub is_origin: bool,
+    /// The keys of its nodes.
+    pub nodes: BTreeSet<KeyPin>,
+    /// What the recovery did with it.
+    pub role: SeenRole,
+}
+
+/// What a recovery did with an earlier incarnation's state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SeenRole {
+    /// It was read, and not chosen.
+    LeftBehind,
+    /// It was continued.
+    Origin,
+    /// None was found, and the Region was rebuilt without it.
+    NotFound,
 }
 
 impl SeenState {
+    /// Returns `true` if the recovery continued this state.
+    pub fn is_origin(&self) -> bool {
+        self.role == SeenRole::Origin
+    }
+
     /// Returns `true` if this state's log went through `other`.
     pub fn continues(&self, other: &Self) -> bool {
         let mut newest_first = self.leaderships.iter().rev();
@@ -51,6 +69,23 @@ impl State {
     /// Returns the states that recoveries have recorded, oldest record first.
     pub fn seen_states(&self) -> impl DoubleEndedIterator<Item = &SeenState> {
         self.tables.seen_states.values().map(|row| &row.0)
+    }
+
+    /// Returns the recorded states of one incarnation.
+    pub fn seen_states_of(&self, incarnation: Incarnation) -> impl Iterator<Item = &SeenState> {
+        self.seen_states()
+            .filter(move |it| it.incarnation == incarnation)
+    }
+
+    /// Returns `true` if this state's directory has removed or replaced an incarnation.
+    pub fn replaces(&self, incarnation: Incarnation) -> bool {
+        self.directory()
+            .is_some_and(|it| it.removed.contains_key(&incarnation))
+    }
+
+    /// Returns `true` if this state replaces an incarnation, or a recovery has left that behind.
+    pub fn supersedes(&self, incarnation: Incarnation) -> bool {
+        self.replaces(incarnation) || self.seen_states_of(incarnation).next().is_some()
     }
 
     /// Returns the digests of a recorded state's content. Only recoveries interpret them.

@@ -623,7 +623,8 @@ fn seen_states_and_former_nodes_are_golden() {
         incarnation: kms_types::Incarnation::from_random([1; 16]),
         log_index: 9,
         leaderships: vec![(2, kms_state::LeadershipId([3; 16]))],
-        is_origin: true,
+        nodes: [kms_crypto::KeyPin::of(b"node")].into(),
+        role: kms_state::SeenRole::Origin,
     };
     state.record_seen_state(&seen, &[4, 5]);
     state.replace_nodes(&[kms_crypto::KeyPin::of(b"node")].into(), &[].into());

@@ -25,7 +25,6 @@ It shows a plan, and changes nothing until you confirm it. It then writes a dire
 waits for you to start them, and checks that they decrypt. If it is interrupted, run it again.";
 
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("carry").multiple(true).args(["carry_keys", "carry_key", "carry_denials"]))]
 pub(crate) struct RecoverArgs {
     /// Backup files or locations, in addition to those that the Regions were configured with. A
     /// rehearsal reads the configured ones only if none is named.
@@ -49,20 +48,8 @@ pub(crate) struct RecoverArgs {
     /// Regions that ran with it. May be repeated.
     #[arg(long = "history", value_name = "NAME")]
     pub(super) histories: Vec<String>,
-    /// Also recover the keys and key materials that other histories made. Keys arrive disabled,
-    /// with the default policy; materials of existing keys only decrypt.
-    #[arg(long)]
-    carry_keys: bool,
-    /// Like --carry-keys, for one key. May be repeated.
-    #[arg(long, value_name = "KEY_ID")]
-    carry_key: Vec<kms_types::KeyId>,
-    /// Also apply other histories' key stops, disabled states and deletions of access keys.
-    #[arg(long)]
-    carry_denials: bool,
-    /// Carry only from this history and the Regions that ran with it [default: all others that show
-    /// no sign of forgery]. May be repeated.
-    #[arg(long, value_name = "NAME", requires = "carry")]
-    carry_from: Vec<String>,
+    #[command(flatten)]
+    carry: CarryArgs,
     /// Rebuild this lost Region although it has no backup or disk. May be repeated.
     #[arg(long, value_name = "REGION")]
     pub(super) without_backup: Vec<Region>,
@@ -102,6 +89,37 @@ pub(crate) struct RecoverArgs {
     pub(super) json: bool,
 }
 
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("carry").multiple(true).args(["carry_keys", "carry_key", "carry_denials"]))]
+pub(crate) struct CarryArgs {
+    /// Also recover the keys and key materials that other histories made. Keys arrive disabled,
+    /// with the default policy; materials of existing keys only decrypt.
+    #[arg(long)]
+    carry_keys: bool,
+    /// Like --carry-keys, for one key. May be repeated.
+    #[arg(long, value_name = "KEY_ID")]
+    carry_key: Vec<kms_types::KeyId>,
+    /// Also apply other histories' key stops, disabled states and deletions of access keys.
+    #[arg(long)]
+    carry_denials: bool,
+    /// Carry only from this history and the Regions that ran with it [default: all others that show
+    /// no sign of forgery]. May be repeated.
+    #[arg(long, value_name = "NAME", requires = "carry")]
+    carry_from: Vec<String>,
+}
+
+impl CarryArgs {
+    pub(crate) fn request(&self) -> RecoveryRequest {
+        RecoveryRequest {
+            carry_from: self.carry_from.clone(),
+            carry_keys: self.carry_keys,
+            carry_key: self.carry_key.clone(),
+            carry_denials: self.carry_denials,
+            ..RecoveryRequest::default()
+        }
+    }
+}
+
 impl RecoverArgs {
     pub(super) fn request(&self) -> RecoveryRequest {
         RecoveryRequest {
@@ -118,10 +136,7 @@ impl RecoverArgs {
             output: self.output.clone(),
             confirm: self.confirm.clone(),
             rehearse: self.rehearse,
-            carry_from: self.carry_from.clone(),
-            carry_keys: self.carry_keys,
-            carry_key: self.carry_key.clone(),
-            carry_denials: self.carry_denials,
+            ..self.carry.request()
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::{
     compare::{Difference, Extra},
     error::RecoveryError,
     findings::{FindingKind, Remedy},
+    plan::Method,
 };
 
 impl Assessment<'_> {
@@ -79,10 +80,14 @@ impl Assessment<'_> {
         Ok(())
     }
 
+    fn recovers_all(&self) -> bool {
+        self.plan.method == Method::Recover && self.plan.proposer().is_none()
+    }
+
     /// A drill's copy looks like a successor while production makes no new key or denial.
     fn check_continued(&mut self, own: &Recovered, other: &Candidate) {
         let is_decided = !self.request.histories.is_empty()
-            || self.plan.proposer().is_some()
+            || !self.recovers_all()
             || ancestry::is_settled(own.state(), &other.data);
         if !is_decided
             && self.own().is_some_and(|it| it.replaces(other))
@@ -101,8 +106,8 @@ impl Assessment<'_> {
     /// Says why nothing is carried from a history. Forged material would make forged ciphertexts
     /// decrypt, so a doubtful history must be named.
     fn donor_status(&self, donor: &Candidate) -> Result<(), &'static str> {
-        let same = self.passed_over().filter(|it| it.has_voter(donor));
-        let doubt = same
+        let doubt = self
+            .passed_over()
             .chain(self.own())
             .find_map(|it| donor.data.doubt_beside(&it.data));
         let named = &self.request.carry_from;
@@ -153,7 +158,7 @@ impl Assessment<'_> {
             Extra::Replica(_) => Remedy::Manual("replicate the key again"),
             _ if !difference.is_certain => Remedy::Manual("repeat that if you still want it"),
             Extra::AccessKeyDeleted(_) if !self.plan.can_change_identities() => {
-                Remedy::Manual("delete it at the identity home, which is running")
+                Remedy::Manual("delete it at the identity home")
             }
             // The operator has declined these before, or has lifted them since.
             Extra::Stop(_) | Extra::Disabled(_) | Extra::AccessKeyDeleted(_)
@@ -174,11 +179,19 @@ impl Assessment<'_> {
     /// Says why a key's material cannot be carried over.
     fn obstacle(&self, key: &KeyId, merged: &State, from: &Candidate) -> Option<&'static str> {
         let is_known = merged.key(key).is_some() || self.rebuild.registers.contains_key(key);
-        match from.data.state().key(key)?.origin {
+        let theirs = from.data.state().key(key)?;
+        if theirs
+            .held
+            .keys()
+            .any(|id| from.data.material(key, id).is_none())
+        {
+            return Some("its material does not unwrap");
+        }
+        match theirs.origin {
             KeyOrigin::External if is_known => Some("its material must be imported again"),
             KeyOrigin::AwsKms | KeyOrigin::External => {
-                (key.is_multi_region() && self.plan.proposer().is_some()).then_some(
-                    "multi-Region material crosses only in a recovery of all Regions, so \
+                (key.is_multi_region() && !self.recovers_all()).then_some(
+                    "multi-Region material crosses only if `recover` rebuilds all Regions, so \
                     keep its source",
                 )
             }
