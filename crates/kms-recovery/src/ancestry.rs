@@ -1,13 +1,13 @@
 //! How two states of one Region are related, across recoveries.
 
 use kms_node::backup::{About, restore::Recovered};
-use kms_state::{Lifecycle, Register, RestoredKeys, SeenRole, SeenState, State};
+use kms_state::{Key, Lifecycle, Register, RestoredKeys, SeenRole, SeenState, State};
 use kms_types::KeyId;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     compare::{Difference, Extra, compare},
-    digests::{digests, precaution_digest},
+    digests::{digests, has_changed_twice, precaution_digest},
 };
 
 /// Records in a new incarnation's first state where it comes from, and what it leaves behind.
@@ -94,6 +94,30 @@ pub(crate) fn may_descend(own: &Recovered, other: &Recovered) -> bool {
     other.log_index < first_entry(state) && state.replaces(other.incarnation)
 }
 
+/// Why a key is disabled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DisabledBy {
+    Owner,
+    /// The last recovery's `--keys-disabled`.
+    Precaution,
+    /// The revision of a multi-Region key also counts the records that follow a recovery.
+    Either,
+}
+
+pub(crate) fn disabled_keys(state: &State) -> BTreeMap<KeyId, DisabledBy> {
+    let origin = state.seen_states().rfind(|it| it.is_origin());
+    let base = origin.map(|it| state.seen_digests(it)).unwrap_or_default();
+    let cause = |key: &Key| match base.contains(&precaution_digest(key.id)) {
+        true if !has_changed_twice(key.id, key.revision, &base) => DisabledBy::Precaution,
+        true if key.id.is_multi_region() => DisabledBy::Either,
+        _ => DisabledBy::Owner,
+    };
+    let disabled = state
+        .keys()
+        .filter(|it| it.lifecycle == Lifecycle::Disabled);
+    disabled.map(|it| (it.id, cause(it))).collect()
+}
+
 /// Records that a Region was rebuilt without any state of the incarnations that it replaces.
 fn record_no_origin(state: &mut State) {
     let removed = state
@@ -168,24 +192,11 @@ fn since(
         .seen_states()
         .any(|it| it.is_origin() && it.incarnation == other.about.incarnation)
         || own.about.incarnation == other.about.incarnation;
-    let origin = other
-        .state()
-        .seen_states()
-        .rfind(|it| it.is_origin())
-        .filter(|_| !is_shared);
-    let precautions = origin
-        .map(|it| other.state().seen_digests(it))
-        .unwrap_or_default();
+    let disabled = disabled_keys(other.state());
     let is_forked = !may_descend(own, other);
     found.retain_mut(|it| {
         let is_new = base.as_ref().map(|base| it.is_after(base));
-        let is_precaution = match it.extra {
-            // The revision of a multi-Region key also counts the records that follow a recovery.
-            Extra::Disabled(key) if key.is_multi_region() || !it.may_be_repeated(&precautions) => {
-                precautions.contains(&precaution_digest(key))
-            }
-            _ => false,
-        };
+        let is_precaution = !is_shared && matches!(it.extra, Extra::Disabled(key) if disabled.get(&key).is_some_and(|by| *by != DisabledBy::Owner));
         it.is_certain =
             is_new.unwrap_or(it.is_certain || is_forked && !it.is_absence()) && !is_precaution;
         is_new != Some(false) || base.iter().any(|base| it.may_be_repeated(base))

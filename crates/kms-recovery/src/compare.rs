@@ -15,8 +15,9 @@ use std::{
 };
 
 use crate::digests::{
-    accounts_keys, active_materials, credentials, digest, grant_digest, identity_digest, is_member,
-    lifecycle_digest, permissions, policy_digest, record_digest, revision_digest, stop_digest,
+    accounts_keys, active_materials, credentials, digest, grant_digest, has_changed_twice,
+    identity_digest, is_member, lifecycle_digest, permissions, policy_digest, record_digest,
+    stop_digest,
 };
 
 /// Something that only the other state has.
@@ -71,11 +72,8 @@ impl Difference {
     /// Returns `true` if the key has changed at least twice since the state with these digests,
     /// which is enough to lift the denial and to impose it again.
     pub(crate) fn may_be_repeated(&self, base: &BTreeSet<u64>) -> bool {
-        self.revision.is_some_and(|(key, now)| {
-            ![now, now.saturating_sub(1)]
-                .iter()
-                .any(|it| base.contains(&revision_digest(key, *it)))
-        })
+        self.revision
+            .is_some_and(|(key, now)| has_changed_twice(key, now, base))
     }
 
     /// Returns `true` if the other history made this change after the state with these digests.
@@ -234,14 +232,14 @@ impl<'a> Comparison<'a> {
             );
         }
         let earlier = self.found.len();
-        if let Some(fact) =
-            lifecycle_digest(theirs).filter(|_| ours.lifecycle == Lifecycle::Enabled)
-        {
+        if let Some(fact) = lifecycle_digest(theirs).filter(|_| !is_ending(ours)) {
             // Such a key cannot be used either, and is disabled if the deletion is cancelled.
             if is_ending(theirs) {
                 self.name(key, "is pending deletion", Fact::Has(fact), is_certain);
             }
-            self.add(Extra::Disabled(key), Fact::Has(fact), is_certain);
+            if ours.lifecycle == Lifecycle::Enabled {
+                self.add(Extra::Disabled(key), Fact::Has(fact), is_certain);
+            }
         }
         if let Some(gain) = policy_gain((self.own, ours), (self.other, theirs)) {
             let what = format!("has a stricter policy ({gain})");

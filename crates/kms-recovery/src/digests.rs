@@ -106,7 +106,13 @@ pub(crate) fn precaution_digest(key: KeyId) -> u64 {
     digest("disabled by recovery", key)
 }
 
-pub(crate) fn revision_digest(key: KeyId, revision: u64) -> u64 {
+pub(crate) fn has_changed_twice(key: KeyId, revision: u64, since: &BTreeSet<u64>) -> bool {
+    ![revision, revision.saturating_sub(1)]
+        .iter()
+        .any(|it| since.contains(&revision_digest(key, *it)))
+}
+
+fn revision_digest(key: KeyId, revision: u64) -> u64 {
     digest("revision", format!("{key} {revision}"))
 }
 

@@ -425,13 +425,6 @@ pub(crate) fn keys_only_in(
     keys.map(|key| key.id).collect()
 }
 
-pub(crate) fn disabled_keys(state: &State) -> BTreeSet<KeyId> {
-    let disabled = state
-        .keys()
-        .filter(|it| it.lifecycle == Lifecycle::Disabled);
-    disabled.map(|it| it.id).collect()
-}
-
 pub(crate) fn describe_disabled(keys: &BTreeSet<KeyId>) -> impl Iterator<Item = String> {
     keys.iter()
         .map(|key| format!("disabled before: {key}: do not enable it with the others"))

@@ -39,6 +39,8 @@ pub(crate) enum Method {
         is_alone: bool,
         /// Whether the operator has chosen among several histories.
         has_chosen: bool,
+        /// Whether the operator has confirmed the plan by its id.
+        is_reviewed: bool,
     },
 }
 
@@ -166,6 +168,7 @@ impl Plan {
         let mut plan = Self {
             method: Method::Restore {
                 is_alone,
+                is_reviewed: request.confirm.is_some(),
                 has_chosen: !request.histories.is_empty(),
             },
             lost,

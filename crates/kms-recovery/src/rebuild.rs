@@ -125,7 +125,10 @@ impl Rebuild<'_> {
             .passed_over
             .of_region(region)
             .filter(|it| match self.method {
-                Method::Recover => true,
+                Method::Recover
+                | Method::Restore {
+                    is_reviewed: true, ..
+                } => true,
                 // A later recovery asks about every history that the operator has not turned down.
                 Method::Restore { has_chosen, .. } => {
                     has_chosen

@@ -108,6 +108,7 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         backups: args.files.clone(),
         histories: Vec::from_iter(args.history.clone()),
         keys_disabled: args.keys_disabled,
+        confirm: args.plan.clone(),
         ..args.carry.request()
     };
     let key = args.key.as_deref().map(read_key).transpose()?.map(Arc::new);
@@ -198,7 +199,8 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig, keys_disabled: b
     };
     let mut text = format!(
         "{}; all {materials} key materials decrypt.\nChanges acknowledged after that time, {} \
-         ago, are lost: newer keys are missing, and deletions and revocations are undone. \
+         ago, are lost: newer keys are missing, and deletions and revocations are undone, unless \
+        they are listed as carried. \
          {key_states}.\nThe other old nodes of `{}` must never run again.",
         text(about),
         Span::from_ms(age),
@@ -214,7 +216,8 @@ fn plan(found: &Recovered, materials: u64, config: &NodeConfig, keys_disabled: b
     if config.invitation.is_some() {
         text.push_str(
             "\nIt rejoins the Regions that invited it, and adopts the changes that they agreed \
-             on. If they were restored from older backups, newer material of multi-Region keys \
+             on. They also supply the stops, IAM changes and replicated material that are listed \
+            below. If they were restored from older backups, newer material of multi-Region keys \
              is not merged: use `meridian recover` for all Regions instead.",
         );
         return text;

@@ -3,17 +3,17 @@
 mod other_histories;
 
 use kms_region::OrderAuthority;
-use kms_state::{Level, State};
+use kms_state::{Level, Lifecycle, State};
 use kms_types::{KeyId, Region};
 use std::collections::BTreeSet;
 
 use super::{Method, Plan, RegionPlan};
 use crate::{
-    ancestry,
+    ancestry::{self, DisabledBy},
     candidate::Candidate,
     carry::CarryOver,
     error::RecoveryError,
-    findings::{FindingKind, Findings, disabled_keys, keys_only_in},
+    findings::{FindingKind, Findings, keys_only_in},
     rebuild::Rebuild,
     request::RecoveryRequest,
     survey::{Survey, describe_empty},
@@ -208,7 +208,7 @@ impl<'a> Assessment<'a> {
         };
 
         own.open_materials()?;
-        self.disabled_before = disabled_keys(own.state());
+        self.disabled_keys(own.state());
         let root_key = self.survey.root_keys.as_ref().map(|it| &**it.newest());
         self.findings.add_restoration(own, root_key)?;
         if root_key.is_some_and(|key| {
@@ -238,6 +238,34 @@ impl<'a> Assessment<'a> {
         self.findings
             .add_missing_incarnation(own, sources, &accounted_for);
         Ok(())
+    }
+
+    /// A key that only an earlier recovery has disabled should be enabled with the others, unless
+    /// its owner has disabled it in another history.
+    fn disabled_keys(&mut self, own: &State) {
+        let others = Vec::from_iter(
+            self.passed_over()
+                .map(|it| (it.data.state(), ancestry::disabled_keys(it.data.state()))),
+        );
+        for (key, by) in ancestry::disabled_keys(own) {
+            let is_denied = by == DisabledBy::Owner
+                || others
+                    .iter()
+                    .any(|(state, disabled)| match disabled.get(&key) {
+                        Some(by) => *by == DisabledBy::Owner,
+                        None => state
+                            .key(&key)
+                            .is_some_and(|it| it.lifecycle != Lifecycle::Enabled),
+                    });
+            if is_denied || by == DisabledBy::Either {
+                self.disabled_before.insert(key);
+            }
+            if !is_denied {
+                let detail = "an earlier --keys-disabled has disabled it; enable it, unless you \
+                    have disabled it again since";
+                self.findings.add(FindingKind::Changed, key, detail);
+            }
+        }
     }
 
     /// Names what a restore cannot take from the other Regions' backups.

@@ -522,3 +522,44 @@ fn a_removed_nodes_state_stays_doubtful_after_it_was_left_behind() {
         fork.production = execute(plan, &fork.production, false, &mut fork.dice);
     }
 }
+
+#[test]
+fn a_second_cautious_recovery_tells_its_precautions_from_denials() {
+    let mut fork = Fork::new();
+    let [_, again, disabled, scheduled] =
+        [(); 4].map(|()| create_key(&mut fork.production, 0, SingleRegion, &mut fork.dice));
+    let request = RecoveryRequest {
+        keys_disabled: true,
+        ..lose(&fork.lab)
+    };
+    let plan = fork
+        .operator
+        .plan(&request, candidates(&fork.production))
+        .unwrap();
+    fork.lab = execute(plan, &fork.lab, false, &mut fork.dice);
+    fork.lab[0].set_disabled(again, false);
+    fork.lab[0].set_disabled(again, true);
+    fork.lab[0].set_disabled(fork.key, false);
+    fork.production[0].set_disabled(disabled, true);
+    fork.production[0].run(Command::ScheduleDeletion {
+        key: scheduled,
+        window_days: 7,
+    });
+    let plan = fork
+        .operator
+        .plan(&choosing(&fork.lab[0], &fork.lab), fork.backups())
+        .unwrap();
+    assert_eq!(
+        plan.lost[0].disabled_before,
+        [again, disabled, scheduled].into()
+    );
+    assert_eq!(
+        findings(
+            &plan,
+            fork.lab[0].region(),
+            "works_again",
+            "is pending deletion"
+        ),
+        [scheduled.to_string()].into()
+    );
+}

@@ -112,15 +112,20 @@ fn a_restore_settles_only_a_history_that_the_operator_has_turned_down() {
     let sites = found(1, 7, dice);
     let mut lab = [restore(&sites[0], Vec::new(), &RecoveryRequest::default(), dice).1];
     create_key(&mut lab, 0, SingleRegion, dice);
-    for histories in [Vec::new(), vec![sites[0].name()]] {
+    for (histories, confirm, asks) in [
+        (Vec::new(), None, true),
+        (vec![sites[0].name()], None, false),
+        (Vec::new(), Some("id".into()), false),
+    ] {
         let request = RecoveryRequest {
             histories,
+            confirm,
             ..RecoveryRequest::default()
         };
         let (_, site) = restore(&sites[0], candidates(&lab), &request, dice);
         assert!(!site.state.is_former_node(&sites[0].node_key));
         let later = Operator::new().plan(&lose(&sites), vec![site.candidate(), lab[0].candidate()]);
-        assert_eq!(later.is_err(), request.histories.is_empty());
+        assert_eq!(later.is_err(), asks);
     }
 }
 

@@ -158,7 +158,7 @@ impl Assessment<'_> {
             Extra::Replica(_) => Remedy::Manual("replicate the key again"),
             _ if !difference.is_certain => Remedy::Manual("repeat that if you still want it"),
             Extra::AccessKeyDeleted(_) if !self.plan.can_change_identities() => {
-                Remedy::Manual("delete it at the identity home")
+                Remedy::Manual("check that the identity home has deleted it too")
             }
             // The operator has declined these before, or has lifted them since.
             Extra::Stop(_) | Extra::Disabled(_) | Extra::AccessKeyDeleted(_)
