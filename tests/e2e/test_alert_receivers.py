@@ -61,6 +61,8 @@ def test_a_real_alertmanager_shows_an_alert_for_each_built_in_rule(regions, kms,
     kms.schedule_key_deletion(KeyId=other)
     rules = set(json.loads(meridian("audit", "watch", "--check", "--json").stdout)["rules"])
     assert rules >= {"sensitive-key-replicated", "key-resumed", "key-material-deleted"}
+    # These need a deployment with a recovery kit.
+    rules -= {"key-rescued", "kit-changed", "region-readmitted", "theft-reported", "exposure-acknowledged"}
     with (
         alertmanager.running(tmp_path) as url,
         Watcher(regions, tmp_path, "--since", "1h", "--webhook", url, "--webhook-format", "alertmanager"),
