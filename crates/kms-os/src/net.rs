@@ -2,7 +2,7 @@
 
 mod resolver;
 
-pub use resolver::{Staleness, prefetch, resolve};
+pub use resolver::{Staleness, prefetch, resolve, unresolved_peers};
 
 use socket2::SockRef;
 use std::{

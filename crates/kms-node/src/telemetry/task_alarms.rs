@@ -51,12 +51,19 @@ pub(crate) fn clear(task: &str) {
     failing().remove(task);
 }
 
-/// Returns an alarm for each task that keeps failing.
+/// Returns an alarm for each task, and each lookup of a peer, that keeps failing.
 pub(crate) fn current() -> Vec<String> {
     failing()
         .iter()
         .filter(|(_, it)| it.count >= MIN_FAILURES && it.last - it.first >= MIN_DURATION)
         .map(|(task, it)| format!("cannot {task}: {}", it.error))
+        .chain(
+            kms_os::net::unresolved_peers()
+                .into_iter()
+                .map(|(name, error)| {
+                    format!("cannot resolve {name}: {error}. Check DNS on this node's host")
+                }),
+        )
         .collect()
 }
 

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     io,
     net::{SocketAddr, ToSocketAddrs},
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
 };
@@ -17,6 +17,10 @@ use tokio::{
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a lookup may delay a connection to a name with known addresses.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(50);
+/// A peer's name may appear a moment after this node has started.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+/// A name that is not looked up again for so long is no longer needed.
+const FORGET_AFTER: Duration = Duration::from_secs(15);
 
 /// Only configured hosts are ever looked up, which bounds this.
 static NAMES: Mutex<BTreeMap<String, watch::Sender<Lookups>>> = Mutex::new(BTreeMap::new());
@@ -35,6 +39,21 @@ struct Lookups {
     last_good: Option<Vec<SocketAddr>>,
     last_error: Option<String>,
     running_since: Option<Instant>,
+    /// When the first lookup and the latest one ended.
+    finished: Option<(Instant, Instant)>,
+    is_peer: bool,
+}
+
+impl Lookups {
+    fn lasting_error(&self, now: Instant) -> Option<&String> {
+        let (first, latest) = self
+            .finished
+            .filter(|_| self.is_peer && self.last_good.is_none())?;
+        let is_needed = self.running_since.is_some() || now - latest < FORGET_AFTER;
+        self.last_error
+            .as_ref()
+            .filter(|_| is_needed && latest - first >= REPORT_AFTER)
+    }
 }
 
 /// Returns the addresses of `HOST:PORT`.
@@ -45,11 +64,28 @@ pub async fn resolve(address: &str, staleness: Staleness) -> io::Result<Vec<Sock
     }
 }
 
-/// Looks a name up in the background, so that it has addresses if DNS fails before its first use.
+/// Looks a peer up in the background, so that it has addresses if DNS fails before its first use.
 pub fn prefetch(address: &str) {
     if address.parse::<SocketAddr>().is_err() {
+        names()
+            .entry(address.to_owned())
+            .or_default()
+            .send_modify(|it| it.is_peer = true);
         begin_lookup(address, system_lookup);
     }
+}
+
+/// Returns each name from [`prefetch`] that has never resolved and keeps failing, with its error.
+pub fn unresolved_peers() -> Vec<(String, String)> {
+    let now = Instant::now();
+    names()
+        .iter()
+        .filter_map(|(name, it)| Some((name.clone(), it.borrow().lasting_error(now)?.clone())))
+        .collect()
+}
+
+fn names() -> MutexGuard<'static, BTreeMap<String, watch::Sender<Lookups>>> {
+    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn system_lookup(address: &str) -> io::Result<Vec<SocketAddr>> {
@@ -61,7 +97,7 @@ fn begin_lookup(
     address: &str,
     lookup: fn(&str) -> io::Result<Vec<SocketAddr>>,
 ) -> watch::Receiver<Lookups> {
-    let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut names = names();
     let name = names.entry(address.to_owned()).or_default();
     if name.borrow().running_since.is_none() {
         name.send_modify(|lookups| lookups.running_since = Some(Instant::now()));
@@ -78,9 +114,17 @@ fn begin_lookup(
 
 fn finish(name: &watch::Sender<Lookups>, address: &str, found: io::Result<Vec<SocketAddr>>) {
     name.send_modify(|lookups| {
-        if let (Err(error), Some(_), None) = (&found, &lookups.last_good, &lookups.last_error) {
-            tracing::warn!(address, %error, "a name no longer resolves");
+        match (&found, &lookups.last_good, &lookups.last_error) {
+            (Err(error), Some(_), None) => {
+                tracing::warn!(address, %error, "a name no longer resolves")
+            }
+            (Err(error), None, None) if lookups.is_peer => {
+                tracing::warn!(address, %error, "cannot resolve a peer's name: check DNS")
+            }
+            _ => {}
         }
+        let now = Instant::now();
+        lookups.finished.get_or_insert((now, now)).1 = now;
         lookups.running_since = None;
         lookups.last_error = found.as_ref().err().map(io::Error::to_string);
         lookups.last_good = found.ok().or(lookups.last_good.take());
@@ -120,6 +164,36 @@ async fn await_lookup(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peer_is_reported_only_while_it_has_no_address_and_keeps_failing() {
+        let first = Instant::now();
+        let latest = first + REPORT_AFTER;
+        let failing = || Lookups {
+            last_error: Some("SERVFAIL".into()),
+            finished: Some((first, latest)),
+            is_peer: true,
+            ..Lookups::default()
+        };
+        assert!(failing().lasting_error(latest).is_some());
+        assert_eq!(failing().lasting_error(latest + FORGET_AFTER), None);
+        for quiet in [
+            Lookups {
+                is_peer: false,
+                ..failing()
+            },
+            Lookups {
+                last_good: Some(Vec::new()),
+                ..failing()
+            },
+            Lookups {
+                finished: Some((first, first)),
+                ..failing()
+            },
+        ] {
+            assert_eq!(quiet.lasting_error(latest), None);
+        }
+    }
 
     #[tokio::test]
     async fn the_last_good_addresses_stand_in_only_where_allowed() {
