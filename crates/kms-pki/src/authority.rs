@@ -66,6 +66,9 @@ pub enum PkiError {
          cert api-authority`"
     )]
     NotPermitted(webpki::Error),
+    /// A node's renewal would move it to an authority that its peers may refuse.
+    #[error("`{}` is not from the current authority: replace it using `meridian cert issuer`", .0.display())]
+    OutdatedIssuer(PathBuf),
     /// The time is outside what a certificate can say.
     #[error("`{0}` is not a valid date for a certificate")]
     Date(String),
@@ -144,6 +147,8 @@ impl Authority {
         let key = KeyPair::generate()?;
         let mut params = authority_params();
         set_validity(&mut params, now, AUTHORITY_DAYS)?;
+        // The time of day tells which of two authorities of one day is the successor.
+        params.not_before += std::time::Duration::from_secs(now.as_secs() % 86_400);
         let certificate_pem = params.self_signed(&key)?.pem();
         Ok(Self {
             issuer: Issuer::new(params, key),

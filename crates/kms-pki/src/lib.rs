@@ -8,8 +8,10 @@ pub mod authority;
 mod identity;
 pub mod signature;
 pub mod tls_peer;
+mod trust;
 mod validity;
 
 pub use identity::{TlsError, TlsIdentity, certificate_from_pem};
 pub use tls_peer::{TlsPeer, TlsPeerError};
+pub use trust::CertificateTrust;
 pub use validity::{certificate_owner, end_of_certificate};

@@ -4,13 +4,12 @@ use kms_crypto::KeyPin;
 use rustls::{
     SignatureScheme,
     crypto::aws_lc_rs,
-    pki_types::{CertificateDer, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, pem::PemObject},
     sign::SigningKey,
 };
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
-use crate::{TlsIdentity, TlsPeer, tls_peer::key_pin, validity::begin_of};
+use crate::{CertificateTrust, TlsIdentity, TlsPeer, tls_peer::key_pin};
 
 /// The preferred scheme comes first.
 const SCHEMES: [SignatureScheme; 5] = [
@@ -72,23 +71,7 @@ impl CertifiedSignature {
     /// Returns `true` if the chain leads to one of the authorities. It may have expired since,
     /// because signed data outlives certificates.
     pub fn is_certified_by(&self, authorities_pem: &str) -> bool {
-        let check = || {
-            let authorities = certificates(authorities_pem);
-            let anchors = authorities
-                .iter()
-                .flat_map(webpki::anchor_from_trusted_cert);
-            let anchors: Vec<_> = anchors.collect();
-            let chain: Vec<_> = self.chain.iter().map(|it| it.as_slice().into()).collect();
-            let (own, issuers) = chain.split_first()?;
-            let issued_at = self.chain.iter().filter_map(|it| begin_of(it)).max()?;
-            let at = UnixTime::since_unix_epoch(Duration::from_secs(issued_at.as_secs()));
-            let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-            let usage = webpki::KeyUsage::client_auth();
-            let own = webpki::EndEntityCert::try_from(own).ok()?;
-            own.verify_for_usage(algorithms.all, &anchors, issuers, at, usage, None, None)
-                .ok()
-                .map(drop)
-        };
-        check().is_some()
+        let chain: Vec<_> = self.chain.iter().map(|it| it.as_slice().into()).collect();
+        CertificateTrust::of_der(&chain, authorities_pem) != CertificateTrust::Untrusted
     }
 }

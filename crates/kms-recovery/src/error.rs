@@ -35,6 +35,12 @@ pub enum RecoveryError {
     NoBackupKey(PathBuf),
     #[error("this recovery kit has been replaced: use the one that `meridian kit replace` wrote")]
     KitReplaced,
+    #[error("`{}` shows that this authority has been replaced: use the kit that `meridian kit \
+        replace` wrote, which `meridian kit unpack` turns into a --ca-dir", .0.display())]
+    AuthorityReplaced(PathBuf),
+    #[error("`{}` does not list this authority: pass the current one as --ca-dir, or update that \
+        file first", .0.display())]
+    AuthorityUnlisted(PathBuf),
     #[error("the old kit is sealed: seal the new one with --new-passphrase-file or --new-shares")]
     SuccessorUnsealed,
     #[error("`{0}` belongs to another deployment than the recovery kit")]

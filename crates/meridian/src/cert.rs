@@ -1,6 +1,8 @@
 //! `meridian cert`: the certificates of a deployment's nodes and operators. The authority's key
 //! lies on an operator's machine, and on no node; only `cert revoke` contacts anybody.
 
+pub(crate) mod trust;
+
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use kms_admin::{AdminClient, admin_messages as messages, deployment::DeploymentView, operator_of};
@@ -289,6 +291,7 @@ impl IssueArgs {
         issue: impl FnOnce(&Authority, Timestamp) -> Result<Issued, PkiError>,
     ) -> Result<(), Failure> {
         let authority = load(&self.ca_dir)?;
+        trust::check_offline(&authority, &self.output, None)?;
         private_dir(&self.output)?;
         let issued = issue(&authority, now()).and_then(|issued| issued.write(&self.output, name));
         issued.map_err(cannot_create(format!("the certificate `{name}`")))?;
@@ -297,12 +300,18 @@ impl IssueArgs {
 }
 
 fn renew_all(args: &RenewArgs) -> Result<(), Failure> {
-    let mut certificates = args.certificates.iter();
-    certificates.try_for_each(|certificate| renew(&args.ca_dir, certificate))?;
+    // If one certificate is refused, none is changed.
+    let renewed = args
+        .certificates
+        .iter()
+        .map(|path| Ok((path, renew(&args.ca_dir, path)?)));
+    for (path, issued) in renewed.collect::<Result<Vec<_>, Failure>>()? {
+        replace_private(path, issued.certificate_pem.as_bytes())?;
+    }
     print(args.json, &args.certificates)
 }
 
-fn renew(ca_dir: &Path, path: &Path) -> Result<(), Failure> {
+fn renew(ca_dir: &Path, path: &Path) -> Result<Issued, Failure> {
     let key = path.with_extension("key");
     let text = |path: &Path| kms_os::file::read_to_string(path).map_err(io_error("read", path));
     let earlier = Issued {
@@ -310,14 +319,22 @@ fn renew(ca_dir: &Path, path: &Path) -> Result<(), Failure> {
         key_pem: text(&key)?,
     };
     let renewed = match certificate_owner(earlier.certificate_pem.as_bytes()) {
-        Some(_) => load(ca_dir)?.renew(&earlier, now()),
+        Some(_) => {
+            let authority = load(ca_dir)?;
+            trust::check_offline(
+                &authority,
+                &path.with_file_name(""),
+                Some(&earlier.certificate_pem),
+            )?;
+            authority.renew(&earlier, now())
+        }
         None => HostAuthority::load(ca_dir).and_then(|authority| authority.renew(&earlier, now())),
     };
     let renewed = renewed.map_err(cannot_create(format!(
         "a replacement for `{}`",
         path.display()
     )))?;
-    Ok(replace_private(path, renewed.certificate_pem.as_bytes())?)
+    Ok(renewed)
 }
 
 async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {

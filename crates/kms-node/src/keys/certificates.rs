@@ -7,7 +7,7 @@
 use kms_admin::OperatorOrders;
 use kms_engine::{clock::Clock, rounds::next_round};
 use kms_pki::{
-    TlsError, TlsIdentity,
+    CertificateTrust, TlsError, TlsIdentity,
     api_tls::{ApiTls, Reloaded},
     authority::{Issued, PkiError, issuer::RegionIssuer},
     end_of_certificate,
@@ -77,6 +77,11 @@ enum RenewalError {
     /// It cannot make another by itself.
     #[error("this node cannot renew it: {0}")]
     Own(#[from] PkiError),
+    #[error(
+        "its authority is retired or missing from `[tls] ca`; run `meridian cert renew` with the \
+         current authority"
+    )]
+    Untrusted,
 }
 
 /// The certificates of this node.
@@ -154,7 +159,7 @@ impl Certificates {
                         cert.display()
                     );
                     Some(match error {
-                        RenewalError::Files(_) => before_restart(why),
+                        RenewalError::Files(_) | RenewalError::Untrusted => before_restart(why),
                         RenewalError::Own(_) => why,
                     })
                 }
@@ -210,7 +215,14 @@ impl Certificates {
             .trust_root
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        self.operators.reload(loaded.to_pem().0);
+        let (configured, certificate, _) = loaded.to_pem();
+        let authorities =
+            OperatorOrders::from_pem(configured.as_bytes())?.current_authorities(root.as_ref());
+        // A `ca.pem` that accepts neither certificate would cut this node off.
+        if !is_trusted(certificate, &authorities) && !is_trusted(&self.presented(), &authorities) {
+            return Err(RenewalError::Untrusted);
+        }
+        self.operators.reload(configured);
         let taken = self.install(&loaded, root.as_ref())?;
         // Last: an operator may have renewed it where the node cannot.
         renewed?;
@@ -227,7 +239,8 @@ impl Certificates {
             *root = state.trust_root().cloned();
             if let Err(error) = self.install(&self.tls.now(), root.as_ref()) {
                 self.unusable.note(Some(format!(
-                    "cannot use the deployment's authorities: {error}"
+                    "cannot use the node certificate `{}`: {error}",
+                    self.files.cert.display()
                 )));
             }
         }
@@ -238,11 +251,37 @@ impl Certificates {
         self.tls.now().to_pem().1.to_owned()
     }
 
-    fn install(&self, own: &TlsIdentity, root: Option<&TrustRoot>) -> Result<Renewed, TlsError> {
+    /// The authorities take effect even if the certificate is refused, so that a retirement holds.
+    fn install(
+        &self,
+        own: &TlsIdentity,
+        root: Option<&TrustRoot>,
+    ) -> Result<Renewed, RenewalError> {
         let (_, certificate, key) = own.to_pem();
         let authorities = self.operators.current_authorities(root);
-        self.tls
-            .renew(TlsIdentity::from_pem(&authorities, certificate, key)?)
+        let present = |pem: &str| {
+            self.tls
+                .renew(TlsIdentity::from_pem(&authorities, pem, key)?)
+        };
+        if is_trusted(certificate, &authorities) {
+            return Ok(present(certificate)?);
+        }
+        own.check_renews(&self.tls.now())?;
+        let mut working = Issued {
+            certificate_pem: self.presented(),
+            key_pem: key.to_owned(),
+        };
+        // After a restart the working certificate is gone, but the Region's issuer can make one.
+        if !is_trusted(&working.certificate_pem, &authorities)
+            && let Some(path) = &self.files.issuer
+            && let Ok(issuer) = RegionIssuer::load(&self.region, path)
+            && let Ok(reissued) = issuer.reissue(&working, self.clock.now())
+            && is_trusted(&reissued.certificate_pem, &authorities)
+        {
+            working = reissued;
+        }
+        present(&working.certificate_pem)?;
+        Err(RenewalError::Untrusted)
     }
 
     fn read_ends(&self) {
@@ -294,6 +333,10 @@ impl Certificates {
     }
 }
 
+fn is_trusted(certificate: &str, authorities: &str) -> bool {
+    CertificateTrust::of(certificate, authorities) != CertificateTrust::Untrusted
+}
+
 /// Loads the node's key with its current certificate.
 pub(crate) fn load_identity(files: &TlsFiles, data_dir: &Path) -> Result<TlsIdentity, TlsError> {
     TlsIdentity::load(&files.ca, &current_certificate(files, data_dir), &files.key)
@@ -335,10 +378,16 @@ pub(crate) fn renew_own(
         certificate_pem,
         key_pem: read(&files.key)?,
     };
-    let issuer = RegionIssuer::load(region, issuer)?;
-    let Some(renewed) = issuer.renew(&earlier, now)? else {
+    let Some(renewed) = RegionIssuer::load(region, issuer)?.renew(&earlier, now)? else {
         return Ok(());
     };
+    // `ca.pem` may lack the current authority, which the node then knows from its Region's state.
+    let listed = read(&files.ca)?;
+    let [old, new] =
+        [&earlier, &renewed].map(|it| CertificateTrust::of(&it.certificate_pem, &listed));
+    if old != new && (old, new) != (CertificateTrust::Superseded, CertificateTrust::Trusted) {
+        return Err(PkiError::OutdatedIssuer(issuer.clone()));
+    }
     let pem = renewed.certificate_pem.as_bytes();
     // The configuration directory is read-only under systemd and Kubernetes.
     let path = data_dir.join(RENEWED_FILE);
@@ -416,6 +465,7 @@ mod tests {
             .unwrap()
             .write(dir.path(), "issuer")
             .unwrap();
+        authority.write(dir.path()).unwrap();
         let file = |name: &str| dir.path().join(name);
         let files = TlsFiles {
             ca: file("ca.pem"),
@@ -433,5 +483,20 @@ mod tests {
         assert_eq!(left(1_900), 89, "it was off for three years");
         // A clock that is wrong, and set right, shortens nothing.
         assert!(left(1_000) > 900);
+
+        // The issuer of a replaced authority does not overwrite a working certificate.
+        let successor = Authority::generate(at(1)).unwrap();
+        let working = successor
+            .renew(&Issued::load(dir.path(), "node").unwrap(), at(1))
+            .unwrap()
+            .certificate_pem;
+        std::fs::write(&files.cert, &working).unwrap();
+        let [new, old] = [&successor, &authority].map(Authority::certificate_pem);
+        for listed in [new, old, &[new, old].concat()] {
+            std::fs::write(&files.ca, listed).unwrap();
+            let refused = renew_own(&region, &files, dir.path(), at(800));
+            assert!(matches!(refused, Err(PkiError::OutdatedIssuer(_))));
+            assert_eq!(std::fs::read_to_string(&files.cert).unwrap(), working);
+        }
     }
 }

@@ -66,6 +66,12 @@ impl RegionIssuer {
     /// last longer. It begins when the earlier one did, so that a node whose clock is ahead is not
     /// shut out by it.
     pub fn renew(&self, earlier: &Issued, now: Timestamp) -> Result<Option<Issued>, PkiError> {
+        let end = |it: &Issued| end_of_certificate(it.certificate_pem.as_bytes());
+        Ok(Some(self.reissue(earlier, now)?).filter(|renewed| end(renewed) > end(earlier)))
+    }
+
+    /// As [`Self::renew`], even if the new certificate expires sooner.
+    pub fn reissue(&self, earlier: &Issued, now: Timestamp) -> Result<Issued, PkiError> {
         let pem = earlier.certificate_pem.as_bytes();
         let certificate = CertificateDer::from_pem_slice(pem).map_err(|_| PkiError::Nobody)?;
         let peer = TlsPeer::from_certificate(&certificate).map_err(|_| PkiError::Nobody)?;
@@ -74,18 +80,15 @@ impl RegionIssuer {
         let (begin, end) = dates.filter(|_| is_own).ok_or(PkiError::Nobody)?;
         let issuer_end = end_of_certificate(self.certificate_pem.as_bytes());
         let renewed_end = now.plus_days(RENEWED_DAYS).min(issuer_end.unwrap_or(end));
-        if renewed_end <= end {
-            return Ok(None);
-        }
         let key = KeyPair::from_pem(&earlier.key_pem)?;
         let mut params = leaf_params(&peer)?;
         set_dates(&mut params, begin, renewed_end)?;
         let own = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Some(Issued {
+        Ok(Issued {
             // Others know the authority, and not this issuer.
             certificate_pem: format!("{own}{}", self.certificate_pem),
             key_pem: earlier.key_pem.clone(),
-        }))
+        })
     }
 }
 

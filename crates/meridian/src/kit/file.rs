@@ -29,6 +29,7 @@ use std::{
 use zeroize::Zeroizing;
 
 use crate::{
+    cert::trust,
     failure::Failure,
     opener::{read_opener, read_passphrase, share_count},
 };
@@ -122,12 +123,17 @@ impl KitOpenerArgs {
             certificate_pem,
             key_pem,
         };
+        let authority = Authority::from_pem(&issued(content.authority))?;
+        // A retired kit may be the only one left, and still recovers its own backups.
+        if let Err(retired) = trust::check_operator_directory(&authority) {
+            kms_os::say_err!("warning: {retired}");
+        }
         Ok(Kit {
             deployment: content.deployment,
             signing_seed: content.signing_seed,
             backup_seed: content.backup_seed,
             other_seeds: content.other_seeds,
-            authority: Authority::from_pem(&issued(content.authority))?,
+            authority,
             api_authority: HostAuthority::from_pem(&issued(content.api_authority))?,
             predecessor: content.predecessor,
             contacts: content.contacts,

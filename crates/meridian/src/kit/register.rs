@@ -18,7 +18,7 @@ use kms_types::Region;
 use serde_json::json;
 
 use super::file::KitArgs;
-use crate::{failure::Failure, operate::target::Target};
+use crate::{cert::trust, failure::Failure, operate::target::Target};
 
 /// Flags of `kit register`.
 #[derive(Debug, Args)]
@@ -106,6 +106,7 @@ impl AllLeaders {
                 }
                 Ok(leader) => {
                     kit.check_deployment(leader.view.deployment, region)?;
+                    trust::check_online(&kit.authority, &leader.view)?;
                     leaders.push(leader);
                 }
                 Err(error) => failures.push(format!("{region}: {}", error.explain())),

@@ -12,7 +12,7 @@ use kms_region::OrderedAction;
 use kms_types::Region;
 use serde_json::json;
 
-use crate::{failure::Failure, kit::file::KitArgs, operate::target::Target};
+use crate::{cert::trust, failure::Failure, kit::file::KitArgs, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian key rescue alias/payments --in us-east-1 --kit recovery.kit
@@ -53,6 +53,7 @@ pub(super) async fn run(args: &RescueArgs) -> Result<(), Failure> {
     let view = DeploymentView::of(&mut leader).await?;
     let region = &view.region;
     kit.check_deployment(view.deployment, region)?;
+    trust::check_online(&kit.authority, &view)?;
     let request = |key: &str, order| RescueKeyRequest {
         key: key.to_owned(),
         order,

@@ -28,6 +28,7 @@ use std::path::{Component, Path, PathBuf};
 use toml::{Table, Value};
 
 use crate::{
+    cert::trust,
     failure::Failure,
     kit::file::KitOpenerArgs,
     operate::{region::signing_key_names, target::Target},
@@ -77,6 +78,7 @@ pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
     let status = leader.status(messages::StatusRequest::default()).await?;
     check_is_current(&path, &like, &view, &status)?;
     let (authority, api) = authorities(args)?;
+    trust::check_online(&authority, &view)?;
     // Only an authority that the Region trusts gets this connection.
     let issued = authority.issue_operator(now())?;
     let trusted = authority.certificate_pem();

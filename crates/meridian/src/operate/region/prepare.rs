@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use super::rekey::key_files::{name, read_seeds};
 use crate::{
+    cert::trust,
     failure::Failure,
     operate::{key_error::KeyError, progress_marker::ProgressMarker},
 };
@@ -79,6 +80,16 @@ impl PreparedRegion {
 
 /// Runs the command.
 pub(super) fn run(args: &PrepareArgs) -> Result<(), Failure> {
+    let failed = || cannot_create(format!("the certificates of {}", args.region));
+    let authority = args
+        .ca_dir
+        .as_deref()
+        .map(Authority::load)
+        .transpose()
+        .map_err(failed())?;
+    if let Some(authority) = &authority {
+        trust::check_offline(authority, &args.output, None)?;
+    }
     private_dir(&args.output)?;
     let role = if args.witness { "witness" } else { "data" };
     let command = format!("region prepare {} ({role})", args.region);
@@ -92,9 +103,8 @@ pub(super) fn run(args: &PrepareArgs) -> Result<(), Failure> {
         marker.set()?;
     }
     let verifying_key = write_missing_keys(args)?;
-    if let (Some(ca), Some(nodes)) = (&args.ca_dir, args.nodes) {
-        let what = format!("the certificates of {}", args.region);
-        certificates(args, ca, nodes).map_err(cannot_create(what))?;
+    if let Some((authority, nodes)) = authority.zip(args.nodes) {
+        certificates(args, &authority, nodes).map_err(failed())?;
     }
     // Last: `invite` reads this file, so that a directory with it has everything else, too.
     let path = args.output.join("region.json");
@@ -149,8 +159,7 @@ fn write_missing_keys(args: &PrepareArgs) -> Result<String, Failure> {
     newest.ok_or(Failure::NoSigningKey(signing_key))
 }
 
-fn certificates(args: &PrepareArgs, ca: &Path, nodes: NodeId) -> Result<(), PkiError> {
-    let authority = Authority::load(ca)?;
+fn certificates(args: &PrepareArgs, authority: &Authority, nodes: NodeId) -> Result<(), PkiError> {
     // A certificate's key is written last.
     let is_missing = |node: &NodeId| !args.output.join(format!("node-{node}.key")).exists();
     (1..=nodes).filter(is_missing).try_for_each(|node| {
