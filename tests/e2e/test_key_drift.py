@@ -174,9 +174,32 @@ def test_a_grant_is_not_revoked_if_its_replacement_fails(cluster, env, key):
     assert kinds(env, key) == ["state", "missing_grant", "extra_grant"]
 
 
+@pytest.mark.parametrize(
+    ("name", "values"), [("aws:RequestedRegion", (HOME, OTHER)), ("kms:MultiRegionKeyType", ("PRIMARY", "REPLICA"))]
+)
+def test_policies_are_compared_by_their_decisions_in_their_own_regions(cluster, env, key, name, values):
+    def allow(region, value, *actions):
+        use = {**ADMIN, "Action": actions, "Condition": {"StringEquals": {name: value}}}
+        manage = {**ADMIN, "Action": ["kms:Describe*", "kms:Get*", "kms:List*", "kms:Put*"]}
+        gateway(cluster, region).put_key_policy(KeyId=key, Policy=identities.document([manage, use]))
+
+    allow(HOME, values[0], "kms:Encrypt")
+    allow(OTHER, values[1], "kms:Encrypt")
+    assert f"{OTHER}: same" in run(env, "diff", key)
+    assert sync(env, key)["changes"] == []
+    allow(HOME, values[0], "kms:Encrypt", "kms:Decrypt")
+    assert "lock callers out" in sync(env, key, code=1)["skipped"][0]["reason"]
+    allow(OTHER, values[1], "kms:*")
+    assert sync(env, key)["changes"][0]["access"]["widens"] == "no"
+    gateway(cluster, OTHER).encrypt(KeyId=key, Plaintext=b"a")
+    allow(OTHER, values[0], "kms:Encrypt", "kms:Decrypt")
+    assert kinds(env, key) == ["policy"]
+
+
 def test_sync_does_not_lock_the_caller_out(cluster, env, key):
-    only_at_home = {**ADMIN, "Condition": {"StringEquals": {"aws:RequestedRegion": HOME}}}
-    gateway(cluster, HOME).put_key_policy(KeyId=key, Policy=identities.document([only_at_home]))
+    deny = {**ADMIN, "Effect": "Deny", "Action": "kms:PutKeyPolicy"}
+    policy = identities.document([ADMIN, deny])
+    gateway(cluster, HOME).put_key_policy(KeyId=key, Policy=policy, BypassPolicyLockoutSafetyCheck=True)
     [change] = sync(env, key, code=1)["changes"]
     assert change["status"] == "failed" and "MalformedPolicyDocumentException" in change["error"]
     assert kinds(env, key) == ["policy"]

@@ -8,10 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Error,
-    difference::{Difference, differences, region_dependent_statements},
+    difference::{Difference, differences, is_undecidable, region_dependent_statements},
     grant_copy::{OriginalGrants, origin},
     settings::{MultiRegionKey, SettingsByRegion, SettingsReader},
 };
+
+/// The reason of an unknown verdict for a Region that was read, and has nothing to sync.
+pub(crate) const UNDECIDABLE: &str =
+    "a pattern or variable in the policy may match in only one of the Regions";
 
 /// How the Regions of a key differ from one of them.
 #[derive(Serialize)]
@@ -50,18 +54,24 @@ impl KeyComparison {
         let mut regions = BTreeMap::new();
         let mut statements = BTreeMap::new();
         for (region, target) in settings.iter().filter(|(region, _)| *region != from) {
-            let verdict = match target
-                .as_ref()
-                .map(|it| differences(key, source, it, &originals))
-            {
-                Ok(differences) if differences.is_empty() => RegionVerdict::Same,
-                Ok(differences) => RegionVerdict::Different { differences },
+            let verdict = match target {
+                Ok(target) => {
+                    statements.insert(region.clone(), region_dependent_statements(source, target));
+                    match differences(key, source, target, &originals) {
+                        differences if !differences.is_empty() => {
+                            RegionVerdict::Different { differences }
+                        }
+                        _ if is_undecidable(source, target) => RegionVerdict::Unknown {
+                            reason: UNDECIDABLE.to_owned(),
+                        },
+                        _ => RegionVerdict::Same,
+                    }
+                }
                 Err(reason) => RegionVerdict::Unknown {
                     reason: reason.clone(),
                 },
             };
             regions.insert(region.clone(), verdict);
-            statements.insert(region.clone(), region_dependent_statements(source, region));
         }
         statements.retain(|_, statements| !statements.is_empty());
         Ok(Self {
@@ -79,7 +89,7 @@ impl RegionDependentStatements {
         for (region, statements) in &self.0 {
             for statement in statements {
                 let statement = escape_text(&statement.to_string());
-                say!("  {region}: may decide differently, even after a sync: {statement}");
+                say!("  {region}: depends on the Region: {statement}");
             }
         }
     }

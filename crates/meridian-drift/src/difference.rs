@@ -7,9 +7,13 @@ use std::{collections::BTreeSet, fmt};
 
 use crate::{
     grant_copy::{OriginalGrant, OriginalGrants},
-    policy::{elements, uncovered},
+    policy::{
+        elements,
+        scope::{ScopedStatement, effective_policy, policy_for},
+        uncovered,
+    },
     settings::{Grant, KeySettings, RegionalKey},
-    substitution::{CanonicalForm, CanonicalSet, depends_on_region, translate, translate_policy},
+    substitution::{CanonicalForm, CanonicalSet, may_tell_apart, translate, translate_policy},
 };
 
 /// How a Region differs from the reference Region. Expected values have their Region substituted.
@@ -62,6 +66,9 @@ pub(crate) enum Difference {
         actual: Value,
         #[serde(skip)]
         key: RegionalKey,
+        /// Set if `expected` is a plain copy that must not be applied.
+        #[serde(skip)]
+        may_lock_out: bool,
     },
 }
 
@@ -86,17 +93,33 @@ pub(crate) fn differences(
         .collect()
 }
 
-/// Returns the statements that may decide differently in the Region `to`, even after a sync.
-pub(crate) fn region_dependent_statements(source: &KeySettings, to: &str) -> Vec<Value> {
+/// Returns the statements that may decide differently in the target, even after a sync.
+pub(crate) fn region_dependent_statements(
+    source: &KeySettings,
+    target: &KeySettings,
+) -> Vec<Value> {
+    let to = target.key.region.as_str();
     let from = source.key.region.as_str();
-    let translated = translate_policy(&source.policy, from, to);
+    let translated =
+        policy_for(source, target).unwrap_or_else(|| translate_policy(&source.policy, from, to));
     let mut found = [elements(&source.policy), elements(&translated)].concat();
-    found.retain(|statement| depends_on_region(statement, [from, to]));
+    found.retain(|statement| {
+        let [there, here] = [source, target].map(|it| ScopedStatement::new(statement, it));
+        there.is_active != here.is_active || may_tell_apart(&here.body, [from, to])
+    });
     found.extend(uncovered((&source.policy, from), (&translated, to)));
     found.extend(uncovered((&translated, to), (&source.policy, from)));
     found.sort_by_cached_key(Value::to_string);
     found.dedup();
     found
+}
+
+/// Returns whether policies without a difference may still decide differently.
+pub(crate) fn is_undecidable(source: &KeySettings, target: &KeySettings) -> bool {
+    let mut active = [source, target]
+        .into_iter()
+        .flat_map(|it| elements(&effective_policy(it)));
+    active.any(|it| may_tell_apart(&it, [&source.key.region, &target.key.region]))
 }
 
 fn tags(source: &KeySettings, target: &KeySettings) -> Vec<Difference> {
@@ -220,11 +243,16 @@ fn is_matched(
 fn key_policy(source: &KeySettings, target: &KeySettings) -> Option<Difference> {
     let from = &source.key.region;
     let to = &target.key.region;
-    let missing = uncovered((&source.policy, from), (&target.policy, to));
-    let extra = uncovered((&target.policy, to), (&source.policy, from));
-    let differs = !missing.is_empty() || !extra.is_empty();
-    differs.then(|| Difference::Policy {
-        expected: translate_policy(&source.policy, from, to),
+    let [theirs, own] = [source, target].map(effective_policy);
+    let missing = uncovered((&theirs, from), (&own, to));
+    let extra = uncovered((&own, to), (&theirs, from));
+    if missing.is_empty() && extra.is_empty() {
+        return None;
+    }
+    let expected = policy_for(source, target);
+    Some(Difference::Policy {
+        may_lock_out: expected.is_none(),
+        expected: expected.unwrap_or_else(|| translate_policy(&source.policy, from, to)),
         missing: missing.iter().map(|it| translate(it, from, to)).collect(),
         extra,
         actual: target.policy.clone(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     access::{AccessEffect, AccessVerdict},
-    comparison::{KeyComparison, RegionDependentStatements, RegionVerdict},
+    comparison::{KeyComparison, RegionDependentStatements, RegionVerdict, UNDECIDABLE},
     difference::Difference,
     grant_copy::OriginalGrant,
     policy::uncovered,
@@ -16,6 +16,8 @@ use crate::{
 const MAY_WIDEN: &str = "may widen access; needs --allow-widening";
 const ORIGINAL_REVOKED: &str =
     "its original is revoked; sync from the original's Region to withdraw it";
+const MAY_LOCK_OUT: &str =
+    "the policy depends on its Region, so a copy may lock callers out or lift a Deny";
 const NOT_REPLACED: &str = "a grant that may replace this one is skipped";
 const ORIGINAL_UNKNOWN: &str = "could not check whether its original is revoked";
 
@@ -88,6 +90,7 @@ impl SyncPlan {
         for (region, verdict) in regions {
             match verdict {
                 RegionVerdict::Same => {}
+                RegionVerdict::Unknown { reason } if reason == UNDECIDABLE => {}
                 RegionVerdict::Unknown { reason } => _ = plan.unchecked.insert(region, reason),
                 RegionVerdict::Different { differences } => {
                     let effects: Vec<_> = differences
@@ -149,6 +152,11 @@ impl SyncPlan {
         self.skipped
             .iter()
             .any(|it| [ORIGINAL_REVOKED, NOT_REPLACED].contains(&it.reason))
+    }
+
+    /// Returns whether a policy stays because it cannot be copied safely.
+    pub(crate) fn leaves_policy(&self) -> bool {
+        self.skipped.iter().any(|it| it.reason == MAY_LOCK_OUT)
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -269,6 +277,9 @@ fn request(
         {
             return Err("the policy itself treats the Regions differently");
         }
+        Policy {
+            may_lock_out: true, ..
+        } => return Err(MAY_LOCK_OUT),
         Policy { expected, .. } => (
             "PutKeyPolicy",
             json!({"KeyId": key, "PolicyName": "default", "Policy": expected.to_string()}),

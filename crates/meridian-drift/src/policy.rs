@@ -1,14 +1,28 @@
 //! Normalizes and compares key policies, so that only differences with an effect remain.
 
+pub(crate) mod scope;
+
 use serde_json::{Value, json};
 use std::slice;
 
 use crate::substitution::{CanonicalForm, CanonicalSet};
 
+pub(crate) fn statements(policy: &Value) -> &[Value] {
+    policy.get("Statement").map(as_list).unwrap_or_default()
+}
+
+pub(crate) fn statements_mut(policy: &mut Value) -> Vec<&mut Value> {
+    match policy.get_mut("Statement") {
+        Some(Value::Array(statements)) => statements.iter_mut().collect(),
+        single => Vec::from_iter(single),
+    }
+}
+
 /// Returns the normalized statements, followed by the version of the policy language.
 pub(crate) fn elements(policy: &Value) -> Vec<Value> {
-    let statements = policy.get("Statement").map(as_list).unwrap_or_default();
-    let statements = statements.iter().map(|statement| normalize("", statement));
+    let statements = statements(policy)
+        .iter()
+        .map(|statement| normalize("", statement));
     // The version determines whether policy variables are expanded.
     let version = policy.get("Version").and_then(Value::as_str);
     statements
@@ -78,6 +92,27 @@ fn applies_within(inner: &Value, outer: &Value) -> bool {
                 "Action" if outer == "*" || outer == "kms:*" => inner.get(name).is_some(),
                 _ => list_within(name, inner.get(name), outer),
             })
+}
+
+/// Returns `false` only if two statements name different actions, or different users and roles.
+fn may_overlap(one: &Value, other: &Value) -> bool {
+    let are_disjoint = |pointer: &str, is_exact: fn(&str) -> bool| {
+        let [one, other] = [one, other].map(|it| it.pointer(pointer).map(as_list));
+        one.zip(other).is_some_and(|(one, other)| {
+            one.iter()
+                .chain(other)
+                .all(|it| it.as_str().is_some_and(is_exact))
+                && !one.iter().any(|it| other.contains(it))
+        })
+    };
+    let has_services = [one, other]
+        .iter()
+        .any(|it| it.pointer("/Principal/Service").is_some());
+    !are_disjoint("/Action", |it| !it.contains(['*', '?']))
+        && (has_services
+            || !are_disjoint("/Principal/AWS", |it| {
+                it.contains(":role/") || it.contains(":user/")
+            }))
 }
 
 /// Compares lists, or the lists in two Principal elements.

@@ -7,11 +7,14 @@
 use kms_types::Region;
 use serde_json::Value;
 use std::{collections::BTreeSet, ops::Range};
+use wildmatch::WildMatch;
 
-use crate::policy::as_list;
+use crate::policy::{as_list, conditions, statements_mut};
 
 /// Stands for a document's own Region in its canonical form.
 const OWN_REGION: &str = "\0";
+/// Bounds the search for the parts of a pattern that match a Region.
+const MAX_WILDCARDS: usize = 32;
 const SERVICE_DOMAINS: [&str; 2] = [".amazonaws.com", ".amazonaws.com.cn"];
 /// The regional members of statements and grants.
 const REGIONAL_MEMBERS: [&str; 9] = [
@@ -122,10 +125,7 @@ pub(crate) fn translate(element: &Value, from: &str, to: &str) -> Value {
 
 pub(crate) fn translate_policy(policy: &Value, from: &str, to: &str) -> Value {
     let mut policy = policy.clone();
-    let statements = match policy.get_mut("Statement") {
-        Some(Value::Array(statements)) => statements.iter_mut().collect(),
-        single => Vec::from_iter(single),
-    };
+    let statements = statements_mut(&mut policy);
     let written: BTreeSet<_> = statements
         .iter()
         .flat_map(|it| regional_values(it))
@@ -149,40 +149,75 @@ pub(crate) fn translate_policy(policy: &Value, from: &str, to: &str) -> Value {
     policy
 }
 
-/// Returns whether a statement may tell two Regions apart in a way that is not translated.
-pub(crate) fn depends_on_region(statement: &Value, regions: [&str; 2]) -> bool {
-    let tests_region = crate::policy::conditions(statement).any(|(key, values)| {
-        let [first, second] = regions.map(|region| values.iter().any(|value| value == region));
-        let is_plain = values
+/// Returns whether the body of a scoped statement may tell two Regions apart in a way that is
+/// neither translated nor evaluated.
+pub(crate) fn may_tell_apart(body: &Value, regions: [&str; 2]) -> bool {
+    let mut has_pattern = false;
+    let rest = rewrite(body, |values, _| {
+        // In a regional value, this variable stands for every Region alike.
+        let values: Vec<_> = values
             .iter()
-            .all(|value| value.as_str().is_some_and(is_region));
-        key.eq_ignore_ascii_case("aws:RequestedRegion") && (first != second || !is_plain)
+            .map(|it| it.to_lowercase().replace("${aws:requestedregion}", "*"))
+            .zip(values)
+            .collect();
+        let patterns = || {
+            values
+                .iter()
+                .filter(|it| region_range(it.1).is_none())
+                .map(|it| it.0.as_str())
+        };
+        let [first, second] = regions.map(|region| remainders(patterns(), region));
+        has_pattern |= first.is_none() || first != second;
+        values.into_iter().map(|it| it.0).collect()
     });
-    let text = statement.to_string().to_lowercase();
-    let has_variable = |key: &&str| text.contains(&format!("${{{key}"));
-    tests_region
-        || text.contains("kms:multiregionkeytype")
+    let scope_keys = ["aws:requestedregion", "kms:multiregionkeytype"];
+    let text = rest.to_string().to_lowercase();
+    has_pattern
+        || conditions(body).any(|(key, _)| scope_keys.contains(&key.to_lowercase().as_str()))
         || REGIONAL_CONDITION_KEYS
             .iter()
-            .chain(&["aws:requestedregion"])
-            .any(has_variable)
-        || regional_values(statement)
-            .iter()
-            .any(|value| may_match_some_regions(value))
+            .chain(&scope_keys)
+            .any(|key| text.contains(&format!("${{{key}")))
 }
 
-/// Recognizes patterns such as `s3.us-*.amazonaws.com` and `*east*`.
-fn may_match_some_regions(value: &str) -> bool {
-    let is_plain = |field: &str| field == "*" || !field.contains(['*', '?', '$']);
-    let fields: Vec<_> = match value.starts_with("arn:") {
-        true => value.split(':').take(4).collect(),
-        false => value.split(['.', ':']).collect(),
-    };
-    let is_other_region =
-        |field: &str| region_range(value).is_none() && is_region(&field.to_lowercase());
-    fields
-        .into_iter()
-        .any(|field| !is_plain(field) || is_other_region(field))
+/// Returns what is left of patterns such as `s3.us-*.amazonaws.com` and `*east*` before and after
+/// each part that matches the Region, or `None` if that is not known.
+fn remainders<'a>(
+    patterns: impl Iterator<Item = &'a str>,
+    region: &str,
+) -> Option<BTreeSet<(&'a str, &'a str)>> {
+    let mut found = BTreeSet::new();
+    for pattern in patterns {
+        // An ARN's Region is before its fourth colon.
+        let head = pattern.get(
+            ..pattern
+                .match_indices(':')
+                .nth(3)
+                .map_or(pattern.len(), |it| it.0),
+        )?;
+        let marks: Vec<_> = head.match_indices(['.', ':', '*', '?']).collect();
+        if head.contains('$') || marks.len() > MAX_WILDCARDS {
+            return None;
+        }
+        // A `*` can match on both sides of the Region's first or last character.
+        let starts = marks
+            .iter()
+            .map(|(at, mark)| (at + usize::from(*mark != "*"), at + 1));
+        let ends = marks
+            .iter()
+            .map(|(at, mark)| (at + usize::from(*mark == "*"), *at));
+        for (start, before) in starts {
+            for (end, after) in ends.clone().chain([(head.len(), head.len())]) {
+                if head
+                    .get(start..end)
+                    .is_some_and(|part| WildMatch::new(part).matches(region))
+                {
+                    found.insert((pattern.get(..before)?, pattern.get(after..)?));
+                }
+            }
+        }
+    }
+    Some(found)
 }
 
 fn regional_values(element: &Value) -> Vec<String> {

@@ -90,6 +90,7 @@ async fn sync_one(api: &KmsApi, args: &SyncArgs, name: &str) -> Result<(), Error
     });
     match plan.is_complete() {
         true if plan.leaves_grant() => result.and(Err(Error::GrantLeft)),
+        true if plan.leaves_policy() => result.and(Err(Error::PolicyLeft)),
         true => result,
         false => result.and(Err(Error::Unchecked)),
     }
@@ -168,6 +169,7 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
             Err(Error::Unchecked)
         }
         0 if plans.iter().any(SyncPlan::leaves_grant) => Err(Error::GrantLeft),
+        0 if plans.iter().any(SyncPlan::leaves_policy) => Err(Error::PolicyLeft),
         0 => Ok(()),
         _ => Err(Error::Withheld(withheld)),
     }

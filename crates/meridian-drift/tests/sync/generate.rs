@@ -50,6 +50,64 @@ pub(crate) fn replicas() -> impl Strategy<Value = Vec<Replica>> {
     })
 }
 
+/// Two replicas whose policies test their Region or key type, and have drifted apart. They have no
+/// values that a sync substitutes, so a plain copy is the source's text.
+pub(crate) fn scoped_replicas() -> impl Strategy<Value = Vec<Replica>> {
+    let equals = || {
+        select(&[
+            "StringEquals",
+            "StringNotEquals",
+            "StringEqualsIgnoreCase",
+            "ForAnyValue:StringEquals",
+            "StringNotEqualsIfExists",
+        ])
+    };
+    let like = || select(&["StringLike", "StringNotLike"]);
+    let scope = prop_oneof![
+    5 => (equals(), Just("aws:RequestedRegion"), name("@").prop_map(Value::from)),
+    2 => (like(), Just("aws:RequestedRegion"), patterns("@")),
+    1 => (equals(), Just("kms:MultiRegionKeyType"), Just(json!("PRIMARY"))),
+    1 => (like(), Just("kms:ViaService"), Just(json!(SERVICE.replace('@', "us-*")))),
+    ];
+    let body = || {
+        (
+            select(&["Allow", "Allow", "Deny"]),
+            vec(select(&ROLES), 1..3),
+            select(&["kms:*", "kms:Encrypt", "kms:Decrypt"]),
+        )
+    };
+    let pair = (
+        body(),
+        option::weighted(0.25, body()),
+        option::weighted(0.6, scope),
+        prop::bool::weighted(0.8),
+    );
+    vec(pair, 1..5).prop_map(|pairs| {
+        let mut replicas = crate::empty_replicas()[..2].to_vec();
+        for (body, drifted, scope, is_mirrored) in pairs {
+            let [source, mut target] =
+                [body.clone(), drifted.unwrap_or(body)].map(|(effect, roles, action)| {
+                    let mut it =
+                        json!({"Effect": effect, "Principal": {"AWS": roles}, "Action": action});
+                    it["Resource"] = "*".into();
+                    if let Some((operator, key, values)) = &scope {
+                        it["Condition"][operator][key] = values.clone();
+                    }
+                    it.to_string()
+                });
+            if is_mirrored {
+                target = target
+                    .replace(REGIONS[0], REGIONS[1])
+                    .replace("us-*", "eu-*")
+                    .replace("PRIMARY", "REPLICA");
+            }
+            replicas[0].statements.push(source.parse().unwrap());
+            replicas[1].statements.push(target.parse().unwrap());
+        }
+        replicas
+    })
+}
+
 fn name(template: &'static str) -> impl Strategy<Value = String> {
     select(&[0, 0, 0, 0, 1, 2]).prop_map(|index| template.replace('@', REGIONS[index]))
 }

@@ -42,6 +42,14 @@ pub(crate) fn all_requests() -> impl Iterator<Item = Request> {
 }
 
 impl Replica {
+    pub(crate) fn key_type(&self) -> &'static str {
+        if self.region == REGIONS[0] {
+            "PRIMARY"
+        } else {
+            "REPLICA"
+        }
+    }
+
     pub(crate) fn apply(&mut self, operation: &str, input: &Value) {
         match operation {
             "TagResource" => self.tag = input["Tags"][0]["TagValue"].as_str().map(str::to_owned),
@@ -98,7 +106,7 @@ impl Replica {
                 keys.as_object()
                     .unwrap()
                     .iter()
-                    .all(|(key, values)| has(values, key) == (operator == "StringLike"))
+                    .all(|(key, values)| has(values, key) != operator.contains("Not"))
             })
     }
 
@@ -111,6 +119,7 @@ impl Replica {
             "kms:ViaService" => request.is_via_service.then(|| here(SERVICE)),
             "aws:SourceArn" => request.is_via_service.then(|| here(TABLE)),
             "aws:RequestedRegion" => Some(here("@")),
+            "kms:MultiRegionKeyType" => Some(self.key_type().to_owned()),
             "aws:ResourceTag/table" => self.tag.clone(),
             "kms:EncryptionContext:service" => Some(SERVICE.replace('@', request.home)),
             "kms:EncryptionContext:table"

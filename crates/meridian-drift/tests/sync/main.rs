@@ -58,6 +58,109 @@ fn after_a_sync_both_regions_decide_alike_or_the_plan_named_the_difference() {
 }
 
 #[test]
+fn same_means_the_same_decisions_before_and_after_a_sync() {
+    check(
+        2,
+        prop_oneof![generate::replicas(), generate::scoped_replicas()],
+        |mut replicas, count| {
+            for _ in 0..2 {
+                let before = replicas.clone();
+                sync(&mut replicas, 0, DEFAULT);
+                for to in 1..before.len() {
+                    let differing =
+                        all_requests().find(|it| before[0].allows(it) != before[to].allows(it));
+                    if is_same(&before, 0, to) {
+                        assert!(differing.is_none(), "{differing:?}");
+                        assert_eq!(replicas[to], before[to]);
+                        count("same");
+                    } else if differing.is_some() {
+                        count("decides differently");
+                    }
+                }
+            }
+        },
+    );
+}
+
+#[test]
+fn a_condition_on_the_region_neither_locks_out_nor_is_translated_to_widen() {
+    check(3, generate::scoped_replicas(), |before, count| {
+        let mut after = before.clone();
+        sync(&mut after, 0, DEFAULT);
+        let copy = Replica {
+            region: REGIONS[1],
+            ..before[0].clone()
+        };
+        for request in all_requests() {
+            let [source, old, new, copied] =
+                [&before[0], &before[1], &after[1], &copy].map(|it| it.allows(&request));
+            assert!(new || !(source && old), "{request:?} is locked out");
+            assert!(!new || old || copied, "{request:?} is let in");
+        }
+        count(match &after[1] {
+            it if *it == before[1] => "kept",
+            it if *it == copy => "copied",
+            _ => "adapted",
+        });
+        assert_eq!(sync(&mut after, 0, DEFAULT)["changes"], json!([]));
+    });
+}
+
+#[test]
+fn policies_that_require_their_own_region_are_the_same_and_can_be_tightened() {
+    for (effect, operator) in [("Allow", "StringEquals"), ("Deny", "StringNotEquals")] {
+        let mut replicas = empty_replicas();
+        for replica in &mut replicas {
+            let mut scoped = conditional(operator, "aws:RequestedRegion", json!(replica.region));
+            scoped["Effect"] = effect.into();
+            replica.statements = vec![
+                scoped,
+                conditional("StringLike", "kms:ViaService", json!("*")),
+            ];
+        }
+        assert!(is_same(&replicas, 0, 1));
+        replicas[0].statements[1]["Action"] = "kms:Encrypt".into();
+        let scoped = replicas[1].statements[0].clone();
+        sync(
+            &mut replicas,
+            0,
+            PlanOptions {
+                may_widen: false,
+                ..DEFAULT
+            },
+        );
+        assert!(is_same(&replicas, 0, 1));
+        assert_eq!(replicas[1].statements[0], scoped);
+    }
+}
+
+#[test]
+fn a_pattern_is_unknown_only_if_it_may_tell_the_regions_apart() {
+    for (regions, verdicts) in [
+        (&["*"][..], ["same", "same"]),
+        (&["${aws:RequestedRegion}"], ["same", "same"]),
+        (&["us-*", "eu-*"], ["same", "same"]),
+        (&["us-*"], ["unknown", "same"]),
+        (&["*east*"], ["unknown", "unknown"]),
+        (&["${aws:PrincipalTag/region}"], ["unknown", "unknown"]),
+    ] {
+        let services = regions.iter().map(|it| SERVICE.replace('@', it)).collect();
+        let statements = vec![conditional("StringLike", "kms:ViaService", services)];
+        let mut replicas = empty_replicas().map(|it| Replica {
+            statements: statements.clone(),
+            ..it
+        });
+        let found = json!(compare(&replicas, 0));
+        assert_eq!(
+            [1, 2].map(|to| &found["regions"][REGIONS[to]]["verdict"]),
+            verdicts,
+            "{regions:?}"
+        );
+        assert_eq!(sync(&mut replicas, 0, DEFAULT)["unchecked"], json!({}));
+    }
+}
+
+#[test]
 fn the_verdict_of_diff_does_not_depend_on_the_reference_region() {
     check(
         2,
@@ -234,6 +337,7 @@ fn named_cause(plan: &Value, pair: [&Replica; 2], request: &Request) -> Option<&
         .filter(|it| it["region"] == target.region);
     let is_named = skipped.any(|it| match it["difference"]["kind"].as_str().unwrap() {
         "extra_grant" => target.grants(&it["difference"]["terms"], request),
+        "policy" => it["reason"].as_str().unwrap().contains("lock callers out"),
         "extra_tag" => {
             Replica {
                 tag: None,
@@ -245,7 +349,13 @@ fn named_cause(plan: &Value, pair: [&Replica; 2], request: &Request) -> Option<&
         }
         _ => false,
     });
-    is_named.then_some("named grant or tag")
+    is_named.then_some("skipped difference")
+}
+
+fn conditional(operator: &str, key: &str, values: Value) -> Value {
+    let mut it = json!({"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"});
+    it["Condition"][operator][key] = values;
+    it
 }
 
 fn empty_replicas() -> [Replica; 3] {
@@ -262,6 +372,7 @@ fn settings(replicas: &[Replica]) -> SettingsByRegion {
         let settings = json!({
             "key": {"Arn": KEY.replace('@', replica.region), "Region": replica.region},
             "state": "Enabled",
+            "key_type": replica.key_type(),
             "policy": {"Version": "2012-10-17", "Statement": replica.statements},
             "tags": BTreeMap::from_iter(replica.tag.iter().map(|value| ("table", value))),
             "grants": replica.grants,
