@@ -41,7 +41,7 @@ def test_a_later_region_knows_revocations_and_the_stops_of_a_retired_authority(s
         assert "revoked" in site.fails("key", "resume", key, *site.at(node, revoked))
         site.fails("region", "registers", *site.at(node, retired))
     assert outcome(site.kms(SOUTH).decrypt, CiphertextBlob=blob) == "DisabledException"
-    assert "neither the registered" in site.fails("kit", "register", "--kit", old_kit)
+    assert "this recovery kit has been replaced" in site.fails("kit", "register", "--kit", old_kit)
     site.run("key", "resume", key)
     site.kms(SOUTH).decrypt(CiphertextBlob=blob)
 
