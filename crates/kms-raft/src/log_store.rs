@@ -11,7 +11,10 @@ use openraft::{OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 use std::time::Duration;
 
 /// Most bytes that one replication read returns, if no single entry is larger; less than one
@@ -24,6 +27,8 @@ pub struct LogStore {
     log: SegmentLog,
     history: Arc<HistoryMark>,
     /// Keeps the directory locked while anybody may write to it.
+    /// The furthest end that the log had before a truncation.
+    truncated_end: Arc<AtomicU64>,
     _lock: DirLock,
 }
 
@@ -32,6 +37,7 @@ impl LogStore {
         Self {
             log,
             history: Arc::new(history),
+            truncated_end: Arc::default(),
             _lock: lock,
         }
     }
@@ -109,11 +115,17 @@ impl RaftLogReader<TypeConfig> for LogStore {
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
         let entries = self.read(start, end, READ_LIMIT_BYTES).await?;
-        // Entries after a purged start would not follow the request's `prev_log_id`.
-        match entries.first() {
-            Some(first) if first.log_id.index == start => Ok(entries),
-            _ => Ok(Vec::new()),
+        if start >= end || entries.first().is_some_and(|it| it.log_id.index == start) {
+            return Ok(entries);
         }
+        // openraft delays a purge for its readers, but not a truncation. It discards what the
+        // stream of a deposed leader reads, whereas an error would end this node.
+        if start < self.truncated_end.load(Ordering::SeqCst) {
+            return Ok(Vec::new());
+        }
+        Err(io::Error::other(format!(
+            "cannot replicate log entry {start}: it is not in the log"
+        )))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -162,6 +174,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        let end = self.log.index().last().map_or(0, |last| last.index + 1);
+        self.truncated_end.fetch_max(end, Ordering::SeqCst);
         Ok(self.log.truncate(last_log_id.map(|id| id.index)).await?)
     }
 

@@ -149,15 +149,22 @@ async fn a_heartbeat_wakes_who_waits_for_one() {
 }
 
 #[tokio::test]
-async fn replication_reads_nothing_from_a_range_whose_start_is_purged() {
+async fn replication_of_a_missing_entry_fails_unless_it_was_truncated() {
     let dir = tempfile::tempdir().unwrap();
     let mut storage = open(dir.path());
     append(&mut storage, 0..=20).await;
     storage.log.purge(log_id(2, 10)).await.unwrap();
-    for (start, count) in [(5, 0), (11, 4)] {
-        let entries = storage.log.limited_get_log_entries(start, 15).await;
-        assert_eq!(entries.unwrap().len(), count);
+    for (start, count) in [(5, None), (11, Some(10)), (21, None), (25, Some(0))] {
+        let entries = storage.log.limited_get_log_entries(start, 25).await;
+        assert_eq!(entries.ok().map(|it| it.len()), count);
     }
+    storage
+        .log
+        .truncate_after(Some(log_id(2, 15)))
+        .await
+        .unwrap();
+    let truncated = storage.log.limited_get_log_entries(18, 21).await;
+    assert!(truncated.unwrap().is_empty());
 }
 
 #[tokio::test]
