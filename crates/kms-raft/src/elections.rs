@@ -4,7 +4,7 @@
 //! still compares terms and logs, and stores every vote (docs/adr/0001-consensus-library.md).
 
 use crate::{
-    AppendRequest, AppendResponse, ElectionTiming, NodePositions, Raft, TypeConfig, Vote,
+    AppendRequest, AppendResponse, ElectionTiming, LogId, NodePositions, Raft, TypeConfig, Vote,
     VoteRequest, VoteResponse, election_timing::TimerLateness, mutex::lock,
 };
 use kms_os::write_monitor::WriteFault;
@@ -29,6 +29,8 @@ pub struct Elections {
     positions: Arc<NodePositions>,
     timing: ElectionTiming,
     lateness: Mutex<TimerLateness>,
+    /// The leadership that this node is transferring, and since when.
+    transfer: Mutex<Option<(Vote, Instant)>>,
 }
 
 /// Why a node does not respond to a Raft message.
@@ -62,6 +64,7 @@ impl Elections {
             positions,
             timing,
             lateness: Mutex::default(),
+            transfer: Mutex::default(),
         })
     }
 
@@ -152,6 +155,36 @@ impl Elections {
         Ok(self.raft.trigger().elect(true).await?)
     }
 
+    /// Begins a transfer of leadership. This node serves nothing until there is a new term.
+    pub async fn transfer_leader(&self, to: u64) -> Result<(), NotServed> {
+        let vote = self.stored_vote();
+        {
+            let mut transfer = lock(&self.transfer);
+            // A repeated attempt must not put off the deadline.
+            transfer.take_if(|(of, _)| *of != vote);
+            transfer.get_or_insert((vote, Instant::now()));
+        }
+        Ok(self.raft.trigger().transfer_leader(to).await?)
+    }
+
+    /// Makes a leader step down if its transfer has outlasted `limit`, so that it can campaign.
+    pub async fn expire_transfer(&self, limit: Duration) -> Result<(), NotServed> {
+        let transfer = lock(&self.transfer).filter(|(of, _)| *of == self.stored_vote());
+        let Some((vote, _)) = transfer.filter(|(_, at)| at.elapsed() >= self.extend(limit)) else {
+            return Ok(());
+        };
+        self.check_log()?;
+        tracing::warn!("the leadership transfer has timed out: stepping down");
+        // openraft has no call to step down, but does so when it grants a vote. Nobody receives
+        // this one, and as the lowest of the next term it neither blocks nor deposes a successor.
+        let lowest_other = u64::from(*self.raft.node_id() == 0);
+        let next = Vote::new(vote.leader_id.term + 1, lowest_other);
+        let mut request = VoteRequest::new(next, Some(LogId::new(next.leader_id, 0)));
+        request.leadership_transfer_from = Some(vote);
+        self.raft.vote(request).await?;
+        Ok(())
+    }
+
     /// On a leader, the time since a quorum last acknowledged it, if one has.
     pub fn quorum_silence(&self) -> Option<Duration> {
         let metrics = self.raft.metrics();
@@ -187,6 +220,10 @@ impl Elections {
         // It decides only pre-votes, so it may lack the entries that are still being written.
         let last = self.positions.own().last;
         Ok((VoteResponse::new(vote, last, false), has_leader))
+    }
+
+    fn stored_vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
     }
 
     fn check_log(&self) -> Result<(), NotServed> {

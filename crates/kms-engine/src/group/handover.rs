@@ -68,9 +68,9 @@ pub async fn run_handover(group: Group) {
         };
         tracing::warn!("transferring leadership to node {to}: {reason}");
         *group.last_handover() = Some(Instant::now());
-        // Heartbeats end either way, so the followers elect a leader if the transfer fails.
+        // Heartbeats end either way, so there is an election if the transfer fails.
         // A node with a hung disk never learns the result.
-        let _ = group.raft().trigger().transfer_leader(to).await;
+        let _ = group.elections().transfer_leader(to).await;
         group.until_not_leader().await;
     }
 }

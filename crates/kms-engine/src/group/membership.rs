@@ -39,7 +39,7 @@ const LEADERSHIP_PAUSE: Duration = Duration::from_millis(50);
 /// A voter that has not answered for so long is away. A new leader hears all others within it.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
 /// Longest wait for another node to take over.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a change of members was not made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -385,9 +385,7 @@ impl Group {
             }
             sleep(LEADERSHIP_PAUSE).await;
         }
-        self.core
-            .raft
-            .trigger()
+        self.elections()
             .transfer_leader(to)
             .await
             .map_err(refused)?;

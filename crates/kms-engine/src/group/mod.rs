@@ -16,6 +16,7 @@ mod level;
 mod majority;
 mod membership;
 mod news;
+mod outages;
 mod pins;
 mod probes;
 mod propose;
@@ -175,6 +176,7 @@ pub struct Group {
     confirmed_time: Arc<clock::ConfirmedTime>,
     stop_lease: Arc<stop_lease::LeaseStart>,
     probes: Arc<probes::ProbeResults>,
+    quorum: Arc<outages::QuorumWatch>,
     handover: Arc<handover::HandoverState>,
 }
 
@@ -188,8 +190,10 @@ impl Group {
     /// Takes over the parts and starts the task that confirms reads; it ends with the last clone.
     pub fn new(parts: GroupParts) -> Self {
         let core = Arc::new(parts);
+        let quorum = Arc::<outages::QuorumWatch>::default();
         Self {
-            reads: ReadQueue::start(core.clone()),
+            reads: ReadQueue::start(core.clone(), quorum.clone()),
+            quorum,
             core,
             admission: Arc::new(watch::Sender::new(AdmissionPhase::begin())),
             reported: Arc::default(),

@@ -2,7 +2,7 @@
 //!
 //! Probes add no log entry and no audit record, and do not wake an idle Region.
 
-use super::{Group, RETRY_PAUSE, leader::Leader};
+use super::{Group, RETRY_PAUSE, leader::Leader, outages::QuorumEvent};
 use futures::{
     StreamExt,
     future::{OptionFuture, join},
@@ -90,6 +90,7 @@ async fn probe_reads(group: &Group) {
             .await;
         let limit = group.elections().extend(PROBE_TIMEOUT);
         let result = group.probe_read(kind, limit).await;
+        group.note_quorum(Some(QuorumEvent::Read(result.is_ok())));
         group.probe_results().last_failure = result.clone().err();
         if result.is_ok() {
             group.probe_results().confirmed_at = Some(Instant::now());

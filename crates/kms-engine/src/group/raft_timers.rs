@@ -1,8 +1,9 @@
-//! Sends a leader's heartbeats, and starts a follower's elections.
+//! Sends a leader's heartbeats, ends its failed transfers, and starts a follower's elections.
 //!
 //! openraft's own timers are off, because their timeouts cannot adapt to a slow machine.
+//! docs/adr/0001-consensus-library.md lists their duties.
 
-use super::Group;
+use super::{Group, membership::TRANSFER_TIMEOUT, outages::QuorumEvent};
 use crate::entropy::OsEntropy;
 use kms_raft::Vote;
 use kms_types::Entropy;
@@ -36,6 +37,8 @@ async fn send_heartbeats(group: &Group) {
     loop {
         // Refused only when consensus has ended, which ends the node as well.
         let _ = group.raft().trigger().heartbeat().await;
+        let _ = elections.expire_transfer(TRANSFER_TIMEOUT).await;
+        group.note_quorum(elections.quorum_silence().map(QuorumEvent::Heartbeat));
         // A loss is noticed no later in an idle Region: followers count from the last heartbeat.
         let thirds = if group.core.rest.is_time_stale() {
             2
@@ -61,6 +64,7 @@ async fn campaign_when_due(group: &Group) {
     }
     loop {
         timer.observe(role.borrow_watched().vote);
+        group.note_quorum(group.positions().followed_ago().map(QuorumEvent::Heartbeat));
         let due = timer.due(group);
         // A heartbeat puts the timer off while the process is awake anyway.
         let is_due = tokio::select! {

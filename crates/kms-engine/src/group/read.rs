@@ -23,7 +23,12 @@
 //! pause. A follower that is paused between confirmation and view serves a state at least as new as
 //! the confirmation, by the same argument.
 
-use super::{Group, GroupParts, READ_DEADLINE, RETRY_PAUSE, leader::Leader, rules};
+use super::{
+    Group, GroupParts, READ_DEADLINE, RETRY_PAUSE,
+    leader::Leader,
+    outages::{QuorumEvent, QuorumWatch},
+    rules,
+};
 use kms_raft::{Applied, Grantor};
 use kms_state::State;
 use kms_transport::ReadIndexAnswer;
@@ -133,9 +138,9 @@ pub(super) struct ReadQueue(mpsc::Sender<Waiter>);
 
 impl ReadQueue {
     /// The task ends when the last queue is dropped.
-    pub(super) fn start(core: Arc<GroupParts>) -> Self {
+    pub(super) fn start(core: Arc<GroupParts>, quorum: Arc<QuorumWatch>) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_READS);
-        tokio::spawn(confirm_batches(core, waiting));
+        tokio::spawn(confirm_batches(core, quorum, waiting));
         Self(queue)
     }
 
@@ -155,7 +160,11 @@ impl ReadQueue {
 
 /// One confirmation at a time. Every attempt starts after all its waiters arrived; a failed
 /// attempt's waiters stay for the next, with whoever came meanwhile, until their own deadlines.
-async fn confirm_batches(core: Arc<GroupParts>, mut waiting: mpsc::Receiver<Waiter>) {
+async fn confirm_batches(
+    core: Arc<GroupParts>,
+    quorum: Arc<QuorumWatch>,
+    mut waiting: mpsc::Receiver<Waiter>,
+) {
     let mut batch: Vec<Waiter> = Vec::new();
     let mut is_busy = false;
     loop {
@@ -168,6 +177,7 @@ async fn confirm_batches(core: Arc<GroupParts>, mut waiting: mpsc::Receiver<Wait
             tokio::task::yield_now().await;
         }
         let confirmed = rules::confirm_arrived(&core, &mut waiting, &mut batch).await;
+        quorum.observe(&core, Some(QuorumEvent::Read(confirmed.is_some())));
         is_busy = batch.len() + waiting.len() >= BUSY_READS;
         match confirmed {
             // A call that has given up needs no answer.

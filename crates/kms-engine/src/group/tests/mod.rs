@@ -8,4 +8,5 @@ mod reads;
 mod removed;
 mod rest;
 mod state_check;
+mod timers;
 mod writes;
