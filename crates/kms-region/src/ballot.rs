@@ -176,12 +176,17 @@ impl Repeated {
 
     /// True when it is time to ask, which then counts as done.
     pub(crate) fn is_due(&mut self, cx: &Context) -> bool {
+        self.is_due_within(cx, cx.config.resend_most_ms)
+    }
+
+    /// As [`Self::is_due`], with another longest interval.
+    pub(crate) fn is_due_within(&mut self, cx: &Context, max_ms: u64) -> bool {
         if self.next_at > cx.now {
             return false;
         }
         // The most is reached long before 16 repeats; the bound keeps the shift valid.
         let doubled = cx.config.resend_ms.saturating_mul(1 << self.sent.min(16));
-        let wait_ms = doubled.min(cx.config.resend_most_ms);
+        let wait_ms = doubled.min(max_ms);
         self.next_at = cx.now.plus_millis(wait_ms);
         self.sent += 1;
         true

@@ -315,7 +315,8 @@ impl DirectoryChanges {
             };
             return self.commit(cx, next, Command::ConcludeDirectory(Box::new(counted)));
         }
-        if question.is_due(cx) {
+        // An invited Region may start from a backup, and waits only briefly for its denials (H2).
+        if question.is_due_within(cx, cx.config.pull_ms.min(cx.config.resend_most_ms)) {
             let both = present.voters.keys().chain(next.directory.voters.keys());
             let silent = both.filter(|region| **region != cx.region && !by.contains(*region));
             let silent: BTreeSet<Region> = silent.cloned().collect();

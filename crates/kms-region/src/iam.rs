@@ -12,7 +12,8 @@
 //! its epoch, so that nobody stays ahead of it on the history that ended with the old home.
 
 use kms_state::{
-    Command, Identity, IdentityChange, IdentityCopy, IdentityEntry, Outcome, Position, iam::Stored,
+    Command, Identity, IdentityChange, IdentityCopy, IdentityEntry, Outcome, Position,
+    iam::{Stored, identity_key_id},
 };
 use kms_types::{Region, Timestamp};
 use std::{collections::BTreeMap, sync::Arc};
@@ -75,15 +76,13 @@ pub struct IdentityStatus {
 
 impl IdentitySync {
     pub(crate) fn run(&mut self, cx: &mut Context) {
-        // While the home changes there is nobody to pull from.
-        let Some((home, epoch)) = cx.state.identity_home() else {
-            return;
-        };
-        let home = home.clone();
-        let epoch = epoch.clone();
-        if home != cx.region {
+        if let Some(home) = followed_home(cx).cloned() {
             return self.pull(cx, &home);
         }
+        let Some((_, epoch)) = cx.state.identity_home() else {
+            return;
+        };
+        let epoch = epoch.clone();
         let position = cx.state.identity().position().clone();
         let is_new = position.epoch.as_ref().is_some_and(|of| *of != epoch);
         // The empty change that begins this home's own history (docs/adr/0013).
@@ -102,8 +101,7 @@ impl IdentitySync {
     /// When the next pull is due; none at the home, on a witness, and while an answer is in the own
     /// log.
     pub(crate) fn next_at(&self, cx: &Context) -> Option<Timestamp> {
-        let (home, _) = cx.state.identity_home()?;
-        let pulls = *home != cx.region && cx.holds_material() && !self.proposed;
+        let pulls = followed_home(cx).is_some() && cx.holds_material() && !self.proposed;
         pulls.then_some(self.next_pull)
     }
 
@@ -155,7 +153,7 @@ impl IdentitySync {
     }
 
     pub(crate) fn on_hint(&mut self, cx: &Context, from: &Region, position: Position) {
-        if is_home(cx, from) {
+        if followed_home(cx) == Some(from) {
             self.next_pull = match position == *cx.state.identity().position() {
                 true => quiet_until(cx, self.next_pull),
                 false => cx.now,
@@ -171,7 +169,7 @@ impl IdentitySync {
         position: &Position,
         copy: Option<(Position, u32)>,
     ) {
-        if !is_home(cx, &cx.region) {
+        if !is_home(cx) {
             return;
         }
         let begun = self.copies.get(from);
@@ -209,7 +207,7 @@ impl IdentitySync {
         entries: Vec<IdentityEntry>,
         newest: Position,
     ) {
-        if !is_home(cx, from) {
+        if followed_home(cx) != Some(from) {
             return;
         }
         self.newest = newest;
@@ -224,7 +222,7 @@ impl IdentitySync {
     }
 
     pub(crate) fn on_part(&mut self, cx: &mut Context, from: &Region, copy: IdentityCopy) {
-        if is_home(cx, from) {
+        if followed_home(cx) == Some(from) {
             self.newest = self.newest.clone().max(copy.position.clone());
             self.propose(cx, Command::ReplaceIdentity(Box::new(copy)));
         }
@@ -233,7 +231,7 @@ impl IdentitySync {
 
 /// Tells everybody how far the records have come.
 pub(crate) fn hint_if_home(cx: &mut Context) {
-    if is_home(cx, &cx.region) {
+    if is_home(cx) {
         for to in cx.others() {
             let position = cx.state.identity().position().clone();
             cx.send(&to, Message::IdentityHint { position });
@@ -251,8 +249,18 @@ fn changes_after(cx: &Context, position: &Position) -> Option<Vec<IdentityEntry>
 }
 
 /// Goes by this Region's own committed record: what a former home says counts nothing (C6).
-fn is_home(cx: &Context, region: &Region) -> bool {
+///
+/// A promise of a higher epoch does not end the following. It may never be used, as that of a
+/// restored former home, and the home's revocations must arrive meanwhile.
+fn followed_home(cx: &Context) -> Option<&Region> {
+    let record = cx
+        .state
+        .committed(&identity_key_id(cx.state.deployment()?))?;
+    Some(&record.primary).filter(|home| **home != cx.region)
+}
+
+fn is_home(cx: &Context) -> bool {
     cx.state
         .identity_home()
-        .is_some_and(|(home, _)| home == region)
+        .is_some_and(|(home, _)| *home == cx.region)
 }

@@ -4,7 +4,7 @@ use kms_state::{
     Command, IdentityChange, IdentityKey, IdentityRecord, Outcome,
     iam::{User, identity_key_id},
 };
-use kms_types::{AccountId, DeploymentId, Timestamp, limits};
+use kms_types::{AccountId, DeploymentId, Epoch, Timestamp, limits};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::world::{World, region};
@@ -73,6 +73,24 @@ fn every_data_region_follows_the_home_and_a_witness_does_not() {
         (status.home, status.sequence, status.lag),
         (Some(region("a")), 600, 0)
     );
+}
+
+#[test]
+fn a_region_that_has_promised_a_higher_epoch_still_follows_the_home() {
+    let mut world = World::with_identity(&["a", "b", "w"]);
+    let key = identity_key_id(DeploymentId::from_random([1; 16]));
+    let epochs = vec![(
+        key,
+        Epoch {
+            counter: 2,
+            region: region("b"),
+        },
+    )];
+    world.run("b", Command::PromiseEpochs { epochs });
+    assert_eq!(put(&mut world, "a", "ann", "denied"), Outcome::Applied);
+    world.settle(1_000);
+    assert_eq!(world.state("b").identity_home(), None);
+    assert_equal(&world, &["a", "b"]);
 }
 
 #[test]
