@@ -37,6 +37,8 @@ const INSPECT_EVERY: Duration = Duration::from_secs(60);
 const VERIFY_EVERY: Duration = Duration::from_secs(60);
 /// A large chain is verified less often, so that no more than this is read on average.
 const VERIFY_BYTES_PER_S: u64 = 256 * 1024;
+/// The longest pause after changes were written.
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// After a failure.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
@@ -234,8 +236,7 @@ impl ScheduledBackups {
             Some(Due::Changes) => {
                 let taken = self.take_changes(series, applied).await;
                 let ended = Instant::now();
-                // At most half of the time goes into it.
-                series.changes_at = ended + taken.as_ref().map_or(AGAIN_AFTER, |()| ended - began);
+                series.changes_at = ended + pause_after_changes(taken.is_ok(), ended - began);
                 taken
             }
         };
@@ -310,5 +311,27 @@ impl ScheduledBackups {
         if let Ok(Some(report)) = report {
             self.plan.watch.inspected(report);
         }
+    }
+}
+
+/// Writing takes at most half of the time, unless it is so slow that the volume must have stalled.
+/// Then the changes that have piled up are urgent.
+fn pause_after_changes(has_succeeded: bool, took: Duration) -> Duration {
+    match has_succeeded {
+        true => took.min(MAX_PAUSE),
+        false => AGAIN_AFTER,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_of_the_volume_is_not_followed_by_a_pause_as_long() {
+        let [brief, stall] = [1, 3_600].map(Duration::from_secs);
+        assert_eq!(pause_after_changes(true, brief), brief);
+        assert_eq!(pause_after_changes(true, stall), MAX_PAUSE);
+        assert_eq!(pause_after_changes(false, stall), AGAIN_AFTER);
     }
 }
