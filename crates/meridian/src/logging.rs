@@ -1,9 +1,15 @@
 //! The log of a node: its form, and its levels, which are read again on SIGHUP.
 
+mod queue;
+
 use clap::ValueEnum;
+use std::{io, sync::LazyLock, thread};
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
 use crate::failure::Failure;
+use queue::LogQueue;
+
+static QUEUE: LazyLock<LogQueue> = LazyLock::new(LogQueue::default);
 
 /// What is logged unless somebody says otherwise. The consensus library has a line for every
 /// message that fails, and one for each change of members that it refuses to our code, which tries
@@ -37,8 +43,12 @@ impl LogLevels {
         format: LogFormat,
     ) -> Result<Self, Failure> {
         let filter = parse(typed.or(configured))?;
+        let writer = thread::Builder::new().name("log".into());
+        writer
+            .spawn(|| QUEUE.write_to(io::stderr()))
+            .map_err(Failure::NoThreads)?;
         let log = fmt()
-            .with_writer(std::io::stderr)
+            .with_writer(&*QUEUE)
             .with_ansi(false)
             .with_env_filter(filter)
             // It would be told to standard error, which is what failed.
@@ -73,6 +83,11 @@ impl LogLevels {
             configured.unwrap_or(DEFAULT)
         ))
     }
+}
+
+/// Waits briefly for the queued lines. Returns `false` if standard error is stalled.
+pub(crate) fn flush() -> bool {
+    QUEUE.flush()
 }
 
 fn parse(filter: Option<&str>) -> Result<EnvFilter, Failure> {

@@ -33,7 +33,7 @@ use crate::{
     data_dir::DataDirArgs,
     disturbances,
     failure::Failure,
-    logging::{LogFormat, LogLevels},
+    logging::{self, LogFormat, LogLevels},
     opener, second_start,
 };
 
@@ -235,8 +235,12 @@ pub async fn run(
         input(&config, args.stop_on_stdin_eof, args.disturbance.as_deref())?;
     let reload = move || reload(&args, &levels);
     let stop = stop_requested(input_ended, reload)?;
-    run_node(config, disturbances, Box::pin(stop)).await?;
-    Ok(())
+    let ended = run_node(config, disturbances, Box::pin(stop)).await;
+    if !logging::flush() && ended.is_err() {
+        // Printing the error would block, and no service manager would restart the node.
+        std::process::exit(1);
+    }
+    Ok(ended?)
 }
 
 /// From the environment, a file, or whoever sits at the terminal. Without it the node starts, and

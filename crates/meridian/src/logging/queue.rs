@@ -1,0 +1,142 @@
+//! Writes the log on a thread of its own, so that a reader that stalls cannot stall the node.
+//!
+//! A caller still waits briefly for its line, because the process may exit right after it.
+
+use std::{
+    collections::VecDeque,
+    io::{self, Write},
+    sync::{Condvar, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+use tracing::{Level, Metadata};
+use tracing_subscriber::fmt::MakeWriter;
+
+const MAX_QUEUED_BYTES: usize = 1 << 20;
+/// Far below an election timeout.
+const LINE_WAIT: Duration = Duration::from_millis(50);
+/// An error may be the only explanation of an exit.
+const ERROR_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct LogQueue {
+    backlog: Mutex<Backlog>,
+    filled: Condvar,
+    drained: Condvar,
+}
+
+#[derive(Default)]
+struct Backlog {
+    lines: VecDeque<Vec<u8>>,
+    bytes: usize,
+    dropped: u64,
+    /// Waits count from here, so that a stall delays the node once and not for every line.
+    busy_since: Option<Instant>,
+}
+
+pub(super) struct QueueWriter<'a>(&'a LogQueue, Duration);
+
+impl LogQueue {
+    /// Never returns.
+    pub(super) fn write_to(&self, mut output: impl Write) {
+        loop {
+            let mut backlog = self.backlog();
+            if let Some(line) = backlog.lines.pop_front() {
+                backlog.bytes -= line.len();
+                drop(backlog);
+                // A failure has nowhere to be reported.
+                let _ = output.write_all(&line);
+            } else if backlog.dropped > 0 {
+                let lines = std::mem::take(&mut backlog.dropped);
+                drop(backlog);
+                tracing::warn!(
+                    lines,
+                    "dropped log lines: standard error was not read in time"
+                );
+            } else {
+                backlog.busy_since = None;
+                self.drained.notify_all();
+                drop(self.filled.wait(backlog));
+            }
+        }
+    }
+
+    /// Returns `false` if the output is stalled.
+    pub(super) fn flush(&self) -> bool {
+        self.wait(self.backlog(), ERROR_WAIT)
+    }
+
+    fn wait(&self, backlog: MutexGuard<'_, Backlog>, limit: Duration) -> bool {
+        let since = backlog.busy_since;
+        let is_busy = |now: &mut Backlog| since.is_some() && now.busy_since == since;
+        let waited = self.drained.wait_timeout_while(backlog, limit, is_busy);
+        waited.is_ok_and(|(_, result)| !result.timed_out())
+    }
+
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<'a> MakeWriter<'a> for &'static LogQueue {
+    type Writer = QueueWriter<'a>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        QueueWriter(self, LINE_WAIT)
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
+        match *event.level() {
+            Level::ERROR => QueueWriter(self, ERROR_WAIT),
+            _ => self.make_writer(),
+        }
+    }
+}
+
+impl Write for QueueWriter<'_> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let Self(queue, limit) = self;
+        let mut backlog = queue.backlog();
+        if backlog.bytes < MAX_QUEUED_BYTES {
+            backlog.bytes += line.len();
+            backlog.lines.push_back(line.to_vec());
+            queue.filled.notify_one();
+        } else {
+            backlog.dropped += 1;
+        }
+        let busy_for = backlog
+            .busy_since
+            .get_or_insert_with(Instant::now)
+            .elapsed();
+        queue.wait(backlog, limit.saturating_sub(busy_for));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{io::Read, sync::Arc};
+
+    #[test]
+    fn a_stalled_output_gets_the_oldest_lines_in_order_and_blocks_no_caller() {
+        let queue = Arc::new(LogQueue::default());
+        let lines: Vec<_> = (0..1_100).map(|n| format!("{n:1023}\n")).collect();
+        for line in &lines {
+            QueueWriter(&queue, LINE_WAIT)
+                .write_all(line.as_bytes())
+                .unwrap();
+        }
+        assert_eq!(queue.backlog().dropped, 76);
+        let (mut reader, writer) = io::pipe().unwrap();
+        let shared = queue.clone();
+        std::thread::spawn(move || shared.write_to(writer));
+        let mut read = vec![0; MAX_QUEUED_BYTES];
+        reader.read_exact(&mut read).unwrap();
+        assert!(lines.concat().as_bytes().starts_with(&read));
+        assert!((0..30).any(|_| queue.flush()));
+    }
+}
