@@ -5,7 +5,7 @@
 //! |---|---|---|---|
 //! | node of this Region, present member with its pinned key | yes | no | no |
 //! | node of another Region of the directory | no | yes | no |
-//! | node of a Region that was removed | no | a message a second: it is told that it was removed | no |
+//! | node of a Region that was removed | no | a few calls a second, to learn of its removal | no |
 //! | operator whose certificate is not revoked | no | no | yes |
 //! | anybody else | no | no | no |
 
@@ -32,6 +32,10 @@ use tonic::{Code, Status, body::Body, codegen::http, transport::server::TlsConne
 /// How often a message of a Region that was removed is taken.
 const REMOVED_REGION_PAUSE: Duration = Duration::from_secs(1);
 
+/// Enough for five nodes that start at once. The reply keeps them from serving (rule 15).
+const REMOVED_REGION_QUERIES: u32 = 16;
+
+const HISTORY_PATH: &str = "/kms.region.v1.Region/History";
 const INTRODUCE_PATH: &str = "/kms.raft.v1.Node/Introduce";
 
 /// Who may call.
@@ -68,16 +72,18 @@ pub(crate) enum Target {
 pub(crate) struct AccessCheck {
     access: Access,
     members: Arc<dyn NodeHandler>,
-    /// When the last message of a removed Region was taken.
-    taken_at: Arc<Mutex<BTreeMap<Region, Instant>>>,
+    removed_calls: Arc<Mutex<BTreeMap<(Region, bool), CallCount>>>,
 }
+
+/// The start of a period, and a removed Region's history queries, or its other calls, since then.
+type CallCount = (Instant, u32);
 
 impl AccessCheck {
     pub(crate) fn new(access: Access, members: Arc<dyn NodeHandler>) -> Self {
         Self {
             access,
             members,
-            taken_at: Arc::default(),
+            removed_calls: Arc::default(),
         }
     }
 
@@ -114,7 +120,7 @@ impl AccessCheck {
                     joined.map_err(Status::unavailable)?;
                 }
             }
-            Rule::Removed(region) if self.is_due(region) => {}
+            Rule::Removed(region) if self.is_due(region, request.uri().path() == HISTORY_PATH) => {}
             Rule::Removed(_) | Rule::Refused => {
                 return Err(Status::permission_denied(format!(
                     "{peer} is not allowed to use this service"
@@ -161,15 +167,17 @@ impl AccessCheck {
     }
 
     /// Whether a removed Region may say something again.
-    fn is_due(&self, region: &Region) -> bool {
-        let mut taken_at = self.taken_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = taken_at
-            .get(region)
-            .is_none_or(|at| at.elapsed() >= REMOVED_REGION_PAUSE);
-        if is_due {
-            taken_at.insert(region.clone(), Instant::now());
-        }
-        is_due
+    fn is_due(&self, region: &Region, is_query: bool) -> bool {
+        let mut calls = self
+            .removed_calls
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        calls.retain(|_, (since, _)| since.elapsed() < REMOVED_REGION_PAUSE);
+        let (_, count) = calls
+            .entry((region.clone(), is_query))
+            .or_insert((Instant::now(), 0));
+        *count = count.saturating_add(1);
+        *count <= if is_query { REMOVED_REGION_QUERIES } else { 1 }
     }
 }
 

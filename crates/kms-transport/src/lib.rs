@@ -42,7 +42,7 @@ pub use current_tls::{CurrentTls, Renewed};
 pub use dialer::Dialer;
 pub use limits::{
     DELIVER_TIMEOUT, MAX_APPEND_BYTES, MAX_REGION_MESSAGE_BYTES, MAX_SNAPSHOT_BYTES,
-    SNAPSHOT_CHUNK_BYTES,
+    SNAPSHOT_CHUNK_BYTES, max_handshakes, open_file_limit,
 };
 pub use node_client::{NodeCalls, NodeClient};
 pub use node_service::{

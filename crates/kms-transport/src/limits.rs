@@ -24,7 +24,7 @@ pub(crate) const FAR_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A TLS handshake that a client does not finish by then is dropped.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Handshakes at a time; further connections wait for their turn.
-pub(crate) const MOST_HANDSHAKES: usize = 1024;
+const MAX_HANDSHAKES: usize = 1024;
 /// HTTP/2 pings of a caller, so that a vanished peer is noticed without traffic.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Those of the end that is called, which only has to free what a vanished caller has left.
@@ -52,3 +52,14 @@ pub(crate) const DELIVERIES_IN_FLIGHT: usize = 64;
 pub(crate) const STREAMS_PER_CONNECTION: u32 = 4096;
 /// How long open calls may take to finish when the server stops.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns how many files this process may have open.
+pub fn open_file_limit() -> usize {
+    // The limit is never lowered, so this only reads it.
+    usize::try_from(kms_os::platform::raise_open_file_limit(0)).unwrap_or(usize::MAX)
+}
+
+/// Returns how many of these files the cluster port gives to unauthenticated clients.
+pub fn max_handshakes(open_files: usize) -> usize {
+    (open_files / 8).clamp(1, MAX_HANDSHAKES)
+}

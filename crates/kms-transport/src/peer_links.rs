@@ -80,7 +80,7 @@ impl PeerLinks {
         links
             .iter()
             .filter(|((to, _, _), _)| *to == node)
-            .for_each(|(_, link)| link.gate.succeeded());
+            .for_each(|(_, link)| link.reset_backoff());
     }
 }
 
@@ -141,6 +141,10 @@ impl Link {
     /// True when a call would not be made now, because the last ones have failed.
     pub(crate) fn is_backing_off(&self) -> bool {
         self.gate.is_closed(Instant::now())
+    }
+
+    pub(crate) fn reset_backoff(&self) {
+        self.gate.succeeded();
     }
 
     /// Runs one call, within a time.

@@ -131,6 +131,13 @@ impl TonicRegionLink {
         self.peer(to).is_ok_and(is_down)
     }
 
+    /// Lets the next message to a Region be tried at once, whatever became of the last ones.
+    pub fn reset_backoff(&self, to: &Region) {
+        if let Ok(peer) = self.peer(to) {
+            peer.nodes.iter().for_each(Link::reset_backoff);
+        }
+    }
+
     /// Returns the position of the node that a message would be sent to now.
     pub fn next_node(&self, to: &Region) -> Option<usize> {
         let peer = self.peer(to).ok()?;

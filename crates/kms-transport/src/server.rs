@@ -10,8 +10,8 @@ use crate::{
     current_tls::CurrentTls,
     limits::{
         CALLED_KEEP_ALIVE_INTERVAL, DRAIN_TIMEOUT, FRAME_BYTES, HANDSHAKE_TIMEOUT,
-        KEEP_ALIVE_TIMEOUT, MAX_RAFT_MESSAGE_BYTES, MAX_REGION_MESSAGE_BYTES, MOST_HANDSHAKES,
-        STREAMS_PER_CONNECTION,
+        KEEP_ALIVE_TIMEOUT, MAX_RAFT_MESSAGE_BYTES, MAX_REGION_MESSAGE_BYTES,
+        STREAMS_PER_CONNECTION, max_handshakes, open_file_limit,
     },
     node_service::{NodeHandler, NodeService, TokenHandler},
     proto::{
@@ -190,7 +190,7 @@ fn shake_hands(
             handshake.await.map_err(|_| io::ErrorKind::TimedOut)?
         })
     });
-    let done = handshakes.buffer_unordered(MOST_HANDSHAKES);
+    let done = handshakes.buffer_unordered(max_handshakes(open_file_limit()));
     let mut told = None;
     done.filter_map(move |done: Result<io::Result<_>, JoinError>| {
         let shaken = done.ok().and_then(|handshake| match handshake {
