@@ -161,7 +161,7 @@ def test_a_partitioned_region_stops_by_its_bound_or_on_contact(regions: Cluster,
 def test_a_region_that_was_down_during_a_stop_waits_for_it(regions: Cluster, tmp_path: pathlib.Path) -> None:
     far = node(regions, FAR, 1)
     access = [*operator_folder(regions, tmp_path / "operator", unreachable=FAR), "--timeout", "2s"]
-    timed_out = "starts without some key stops"
+    timed_out = "serves without some"
 
     def case() -> None:
         key = multi_region_key(regions, HOME, FAR)

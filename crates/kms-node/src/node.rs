@@ -2,9 +2,11 @@
 //!
 //! What is opened, and in which order, is in `node/open.rs`; which tasks run is in `node/tasks.rs`.
 
+mod catch_up;
 mod clone_watch;
+mod denials;
+mod file_budget;
 pub(crate) mod founding;
-mod missed_stops;
 mod mode;
 mod open;
 pub(crate) mod peer_histories;

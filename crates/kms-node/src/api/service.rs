@@ -49,6 +49,7 @@ const NO_ROOM: &str =
     "The disk of this node is nearly full. Send the request again, or to another node.";
 const NO_STORAGE: &str = "This node cannot write to its disk. Send the request to another node.";
 const STARTING: &str = "This node is still starting. Send the request again, or to another node.";
+const CATCHING_UP: &str = "This node is catching up after an outage. Send the request again.";
 /// Requests stop queueing behind an audit write that has taken this long.
 const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// What a caller hears in a Region that is excluded.
@@ -100,12 +101,19 @@ impl Service {
             return Err(Error::Unavailable(NOT_ADMITTED));
         }
         // Boxed: every request would carry room for it.
-        if !self.readiness.rollback.is_done() && !Box::pin(self.readiness.until_checked()).await {
+        if !self.readiness.is_checked() && !Box::pin(self.readiness.until_checked()).await {
             return Err(Error::Unavailable(STARTING));
         }
         // Credentials are looked up in this view as well: one that was taken away before the call
         // began is refused (B1).
-        let view = self.decider.view().await?;
+        let mut view = self.decider.view().await?;
+        // After the view, because the request may have waited there for the quorum to return.
+        if self.readiness.catch_up.start_if_due() {
+            if !Box::pin(self.readiness.until_checked()).await {
+                return Err(Error::Unavailable(CATCHING_UP));
+            }
+            view = self.decider.view().await?;
+        }
         if view.is_excluded() {
             return Err(Error::Unavailable(EXCLUDED));
         }

@@ -13,7 +13,7 @@ use kms_engine::{
     keyring::RegionKeyRing,
     signing_keys::SigningKeys,
 };
-use kms_http::{ApiPort, ServerOptions, TrustedProxies};
+use kms_http::{ApiPort, TrustedProxies};
 use kms_ops::Settings;
 use kms_os::file::read_secret;
 use kms_pki::{TlsError, api_tls::ApiTls};
@@ -480,7 +480,7 @@ async fn open_xks_proxy(
         ready,
         tls: Some(Arc::new(tls.map_err(|error| failed(error.to_string()))?)),
         listener: listen(proxy.listen, "xks_proxy").await?,
-        options: ServerOptions::default(),
+        options: super::file_budget::port_options(config),
         proxies: TrustedProxies::new(config.trusted_proxies.clone()),
     };
     Ok(Some((port, tenants.map_err(failed)?)))

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     clone_watch::CloneWatch,
-    missed_stops,
+    denials::DenialSummary,
     rollback_check::RollbackCheck,
     shared_digests::{self, Differences, Digests},
 };
@@ -64,9 +64,13 @@ impl RegionHandler for PeerHistories {
         incarnation: Incarnation,
         leader_nonce: u64,
     ) -> HistoryReply {
-        let mut restrictions = Vec::new();
+        let mut reply = self.group.histories(from, incarnation, leader_nonce);
+        reply.digests = lock(&self.digests).0.clone().into_iter().collect();
         if leader_nonce == 0 {
-            restrictions = missed_stops::list_for(&self.group.applied().state, from, incarnation);
+            // The caller is back, and waits for this Region's messages.
+            self.link.reset_backoff(from);
+            let state = &self.group.applied().state;
+            DenialSummary::for_caller(state, from, incarnation).write_to(&mut reply);
         } else {
             let mut clones = lock(&self.clones);
             clones
@@ -74,11 +78,7 @@ impl RegionHandler for PeerHistories {
                 .or_default()
                 .note_call(leader_nonce, Instant::now());
         }
-        HistoryReply {
-            digests: lock(&self.digests).0.clone().into_iter().collect(),
-            restrictions: restrictions.into(),
-            ..self.group.histories(from, incarnation, leader_nonce)
-        }
+        reply
     }
 }
 

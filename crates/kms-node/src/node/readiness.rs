@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::rollback_check::RollbackCheck;
+use super::{catch_up::DenialCatchUp, rollback_check::RollbackCheck};
 use crate::host::space::Space;
 
 /// A call waits for all that is committed. So many entries are a fraction of a second of the most
@@ -49,7 +49,7 @@ pub(crate) enum NotReady {
     /// It could not check the date of a signature.
     #[error("Region time has not advanced since it started")]
     Starting,
-    #[error("it is asking the other Regions whether it was rolled back or has missed key stops")]
+    #[error("it is asking the other Regions whether it was rolled back or has missed denials")]
     Unchecked,
     #[error("its root key is sealed, or does not unlock the Region")]
     Sealed,
@@ -63,6 +63,7 @@ pub(crate) struct Readiness {
     space: Arc<Space>,
     keyring: Arc<RegionKeyRing>,
     pub(crate) rollback: Arc<RollbackCheck>,
+    pub(crate) catch_up: Arc<DenialCatchUp>,
     started_at: Timestamp,
     refusing: AtomicBool,
     ready_at: Mutex<Instant>,
@@ -80,6 +81,7 @@ impl Readiness {
     ) -> Self {
         let started_at = group.applied().state.calendar_time();
         Self {
+            catch_up: Arc::new(DenialCatchUp::new(group.clone())),
             group,
             space,
             keyring,
@@ -110,11 +112,18 @@ impl Readiness {
         let _ = timeout(READ_DEADLINE, moved).await;
     }
 
-    /// Returns `false` if the check for a rollback does not end within a request's deadline.
+    /// Returns `true` once the other Regions have been consulted after the start.
+    pub(crate) fn is_checked(&self) -> bool {
+        self.rollback.is_done() && self.catch_up.has_run()
+    }
+
+    /// Returns `false` if the rollback check and the catch-up outlast a request's deadline.
     pub(crate) async fn until_checked(&self) -> bool {
-        timeout(READ_DEADLINE, self.rollback.until_done())
-            .await
-            .is_ok()
+        let checks = async {
+            self.rollback.until_done().await;
+            self.catch_up.until_current().await;
+        };
+        timeout(READ_DEADLINE, checks).await.is_ok()
     }
 
     /// True when the state's time is one of this node's own days.
@@ -178,7 +187,7 @@ impl Readiness {
     fn evaluate(&self) -> Result<(), NotReady> {
         let require = |holds: bool, otherwise| holds.then_some(()).ok_or(otherwise);
         let group = &self.group;
-        let is_checked = self.rollback.is_done();
+        let is_checked = self.is_checked();
         let state = &group.applied().state;
         if let Some(fault) = group.storage_fault() {
             return Err(NotReady::Storage(fault));
@@ -194,6 +203,8 @@ impl Readiness {
         require(!state.is_excluded(), NotReady::Excluded)?;
         require(self.has_moved(state), NotReady::Starting)?;
         require(is_checked, NotReady::Unchecked)?;
+        // Requests wait for a later catch-up and then succeed, so the node is ready meanwhile.
+        self.catch_up.start_if_due();
         let is_unlocked = self.keyring.opens(state);
         group.set_sealed(!is_unlocked);
         require(is_unlocked, NotReady::Sealed)?;

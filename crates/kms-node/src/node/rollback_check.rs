@@ -19,10 +19,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::missed_stops;
-
-/// A silent Region delays a node's start by no more than this (invariant H2).
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A silent Region delays a node by no more than this (invariant H2).
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns this Region's incarnation, if `peer` is a voter that a starting node may ask.
@@ -59,8 +57,7 @@ impl RollbackCheck {
         drop(self.is_done.subscribe().wait_for(|is_done| *is_done).await);
     }
 
-    /// Returns when every reachable peer has been heard, a rollback is recorded, and the peers' key
-    /// stops have arrived.
+    /// Returns when every reachable peer has been heard, and a rollback is recorded.
     pub(crate) async fn run_at_startup(&self, link: &TonicRegionLink) {
         let state = self.group.applied().state.clone();
         let asked = link.regions().into_iter().map(async |peer| {
@@ -75,8 +72,7 @@ impl RollbackCheck {
             }
             Some(())
         });
-        let stops = missed_stops::catch_up(&self.group, link, PEER_TIMEOUT);
-        tokio::join!(join_all(asked), stops);
+        join_all(asked).await;
         self.is_done.send_replace(true);
     }
 

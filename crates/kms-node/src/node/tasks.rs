@@ -12,9 +12,7 @@ use kms_engine::{
     region_driver::{self, RegionHandle},
     timers, usage,
 };
-use kms_http::{
-    ApiPort, Authenticator, IamScopes, ServerOptions, TrustedProxies, server::serve_protocol,
-};
+use kms_http::{ApiPort, Authenticator, IamScopes, TrustedProxies, server::serve_protocol};
 use kms_transport::{Access, ClusterServer, KnownRegions, Services};
 use kms_types::Region;
 use std::{
@@ -177,6 +175,7 @@ impl Node {
         self.start_group_tasks(&mut tasks);
         tasks.add(region.task);
         tasks.add_endless(self.peer_histories.clone().run(region.handle.clone()));
+        tasks.add_endless(self.readiness.catch_up.clone().run(self.link.clone()));
         self.start_leader_tasks(&mut tasks);
 
         tasks.add_endless(
@@ -242,7 +241,7 @@ impl Node {
             ready: self.readiness.subscribe(),
             listener: api,
             tls: api_tls,
-            options: ServerOptions::default(),
+            options: super::file_budget::port_options(&self.config),
             proxies: TrustedProxies::new(self.config.trusted_proxies.clone()),
         };
         let xks_proxy = xks_proxy.map(|(port, tenants)| {
@@ -411,6 +410,7 @@ impl Node {
         let unidentified = Arc::new(UnidentifiedRefusals::default());
         let calls = Arc::new(Calls::default());
         let metrics = Metrics {
+            failover_risks: Default::default(),
             root_tokens: self.root_tokens.clone(),
             group: self.group.clone(),
             region,
