@@ -106,7 +106,8 @@ async fn a_leader_with_a_quorum_refuses_a_candidate() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_times_out_where_no_other_node_can_campaign() {
-    let cluster = with_learner().await;
+    let mut cluster = with_learner().await;
+    cluster.stop(2).await;
     let group = cluster.group(1);
     let before = term(group).await;
     group.elections().transfer_leader(2).await.unwrap();
