@@ -609,6 +609,13 @@ pub enum Command {
         /// The profile, which contains no secret.
         text: String,
     },
+    /// Changes operators' notices. Needs [`Level::NOTICES`].
+    ChangeNotices {
+        /// The notices to store, with their names.
+        add: Vec<(String, crate::Notice)>,
+        /// The notices to delete, if they are unchanged.
+        remove: Vec<(String, crate::Notice)>,
+    },
 }
 
 thread_local! {
@@ -727,6 +734,7 @@ impl Command {
             Self::ReleaseBounds { .. } => "ReleaseBounds",
             Self::ApplyDeploymentOrders { .. } => "ApplyDeploymentOrders",
             Self::RecordProfile { .. } => "RecordProfile",
+            Self::ChangeNotices { .. } => "ChangeNotices",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

@@ -48,6 +48,8 @@ impl Level {
 
     /// A recovered Region records its origin, and the histories that it left behind.
     pub const ANCESTRY: Self = Self(7);
+    /// A Region remembers exposed secrets and intended evictions.
+    pub const NOTICES: Self = Self(7);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

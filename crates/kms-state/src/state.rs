@@ -17,6 +17,7 @@ mod iam;
 mod key_stores;
 mod keys;
 mod meta;
+mod notices;
 mod positions;
 mod profile;
 mod proposals;
@@ -36,6 +37,7 @@ pub use histories::{History, HistoryOrigin};
 pub use key_stores::InStore;
 pub use keys::Deadline;
 pub(crate) use meta::{DirectoryRegister, Meta};
+pub use notices::Notice;
 pub(crate) use proposals::Remembered;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};
 pub use restoration_effects::RestorationEffect;
@@ -120,6 +122,7 @@ table::tables! {
         undone_identities: iam::UndoneIdentities,
         seen_states: ancestry::SeenStates,
         former_nodes: ancestry::FormerNodes,
+        notices: notices::Notices,
     }
 }
 

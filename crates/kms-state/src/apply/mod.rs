@@ -247,6 +247,10 @@ impl State {
                 self.record_profile(text);
                 Ok(Outcome::Applied)
             }
+            Command::ChangeNotices { add, remove } => {
+                self.change_notices(add, remove);
+                Ok(Outcome::Applied)
+            }
             Command::RaiseLevel { to } => level::raise(self, *to),
             Command::RecordHistory {
                 region,

@@ -34,6 +34,25 @@ impl State {
         self.key(&identity_key_id(self.deployment()?))
     }
 
+    /// Returns the committed record of the identity key.
+    pub fn identity_record(&self) -> Option<&Arc<crate::ControlRecord>> {
+        self.committed(&identity_key_id(self.deployment()?))
+    }
+
+    /// Returns the voters that an operator has evicted from the identity key.
+    pub fn evicted_from_identity(
+        &self,
+    ) -> impl Iterator<Item = (&Region, &kms_types::Incarnation)> {
+        let removed = self
+            .identity_record()
+            .into_iter()
+            .flat_map(|it| &it.removed);
+        removed.filter(|(region, id)| {
+            self.directory()
+                .is_some_and(|it| it.is_present(region, **id))
+        })
+    }
+
     /// The Region that takes changes of identity records, with its epoch: the primary of the
     /// identity key. None while the primary changes, or before this Region knows of one.
     pub fn identity_home(&self) -> Option<(&Region, &Epoch)> {

@@ -636,6 +636,32 @@ fn seen_states_and_former_nodes_are_golden() {
     assert!(restored.seen_digests(&seen).iter().eq(&many));
 }
 
+#[test]
+fn notices_are_golden_and_a_stale_removal_keeps_a_later_one() {
+    let mut state = every_table();
+    let exposed = |version| {
+        vec![(
+            "domain-key".to_owned(),
+            kms_state::Notice::Exposed {
+                version,
+                fingerprint: vec![7],
+            },
+        )]
+    };
+    let change = |add, remove| Command::ChangeNotices { add, remove };
+    let kept_out = vec![("incarnation".to_owned(), kms_state::Notice::KeptOut)];
+    let commands = [
+        Command::RaiseLevel { to: Level::NOTICES },
+        change(exposed(2), Vec::new()),
+        change(kept_out, exposed(1)),
+    ];
+    insta::assert_snapshot!(stored_forms(&mut state, commands, b"y"));
+    assert_eq!(
+        State::restore(state.records()).unwrap().notices().count(),
+        2
+    );
+}
+
 /// Applies commands, and returns their encodings and the rows of `tables`.
 #[cfg(test)]
 fn stored_forms(

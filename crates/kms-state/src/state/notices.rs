@@ -1,0 +1,49 @@
+//! Operators' notices that raise or silence an alarm. They change no decision about a request.
+
+use serde::{Deserialize, Serialize};
+
+use super::{State, table::Table};
+use crate::Level;
+
+pub(super) type Notices = Table<b'y', String, Notice>;
+
+/// A notice about an evicted incarnation or an exposed secret, which its name identifies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Notice {
+    /// The eviction from the identity key is intended.
+    KeptOut,
+    /// The secret is exposed for as long as it has this fingerprint.
+    Exposed {
+        /// The version of the secret, or the day for which the fingerprint was derived.
+        version: u32,
+        /// Empty if the name and the version identify the secret.
+        fingerprint: Vec<u8>,
+    },
+}
+
+impl State {
+    /// Returns all notices with their names.
+    pub fn notices(&self) -> impl Iterator<Item = (&String, &Notice)> {
+        self.tables.notices.iter()
+    }
+
+    /// Returns one notice.
+    pub fn notice(&self, name: &str) -> Option<&Notice> {
+        self.tables.notices.get(name)
+    }
+
+    pub(crate) fn change_notices(&mut self, add: &[(String, Notice)], remove: &[(String, Notice)]) {
+        if self.level() < Level::NOTICES {
+            return;
+        }
+        for (name, notice) in remove {
+            // A second theft may have been reported since the removal was proposed.
+            if self.notice(name) == Some(notice) {
+                self.tables.notices.remove(name);
+            }
+        }
+        for (name, notice) in add {
+            self.tables.notices.put(name.clone(), notice.clone());
+        }
+    }
+}
